@@ -1,4 +1,4 @@
-//! As much gRPC as a put needs: one request and one answer on an HTTP/2 stream of a persistent connection.
+//! A minimal gRPC client for etcd puts. It makes unary calls over a persistent HTTP/2 connection.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -7,8 +7,8 @@ use prost::Message;
 use std::net::SocketAddr;
 use tokio::net::TcpStream;
 
-/// Longest accepted answer, bytes.
-const ANSWER_BYTES_MAX: usize = 64 * 1024;
+/// The maximum size of a response, in bytes.
+const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GrpcError {
@@ -21,10 +21,10 @@ pub(crate) enum GrpcError {
     #[error("the call was answered with grpc-status {0}")]
     Status(String),
     #[error("the answer is too long, cut short or does not decode")]
-    Answer,
+    InvalidResponse,
 }
 
-/// `etcdserverpb.PutRequest`.
+/// The protobuf message `etcdserverpb.PutRequest`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PutRequest {
     #[prost(bytes = "bytes", tag = "1")]
@@ -33,14 +33,14 @@ pub(crate) struct PutRequest {
     pub(crate) value: Bytes,
 }
 
-/// `etcdserverpb.PutResponse`.
+/// The protobuf message `etcdserverpb.PutResponse`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct PutResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) header: Option<Header>,
 }
 
-/// `etcdserverpb.ResponseHeader`.
+/// The protobuf message `etcdserverpb.ResponseHeader`.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Header {
     #[prost(uint64, tag = "2")]
@@ -49,76 +49,79 @@ pub(crate) struct Header {
     pub(crate) revision: i64,
 }
 
-/// `etcdserverpb.StatusRequest`.
+/// The protobuf message `etcdserverpb.StatusRequest`.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct LeaderRequest {}
+pub(crate) struct StatusRequest {}
 
-/// `etcdserverpb.StatusResponse`.
+/// The protobuf message `etcdserverpb.StatusResponse`, with only the fields needed to find the leader.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct LeaderStatus {
+pub(crate) struct StatusResponse {
     #[prost(message, optional, tag = "1")]
     pub(crate) header: Option<Header>,
     #[prost(uint64, tag = "4")]
     pub(crate) leader: u64,
 }
 
-/// One HTTP/2 connection; clones share it.
+/// An HTTP/2 connection to a gRPC server. Clones share the connection.
 #[derive(Clone)]
 pub(crate) struct Connection {
-    send: SendRequest<Bytes>,
+    sender: SendRequest<Bytes>,
     authority: String,
 }
 
 impl Connection {
-    pub(crate) async fn open(to: SocketAddr) -> Result<Self, GrpcError> {
-        let stream = TcpStream::connect(to).await?;
+    pub(crate) async fn open(address: SocketAddr) -> Result<Self, GrpcError> {
+        let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let (send, connection) = h2::client::handshake(stream).await?;
-        // The task ends with the last handle. A failed connection also fails every call, so the error is not needed
-        // here.
+        // The task exits when the last handle is dropped. A failed connection also fails every call, so the error is
+        // not needed here.
         tokio::spawn(async move { connection.await.ok() });
         Ok(Self {
-            send,
-            authority: to.to_string(),
+            sender: send,
+            authority: address.to_string(),
         })
     }
 
+    /// Calls the gRPC method at `path` with `message`, and returns the decoded response.
     pub(crate) async fn call<A: Message + Default>(&self, path: &str, message: &impl Message) -> Result<A, GrpcError> {
         let request = Request::post(format!("http://{}{path}", self.authority))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(())?;
-        let mut send = self.send.clone().ready().await?;
-        let (answer, mut body) = send.send_request(request, false)?;
-        body.send_data(framed(message), true)?;
-        let answer = answer.await?;
-        refused(answer.headers())?;
-        let mut stream = answer.into_body();
+        let mut sender = self.sender.clone().ready().await?;
+        let (response, mut body) = sender.send_request(request, false)?;
+        body.send_data(encode_frame(message), true)?;
+        let response = response.await?;
+        check_status(response.headers())?;
+
+        let mut stream = response.into_body();
         let mut bytes = BytesMut::new();
         while let Some(chunk) = stream.data().await {
             let chunk = chunk?;
             stream.flow_control().release_capacity(chunk.len())?;
-            if bytes.len() + chunk.len() > ANSWER_BYTES_MAX {
-                return Err(GrpcError::Answer);
+            if bytes.len() + chunk.len() > RESPONSE_BYTES_MAX {
+                return Err(GrpcError::InvalidResponse);
             }
             bytes.extend_from_slice(&chunk);
         }
         if let Some(trailers) = stream.trailers().await? {
-            refused(&trailers)?;
+            check_status(&trailers)?;
         }
-        unframed(bytes.freeze())
+        decode_frame(bytes.freeze())
     }
 }
 
-fn refused(headers: &http::HeaderMap) -> Result<(), GrpcError> {
+/// Returns an error if `headers` contain a `grpc-status` other than 0.
+fn check_status(headers: &http::HeaderMap) -> Result<(), GrpcError> {
     match headers.get("grpc-status").map(|status| status.as_bytes()) {
         None | Some(b"0") => Ok(()),
         Some(other) => Err(GrpcError::Status(String::from_utf8_lossy(other).into_owned())),
     }
 }
 
-/// A gRPC frame: not compressed (0), length, message.
-fn framed(message: &impl Message) -> Bytes {
+/// Encodes `message` as a gRPC frame: a compression flag of 0, the length, and the message.
+fn encode_frame(message: &impl Message) -> Bytes {
     let encoded = message.encode_to_vec();
     let mut frame = BytesMut::with_capacity(5 + encoded.len());
     frame.put_u8(0);
@@ -127,14 +130,14 @@ fn framed(message: &impl Message) -> Bytes {
     frame.freeze()
 }
 
-fn unframed<A: Message + Default>(mut frame: Bytes) -> Result<A, GrpcError> {
+fn decode_frame<A: Message + Default>(mut frame: Bytes) -> Result<A, GrpcError> {
     let (Ok(0), Ok(length)) = (frame.try_get_u8(), frame.try_get_u32()) else {
-        return Err(GrpcError::Answer);
+        return Err(GrpcError::InvalidResponse);
     };
     if usize::try_from(length) != Ok(frame.remaining()) {
-        return Err(GrpcError::Answer);
+        return Err(GrpcError::InvalidResponse);
     }
-    A::decode(frame).map_err(|_| GrpcError::Answer)
+    A::decode(frame).map_err(|_| GrpcError::InvalidResponse)
 }
 
 #[cfg(test)]
@@ -150,23 +153,23 @@ mod tests {
 
     #[test]
     fn a_put_is_encoded_as_the_protocol_says() {
-        assert_eq!(framed(&put()).as_ref(), b"\x00\x00\x00\x00\x06\x0a\x01k\x12\x01v");
+        assert_eq!(encode_frame(&put()).as_ref(), b"\x00\x00\x00\x00\x06\x0a\x01k\x12\x01v");
     }
 
     #[test]
     fn an_answer_that_is_cut_short_is_refused() {
-        let frame = framed(&put());
-        assert_eq!(unframed::<PutRequest>(frame.clone()).unwrap(), put());
+        let frame = encode_frame(&put());
+        assert_eq!(decode_frame::<PutRequest>(frame.clone()).unwrap(), put());
         for length in 0..frame.len() {
-            assert!(unframed::<PutRequest>(frame.slice(..length)).is_err(), "{length}");
+            assert!(decode_frame::<PutRequest>(frame.slice(..length)).is_err(), "{length}");
         }
     }
 
     #[test]
     fn a_refused_call_is_no_success() {
         let mut headers = http::HeaderMap::new();
-        assert!(refused(&headers).is_ok());
+        assert!(check_status(&headers).is_ok());
         headers.insert("grpc-status", http::HeaderValue::from_static("14"));
-        assert!(refused(&headers).is_err());
+        assert!(check_status(&headers).is_err());
     }
 }

@@ -5,25 +5,25 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::process::{Child, Command, Stdio};
 
-/// Whether instructions can be counted here, and if not, why.
-pub(crate) fn supported() -> Result<(), &'static str> {
-    let told = Command::new("perf")
+/// Checks that instructions can be counted on this machine. The error gives the reason if they cannot.
+pub(crate) fn check_support() -> Result<(), &'static str> {
+    let output = Command::new("perf")
         .args(["stat", "-x,", "-e", "instructions:u", "true"])
         .output();
-    let Ok(told) = told else {
+    let Ok(output) = output else {
         return Err("`perf` is not installed (Debian: linux-perf)");
     };
-    match parse(&String::from_utf8_lossy(&told.stderr)) {
+    match parse(&String::from_utf8_lossy(&output.stderr)) {
         Some(_) => Ok(()),
         None => Err("`perf stat` counts no instructions on this machine"),
     }
 }
 
-/// A running count.
+/// A running `perf stat` process that counts instructions.
 pub(crate) struct Counter(Child);
 
 impl Counter {
-    /// Starts to count the instructions of these processes; `None` if `perf` does not start.
+    /// Starts counting the instructions of the processes `pids`. Returns `None` if `perf` does not start.
     pub(crate) fn start(pids: &[u32]) -> Option<Self> {
         let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
         let perf = Command::new("perf")
@@ -35,17 +35,18 @@ impl Counter {
         perf.ok().map(Self)
     }
 
-    /// Ends the count and returns it.
+    /// Stops counting and returns the number of instructions.
     pub(crate) fn stop(self) -> Option<u64> {
         let pid = Pid::from_raw(i32::try_from(self.0.id()).ok()?);
-        // Like Ctrl-C: `perf` prints the count and ends.
+        // On SIGINT, `perf` prints the count and exits.
         kill(pid, Signal::SIGINT).ok()?;
-        let told = self.0.wait_with_output().ok()?;
-        parse(&String::from_utf8_lossy(&told.stderr))
+        let output = self.0.wait_with_output().ok()?;
+        parse(&String::from_utf8_lossy(&output.stderr))
     }
 }
 
-/// Parses `count,unit,event,…`; there is no number if the event is not counted.
+/// Parses the instruction count from the `count,unit,event,…` output of `perf stat`. Returns `None` if the event was
+/// not counted.
 fn parse(text: &str) -> Option<u64> {
     let line = text.lines().find(|line| line.contains(",instructions"))?;
     line.split(',').next()?.parse().ok()

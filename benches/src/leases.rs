@@ -1,7 +1,8 @@
-//! Leases on a PostgreSQL server of this machine, through a real gateway: alone, and beside many live accounts.
+//! Benchmarks leases on a local PostgreSQL server through a real gateway, first with no other accounts and then with
+//! many live ones.
 
 use crate::BenchError;
-use crate::load::Doer;
+use crate::load::Operation;
 use crate::rows::Bench;
 use crate::table::Table;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -14,35 +15,39 @@ use symbolon_client::{Client, Error};
 use symbolon_gateway::lease::Lease;
 use symbolon_gateway::roles::RoleName;
 
-/// Leases that begin at once.
+/// The number of leases that are requested concurrently.
 const IN_FLIGHT: usize = 16;
 
-/// Ends with the measurement.
+/// A server process that is terminated when this guard is dropped.
 struct Server(Child);
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = kill(Pid::from_raw(self.0.id().cast_signed()), Signal::SIGTERM);
         let _ = self.0.wait();
     }
 }
 
+/// Requests a lease for the role `main/orders`.
 pub(crate) async fn begin(client: &Client) -> Result<Lease, Error> {
     let role = RoleName {
         database: "main".to_owned(),
         role: "orders".to_owned(),
     };
-    Lease::begin(client, &role, "bench").await
+    Lease::acquire(client, &role, "bench").await
 }
 
 impl Bench<'_> {
+    /// Measures how fast leases are created and revoked, and prints the results.
     pub(crate) async fn leases(&mut self) -> Result<(), BenchError> {
         let data = tempfile::tempdir()?;
         let home = tempfile::tempdir()?;
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let postgres = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/postgres");
         let _server = Server(Command::new(postgres).arg(data.path()).arg(port.to_string()).spawn()?);
+
+        // Register the database and the role, and start a gateway.
         let endpoint = self.cluster.endpoint().to_owned();
         let operator = self.cluster.paths().identity("op-1");
         let program = std::env::current_exe()?.with_file_name("symbolon");
@@ -69,21 +74,21 @@ impl Bench<'_> {
                "$0" lease add main/orders --like shop --for 1h --yes"#,
         )?;
         let _gateway = Server(shell(r#"exec "$0" --identity gw-1 gateway --listen 127.0.0.1:0"#).spawn()?);
-        begin(&self.client).await?.end().await?;
+        begin(&self.client).await?.revoke().await?;
 
         let mut table = Table::new();
-        for beside in [0, self.cli.accounts] {
-            eprintln!("making {beside} live accounts …");
+        for live_accounts in [0, self.cli.accounts] {
+            eprintln!("making {live_accounts} live accounts …");
             let client = &self.client;
-            let live = async |_| begin(client).await?.renew().await.map(drop);
-            futures::stream::iter(0..beside)
+            let create_account = async |_| begin(client).await?.renew().await.map(drop);
+            futures::stream::iter(0..live_accounts)
                 .map(Ok)
-                .try_for_each_concurrent(IN_FLIGHT, live)
+                .try_for_each_concurrent(IN_FLIGHT, create_account)
                 .await?;
             for in_flight in [1, IN_FLIGHT] {
-                let name = format!("lease made and ended, beside {beside}");
-                let doers = vec![Doer::Lease(self.client.clone())];
-                self.row(&mut table, &name, in_flight, doers).await?;
+                let name = format!("lease made and ended, beside {live_accounts}");
+                let operations = vec![Operation::Lease(self.client.clone())];
+                self.measure_row(&mut table, &name, in_flight, operations).await?;
             }
         }
         table.print();

@@ -1,7 +1,8 @@
-//! Closed loops: each of `in_flight` tasks does one operation after the other until time is up.
+//! Load generators. In a closed loop, each of `in_flight` tasks runs one operation after another until the time is up.
+//! In an open loop, operations start at a fixed rate.
 
 use crate::grpc::{Connection, GrpcError, PutRequest, PutResponse};
-use crate::logins::Newcomer;
+use crate::logins::Connector;
 use crate::put_options;
 use bytes::Bytes;
 use std::fmt;
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use symbolon_client::{Client, Error};
 use tokio::task::{JoinError, JoinSet};
 
-/// The measured operation.
+/// The kind of request that a load sends to Symbolon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
@@ -30,21 +31,21 @@ impl fmt::Display for Kind {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error("the first failure of the load: {0}")]
-    First(#[from] Failure),
+    First(#[from] OperationError),
     #[error("a task of the load failed: {0}")]
     Task(#[from] JoinError),
 }
 
-/// One operation that failed.
+/// The error of a single failed operation.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum OperationError {
     #[error(transparent)]
     Symbolon(#[from] Error),
     #[error("etcd: {0}")]
     Etcd(#[from] GrpcError),
 }
 
-/// The secrets that a load uses: `count` of them below `root`.
+/// The paths of the secrets that a load uses: `count` paths under the folder `root`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Paths {
     pub(crate) root: &'static str,
@@ -52,24 +53,24 @@ pub(crate) struct Paths {
 }
 
 impl Paths {
-    /// The path of one secret, in one of a hundred folders.
+    /// Returns the path of the secret with index `number`. The paths are spread over 100 folders.
     pub(crate) fn path(self, number: usize) -> String {
         let number = number % self.count.max(1);
         format!("{}/{}/{number}", self.root, number % 100)
     }
 }
 
-/// A client and its operation; clones share a connection.
+/// An operation to benchmark, together with the client that performs it. Clones share the client's connection.
 #[derive(Clone)]
-pub(crate) enum Doer {
+pub(crate) enum Operation {
     Symbolon { client: Client, kind: Kind, paths: Paths },
     Etcd { connection: Connection, paths: Paths },
-    Newcomer(Newcomer),
+    Connect(Connector),
     Lease(Client),
 }
 
-impl Doer {
-    async fn once(&self, number: usize, value: &Bytes) -> Result<(), Failure> {
+impl Operation {
+    async fn run_once(&self, number: usize, value: &Bytes) -> Result<(), OperationError> {
         match self {
             Self::Symbolon { client, kind, paths } => {
                 let path = paths.path(number);
@@ -85,24 +86,25 @@ impl Doer {
                 };
                 connection.call::<PutResponse>("/etcdserverpb.KV/Put", &put).await?;
             }
-            Self::Newcomer(newcomer) => newcomer.once().await?,
-            Self::Lease(client) => crate::leases::begin(client).await?.end().await?,
+            Self::Connect(connector) => connector.connect_once().await?,
+            Self::Lease(client) => crate::leases::begin(client).await?.revoke().await?,
         }
         Ok(())
     }
 }
 
-/// A closed loop: task `i` uses doer `i` modulo the number of doers.
+/// A closed-loop load, in which each task repeats one operation. Task `i` runs operation `i` modulo the number of
+/// operations.
 pub(crate) struct Load {
-    pub(crate) doers: Vec<Doer>,
+    pub(crate) operations: Vec<Operation>,
     pub(crate) in_flight: usize,
     pub(crate) seconds: u64,
     pub(crate) value: Bytes,
 }
 
-/// Result of a load.
+/// The operation counts and latencies that were measured during a load.
 #[derive(Debug)]
-pub(crate) struct Done {
+pub(crate) struct LoadResult {
     pub(crate) operations: u64,
     pub(crate) failed: u64,
     pub(crate) seconds: f64,
@@ -111,16 +113,16 @@ pub(crate) struct Done {
     pub(crate) worst_ms: f64,
 }
 
-impl Done {
+impl LoadResult {
     pub(crate) fn per_second(&self) -> f64 {
         self.operations as f64 / self.seconds
     }
 }
 
-/// Attempts for each write of [`fill`].
-const FILL_TRIES: u32 = 3;
+/// The maximum number of attempts for each write in [`fill`].
+const FILL_ATTEMPTS: u32 = 3;
 
-/// Writes the secrets that reads use, from number `first` on.
+/// Writes the secrets that the read benchmarks use, starting at index `first`.
 pub(crate) async fn fill(client: &Client, paths: Paths, first: usize, value: &Bytes) -> Result<(), LoadError> {
     let next = Arc::new(AtomicU64::new(first as u64));
     let mut tasks: JoinSet<Result<(), LoadError>> = JoinSet::new();
@@ -135,11 +137,11 @@ pub(crate) async fn fill(client: &Client, paths: Paths, first: usize, value: &By
                     return Ok(());
                 }
                 let path = paths.path(number);
-                // Retries, because the leader may change meanwhile; a second version does no harm here.
-                let mut tries = 0;
+                // Retry, because the leader may change during the write. A second version does no harm here.
+                let mut attempts = 0;
                 while let Err(error) = client.put(&path, &value, put_options()).await {
-                    tries += 1;
-                    if tries == FILL_TRIES {
+                    attempts += 1;
+                    if attempts == FILL_ATTEMPTS {
                         return Err(LoadError::First(error.into()));
                     }
                     eprintln!("again: {path}: {error}");
@@ -147,19 +149,19 @@ pub(crate) async fn fill(client: &Client, paths: Paths, first: usize, value: &By
             }
         });
     }
-    while let Some(done) = tasks.join_next().await {
-        done??;
+    while let Some(result) = tasks.join_next().await {
+        result??;
     }
     Ok(())
 }
 
 impl Load {
-    pub(crate) async fn run(self) -> Result<Done, LoadError> {
+    pub(crate) async fn run(self) -> Result<LoadResult, LoadError> {
         let started = Instant::now();
-        let until = started + Duration::from_secs(self.seconds);
+        let deadline = started + Duration::from_secs(self.seconds);
         let mut tasks = JoinSet::new();
-        for (task, doer) in (0..self.in_flight).zip(self.doers.iter().cycle()) {
-            let doer = doer.clone();
+        for (task, operation) in (0..self.in_flight).zip(self.operations.iter().cycle()) {
+            let operation = operation.clone();
             let value = self.value.clone();
             let stride = self.in_flight;
             tasks.spawn(async move {
@@ -167,10 +169,10 @@ impl Load {
                 let mut failures = Vec::new();
                 // Each task has secrets of its own, so that writers do not conflict.
                 let mut number = task;
-                while Instant::now() < until {
-                    let begun = Instant::now();
-                    match doer.once(number, &value).await {
-                        Ok(()) => latencies.push(begun.elapsed()),
+                while Instant::now() < deadline {
+                    let operation_start = Instant::now();
+                    match operation.run_once(number, &value).await {
+                        Ok(()) => latencies.push(operation_start.elapsed()),
                         Err(error) => failures.push(error),
                     }
                     number += stride;
@@ -178,87 +180,89 @@ impl Load {
                 (latencies, failures)
             });
         }
+
         let mut latencies = Vec::new();
         let mut failed = 0;
-        let mut first = None;
-        while let Some(done) = tasks.join_next().await {
-            let (mut some, failures) = done?;
-            latencies.append(&mut some);
+        let mut first_error = None;
+        while let Some(result) = tasks.join_next().await {
+            let (mut task_latencies, failures) = result?;
+            latencies.append(&mut task_latencies);
             failed += failures.len() as u64;
-            first = first.or(failures.into_iter().next());
+            first_error = first_error.or(failures.into_iter().next());
         }
-        if let (true, Some(error)) = (latencies.is_empty(), first) {
+        if let (true, Some(error)) = (latencies.is_empty(), first_error) {
             return Err(LoadError::First(error));
         }
-        Ok(Done::of(latencies, failed, started.elapsed()))
+        Ok(LoadResult::from_latencies(latencies, failed, started.elapsed()))
     }
 }
 
-/// Operations at a fixed rate, by one doer after the other. Latency counts from the moment an operation was due, so
-/// that a delayed one cannot hide the delay of those behind it.
+/// An open-loop load, which starts `operations` in round-robin order at a fixed rate. Latency is measured from the time
+/// an operation was due, so a delayed operation cannot hide the delay of later ones.
 pub(crate) struct OpenLoad {
-    pub(crate) doers: Vec<Doer>,
+    pub(crate) operations: Vec<Operation>,
     pub(crate) per_second: u32,
     pub(crate) seconds: u64,
 }
 
 impl OpenLoad {
-    /// One operation by each doer.
+    /// Runs each operation once, without measuring it.
     pub(crate) async fn warm_up(&self, value: &Bytes) -> Result<(), LoadError> {
-        for (number, doer) in self.doers.iter().enumerate() {
-            doer.once(number, value).await?;
+        for (number, operation) in self.operations.iter().enumerate() {
+            operation.run_once(number, value).await?;
         }
         Ok(())
     }
 
-    pub(crate) async fn run(&self, value: &Bytes) -> Result<Done, LoadError> {
-        let each = Duration::from_secs(1) / self.per_second.max(1);
+    pub(crate) async fn run(&self, value: &Bytes) -> Result<LoadResult, LoadError> {
+        let interval = Duration::from_secs(1) / self.per_second.max(1);
         let count = u64::from(self.per_second) * self.seconds;
         let mut tasks = JoinSet::new();
         let started = tokio::time::Instant::now();
-        for (number, doer) in (0..count).zip(self.doers.iter().cycle()) {
-            let due = started + each * u32::try_from(number).unwrap_or(u32::MAX);
+        for (number, operation) in (0..count).zip(self.operations.iter().cycle()) {
+            let due = started + interval * u32::try_from(number).unwrap_or(u32::MAX);
             tokio::time::sleep_until(due).await;
-            let (doer, value) = (doer.clone(), value.clone());
+            let (operation, value) = (operation.clone(), value.clone());
             tasks.spawn(async move {
-                let done = doer.once(number as usize, &value).await;
-                done.map(|()| due.elapsed())
+                let result = operation.run_once(number as usize, &value).await;
+                result.map(|()| due.elapsed())
             });
         }
+
         let mut latencies = Vec::new();
         let mut failed = 0;
-        let mut first = None;
-        while let Some(done) = tasks.join_next().await {
-            match done? {
+        let mut first_error = None;
+        while let Some(result) = tasks.join_next().await {
+            match result? {
                 Ok(latency) => latencies.push(latency),
                 Err(error) => {
                     failed += 1;
-                    first = first.or(Some(error));
+                    first_error = first_error.or(Some(error));
                 }
             }
         }
-        if let (true, Some(error)) = (latencies.is_empty(), first) {
+        if let (true, Some(error)) = (latencies.is_empty(), first_error) {
             return Err(LoadError::First(error));
         }
-        Ok(Done::of(latencies, failed, started.elapsed()))
+        Ok(LoadResult::from_latencies(latencies, failed, started.elapsed()))
     }
 }
 
-impl Done {
-    fn of(mut latencies: Vec<Duration>, failed: u64, took: Duration) -> Self {
+impl LoadResult {
+    fn from_latencies(mut latencies: Vec<Duration>, failed: u64, elapsed: Duration) -> Self {
         latencies.sort_unstable();
-        let at = |share: f64| {
-            let place = (latencies.len() as f64 * share) as usize;
-            let found = latencies.get(place.min(latencies.len().saturating_sub(1)));
-            found.map_or(0.0, Duration::as_secs_f64) * 1000.0
+        let percentile_ms = |fraction: f64| {
+            let index = (latencies.len() as f64 * fraction) as usize;
+            let latency = latencies.get(index.min(latencies.len().saturating_sub(1)));
+            latency.map_or(0.0, Duration::as_secs_f64) * 1000.0
         };
         Self {
             operations: latencies.len() as u64,
             failed,
-            seconds: took.as_secs_f64(),
-            p50_ms: at(0.5),
-            p99_ms: at(0.99),
-            worst_ms: at(1.0),
+            seconds: elapsed.as_secs_f64(),
+            p50_ms: percentile_ms(0.5),
+            p99_ms: percentile_ms(0.99),
+            worst_ms: percentile_ms(1.0),
         }
     }
 }
@@ -270,10 +274,10 @@ mod tests {
     #[test]
     fn percentiles_and_rates_are_those_of_the_latencies() {
         let latencies = (1..=100).rev().map(Duration::from_millis).collect();
-        let done = Done::of(latencies, 3, Duration::from_secs(2));
-        assert_eq!((done.operations, done.failed), (100, 3));
-        assert!((done.per_second() - 50.0).abs() < 1e-9);
-        assert!((done.p50_ms - 51.0).abs() < 1e-9 && (done.p99_ms - 100.0).abs() < 1e-9);
+        let result = LoadResult::from_latencies(latencies, 3, Duration::from_secs(2));
+        assert_eq!((result.operations, result.failed), (100, 3));
+        assert!((result.per_second() - 50.0).abs() < 1e-9);
+        assert!((result.p50_ms - 51.0).abs() < 1e-9 && (result.p99_ms - 100.0).abs() < 1e-9);
     }
 
     #[test]
@@ -282,9 +286,9 @@ mod tests {
             root: "bench",
             count: 250,
         };
-        let mut all: Vec<String> = (0..500).map(|number| paths.path(number)).collect();
-        all.sort();
-        all.dedup();
-        assert_eq!(all.len(), 250);
+        let mut distinct_paths: Vec<String> = (0..500).map(|number| paths.path(number)).collect();
+        distinct_paths.sort();
+        distinct_paths.dedup();
+        assert_eq!(distinct_paths.len(), 250);
     }
 }

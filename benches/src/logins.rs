@@ -1,7 +1,7 @@
-//! New connections: bare ones, and those on which a job logs in with its platform's token.
+//! Benchmarks new connections, both without a login and with a job's OIDC login.
 
 use crate::BenchError;
-use crate::load::{Doer, Failure};
+use crate::load::{Operation, OperationError};
 use crate::rows::Bench;
 use crate::table::Table;
 use bytes::Bytes;
@@ -13,26 +13,26 @@ use symbolon_client::tokens::{PlatformToken, Tokens, Wanted};
 use symbolon_client::v1::{self, command_body::Payload};
 use symbolon_client::{Client, Endpoint, Error, Identity, Level, Options};
 use symbolon_crypto::sign::SigningKey;
-use symbolon_logins::testing::PlatformKey;
+use symbolon_logins::testing::IssuerSigningKey;
 
-const URL: &str = "https://platform.invalid";
-/// Connections that are opened at once.
+const ISSUER_URL: &str = "https://platform.invalid";
+/// The number of connections that are opened concurrently.
 const IN_FLIGHT: usize = 16;
 
-/// Opens a connection to each node, and closes them.
+/// An operation that opens a new connection to each node and then closes them all.
 #[derive(Clone)]
-pub(crate) struct Newcomer {
+pub(crate) struct Connector {
     endpoint: Endpoint,
     rosters: Bytes,
-    platform: Option<Arc<dyn Tokens>>,
+    issuer: Option<Arc<dyn Tokens>>,
 }
 
-impl Newcomer {
-    pub(crate) async fn once(&self) -> Result<(), Failure> {
-        let identity = match &self.platform {
-            Some(platform) => Identity::of_job(Arc::clone(platform), &mut rand::rng()).map_err(Error::from)?,
+impl Connector {
+    pub(crate) async fn connect_once(&self) -> Result<(), OperationError> {
+        let identity = match &self.issuer {
+            Some(issuer) => Identity::of_job(Arc::clone(issuer), &mut rand::rng()).map_err(Error::from)?,
             None => Identity::generate("spiffe://bench/stranger", &mut rand::rng())
-                .map_err(|bad| Error::new(symbolon_client::Code::BadPath, bad.to_string()))?,
+                .map_err(|error| Error::new(symbolon_client::Code::BadPath, error.to_string()))?,
         };
         let endpoint = self.endpoint.clone();
         let rosters = Some(self.rosters.clone());
@@ -41,8 +41,8 @@ impl Newcomer {
     }
 }
 
-/// A platform that signs tokens in this process.
-struct Platform(PlatformKey);
+/// A fake OIDC issuer that signs tokens in this process.
+struct Platform(IssuerSigningKey);
 
 impl fmt::Debug for Platform {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -51,11 +51,11 @@ impl fmt::Debug for Platform {
 }
 
 impl Tokens for Platform {
-    fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
+    fn token<'a>(&'a self, request: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let token = self.0.token(&format!(
-            r#"{{"iss":"{URL}","aud":"{}","sub":"bench","iat":{now_s},"exp":{}}}"#,
-            wanted.audience,
+            r#"{{"iss":"{ISSUER_URL}","aud":"{}","sub":"bench","iat":{now_s},"exp":{}}}"#,
+            request.audience,
             now_s + 300
         ));
         Box::pin(std::future::ready(Ok(PlatformToken::new(&token))))
@@ -67,33 +67,35 @@ impl Tokens for Platform {
 }
 
 impl Bench<'_> {
-    /// Bare connections, and logins on new ones.
+    /// Measures new connections with and without an OIDC login, and prints the results.
     pub(crate) async fn logins(&mut self) -> Result<(), BenchError> {
-        let key = PlatformKey::new("bench", SigningKey::generate(&mut rand::rng()));
+        let key = IssuerSigningKey::new("bench", SigningKey::generate(&mut rand::rng()));
         let issuer = Payload::SetIssuer(v1::SetIssuer {
             id: Bytes::from_static(&[7; 16]),
             name: "bench".to_owned(),
-            url: URL.to_owned(),
-            keys: vec![key.public()],
+            url: ISSUER_URL.to_owned(),
+            keys: vec![key.public_key()],
             who: vec!["sub".to_owned()],
             ..v1::SetIssuer::default()
         });
         let mut command = self.operator.build_command(issuer, Options::default().command_life);
         self.operator.sign_command(&mut command)?;
         self.operator.submit_signed(command, Level::Committed).await?;
-        let newcomer = |platform| {
-            Ok::<_, Error>(Doer::Newcomer(Newcomer {
+
+        let connect_operation = |issuer| {
+            Ok::<_, Error>(Operation::Connect(Connector {
                 endpoint: Endpoint::parse(self.cluster.endpoint())?,
                 rosters: self.operator.rosters(),
-                platform,
+                issuer,
             }))
         };
-        let bare = newcomer(None)?;
-        let job = newcomer(Some(Arc::new(Platform(key))))?;
+        let without_login = connect_operation(None)?;
+        let with_login = connect_operation(Some(Arc::new(Platform(key))))?;
         let mut table = Table::new();
-        self.row(&mut table, "connect to the nodes", IN_FLIGHT, vec![bare])
+        self.measure_row(&mut table, "connect to the nodes", IN_FLIGHT, vec![without_login])
             .await?;
-        self.row(&mut table, "connect and log in", IN_FLIGHT, vec![job]).await?;
+        self.measure_row(&mut table, "connect and log in", IN_FLIGHT, vec![with_login])
+            .await?;
         table.print();
         Ok(())
     }

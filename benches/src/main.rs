@@ -1,10 +1,11 @@
-//! The load driver behind `make bench`: a real cluster of three processes and one client process on the same machine,
-//! compared with three members of etcd, which run in turn with it.
+//! The load driver behind `make bench`. It runs a real cluster of three processes and one client process on the same
+//! machine. For comparison, it runs the same writes against three etcd members, alternating between the two.
 //!
-//! It runs closed loops of reads and writes with fixed numbers in flight. For each it prints operations per second,
-//! latency, CPU-µs per operation for all nodes together and for the client, instructions where they are counted, and
-//! syncs per operation; at the end, memory per node and bytes on disk per secret. Absolute figures depend on the
-//! machine; compare only runs taken in turn.
+//! It runs closed loops of reads and writes with fixed numbers of operations in flight. For each loop it prints the
+//! operations per second, the latency, the CPU-µs per operation for all nodes together and for the client, the
+//! instructions if they can be counted, and the syncs per operation. At the end it prints the memory per node and the
+//! bytes on disk per secret. Absolute figures depend on the machine, so compare only runs that were taken in
+//! alternation.
 #![forbid(unsafe_code)]
 
 mod etcd;
@@ -141,10 +142,10 @@ fn main() -> ExitCode {
         .worker_threads(2)
         .enable_all()
         .build();
-    let ran = runtime
+    let result = runtime
         .map_err(BenchError::from)
         .and_then(|runtime| runtime.block_on(run(&cli)));
-    match ran {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("error: {failure}");
@@ -156,42 +157,42 @@ fn main() -> ExitCode {
 async fn run(cli: &Cli) -> Result<(), BenchError> {
     let mut bench = Bench::start(cli).await?;
     bench.base().await?;
-    let chosen = |rows: Rows| cli.rows.contains(&rows);
-    if chosen(Rows::Clients) {
+    let is_selected = |rows: Rows| cli.rows.contains(&rows);
+    if is_selected(Rows::Clients) {
         bench.clients().await?;
     }
-    if chosen(Rows::Open) {
+    if is_selected(Rows::Open) {
         bench.open_loop().await?;
     }
-    if chosen(Rows::Dealers) {
+    if is_selected(Rows::Dealers) {
         bench.dealers().await?;
     }
-    if chosen(Rows::Logins) {
+    if is_selected(Rows::Logins) {
         bench.logins().await?;
     }
-    if chosen(Rows::Leases) {
+    if is_selected(Rows::Leases) {
         bench.leases().await?;
     }
-    if chosen(Rows::Waiting) {
+    if is_selected(Rows::Waiting) {
         bench.waiting().await?;
     }
-    if chosen(Rows::Scale) {
+    if is_selected(Rows::Scale) {
         bench.scale().await?;
     }
-    if chosen(Rows::Failover) {
+    if is_selected(Rows::Failover) {
         bench.failover().await?;
     }
-    if chosen(Rows::Soak) {
+    if is_selected(Rows::Soak) {
         bench.soak().await?;
     }
-    bench.end_of_load()?;
-    if chosen(Rows::Buffered) {
+    bench.print_resource_usage()?;
+    if is_selected(Rows::Buffered) {
         bench.buffered().await?;
     }
     bench.stop().await
 }
 
-/// Options of every write.
+/// Returns the options that the benchmarks use for every write.
 fn put_options() -> PutOptions {
     PutOptions::default()
 }

@@ -1,38 +1,39 @@
-//! How long clients are not served after the leader is killed or all nodes restart. Also reads with buffered audit,
-//! reads at a fixed rate, and memory under a long load.
+//! Measures how long the cluster is unavailable after the leader is killed or all nodes restart. Also measures reads
+//! with buffered audit, reads at a fixed rate, and memory use under a long load.
 
-use crate::load::{Doer, Kind};
+use crate::load::{Kind, Operation};
 use crate::measure;
 use crate::rows::Bench;
 use crate::{BenchError, put_options};
 use std::time::{Duration, Instant};
 
-/// A node that is not back within this time is a failure, not a figure.
-const BACK_WITHIN: Duration = Duration::from_secs(120);
-/// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(5);
+/// How long a node may take to recover before the benchmark fails.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The delay between two attempts of a request during an outage.
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 impl Bench<'_> {
     /// Kills the leader repeatedly, and measures the time from the kill to the next acknowledged write. The client
-    /// writes at once and retries until it succeeds, as a real client does.
+    /// writes immediately and retries until it succeeds, as a real client does.
     pub(crate) async fn failover(&mut self) -> Result<(), BenchError> {
         let rounds = self.cli.kills;
-        let mut took = Vec::with_capacity(rounds);
+        let mut durations = Vec::with_capacity(rounds);
         for round in 0..rounds {
             let leader = self.cluster.leader(&self.operator).await?;
             eprintln!("killing the leader, {} of {rounds} …", round + 1);
             self.cluster.kill(leader)?;
-            let begun = Instant::now();
+            let start = Instant::now();
             while let Err(error) = self.client.put("failover/key", &self.value, put_options()).await {
-                if begun.elapsed() > BACK_WITHIN {
+                if start.elapsed() > RECOVERY_TIMEOUT {
                     return Err(error.into());
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
-            eprintln!("… written again after {:.2} s", begun.elapsed().as_secs_f64());
-            took.push(begun.elapsed());
+            eprintln!("… written again after {:.2} s", start.elapsed().as_secs_f64());
+            durations.push(start.elapsed());
+
             self.cluster.start(leader)?;
-            self.cluster.wait_ready(BACK_WITHIN).await?;
+            self.cluster.wait_ready(RECOVERY_TIMEOUT).await?;
             // All three nodes take part again before the next kill.
             self.client
                 .put(
@@ -45,9 +46,10 @@ impl Bench<'_> {
                 )
                 .await?;
         }
-        took.sort_unstable();
-        let median = took.get(took.len() / 2);
-        let worst = took.last();
+
+        durations.sort_unstable();
+        let median = durations.get(durations.len() / 2);
+        let worst = durations.last();
         if let (Some(median), Some(worst)) = (median, worst) {
             println!(
                 "leader killed to next acknowledged write: {:.2} s in the middle, {:.2} s at worst of {rounds}",
@@ -58,28 +60,28 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Kills and restarts all nodes; returns the time from the start of the processes to the first value read.
+    /// Kills and restarts all nodes. Returns the time from the start of the processes to the first successful read.
     pub(crate) async fn restart(&mut self) -> Result<Duration, BenchError> {
         for node in self.cluster.nodes() {
             self.cluster.kill(node)?;
         }
-        let begun = Instant::now();
+        let start = Instant::now();
         for node in self.cluster.nodes() {
             self.cluster.start(node)?;
         }
         let path = self.paths.path(0);
         while let Err(error) = self.client.get(&path, None, "bench").await {
-            if begun.elapsed() > BACK_WITHIN {
+            if start.elapsed() > RECOVERY_TIMEOUT {
                 return Err(error.into());
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        let took = begun.elapsed();
-        self.cluster.wait_ready(BACK_WITHIN).await?;
-        Ok(took)
+        let elapsed = start.elapsed();
+        self.cluster.wait_ready(RECOVERY_TIMEOUT).await?;
+        Ok(elapsed)
     }
 
-    /// One read at a time, from nodes that answer before their audit record is synced.
+    /// Measures sequential reads with buffered audit, where nodes respond before their audit record is synced.
     pub(crate) async fn buffered(&mut self) -> Result<(), BenchError> {
         self.cluster.stop_all().await?;
         for node in self.cluster.nodes() {
@@ -87,83 +89,90 @@ impl Bench<'_> {
             let text = std::fs::read_to_string(&config)?;
             std::fs::write(&config, text.replace("audit = \"durable\"", "audit = \"buffered\""))?;
         }
-        self.cluster.start_all(BACK_WITHIN).await?;
+        self.cluster.start_all(RECOVERY_TIMEOUT).await?;
         let mut table = crate::table::Table::new();
-        let doers = vec![self.doer(Kind::Read)];
-        self.row(&mut table, "read, buffered audit", 1, doers).await?;
+        let operations = vec![self.operation(Kind::Read)];
+        self.measure_row(&mut table, "read, buffered audit", 1, operations)
+            .await?;
         table.print();
         Ok(())
     }
 
-    /// Reads and writes for minutes, and prints the memory of the largest node after each.
+    /// Runs reads and writes for many minutes, and prints the memory of the largest node after each minute.
     pub(crate) async fn soak(&mut self) -> Result<(), BenchError> {
         for minute in 0..self.cli.soak_minutes {
-            let doers = vec![self.doer(Kind::Read), self.doer(Kind::Write)];
+            let operations = vec![self.operation(Kind::Read), self.operation(Kind::Write)];
             let load = crate::load::Load {
-                doers,
+                operations,
                 in_flight: 32,
                 seconds: 60,
                 value: self.value.clone(),
             };
-            let done = load.run().await?;
-            let memory = measure::largest(&mut self.cluster)?;
-            let told = self.told().await?;
+            let result = load.run().await?;
+            let memory = measure::max_resident_kib(&mut self.cluster)?;
+            let metrics = self.fetch_metrics().await?;
             println!(
                 "minute {:>3}: {:>6.0} operations/s, largest node {} MiB; memtables {}, blocks {}, index and filter of files {}",
                 minute + 1,
-                done.per_second(),
+                result.per_second(),
                 memory / 1024,
-                most(&told, "symbolon_store_memtable_bytes")? >> 20,
-                most(&told, "symbolon_store_cache_bytes")? >> 20,
-                most(&told, "symbolon_store_reader_bytes")? >> 20,
+                max_metric(&metrics, "symbolon_store_memtable_bytes")? >> 20,
+                max_metric(&metrics, "symbolon_store_cache_bytes")? >> 20,
+                max_metric(&metrics, "symbolon_store_reader_bytes")? >> 20,
             );
         }
         Ok(())
     }
 
-    /// The metrics of each node.
-    async fn told(&self) -> Result<Vec<String>, BenchError> {
-        let mut told = Vec::new();
+    /// Fetches the `/metrics` page of each node.
+    async fn fetch_metrics(&self) -> Result<Vec<String>, BenchError> {
+        let mut pages = Vec::new();
         for node in self.cluster.nodes() {
-            told.push(self.cluster.http(node, "/metrics").await?.body);
+            pages.push(self.cluster.http(node, "/metrics").await?.body);
         }
-        Ok(told)
+        Ok(pages)
     }
 
-    /// Reads at a fixed rate, by many connected clients in turn, without waiting for earlier answers.
+    /// Measures reads that many connected clients send in turn at a fixed rate, without waiting for earlier responses.
     pub(crate) async fn open_loop(&mut self) -> Result<(), BenchError> {
-        let clients = self.connected(self.cli.agents).await?;
-        let doers = clients
+        let clients = self.connect_clients(self.cli.agents).await?;
+        let operations = clients
             .into_iter()
-            .map(|client| Doer::Symbolon {
+            .map(|client| Operation::Symbolon {
                 client,
                 kind: Kind::Read,
                 paths: self.paths,
             })
             .collect();
         let load = crate::load::OpenLoad {
-            doers,
+            operations,
             per_second: self.cli.rate,
             seconds: self.cli.seconds.max(5),
         };
         eprintln!("{} reads a second from {} clients …", self.cli.rate, self.cli.agents);
         // Every client reads once before the measurement.
         load.warm_up(&self.value).await?;
-        let done = load.run(&self.value).await?;
+        let result = load.run(&self.value).await?;
         println!(
             "open loop, {} reads/s from {} connected agents: p50 {:.2} ms, p99 {:.2} ms, worst {:.2} ms, {} failed of {}",
-            self.cli.rate, self.cli.agents, done.p50_ms, done.p99_ms, done.worst_ms, done.failed, done.operations
+            self.cli.rate,
+            self.cli.agents,
+            result.p50_ms,
+            result.p99_ms,
+            result.worst_ms,
+            result.failed,
+            result.operations
         );
         Ok(())
     }
 }
 
-/// The greatest value of a metric among all nodes.
-fn most(told: &[String], metric: &str) -> Result<u64, BenchError> {
-    let value = |of: &String| {
-        of.lines()
+/// Returns the largest value of `metric` on the nodes' metrics pages.
+fn max_metric(pages: &[String], metric: &str) -> Result<u64, BenchError> {
+    let value = |page: &String| {
+        page.lines()
             .find_map(|line| line.strip_prefix(metric)?.trim().parse::<u64>().ok())
             .ok_or_else(|| BenchError::Metric(metric.to_owned()))
     };
-    told.iter().try_fold(0, |most, of| Ok(value(of)?.max(most)))
+    pages.iter().try_fold(0, |largest, page| Ok(value(page)?.max(largest)))
 }

@@ -1,10 +1,10 @@
-//! What is measured, row by row.
+//! Sets up the cluster and runs the read and write benchmarks. Each measurement becomes one row of a result table.
 
 use crate::etcd::{self, Etcd};
 use crate::instructions;
-use crate::load::{self, Doer, Done, Kind, Load, Paths};
+use crate::load::{self, Kind, Load, LoadResult, Operation, Paths};
 use crate::measure::{self, Usage};
-use crate::plot::Figures;
+use crate::plot::Plot;
 use crate::table::Table;
 use crate::{BenchError, Cli, Rows, put_options};
 use bytes::Bytes;
@@ -14,64 +14,67 @@ use symbolon_devcluster::{AgentSpec, Cluster, Spec};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-/// Operations in flight, for rows that vary something else.
+/// The number of operations in flight, for benchmarks that vary another parameter.
 const IN_FLIGHT: usize = 64;
-/// Connections to etcd: several, like its own benchmark tool.
+/// The number of connections to etcd. etcd's own benchmark tool also uses several.
 const ETCD_CONNECTIONS: usize = 8;
 
-/// A running cluster, and the figures so far.
+/// The state of a benchmark run: a running cluster, its clients, and the results so far.
 pub(crate) struct Bench<'a> {
     pub(crate) cli: &'a Cli,
-    folder: TempDir,
+    directory: TempDir,
     pub(crate) cluster: Cluster,
     pub(crate) operator: Client,
     pub(crate) client: Client,
     pub(crate) value: Bytes,
     pub(crate) paths: Paths,
-    /// Clients with identities of their own, kept connected.
+    /// Additional clients, each with its own identity. They stay connected between benchmarks.
     clients: Vec<Client>,
-    /// Resident memory of the largest idle node, KiB.
+    /// The resident memory of the largest node while the cluster was idle, in KiB.
     idle_kib: u64,
-    /// Bytes on disk per secret and node.
-    disk: u64,
-    counts: bool,
-    /// Figures for the comparison: in flight, our writes and etcd's puts per second.
-    ratios: Vec<(usize, f64, f64)>,
+    /// The bytes on disk per secret and node.
+    disk_bytes_per_secret: u64,
+    can_count_instructions: bool,
+    /// The throughput comparison with etcd. Each entry holds the number of operations in flight, Symbolon's writes per
+    /// second and etcd's puts per second.
+    etcd_comparison: Vec<(usize, f64, f64)>,
 }
 
 impl<'a> Bench<'a> {
     pub(crate) async fn start(cli: &'a Cli) -> Result<Self, BenchError> {
-        let folder = tempfile::Builder::new().prefix("symbolon-bench").tempdir()?;
+        let directory = tempfile::Builder::new().prefix("symbolon-bench").tempdir()?;
         eprintln!("starting three nodes with three SoftHSM tokens …");
         let spec = Spec {
             log_level: "warn",
             ..Spec::default()
         };
-        let mut cluster = Cluster::create(folder.path().join("cluster"), spec).await?;
+        let mut cluster = Cluster::create(directory.path().join("cluster"), spec).await?;
         cluster.start_all(Duration::from_secs(30)).await?;
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let idle_kib = measure::largest(&mut cluster)?;
+        let idle_kib = measure::max_resident_kib(&mut cluster)?;
 
         let operator = cluster.operator().await?;
-        let all = v1::PolicySource {
+        let policy = v1::PolicySource {
             name: "bench.cedar".to_owned(),
             text: "@id(\"bench\") permit(principal, action, resource);\n\
                    @id(\"jobs\") permit(principal is Job in Group::\"bench:sub=bench\", action, resource);"
                 .to_owned(),
         };
-        operator.set_policies(None, vec![all]).await?;
-        let agent = cluster.agent(&operator, AgentSpec::new("bench", &["benches"])).await?;
+        operator.set_policies(None, vec![policy]).await?;
+        let agent = cluster
+            .register_agent(&operator, AgentSpec::new("bench", &["benches"]))
+            .await?;
         let client = cluster.client(agent, Options::default()).await?;
-        let counts = match instructions::supported() {
+        let can_count_instructions = match instructions::check_support() {
             Ok(()) => true,
-            Err(why) => {
-                eprintln!("no instructions per operation: {why}");
+            Err(reason) => {
+                eprintln!("no instructions per operation: {reason}");
                 false
             }
         };
         let mut bench = Self {
             cli,
-            folder,
+            directory,
             cluster,
             operator,
             client,
@@ -82,9 +85,9 @@ impl<'a> Bench<'a> {
             },
             clients: Vec::new(),
             idle_kib,
-            disk: 0,
-            counts,
-            ratios: Vec::new(),
+            disk_bytes_per_secret: 0,
+            can_count_instructions,
+            etcd_comparison: Vec::new(),
         };
         bench.fill().await?;
         Ok(bench)
@@ -92,92 +95,98 @@ impl<'a> Bench<'a> {
 
     async fn fill(&mut self) -> Result<(), BenchError> {
         eprintln!("writing {} secrets of {} bytes …", self.paths.count, self.value.len());
-        let empty = measure::disk(&self.cluster)?;
+        let bytes_before = measure::disk_bytes(&self.cluster)?;
         load::fill(&self.client, self.paths, 0, &self.value).await?;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let filled = measure::disk(&self.cluster)?;
-        self.disk = filled.saturating_sub(empty) / (3 * self.paths.count as u64);
+        let bytes_after = measure::disk_bytes(&self.cluster)?;
+        self.disk_bytes_per_secret = bytes_after.saturating_sub(bytes_before) / (3 * self.paths.count as u64);
         Ok(())
     }
 
-    pub(crate) fn doer(&self, kind: Kind) -> Doer {
-        Doer::Symbolon {
+    pub(crate) fn operation(&self, kind: Kind) -> Operation {
+        Operation::Symbolon {
             client: self.client.clone(),
             kind,
             paths: self.paths,
         }
     }
 
-    /// Runs one load on our cluster and adds its row.
-    pub(crate) async fn row(
+    /// Runs one load on the Symbolon cluster, and adds the result to `table` as a row.
+    pub(crate) async fn measure_row(
         &mut self,
         table: &mut Table,
         name: &str,
         in_flight: usize,
-        doers: Vec<Doer>,
-    ) -> Result<Done, BenchError> {
+        operations: Vec<Operation>,
+    ) -> Result<LoadResult, BenchError> {
         eprintln!("{name} at {in_flight} …");
         let load = Load {
-            doers,
+            operations,
             in_flight,
             seconds: self.cli.seconds,
             value: self.value.clone(),
         };
         let before = Usage::now(&mut self.cluster, &self.operator).await?;
-        let counter = match self.counts {
+        let counter = match self.can_count_instructions {
             true => instructions::Counter::start(&measure::pids(&mut self.cluster)?),
             false => None,
         };
-        let done = load.run().await?;
-        let counted = counter.and_then(instructions::Counter::stop);
-        let mut used = Usage::now(&mut self.cluster, &self.operator).await?.since(&before);
-        used.instructions = counted;
-        table.add(name, in_flight, &done, &used);
-        Ok(done)
+        let result = load.run().await?;
+        let instruction_count = counter.and_then(instructions::Counter::stop);
+        let mut usage = Usage::now(&mut self.cluster, &self.operator).await?.since(&before);
+        usage.instructions = instruction_count;
+        table.add(name, in_flight, &result, &usage);
+        Ok(result)
     }
 
-    /// Reads and writes at each number in flight; writes alternate with puts to etcd.
+    /// Runs the base benchmark: reads and writes at each configured concurrency. The writes alternate with puts to
+    /// etcd.
     pub(crate) async fn base(&mut self) -> Result<(), BenchError> {
-        let etcd = self.etcd().await?;
+        let etcd = self.start_etcd().await?;
         let mut table = Table::new();
-        let mut figures = Figures::default();
+        let mut plot = Plot::default();
         for &in_flight in &self.cli.in_flight {
-            let doers = vec![self.doer(Kind::Read)];
-            let done = self.row(&mut table, "read", in_flight, doers).await?;
-            figures.add("read", in_flight, &done);
+            let operations = vec![self.operation(Kind::Read)];
+            let result = self.measure_row(&mut table, "read", in_flight, operations).await?;
+            plot.add("read", in_flight, &result);
         }
         for &in_flight in &self.cli.in_flight {
-            let doers = vec![self.doer(Kind::Write)];
-            let ours = self.row(&mut table, "write", in_flight, doers).await?;
-            figures.add("write", in_flight, &ours);
+            let operations = vec![self.operation(Kind::Write)];
+            let symbolon_result = self.measure_row(&mut table, "write", in_flight, operations).await?;
+            plot.add("write", in_flight, &symbolon_result);
             if let Some(etcd) = &etcd {
-                let theirs = self.put(&mut table, etcd, in_flight).await?;
-                figures.add("etcd put", in_flight, &theirs);
-                self.ratios.push((in_flight, ours.per_second(), theirs.per_second()));
+                let etcd_result = self.measure_etcd_puts(&mut table, etcd, in_flight).await?;
+                plot.add("etcd put", in_flight, &etcd_result);
+                self.etcd_comparison
+                    .push((in_flight, symbolon_result.per_second(), etcd_result.per_second()));
             }
         }
+
         table.print();
         if let Some(file) = &self.cli.plot {
-            figures.draw(file)?;
+            plot.draw(file)?;
             println!("plot: {}", file.display());
         }
         println!(
             "CPU-µs: all three nodes together, and the client, an operation. Syncs: all three nodes together, an operation."
         );
-        for (in_flight, ours, theirs) in &self.ratios {
+        for (in_flight, symbolon_rate, etcd_rate) in &self.etcd_comparison {
             println!(
                 "writes against etcd's puts at {in_flight:>4} in flight: {:.2}",
-                ours / theirs.max(1e-9)
+                symbolon_rate / etcd_rate.max(1e-9)
             );
         }
         if let Some(etcd) = &etcd {
-            println!("largest etcd member after the load  {} MiB", etcd.memory()? / 1024);
+            println!(
+                "largest etcd member after the load  {} MiB",
+                etcd.max_resident_kib()? / 1024
+            );
         }
         Ok(())
     }
 
-    /// Starts etcd's members, if they are requested and etcd is installed.
-    async fn etcd(&self) -> Result<Option<Etcd>, BenchError> {
+    /// Starts an etcd cluster. Returns `None` if the comparison was not requested or etcd is not installed.
+    async fn start_etcd(&self) -> Result<Option<Etcd>, BenchError> {
         if !self.cli.rows.contains(&Rows::Etcd) {
             return Ok(None);
         }
@@ -186,73 +195,78 @@ impl<'a> Bench<'a> {
             return Ok(None);
         };
         eprintln!("starting three members of etcd {version} …");
-        Ok(Some(Etcd::start(&self.folder.path().join("etcd")).await?))
+        Ok(Some(Etcd::start(&self.directory.path().join("etcd")).await?))
     }
 
-    async fn put(&self, table: &mut Table, etcd: &Etcd, in_flight: usize) -> Result<Done, BenchError> {
+    async fn measure_etcd_puts(
+        &self,
+        table: &mut Table,
+        etcd: &Etcd,
+        in_flight: usize,
+    ) -> Result<LoadResult, BenchError> {
         eprintln!("etcd put at {in_flight} …");
         let connections = etcd.connections(ETCD_CONNECTIONS.min(in_flight)).await?;
-        let doers = connections.into_iter().map(|connection| Doer::Etcd {
+        let operations = connections.into_iter().map(|connection| Operation::Etcd {
             connection,
             paths: self.paths,
         });
         let load = Load {
-            doers: doers.collect(),
+            operations: operations.collect(),
             in_flight,
             seconds: self.cli.seconds,
             value: self.value.clone(),
         };
-        let before = etcd.used_us()?;
-        let own = measure::own_us()?;
-        let done = load.run().await?;
-        let used = measure::UsageDelta {
-            nodes_us: etcd.used_us()? - before,
-            client_us: measure::own_us()? - own,
+        let etcd_cpu_before = etcd.cpu_us()?;
+        let client_cpu_before = measure::own_cpu_us()?;
+        let result = load.run().await?;
+        let usage = measure::UsageDelta {
+            nodes_us: etcd.cpu_us()? - etcd_cpu_before,
+            client_us: measure::own_cpu_us()? - client_cpu_before,
             syncs: None,
             instructions: None,
         };
-        table.add("etcd put", in_flight, &done, &used);
-        Ok(done)
+        table.add("etcd put", in_flight, &result, &usage);
+        Ok(result)
     }
 
     /// Returns `count` clients, each with its own identity and connections.
-    pub(crate) async fn connected(&mut self, count: usize) -> Result<Vec<Client>, BenchError> {
+    pub(crate) async fn connect_clients(&mut self, count: usize) -> Result<Vec<Client>, BenchError> {
         if self.clients.len() < count {
             eprintln!("connecting {count} clients …");
         }
         while self.clients.len() < count {
             let name = format!("client-{}", self.clients.len());
             let agent = AgentSpec::new(&name, &["benches"]);
-            let agent = self.cluster.agent(&self.operator, agent).await?;
+            let agent = self.cluster.register_agent(&self.operator, agent).await?;
             self.clients.push(self.cluster.client(agent, Options::default()).await?);
         }
         Ok(self.clients.iter().take(count).cloned().collect())
     }
 
-    /// Many clients with one operation in flight each.
+    /// Measures reads and writes from many clients, each with one operation in flight.
     pub(crate) async fn clients(&mut self) -> Result<(), BenchError> {
         let mut table = Table::new();
         let mut counts = self.cli.clients.clone();
         counts.sort_unstable();
         for count in counts {
-            let clients = self.connected(count).await?;
+            let clients = self.connect_clients(count).await?;
             for kind in [Kind::Read, Kind::Write] {
                 let paths = self.paths;
-                let doers = clients.iter().map(|client| Doer::Symbolon {
+                let operations = clients.iter().map(|client| Operation::Symbolon {
                     client: client.clone(),
                     kind,
                     paths,
                 });
-                let doers = doers.collect();
+                let operations = operations.collect();
                 let name = format!("{kind}, {count} clients");
-                self.row(&mut table, &name, count, doers).await?;
+                self.measure_row(&mut table, &name, count, operations).await?;
             }
         }
         table.print();
         Ok(())
     }
 
-    /// Reads of secrets by as many authors, each with its own sealing session.
+    /// Measures reads of secrets that were each written by a different author, with its own sealing session.
     pub(crate) async fn dealers(&mut self) -> Result<(), BenchError> {
         let count = self.cli.dealers;
         if count == 0 {
@@ -266,32 +280,33 @@ impl<'a> Bench<'a> {
                 let name = format!("dealer-{number}");
                 let agent = self
                     .cluster
-                    .agent(&self.operator, AgentSpec::new(&name, &["benches"]))
+                    .register_agent(&self.operator, AgentSpec::new(&name, &["benches"]))
                     .await?;
                 let client = self.cluster.client(agent, Options::default()).await?;
                 let path = paths.path(number);
                 let value = self.value.clone();
                 authors.spawn(async move { client.put(&path, &value, put_options()).await });
             }
-            while let Some(done) = authors.join_next().await {
-                done??;
+            while let Some(result) = authors.join_next().await {
+                result??;
             }
         }
+
         let mut table = Table::new();
         for &in_flight in &self.cli.in_flight {
-            let doer = Doer::Symbolon {
+            let operation = Operation::Symbolon {
                 client: self.client.clone(),
                 kind: Kind::Read,
                 paths,
             };
             let name = format!("read, {count} authors");
-            self.row(&mut table, &name, in_flight, vec![doer]).await?;
+            self.measure_row(&mut table, &name, in_flight, vec![operation]).await?;
         }
         table.print();
         Ok(())
     }
 
-    /// Reads and writes with more and more secrets.
+    /// Measures reads, writes and restarts with a growing number of stored secrets.
     pub(crate) async fn scale(&mut self) -> Result<(), BenchError> {
         let mut table = Table::new();
         let mut lines = Vec::new();
@@ -304,15 +319,15 @@ impl<'a> Bench<'a> {
                 self.paths.count = count;
                 load::fill(&self.client, self.paths, first, &self.value).await?;
             }
-            // A smaller number than there are already cannot be measured any more.
+            // Secrets are never removed, so a count below the current one cannot be measured.
             let count = self.paths.count;
             for kind in [Kind::Read, Kind::Write] {
                 let name = format!("{kind}, {count} secrets");
-                let doers = vec![self.doer(kind)];
-                self.row(&mut table, &name, IN_FLIGHT, doers).await?;
+                let operations = vec![self.operation(kind)];
+                self.measure_row(&mut table, &name, IN_FLIGHT, operations).await?;
             }
-            let memory = measure::largest(&mut self.cluster)?;
-            let disk = measure::disk(&self.cluster)? / 3;
+            let memory = measure::max_resident_kib(&mut self.cluster)?;
+            let disk = measure::disk_bytes(&self.cluster)? / 3;
             let restart = self.restart().await?;
             lines.push(format!(
                 "at {count} secrets: {} MiB a node, {} MiB on disk, all nodes killed and started to the first value {:.2} s",
@@ -326,11 +341,14 @@ impl<'a> Bench<'a> {
         Ok(())
     }
 
-    pub(crate) fn end_of_load(&mut self) -> Result<(), BenchError> {
-        let after = measure::largest(&mut self.cluster)?;
+    pub(crate) fn print_resource_usage(&mut self) -> Result<(), BenchError> {
+        let after = measure::max_resident_kib(&mut self.cluster)?;
         println!("idle node            {} MiB", self.idle_kib / 1024);
         println!("node after the load  {} MiB", after / 1024);
-        println!("disk per secret      {} bytes a node, log included", self.disk);
+        println!(
+            "disk per secret      {} bytes a node, log included",
+            self.disk_bytes_per_secret
+        );
         Ok(())
     }
 

@@ -1,9 +1,9 @@
 //! Prints the results as a table.
 
-use crate::load::Done;
+use crate::load::LoadResult;
 use crate::measure::UsageDelta;
 
-/// Rows of one table.
+/// A table of benchmark results, with one row for each load.
 pub(crate) struct Table(comfy_table::Table);
 
 impl Table {
@@ -25,25 +25,26 @@ impl Table {
         Self(table)
     }
 
-    /// One row; what was not counted shows as a dash.
-    pub(crate) fn add(&mut self, operation: &str, in_flight: usize, done: &Done, used: &UsageDelta) {
-        let each = |total: f64| total / done.operations.max(1) as f64;
+    /// Adds the row for one load. Values that were not counted are shown as a dash.
+    pub(crate) fn add(&mut self, operation: &str, in_flight: usize, result: &LoadResult, usage: &UsageDelta) {
+        let per_operation = |total: f64| total / result.operations.max(1) as f64;
         let dash = || "–".to_owned();
-        let counted = used
+        let instructions = usage
             .instructions
-            .map(|count| format!("{:.1}", each(count as f64) / 1000.0));
+            .map(|count| format!("{:.1}", per_operation(count as f64) / 1000.0));
         self.0.add_row([
             operation.to_owned(),
             in_flight.to_string(),
-            format!("{:.0}", done.per_second()),
-            format!("{:.2}", done.p50_ms),
-            format!("{:.2}", done.p99_ms),
-            format!("{:.1}", each(used.nodes_us)),
-            format!("{:.1}", each(used.client_us)),
-            counted.unwrap_or_else(dash),
-            used.syncs
-                .map_or_else(dash, |syncs| format!("{:.2}", each(syncs as f64))),
-            done.failed.to_string(),
+            format!("{:.0}", result.per_second()),
+            format!("{:.2}", result.p50_ms),
+            format!("{:.2}", result.p99_ms),
+            format!("{:.1}", per_operation(usage.nodes_us)),
+            format!("{:.1}", per_operation(usage.client_us)),
+            instructions.unwrap_or_else(dash),
+            usage
+                .syncs
+                .map_or_else(dash, |syncs| format!("{:.2}", per_operation(syncs as f64))),
+            result.failed.to_string(),
         ]);
     }
 

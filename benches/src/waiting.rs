@@ -1,4 +1,4 @@
-//! Reads beside programs that wait for approvals, and beside an agent that tries many paths.
+//! Benchmarks reads while other programs wait for approvals, and while one agent requests many paths.
 
 use crate::BenchError;
 use crate::load::Kind;
@@ -12,28 +12,33 @@ use symbolon_devcluster::AgentSpec;
 use tokio::task::JoinSet;
 
 const PATHS: usize = 10_000;
-/// As `--wait` does.
-const AGAIN: Duration = Duration::from_secs(60);
+/// The longest time before a waiting client repeats its request, as with `--wait`.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-async fn ask(client: &Client, number: usize) -> Result<(), Error> {
+/// Requests a secret that needs an approval. A missing approval does not count as an error.
+async fn request_guarded_secret(client: &Client, number: usize) -> Result<(), Error> {
     match client.get(&format!("guarded/{number}"), None, "bench").await {
         Err(error) if error.code == Code::ApprovalMissing => Ok(()),
         other => other.map(drop),
     }
 }
 
-async fn wait(client: Client) -> Result<(), Error> {
+async fn wait_for_approval(client: Client) -> Result<(), Error> {
     let mut rights = client.rights().await;
     loop {
-        ask(&client, 0).await?;
-        rights.changed(AGAIN).await;
+        request_guarded_secret(&client, 0).await?;
+        rights.changed(RETRY_INTERVAL).await;
     }
 }
 
 impl Bench<'_> {
-    /// A person who approves: the operator owns all agents here.
-    async fn lead(&self) -> Result<Client, BenchError> {
-        let identity = self.cluster.person(&self.operator, AgentSpec::new("lead", &[])).await?;
+    /// Registers a person as approver and returns their client. The operator does not approve, because it owns all
+    /// agents here.
+    async fn register_approver(&self) -> Result<Client, BenchError> {
+        let identity = self
+            .cluster
+            .register_person(&self.operator, AgentSpec::new("lead", &[]))
+            .await?;
         Ok(self.cluster.client(identity, Options::default()).await?)
     }
 
@@ -44,46 +49,56 @@ impl Bench<'_> {
             text: r#"forbid(principal, action == Action::"read", resource in Folder::"guarded") unless { context.approvals >= 1 };"#.to_owned(),
         });
         self.operator.set_policies(None, sources).await?;
-        let clients = self.connected(self.cli.agents + 1).await?;
+        let clients = self.connect_clients(self.cli.agents + 1).await?;
         let Some((flooder, clients)) = clients.split_first() else {
             return Ok(());
         };
+
         let mut table = Table::new();
         let mut waiting = JoinSet::new();
-        self.row(&mut table, "read, nobody waits", 1, vec![self.doer(Kind::Read)])
+        self.measure_row(&mut table, "read, nobody waits", 1, vec![self.operation(Kind::Read)])
             .await?;
         for client in clients {
-            ask(client, 0).await?;
-            waiting.spawn(wait(client.clone()));
+            request_guarded_secret(client, 0).await?;
+            waiting.spawn(wait_for_approval(client.clone()));
         }
-        self.row(
+        self.measure_row(
             &mut table,
             &format!("read, {} wait", clients.len()),
             1,
-            vec![self.doer(Kind::Read)],
+            vec![self.operation(Kind::Read)],
         )
         .await?;
+
         let flood = async {
             for number in 0..PATHS {
-                ask(flooder, number).await?;
+                request_guarded_secret(flooder, number).await?;
             }
             Ok(())
         };
         let name = format!("read, and one tries {PATHS} paths");
-        tokio::try_join!(flood, self.row(&mut table, &name, 1, vec![self.doer(Kind::Read)]))?;
-        // Only a failure ends a wait.
-        if let Some(ended) = waiting.try_join_next() {
-            ended??;
+        tokio::try_join!(
+            flood,
+            self.measure_row(&mut table, &name, 1, vec![self.operation(Kind::Read)])
+        )?;
+        // A waiting task exits only if it fails.
+        if let Some(result) = waiting.try_join_next() {
+            result??;
         }
         table.print();
-        let lead = self.lead().await?;
-        let begun = Instant::now();
-        let attempts = lead.attempts().await?;
-        let requests = attempts.iter().map(|one| &one.holder).collect::<BTreeSet<_>>().len();
+
+        let approver = self.register_approver().await?;
+        let start = Instant::now();
+        let attempts = approver.attempts().await?;
+        let requests = attempts
+            .iter()
+            .map(|attempt| &attempt.holder)
+            .collect::<BTreeSet<_>>()
+            .len();
         println!(
             "an approver gets {requests} requests with {} paths in {} ms",
             attempts.len(),
-            begun.elapsed().as_millis()
+            start.elapsed().as_millis()
         );
         Ok(())
     }

@@ -242,25 +242,25 @@ mod tests {
     use super::*;
     use clap::CommandFactory;
 
-    /// Finds every verb that runs without a subcommand, with its full name.
-    fn verbs(command: &clap::Command, path: &str, commands: &mut Vec<(String, clap::Command)>) {
+    /// Collects into `commands` every command that can run without a subcommand, together with its full name.
+    fn collect_leaf_commands(command: &clap::Command, path: &str, commands: &mut Vec<(String, clap::Command)>) {
         if !command.is_subcommand_required_set() {
             commands.push((path.to_owned(), command.clone()));
         }
         for child in command.get_subcommands().filter(|child| child.get_name() != "help") {
-            verbs(child, &format!("{path} {}", child.get_name()), commands);
+            collect_leaf_commands(child, &format!("{path} {}", child.get_name()), commands);
         }
     }
 
     #[test]
     fn the_first_page_shows_each_verb_once_in_80_columns() {
-        let all = Arguments::command();
-        let mut verbs: Vec<&str> = all.get_subcommands().map(clap::Command::get_name).collect();
-        let mut shown: Vec<&str> = HELP_GROUPS.iter().flat_map(|(_, verbs)| *verbs).copied().collect();
-        shown.retain(|verb| *verb != "help");
+        let root = Arguments::command();
+        let mut verbs: Vec<&str> = root.get_subcommands().map(clap::Command::get_name).collect();
+        let mut listed_verbs: Vec<&str> = HELP_GROUPS.iter().flat_map(|(_, verbs)| *verbs).copied().collect();
+        listed_verbs.retain(|verb| *verb != "help");
         verbs.sort_unstable();
-        shown.sort_unstable();
-        assert_eq!(shown, verbs);
+        listed_verbs.sort_unstable();
+        assert_eq!(listed_verbs, verbs);
         let page = top_level_help_template();
         assert!(page.lines().all(|line| line.chars().count() <= 80), "{page}");
     }
@@ -273,12 +273,12 @@ mod tests {
     #[test]
     fn the_help_of_each_verb_has_an_example() {
         let mut commands = Vec::new();
-        verbs(&Arguments::command(), "symbolon", &mut commands);
+        collect_leaf_commands(&Arguments::command(), "symbolon", &mut commands);
         assert!(commands.len() > 20);
         for (path, command) in commands {
-            let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let after_help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             assert!(
-                after.starts_with("Example") && after.contains("symbolon "),
+                after_help.starts_with("Example") && after_help.contains("symbolon "),
                 "{path} has no example"
             );
         }
@@ -289,15 +289,15 @@ mod tests {
         let mut commands = Vec::new();
         let mut root = Arguments::command().term_width(100);
         root.build();
-        verbs(&root, "symbolon", &mut commands);
-        let page = |(path, mut command): (String, clap::Command)| {
+        collect_leaf_commands(&root, "symbolon", &mut commands);
+        let render_page = |(path, mut command): (String, clap::Command)| {
             let help = command.render_help().to_string();
             // All verbs have the same settings; only the root's page shows them.
             let (before, rest) = help.split_once("Settings:\n").unwrap_or((&help, ""));
             let after = rest.split_once("\n\n").map_or("", |(_, after)| after);
             format!("━━━ {path}\n{before}{after}\n")
         };
-        let pages: String = commands.into_iter().map(page).collect();
+        let pages: String = commands.into_iter().map(render_page).collect();
         insta::with_settings!({ snapshot_path => "../tests/snapshots" }, {
             insta::assert_snapshot!("help", format!("{}\n{pages}", root.render_help()));
         });

@@ -11,33 +11,37 @@ use symbolon_run::bindings;
 pub fn dotenv(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let parsed = dotenv::parse_with_preset(&text, Vec::new());
-    let references = bindings::of_text(&text, Path::new(".env"));
+    let references = bindings::from_dotenv_text(&text, Path::new(".env"));
     assert!(parsed.is_ok() || references.is_err());
     for variable in parsed.into_iter().flat_map(|(variables, _)| variables) {
-        assert!(text.get(variable.at.clone()).is_some(), "its place is in the text");
+        assert!(
+            text.get(variable.value_range.clone()).is_some(),
+            "its place is in the text"
+        );
         // Windows line endings are read as plain newlines.
         if !variable.value.contains('\r') {
-            let reparsed = dotenv::parse(&dotenv::line(&variable.name, &variable.value));
-            assert!(reparsed.is_ok_and(|reparsed| matches!(reparsed.as_slice(), [one] if one.value == variable.value)));
+            let reparsed = dotenv::parse(&dotenv::format_line(&variable.name, &variable.value));
+            assert!(reparsed.is_ok_and(|reparsed| matches!(reparsed.as_slice(), [reparsed_variable] if reparsed_variable.value == variable.value)));
         }
     }
 }
 
-/// Checks that a forwarded MCP message means the same to an ordinary JSON parser as it did to the rules.
+/// Checks that an ordinary JSON parser finds the same tool call in an accepted MCP message as the parser that applies
+/// the tool rules.
 pub fn mcp_message(data: &[u8]) {
     let Ok(call) = message::read(data) else { return };
-    let plain: Value = serde_json::from_slice(data).unwrap_or_default();
-    assert!(plain.is_object());
+    let json: Value = serde_json::from_slice(data).unwrap_or_default();
+    assert!(json.is_object());
     assert_eq!(
         call.is_some(),
-        plain.get("method").is_some_and(|method| method == "tools/call")
+        json.get("method").is_some_and(|method| method == "tools/call")
     );
     if let Some(call) = call {
         assert_eq!(
-            plain.pointer("/params/name").and_then(Value::as_str),
+            json.pointer("/params/name").and_then(Value::as_str),
             Some(call.tool.as_str())
         );
-        let arguments = plain.pointer("/params/arguments").and_then(Value::as_object);
+        let arguments = json.pointer("/params/arguments").and_then(Value::as_object);
         assert_eq!(arguments.cloned().unwrap_or_default(), call.arguments);
     }
 }

@@ -72,7 +72,7 @@ impl Draft {
                 .collect();
             return Err(Error::new(
                 Code::BadSignature,
-                format!("{} is no operator of this roster", identity.name()),
+                format!("{} is not an operator of this roster", identity.name()),
             )
             .because(format!("its operators are {}", names.join(", ")))
             .next("choose the operator's identity with --identity"));
@@ -97,8 +97,9 @@ impl Draft {
         Ok(())
     }
 
-    /// Returns the names of the operators, and then of the nodes, that have not signed yet.
-    pub(crate) fn missing(&self) -> Vec<String> {
+    /// Returns the names of the operators that have not signed yet, followed by those of the nodes that have not signed
+    /// yet.
+    pub(crate) fn missing_signers(&self) -> Vec<String> {
         let operators = self.body.operators.iter();
         let operators = operators.filter(|operator| {
             !self
@@ -192,12 +193,12 @@ mod tests {
         let (ada, bob) = (identity("ada"), identity("bob"));
         let mut draft = Draft::propose(&body(&[&ada, &bob])).unwrap();
         draft.sign(&bob).unwrap();
-        let again = Draft::parse(draft.encode()).unwrap();
+        let reparsed = Draft::parse(draft.encode()).unwrap();
         assert_eq!(
-            again.missing(),
+            reparsed.missing_signers(),
             ["spiffe://acme/operator/ada", "node 1", "node 2", "node 3"]
         );
-        assert_eq!(again.finish().unwrap_err().code, Code::BadSignature);
+        assert_eq!(reparsed.finish().unwrap_err().code, Code::BadSignature);
     }
 
     #[test]
@@ -214,8 +215,8 @@ mod tests {
     #[test]
     fn two_nodes_in_one_region_of_three_are_refused_before_anyone_signs() {
         let ada = identity("ada");
-        let mut bad = body(&[&ada]);
-        bad.nodes[1].region = "r1".to_owned();
-        assert!(Draft::propose(&bad).unwrap_err().to_string().contains("r1"));
+        let mut invalid_body = body(&[&ada]);
+        invalid_body.nodes[1].region = "r1".to_owned();
+        assert!(Draft::propose(&invalid_body).unwrap_err().to_string().contains("r1"));
     }
 }

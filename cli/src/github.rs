@@ -4,7 +4,7 @@ use symbolon_cli_common::output::say;
 use zeroize::Zeroizing;
 
 /// Formats a variable for `$GITHUB_ENV`, in the syntax that allows a multi-line value.
-pub(crate) fn lines(name: &str, value: &str) -> Zeroizing<String> {
+pub(crate) fn format_env_entry(name: &str, value: &str) -> Zeroizing<String> {
     // The delimiter is random, so that no value contains it.
     let delimiter = format!("end-{}", hex::encode(rand::random::<[u8; 16]>()));
     let mut lines = Zeroizing::new(String::with_capacity(
@@ -29,9 +29,9 @@ pub(crate) fn mask(secret: &str) {
 mod tests {
     #[test]
     fn a_value_of_several_lines_arrives_whole() {
-        let lines = super::lines("KEY", "a\nEOF\nb=c<<d");
+        let lines = super::format_env_entry("KEY", "a\nEOF\nb=c<<d");
         let (first, rest) = lines.split_once('\n').unwrap();
-        let end = first.strip_prefix("KEY<<").unwrap();
-        assert_eq!(rest, format!("a\nEOF\nb=c<<d\n{end}\n"));
+        let delimiter = first.strip_prefix("KEY<<").unwrap();
+        assert_eq!(rest, format!("a\nEOF\nb=c<<d\n{delimiter}\n"));
     }
 }

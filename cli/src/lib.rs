@@ -25,21 +25,21 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use symbolon_cli_common::failure::{self, Error, local};
-use symbolon_cli_common::settings::{Places, Settings, Variables};
+use symbolon_cli_common::settings::{ConfigPaths, Settings, Variables};
 use symbolon_run::child;
 
 use crate::args::Arguments;
-use crate::usage::from_clap;
+use crate::usage::report_clap_error;
 
-/// Runs the command with these arguments, the program's name first.
+/// Runs the `symbolon` command and returns its exit code. The first of the `arguments` is the program's name.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let words: Vec<OsString> = arguments.into_iter().collect();
-    if let Some(result) = child::helper(&words) {
+    if let Some(result) = child::run_helper(&words) {
         return to_exit_code(result);
     }
     let arguments = match Arguments::try_parse_from(&words) {
         Ok(arguments) => arguments,
-        Err(error) => return from_clap(&error, &words),
+        Err(error) => return report_clap_error(&error, &words),
     };
     to_exit_code(run(arguments))
 }
@@ -61,13 +61,13 @@ fn to_exit_code(result: Result<u8, Error>) -> ExitCode {
 /// Resolves the settings, runs the selected verb, and returns its exit code.
 fn run(arguments: Arguments) -> Result<u8, Error> {
     // This process holds plaintext values, which must not end up in a core dump.
-    let no_core = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);
-    no_core.map_err(|error| local(format!("core dumps could not be disabled: {error}")))?;
+    let limit_result = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);
+    limit_result.map_err(|error| local(format!("core dumps could not be disabled: {error}")))?;
     let variables = Variables::of_this_process();
-    if let Some(code) = verbs::offline(&arguments.verb, &arguments.global, &variables)? {
+    if let Some(code) = verbs::run_offline(&arguments.verb, &arguments.global, &variables)? {
         return Ok(code);
     }
-    let settings = Settings::resolve(arguments.global, &variables, &Places::new(&variables)?)?;
+    let settings = Settings::resolve(arguments.global, &variables, &ConfigPaths::new(&variables)?)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| local(format!("the runtime could not start: {error}")))?;
     let result = runtime.block_on(verbs::run(arguments.verb, settings));

@@ -3,62 +3,63 @@
 
 use serde::Deserialize;
 use symbolon_cli_common::failure::{Error, local, usage};
-use symbolon_http::{Get, get};
+use symbolon_http::{GetRequest, get};
 use symbolon_wire::v1;
 
 /// An identity provider for which `issuer add` has a preset.
 pub(crate) struct Platform {
     /// The provider's name on the command line, and its default name in policies.
     pub(crate) name: &'static str,
-    /// The `iss` claim of its tokens; `None` if it differs for each customer.
+    /// The issuer URL, which is the `iss` claim of the provider's tokens. `None` if the URL differs for each customer.
     pub(crate) url: Option<&'static str>,
     /// The claims that identify a job and are never reassigned to another.
-    pub(crate) who: &'static [&'static str],
+    pub(crate) identity_claims: &'static [&'static str],
     /// The claim that holds the job's human-readable name.
-    named: &'static str,
+    name_claim: &'static str,
     /// Additional claims that audit entries record.
-    noted: &'static [&'static str],
+    audited_claims: &'static [&'static str],
     /// The claims and values that mark jobs which outside contributors can trigger.
-    outside: &'static [(&'static str, &'static str)],
-    /// Whether jobs get a token for each node, because they cannot choose the audience.
-    for_nodes: bool,
+    outsider_claims: &'static [(&'static str, &'static str)],
+    /// Whether the provider's jobs cannot choose a token's audience, and therefore get a separate OIDC token for each
+    /// node.
+    has_token_per_node: bool,
     /// The claims that hold a job's branch, tag and environment.
-    pub(crate) places: Places,
+    pub(crate) ref_claims: RefClaims,
     /// How builds of forks can be distinguished from the project's own builds.
-    pub(crate) forks: Forks,
-    /// A hint on where users find the ids in its tokens, if the CLI cannot look them up.
-    ids: Option<&'static str>,
+    pub(crate) fork_identity: ForkIdentity,
+    /// A hint that says where users find the id that the provider's tokens contain, if the CLI cannot look the id up.
+    id_hint: Option<&'static str>,
 }
 
 /// The claims that hold a job's branch, tag and environment, each with the prefix that precedes the name.
 #[derive(Clone, Copy)]
-pub(crate) struct Places {
+pub(crate) struct RefClaims {
     pub(crate) branch: Option<(&'static str, &'static str)>,
     pub(crate) tag: Option<(&'static str, &'static str)>,
     pub(crate) environment: Option<(&'static str, &'static str)>,
 }
 
-const NO_REF_CLAIMS: Places = Places {
+const NO_REF_CLAIMS: RefClaims = RefClaims {
     branch: None,
     tag: None,
     environment: None,
 };
-/// GitHub's claims, which other providers have adopted.
-pub(crate) const GITHUB_REF_CLAIMS: Places = Places {
+/// GitHub's claims for the branch, tag and environment of a job. Other providers have adopted them.
+pub(crate) const GITHUB_REF_CLAIMS: RefClaims = RefClaims {
     branch: Some(("ref", "refs/heads/")),
     tag: Some(("ref", "refs/tags/")),
     environment: Some(("environment", "")),
 };
 
-/// How the token of a fork's build differs from the project's own tokens.
+/// The way in which the OIDC token of a fork's build differs from the tokens of the project's own builds.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Forks {
-    /// The build has a different identity, or gets no token at all.
-    Others,
-    /// The build has the project's identity, and only this claim differs.
-    Claim(&'static str),
-    /// The build has the project's identity in every claim.
-    Same,
+pub(crate) enum ForkIdentity {
+    /// A fork's build has a different identity than the project, or gets no token at all.
+    Distinct,
+    /// A fork's build has the project's identity, and differs only in the named claim.
+    DiffersInClaim(&'static str),
+    /// A fork's build has the project's identity in every claim.
+    Indistinguishable,
 }
 
 /// The presets for all known providers. The claims and pitfalls come from the providers' own documentation.
@@ -66,9 +67,9 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
     Platform {
         name: "github",
         url: Some("https://token.actions.githubusercontent.com"),
-        who: &["repository_id", "repository_owner_id"],
-        named: "repository",
-        noted: &[
+        identity_claims: &["repository_id", "repository_owner_id"],
+        name_claim: "repository",
+        audited_claims: &[
             "ref",
             "environment",
             "event_name",
@@ -77,7 +78,7 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
             "run_attempt",
             "actor",
         ],
-        outside: &[
+        outsider_claims: &[
             ("event_name", "pull_request_target"),
             ("event_name", "workflow_run"),
             ("event_name", "issues"),
@@ -96,17 +97,17 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
             ("event_name", "pull_request_review"),
             ("event_name", "pull_request_review_comment"),
         ],
-        for_nodes: false,
-        places: GITHUB_REF_CLAIMS,
-        forks: Forks::Others,
-        ids: None,
+        has_token_per_node: false,
+        ref_claims: GITHUB_REF_CLAIMS,
+        fork_identity: ForkIdentity::Distinct,
+        id_hint: None,
     },
     Platform {
         name: "gitlab",
         url: Some("https://gitlab.com"),
-        who: &["project_id", "namespace_id"],
-        named: "project_path",
-        noted: &[
+        identity_claims: &["project_id", "namespace_id"],
+        name_claim: "project_path",
+        audited_claims: &[
             "ref_path",
             "ref_protected",
             "environment",
@@ -115,107 +116,107 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
             "user_login",
         ],
         // A member can run a fork's merge request in the project itself.
-        outside: &[("pipeline_source", "merge_request_event")],
-        for_nodes: true,
-        places: Places {
+        outsider_claims: &[("pipeline_source", "merge_request_event")],
+        has_token_per_node: true,
+        ref_claims: RefClaims {
             branch: Some(("ref_path", "refs/heads/")),
             tag: Some(("ref_path", "refs/tags/")),
             ..GITHUB_REF_CLAIMS
         },
-        forks: Forks::Others,
-        ids: None,
+        fork_identity: ForkIdentity::Distinct,
+        id_hint: None,
     },
     Platform {
         name: "kubernetes",
         url: None,
-        who: &["kubernetes.io/serviceaccount/uid"],
-        named: "sub",
-        noted: &[
+        identity_claims: &["kubernetes.io/serviceaccount/uid"],
+        name_claim: "sub",
+        audited_claims: &[
             "kubernetes.io/pod/name",
             "kubernetes.io/pod/uid",
             "kubernetes.io/node/name",
         ],
-        outside: &[],
-        for_nodes: true,
-        places: NO_REF_CLAIMS,
-        forks: Forks::Others,
-        ids: None,
+        outsider_claims: &[],
+        has_token_per_node: true,
+        ref_claims: NO_REF_CLAIMS,
+        fork_identity: ForkIdentity::Distinct,
+        id_hint: None,
     },
     Platform {
         name: "circleci",
         url: None,
-        who: &["oidc.circleci.com/project-id"],
-        named: "oidc.circleci.com/vcs-origin",
-        noted: &[
+        identity_claims: &["oidc.circleci.com/project-id"],
+        name_claim: "oidc.circleci.com/vcs-origin",
+        audited_claims: &[
             "oidc.circleci.com/vcs-ref",
             "oidc.circleci.com/workflow-id",
             "oidc.circleci.com/job-id",
         ],
-        outside: &[],
-        for_nodes: false,
-        places: Places {
+        outsider_claims: &[],
+        has_token_per_node: false,
+        ref_claims: RefClaims {
             branch: Some(("oidc.circleci.com/vcs-ref", "refs/heads/")),
             tag: Some(("oidc.circleci.com/vcs-ref", "refs/tags/")),
             environment: None,
         },
-        forks: Forks::Claim("oidc.circleci.com/vcs-origin"),
-        ids: Some("its id is shown in Project Settings, Overview"),
+        fork_identity: ForkIdentity::DiffersInClaim("oidc.circleci.com/vcs-origin"),
+        id_hint: Some("its id is shown in Project Settings, Overview"),
     },
     Platform {
         name: "buildkite",
         url: Some("https://agent.buildkite.com"),
-        who: &["organization_id", "pipeline_id"],
-        named: "pipeline_slug",
-        noted: &["build_branch", "build_number", "job_id"],
-        outside: &[],
-        for_nodes: false,
-        places: Places {
+        identity_claims: &["organization_id", "pipeline_id"],
+        name_claim: "pipeline_slug",
+        audited_claims: &["build_branch", "build_number", "job_id"],
+        outsider_claims: &[],
+        has_token_per_node: false,
+        ref_claims: RefClaims {
             branch: Some(("build_branch", "")),
             tag: Some(("build_tag", "")),
             environment: None,
         },
-        forks: Forks::Same,
-        ids: None,
+        fork_identity: ForkIdentity::Indistinguishable,
+        id_hint: None,
     },
     Platform {
         name: "google",
         url: Some("https://accounts.google.com"),
-        who: &["sub"],
-        named: "email",
-        noted: &[
+        identity_claims: &["sub"],
+        name_claim: "email",
+        audited_claims: &[
             "google/compute_engine/project_id",
             "google/compute_engine/instance_name",
         ],
-        outside: &[],
-        for_nodes: false,
-        places: NO_REF_CLAIMS,
-        forks: Forks::Others,
-        ids: Some("gcloud iam service-accounts describe EMAIL --format='value(uniqueId)' shows its id"),
+        outsider_claims: &[],
+        has_token_per_node: false,
+        ref_claims: NO_REF_CLAIMS,
+        fork_identity: ForkIdentity::Distinct,
+        id_hint: Some("gcloud iam service-accounts describe EMAIL --format='value(uniqueId)' shows its id"),
     },
     Platform {
         name: "spiffe",
         url: None,
-        who: &["sub"],
-        named: "sub",
-        noted: &[],
-        outside: &[],
-        for_nodes: false,
-        places: NO_REF_CLAIMS,
-        forks: Forks::Others,
-        ids: None,
+        identity_claims: &["sub"],
+        name_claim: "sub",
+        audited_claims: &[],
+        outsider_claims: &[],
+        has_token_per_node: false,
+        ref_claims: NO_REF_CLAIMS,
+        fork_identity: ForkIdentity::Distinct,
+        id_hint: None,
     },
     // Any other OpenID Connect provider.
     Platform {
         name: "oidc",
         url: None,
-        who: &["sub"],
-        named: "sub",
-        noted: &[],
-        outside: &[],
-        for_nodes: false,
-        places: NO_REF_CLAIMS,
-        forks: Forks::Others,
-        ids: None,
+        identity_claims: &["sub"],
+        name_claim: "sub",
+        audited_claims: &[],
+        outsider_claims: &[],
+        has_token_per_node: false,
+        ref_claims: NO_REF_CLAIMS,
+        fork_identity: ForkIdentity::Distinct,
+        id_hint: None,
     },
 ];
 
@@ -234,27 +235,30 @@ impl Platform {
     }
 
     /// Recognizes the platform of an issuer, by its URL or by the claims that identify its jobs.
-    pub(crate) fn of(issuer: &v1::SetIssuer) -> Option<&'static Self> {
-        let is_distinctive = |claim: &&str| *claim != "sub" && issuer.who.iter().any(|who| who == claim);
-        let is_match = |platform: &&Self| platform.url == Some(&*issuer.url) || platform.who.iter().any(is_distinctive);
+    pub(crate) fn for_issuer(issuer: &v1::SetIssuer) -> Option<&'static Self> {
+        let is_distinctive =
+            |claim: &&str| *claim != "sub" && issuer.who.iter().any(|identity_claim| identity_claim == claim);
+        let is_match = |platform: &&Self| {
+            platform.url == Some(&*issuer.url) || platform.identity_claims.iter().any(is_distinctive)
+        };
         PLATFORMS.iter().find(is_match)
     }
 
     /// Returns the issuer settings that the cluster needs for this platform.
-    pub(crate) fn rules(&self) -> v1::SetIssuer {
-        let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        let outside = self.outside.iter().map(|(claim, value)| v1::ClaimValue {
+    pub(crate) fn issuer_settings(&self) -> v1::SetIssuer {
+        let to_strings = |to_strings: &[&str]| to_strings.iter().map(|text| (*text).to_owned()).collect();
+        let outsider_claims = self.outsider_claims.iter().map(|(claim, value)| v1::ClaimValue {
             claim: (*claim).to_owned(),
             text: (*value).to_owned(),
         });
         v1::SetIssuer {
             name: self.name.to_owned(),
             url: self.url.unwrap_or_default().to_owned(),
-            who: texts(self.who),
-            named: self.named.to_owned(),
-            noted: texts(self.noted),
-            outside: outside.collect(),
-            for_nodes: self.for_nodes,
+            who: to_strings(self.identity_claims),
+            named: self.name_claim.to_owned(),
+            noted: to_strings(self.audited_claims),
+            outside: outsider_claims.collect(),
+            for_nodes: self.has_token_per_node,
             ..v1::SetIssuer::default()
         }
     }
@@ -294,13 +298,13 @@ struct Project {
 /// The maximum size of a response from the GitHub or GitLab API, in bytes.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 
-/// Resolves `text` to the claims that identify a job of this issuer. `text` is either `claim=value` pairs, or the name
-/// that the platform uses.
-pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectClaims, Error> {
+/// Resolves `text` to the claims that identify a job of this issuer. `text` is either `claim=value` pairs, or a name
+/// that the provider uses, such as a repository's.
+pub(crate) async fn resolve_subject(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectClaims, Error> {
     if text.contains('=') {
         return parse_claims(issuer, text);
     }
-    let identifies_by = |claim: &str| issuer.who.iter().any(|who| who == claim);
+    let identifies_by = |claim: &str| issuer.who.iter().any(|identity_claim| identity_claim == claim);
     let ids = |name: String, ids: [(&str, u64); 2]| SubjectClaims {
         name,
         claims: ids.map(|(claim, id)| (claim.to_owned(), id.to_string())).into(),
@@ -347,7 +351,7 @@ pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectCl
     }
     match issuer.who.as_slice() {
         [_] if text.contains(['/', '@'])
-            && let Some(hint) = Platform::of(issuer).and_then(|platform| platform.ids) =>
+            && let Some(hint) = Platform::for_issuer(issuer).and_then(|platform| platform.id_hint) =>
         {
             let message = format!(
                 "tokens of {} have an id in place of {}",
@@ -358,12 +362,12 @@ pub(crate) async fn whom(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectCl
                 .because(hint)
                 .next(format!("symbolon allow {}:ID --read PATH --expires 90d", issuer.name)))
         }
-        [only] => Ok(SubjectClaims {
+        [claim] => Ok(SubjectClaims {
             name: text.to_owned(),
-            claims: vec![(only.clone(), text.to_owned())],
+            claims: vec![(claim.clone(), text.to_owned())],
         }),
-        several => {
-            Err(usage(format!("the id of {text} cannot be looked up")).next(format!("name {}=…", several.join("=…,"))))
+        claims => {
+            Err(usage(format!("the id of {text} cannot be looked up")).next(format!("name {}=…", claims.join("=…,"))))
         }
     }
 }
@@ -373,7 +377,7 @@ fn parse_claims(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectClaims, Err
     let mut claims = Vec::new();
     for part in text.split(',') {
         let (claim, value) = part.split_once('=').unwrap_or((part, ""));
-        if value.is_empty() || !issuer.who.iter().any(|who| who == claim) {
+        if value.is_empty() || !issuer.who.iter().any(|identity_claim| identity_claim == claim) {
             let message = format!(
                 "{} does not identify a job permanently",
                 symbolon_cli_common::output::printable(part)
@@ -395,21 +399,21 @@ async fn fetch_json<T: serde::de::DeserializeOwned>(
     name: &str,
     next: &'static str,
 ) -> Result<T, Error> {
-    let failed = |reason: String| {
+    let lookup_error = |reason: String| {
         local(format!("the id of {name} is not known"))
             .because(reason)
             .next(next)
     };
     let authorization = token.map(|token| format!("Bearer {token}"));
-    let response = get(Get {
+    let response = get(GetRequest {
         url,
         authorization: authorization.as_deref(),
         // Companies run their own servers on internal networks.
-        inner: true,
+        allow_internal: true,
         bytes_max: RESPONSE_BYTES_MAX,
     });
-    let response = response.await.map_err(|error| failed(error.to_string()))?;
-    serde_json::from_slice(&response).map_err(|_| failed(format!("{url} returned an unexpected response")))
+    let response = response.await.map_err(|error| lookup_error(error.to_string()))?;
+    serde_json::from_slice(&response).map_err(|_| lookup_error(format!("{url} returned an unexpected response")))
 }
 
 /// Looks up the UID of the service account `namespace/name` with the operator's `kubectl`.
@@ -427,17 +431,17 @@ async fn resolve_service_account(text: &str) -> Result<SubjectClaims, Error> {
 
 /// Runs `kubectl` with the operator's configuration, and returns its output.
 pub(crate) async fn kubectl(arguments: &[&str]) -> Result<String, Error> {
-    let failed = |reason: String| {
+    let kubectl_error = |reason: String| {
         local("kubectl failed or printed nothing")
             .because(reason)
             .next("kubectl config current-context")
     };
     let output = tokio::process::Command::new("kubectl").args(arguments).output().await;
-    let output = output.map_err(|error| failed(error.to_string()))?;
+    let output = output.map_err(|error| kubectl_error(error.to_string()))?;
     let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
     match output.status.success() && !text.is_empty() {
         true => Ok(text),
-        false => Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+        false => Err(kubectl_error(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
     }
 }
 
@@ -447,17 +451,21 @@ mod tests {
 
     #[tokio::test]
     async fn whom_a_policy_lets_in_is_named_by_claims_that_last() {
-        let github = Platform::find("github").unwrap().rules();
-        let own = whom(&github, "repository_id=1296269").await.unwrap();
-        assert_eq!(own.claims, [("repository_id".to_owned(), "1296269".to_owned())]);
+        let github = Platform::find("github").unwrap().issuer_settings();
+        let subject = resolve_subject(&github, "repository_id=1296269").await.unwrap();
+        assert_eq!(subject.claims, [("repository_id".to_owned(), "1296269".to_owned())]);
         for text in ["ref=refs/heads/main", "repository_id=", "repository_id=1,actor=ada"] {
-            assert!(whom(&github, text).await.is_err(), "{text}");
+            assert!(resolve_subject(&github, text).await.is_err(), "{text}");
         }
-        let google = Platform::find("google").unwrap().rules();
-        assert!(whom(&google, "deploy@acme.iam.gserviceaccount.com").await.is_err());
-        assert!(whom(&google, "113774264463038321964").await.is_ok());
-        let spiffe = Platform::find("spiffe").unwrap().rules();
-        let own = whom(&spiffe, "spiffe://acme/web").await.unwrap();
-        assert_eq!(own.claims, [("sub".to_owned(), "spiffe://acme/web".to_owned())]);
+        let google = Platform::find("google").unwrap().issuer_settings();
+        assert!(
+            resolve_subject(&google, "deploy@acme.iam.gserviceaccount.com")
+                .await
+                .is_err()
+        );
+        assert!(resolve_subject(&google, "113774264463038321964").await.is_ok());
+        let spiffe = Platform::find("spiffe").unwrap().issuer_settings();
+        let subject = resolve_subject(&spiffe, "spiffe://acme/web").await.unwrap();
+        assert_eq!(subject.claims, [("sub".to_owned(), "spiffe://acme/web".to_owned())]);
     }
 }

@@ -20,7 +20,8 @@ pub(crate) async fn describe_outdated_nodes(client: &Client) -> Option<String> {
     (level < FEATURE_LEVEL).then(|| [summary].into_iter().chain(outdated).collect::<Vec<_>>().join("; "))
 }
 
-/// Adds the outdated nodes as a cause to errors that may mean that nodes do not support the request.
+/// Adds the list of outdated nodes to an error if the error could be caused by nodes that do not support the request.
+/// Returns other results unchanged.
 pub(crate) async fn explain_outdated_nodes<T>(client: &Client, result: Result<T, Error>) -> Result<T, Error> {
     match result {
         Err(error)

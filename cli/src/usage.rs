@@ -13,8 +13,9 @@ use symbolon_wire::codes::Exit;
 use crate::args::Arguments;
 use crate::foreign_commands;
 
-/// Prints help and version as data; turns all other messages of the parser into errors of our format.
-pub(crate) fn from_clap(error: &clap::Error, words: &[OsString]) -> ExitCode {
+/// Prints the outcome of a failed argument parse and returns the exit code. Help and version go to standard output; all
+/// other messages are printed in Symbolon's error format.
+pub(crate) fn report_clap_error(error: &clap::Error, words: &[OsString]) -> ExitCode {
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => match error.print() {
             Ok(()) => ExitCode::SUCCESS,
@@ -31,8 +32,8 @@ pub(crate) fn from_clap(error: &clap::Error, words: &[OsString]) -> ExitCode {
     }
 }
 
-/// Converts the parser's text: its first paragraph is the message, tips are reasons, and the next step is the verb's
-/// help.
+/// Converts a clap error into a usage error. The first paragraph of clap's text becomes the message, its tips become
+/// the reasons, and the next step is the subcommand's `--help`.
 fn usage_error(error: &clap::Error, words: &[OsString]) -> Error {
     let (verbs, rest) = split_verbs(words);
     let help = format!(
@@ -60,7 +61,7 @@ fn usage_error(error: &clap::Error, words: &[OsString]) -> Error {
     tips.fold(usage(message.join(" ")), Error::because).next(help)
 }
 
-/// Splits the words into the leading verbs and the rest.
+/// Splits the command line into the leading subcommand names and the remaining words.
 fn split_verbs(words: &[OsString]) -> (Vec<String>, Vec<String>) {
     let mut root = Arguments::command();
     root.build();
@@ -86,11 +87,11 @@ fn split_verbs(words: &[OsString]) -> (Vec<String>, Vec<String>) {
 
 /// Returns whether the word after this option is its value.
 fn takes_value(command: &clap::Command, option: &str) -> bool {
-    let named = |arg: &&clap::Arg| match option.strip_prefix("--") {
+    let matches_option = |arg: &&clap::Arg| match option.strip_prefix("--") {
         Some(long) => arg.get_long() == Some(long),
         None => arg.get_short().is_some_and(|short| option == format!("-{short}")),
     };
-    let argument = command.get_arguments().find(named);
+    let argument = command.get_arguments().find(matches_option);
     argument.is_some_and(|arg| arg.get_action().takes_values())
 }
 
@@ -130,11 +131,11 @@ fn error_without_input(error: &clap::Error, verb: &str) -> Error {
         Some(similar) => report.because(format!("a similar one exists: '{similar}'")),
         None => report,
     };
-    let instead = match verb {
+    let advice = match verb {
         "run" => "store a key first, with symbolon put PATH",
         _ => "values come from @file, - or a prompt",
     };
-    report.because(format!("it is not repeated here, since it may be a value; {instead}"))
+    report.because(format!("it is not repeated here, since it may be a value; {advice}"))
 }
 
 #[cfg(test)]
@@ -142,18 +143,18 @@ mod tests {
     use super::*;
     use clap::Parser;
 
-    fn shown(arguments: &[&str]) -> String {
+    fn error_text(arguments: &[&str]) -> String {
         let words: Vec<OsString> = arguments.iter().map(OsString::from).collect();
         usage_error(&Arguments::try_parse_from(arguments).unwrap_err(), &words).to_string()
     }
 
     #[test]
     fn usage_errors_have_the_common_format_and_name_the_help() {
-        insta::assert_snapshot!(shown(&["symbolon", "put"]), @r"
+        insta::assert_snapshot!(error_text(&["symbolon", "put"]), @r"
         error[SY0701]: the following required arguments were not provided: <PATH>
           next     symbolon put --help
         ");
-        insta::assert_snapshot!(shown(&["symbolon", "agent", "regster"]), @r"
+        insta::assert_snapshot!(error_text(&["symbolon", "agent", "regster"]), @r"
         error[SY0701]: unrecognized subcommand 'regster'
           because  some similar subcommands exist: 'resume', 'register'
           next     symbolon agent --help
@@ -171,14 +172,17 @@ mod tests {
             (&["symbolon", "-o", "xml", "status"], "symbolon status --help"),
             (&["symbolon", "--nonsense"], "symbolon --help"),
         ] {
-            let shown = shown(arguments);
-            assert!(shown.ends_with(&format!("next     {help}")), "{arguments:?}: {shown}");
+            let message = error_text(arguments);
+            assert!(
+                message.ends_with(&format!("next     {help}")),
+                "{arguments:?}: {message}"
+            );
         }
     }
 
     #[test]
     fn a_word_of_another_tool_leads_to_our_verb() {
-        insta::assert_snapshot!(shown(&["symbolon", "kv", "get", "prod/key"]), @r"
+        insta::assert_snapshot!(error_text(&["symbolon", "kv", "get", "prod/key"]), @r"
         error[SY0701]: there is no verb 'kv'
           because  what other tools call 'kv get' is 'get' here
           next     symbolon get --help
@@ -199,10 +203,10 @@ mod tests {
             &["symbolon", "run", "--env", "KEY=Hunter2", "--", "true"],
             &["symbolon", "run", "--env", "hunter2", "--", "true"],
         ] {
-            let shown = shown(arguments);
-            assert!(!shown.to_lowercase().contains("hunter"), "{arguments:?}: {shown}");
+            let message = error_text(arguments);
+            assert!(!message.to_lowercase().contains("hunter"), "{arguments:?}: {message}");
         }
-        let similar = shown(&["symbolon", "put", "prod/key", "--tll", "5m"]);
-        assert!(similar.contains("a similar one exists: '--ttl'"), "{similar}");
+        let message = error_text(&["symbolon", "put", "prod/key", "--tll", "5m"]);
+        assert!(message.contains("a similar one exists: '--ttl'"), "{message}");
     }
 }

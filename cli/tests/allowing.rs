@@ -1,4 +1,4 @@
-//! `allow` never grants more than the operator meant.
+//! Tests that `symbolon allow` never grants more than the operator meant.
 
 use crate::on_a_cluster::World;
 
@@ -10,22 +10,22 @@ async fn allow_never_guesses_the_wider_meaning_or_drops_an_approval() {
     for path in ["prod/db", "prod/db/password", "leases/main/orders", "prod/pay/key"] {
         world.put(path, b"value");
     }
-    let allow = |words: &str| format!("symbolon allow billing-bot --expires 1d --read {words}");
+    let allow = |args: &str| format!("symbolon allow billing-bot --expires 1d --read {args}");
     let get = |path: &str| format!("{BOT} get {path}");
 
-    world.ends(0, &allow("prod/db/"));
-    world.ends(0, &get("prod/db/password"));
-    world.ends(4, &get("prod/db"));
+    world.expect_exit(0, &allow("prod/db/"));
+    world.expect_exit(0, &get("prod/db/password"));
+    world.expect_exit(4, &get("prod/db"));
 
-    world.ends(0, &allow("leases/main"));
-    world.ends(4, &get("leases/main/orders"));
+    world.expect_exit(0, &allow("leases/main"));
+    world.expect_exit(4, &get("leases/main/orders"));
 
-    world.ends(0, &allow("prod/later --secret"));
+    world.expect_exit(0, &allow("prod/later --secret"));
     world.put("prod/later/key", b"value");
-    world.ends(4, &get("prod/later/key"));
+    world.expect_exit(4, &get("prod/later/key"));
 
-    world.ends(0, &allow("prod/pay/ --if-approved-by leads"));
-    world.says(0, &allow("prod/"), "approval");
-    world.ends(0, &get("prod/db"));
-    world.ends(5, &get("prod/pay/key"));
+    world.expect_exit(0, &allow("prod/pay/ --if-approved-by leads"));
+    world.expect_output(0, &allow("prod/"), "approval");
+    world.expect_exit(0, &get("prod/db"));
+    world.expect_exit(5, &get("prod/pay/key"));
 }

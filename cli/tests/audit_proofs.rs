@@ -1,6 +1,6 @@
-//! Receipts and proofs against real nodes, verified by this build and by `docs/verify_audit.py`, which was written from
-//! the formats in `docs/specs/` alone. Needs `symbolon-node` and python3 with its package `cryptography`
-//! (scripts/setup).
+//! Tests receipts and proofs against real nodes. Both this build and `docs/verify_audit.py` verify them; the script was
+//! written only from the formats in `docs/specs/`. The tests need `symbolon-node`, and python3 with the package
+//! `cryptography` (see scripts/setup).
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Spec};
 
 const POLICIES: &str = r#"@id("operators")
@@ -17,8 +17,8 @@ permit(principal in Group::"operators", action, resource);
 permit(principal in Group::"bots", action == Action::"read", resource in Folder::"prod");
 "#;
 
-/// The design promises that a decision is anchored within this time.
-const ANCHORED_WITHIN: Duration = Duration::from_secs(10);
+/// The time within which the design promises that a decision is anchored.
+const ANCHOR_DEADLINE: Duration = Duration::from_secs(10);
 
 struct World {
     cluster: Cluster,
@@ -26,13 +26,13 @@ struct World {
 }
 
 impl World {
-    /// A cluster with a secret, and two agents: `bot`, who may read it, and `other`, who may read nothing there.
+    /// Starts a cluster with one secret and two agents: `bot` may read the secret, and `other` may not.
     async fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut cluster = Cluster::create(folder.path().join("cluster"), Spec::default())
             .await
             .unwrap();
-        cluster.start_all(READY_WITHIN).await.unwrap();
+        cluster.start_all(READY_TIMEOUT).await.unwrap();
         let world = Self { cluster, folder };
         fs::write(world.path("all.cedar"), POLICIES).unwrap();
         fs::write(world.path("value"), "a value").unwrap();
@@ -52,8 +52,8 @@ impl World {
         world.ok(&["put", "prod/key", "@value", "--wait", "full"]);
         // Create some records on every node, so that every path has hashes.
         for node in ["1", "2", "3"].repeat(2) {
-            let refused = world.run_as("other", &["audit", "tail", "--node", node]);
-            assert_ne!(refused.status.code(), Some(0), "node {node} shows its log to everyone");
+            let output = world.run_as("other", &["audit", "tail", "--node", node]);
+            assert_ne!(output.status.code(), Some(0), "node {node} shows its log to everyone");
         }
         world
     }
@@ -89,33 +89,43 @@ impl World {
     }
 
     /// Checks a file with `docs/verify_audit.py`.
-    fn python(&self, name: &str) -> Output {
+    fn verify_with_python(&self, name: &str) -> Output {
         let (_, genesis) = self.cluster.endpoint().split_once("?genesis=").unwrap();
-        self.python_by(genesis, name)
+        self.verify_with_python_and_genesis(genesis, name)
     }
 
-    /// The same, with another genesis hash.
-    fn python_by(&self, genesis: &str, name: &str) -> Output {
+    /// Checks a file with `docs/verify_audit.py` against the genesis hash `genesis`.
+    fn verify_with_python_and_genesis(&self, genesis: &str, name: &str) -> Output {
         let script = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/verify_audit.py");
         let mut command = Command::new("python3");
         command.arg("-B").arg(script).arg(self.path(name)).arg(genesis);
         let output = command.output().unwrap();
-        let missing = text(&output.stderr).contains("ModuleNotFoundError");
-        assert!(!missing, "run scripts/setup: {}", text(&output.stderr));
+        let is_module_missing = text(&output.stderr).contains("ModuleNotFoundError");
+        assert!(!is_module_missing, "run scripts/setup: {}", text(&output.stderr));
         output
     }
 
-    /// Checks that both verifiers refuse the file, and say so.
-    fn both_refuse(&self, what: &str, file: &Value) {
+    /// Asserts that both verifiers reject the proof file and report the rejection.
+    fn assert_both_reject(&self, case: &str, file: &Value) {
         fs::write(self.path("forged.proof"), file.to_string()).unwrap();
-        let ours = self.run_as("bot", &["audit", "verify", "--proof", "forged.proof"]);
-        assert_eq!(ours.status.code(), Some(9), "{what}: {}", text(&ours.stdout));
-        let theirs = self.python("forged.proof");
-        assert_eq!(theirs.status.code(), Some(1), "{what}: {}", text(&theirs.stdout));
-        let why = text(&theirs.stderr);
+        let cli_output = self.run_as("bot", &["audit", "verify", "--proof", "forged.proof"]);
+        assert_eq!(
+            cli_output.status.code(),
+            Some(9),
+            "{case}: {}",
+            text(&cli_output.stdout)
+        );
+        let python_output = self.verify_with_python("forged.proof");
+        assert_eq!(
+            python_output.status.code(),
+            Some(1),
+            "{case}: {}",
+            text(&python_output.stdout)
+        );
+        let stderr = text(&python_output.stderr);
         assert!(
-            why.starts_with("refused: ") && !why.contains("Traceback"),
-            "{what}: {why}"
+            stderr.starts_with("refused: ") && !stderr.contains("Traceback"),
+            "{case}: {stderr}"
         );
     }
 }
@@ -124,23 +134,23 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The file with one of its proofs changed.
-fn changed(file: &Value, change: impl FnOnce(&mut Value)) -> Value {
+/// Returns a copy of the proof file with `change` applied to its first proof.
+fn with_changed_proof(file: &Value, change: impl FnOnce(&mut Value)) -> Value {
     let mut file = file.clone();
     change(&mut file["proofs"][0]);
     file
 }
 
-/// The hex text with the byte in its middle changed.
-fn flipped(hex_text: &Value) -> Value {
+/// Returns a copy of the hex string with one bit of its middle byte flipped.
+fn flip_middle_byte(hex_text: &Value) -> Value {
     let mut bytes = hex::decode(hex_text.as_str().unwrap()).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
     Value::String(hex::encode(bytes))
 }
 
-/// The note with another size in its second line.
-fn resized(note: &Value) -> Value {
+/// Returns a copy of the checkpoint note with the tree size, on its second line, increased by one.
+fn increment_tree_size(note: &Value) -> Value {
     let mut lines: Vec<String> = note.as_str().unwrap().split('\n').map(str::to_owned).collect();
     let size: u64 = lines[1].parse().unwrap();
     lines[1] = (size + 1).to_string();
@@ -161,12 +171,12 @@ async fn a_read_is_proven_to_anyone_and_every_forged_proof_is_refused_by_both_ve
         "a test",
     ];
     world.ok_as("bot", &read);
-    let begun = Instant::now();
+    let start = Instant::now();
     let table = world.ok_as(
         "bot",
         &["audit", "prove", "key.receipt", "--to", "key.proof", "-o", "jsonl"],
     );
-    assert!(begun.elapsed() < ANCHORED_WITHIN, "{:?}", begun.elapsed());
+    assert!(start.elapsed() < ANCHOR_DEADLINE, "{:?}", start.elapsed());
     let records: Vec<Value> = table.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(records.len(), 2, "one for each of the t nodes: {table}");
     for record in &records {
@@ -177,18 +187,18 @@ async fn a_read_is_proven_to_anyone_and_every_forged_proof_is_refused_by_both_ve
             (&"read".into(), &"prod/key".into())
         );
         assert_eq!(record["decision"], "allowed");
-        let own = record["entry"].as_str().unwrap().split(':').next().unwrap();
+        let node = record["entry"].as_str().unwrap().split(':').next().unwrap();
         let cosigners = record["cosigned_by"].as_str().unwrap();
         assert_eq!(cosigners.split(',').count(), 2, "t others: {cosigners}");
         assert!(
-            !cosigners.contains(own),
+            !cosigners.contains(node),
             "a node does not cosign its own log: {cosigners}"
         );
     }
 
     world.ok_as("other", &["audit", "verify", "--proof", "key.proof"]);
-    offline(&world);
-    let genuine = world.python("key.proof");
+    check_offline_verification(&world);
+    let genuine = world.verify_with_python("key.proof");
     assert_eq!(genuine.status.code(), Some(0), "{}", text(&genuine.stderr));
     assert_eq!(
         text(&genuine.stdout).matches("as the node signed").count(),
@@ -198,99 +208,102 @@ async fn a_read_is_proven_to_anyone_and_every_forged_proof_is_refused_by_both_ve
     );
 
     let file: Value = serde_json::from_slice(&fs::read(world.path("key.proof")).unwrap()).unwrap();
-    every_forgery(&world, &file);
-    others_see_nothing(&world, &file);
+    check_forgeries_are_rejected(&world, &file);
+    check_proof_access(&world, &file);
     a_refusal_is_proven(&world);
 }
 
-fn every_forgery(world: &World, file: &Value) {
-    let refuse = |what: &str, change: &dyn Fn(&mut Value)| world.both_refuse(what, &changed(file, change));
-    refuse("another leaf", &|proof| proof["leaf"] = flipped(&proof["leaf"]));
-    refuse("another entry", &|proof| {
+fn check_forgeries_are_rejected(world: &World, file: &Value) {
+    let assert_rejected =
+        |case: &str, change: &dyn Fn(&mut Value)| world.assert_both_reject(case, &with_changed_proof(file, change));
+    assert_rejected("another leaf", &|proof| {
+        proof["leaf"] = flip_middle_byte(&proof["leaf"])
+    });
+    assert_rejected("another entry", &|proof| {
         proof["entry"] = (proof["entry"].as_u64().unwrap() + 1).into()
     });
-    refuse("another node", &|proof| {
+    assert_rejected("another node", &|proof| {
         proof["node"] = (proof["node"].as_u64().unwrap() % 3 + 1).into()
     });
-    refuse("another path", &|proof| {
-        proof["inclusion"][0] = flipped(&proof["inclusion"][0]);
+    assert_rejected("another path", &|proof| {
+        proof["inclusion"][0] = flip_middle_byte(&proof["inclusion"][0]);
     });
-    refuse("a path cut short", &|proof| {
+    assert_rejected("a path cut short", &|proof| {
         proof["inclusion"].as_array_mut().unwrap().pop();
     });
-    refuse("a longer path", &|proof| {
-        let more = proof["leaf"].as_str().unwrap()[..64].to_owned();
-        proof["inclusion"].as_array_mut().unwrap().push(more.into());
+    assert_rejected("a longer path", &|proof| {
+        let extra_hash = proof["leaf"].as_str().unwrap()[..64].to_owned();
+        proof["inclusion"].as_array_mut().unwrap().push(extra_hash.into());
     });
-    refuse("a proof of consistency for nothing", &|proof| {
-        let more = proof["leaf"].as_str().unwrap()[..64].to_owned();
-        proof["consistency"].as_array_mut().unwrap().push(more.into());
+    assert_rejected("a proof of consistency for nothing", &|proof| {
+        let extra_hash = proof["leaf"].as_str().unwrap()[..64].to_owned();
+        proof["consistency"].as_array_mut().unwrap().push(extra_hash.into());
     });
-    refuse("another size of the cosigned tree", &|proof| {
-        proof["cosigned"] = resized(&proof["cosigned"])
+    assert_rejected("another size of the cosigned tree", &|proof| {
+        proof["cosigned"] = increment_tree_size(&proof["cosigned"])
     });
-    refuse("another size of the anchored tree", &|proof| {
-        proof["anchored"]["checkpoint"] = resized(&proof["anchored"]["checkpoint"]);
+    assert_rejected("another size of the anchored tree", &|proof| {
+        proof["anchored"]["checkpoint"] = increment_tree_size(&proof["anchored"]["checkpoint"]);
     });
-    refuse("one cosigner too few", &|proof| {
+    assert_rejected("one cosigner too few", &|proof| {
         let note = proof["cosigned"].as_str().unwrap().trim_end();
         proof["cosigned"] = format!("{}\n", note.rsplit_once('\n').unwrap().0).into();
     });
-    refuse("one cosigner twice", &|proof| {
+    assert_rejected("one cosigner twice", &|proof| {
         let note = proof["cosigned"].as_str().unwrap().trim_end();
         let (rest, _) = note.rsplit_once('\n').unwrap();
         let (_, line) = rest.rsplit_once('\n').unwrap();
         proof["cosigned"] = format!("{rest}\n{line}\n").into();
     });
-    refuse("too few who say that it is anchored", &|proof| {
+    assert_rejected("too few who say that it is anchored", &|proof| {
         proof["anchored"]["statements"].as_array_mut().unwrap().truncate(1);
     });
-    refuse("one of them more than once", &|proof| {
+    assert_rejected("one of them more than once", &|proof| {
         let statements = proof["anchored"]["statements"].as_array_mut().unwrap();
         let first = statements[0].clone();
         statements.iter_mut().for_each(|statement| *statement = first.clone());
     });
-    refuse("another place in the replicated log", &|proof| {
+    assert_rejected("another place in the replicated log", &|proof| {
         let index = proof["anchored"]["log_index"].as_u64().unwrap();
         proof["anchored"]["log_index"] = (index + 1).into();
     });
-    refuse("boots that nobody vouches for", &|proof| {
+    assert_rejected("boots that nobody vouches for", &|proof| {
         for boot in proof["boots"].as_array_mut().unwrap() {
-            *boot = flipped(boot);
+            *boot = flip_middle_byte(boot);
         }
     });
-    refuse("no boots", &|proof| proof["boots"] = Value::Array(Vec::new()));
-    refuse("another signed reply", &|proof| {
-        proof["receipt"]["reply"] = flipped(&proof["receipt"]["reply"]);
+    assert_rejected("no boots", &|proof| proof["boots"] = Value::Array(Vec::new()));
+    assert_rejected("another signed reply", &|proof| {
+        proof["receipt"]["reply"] = flip_middle_byte(&proof["receipt"]["reply"]);
     });
-    refuse("a reply to another request", &|proof| {
-        proof["receipt"]["request_hash"] = flipped(&proof["receipt"]["request_hash"]);
+    assert_rejected("a reply to another request", &|proof| {
+        proof["receipt"]["request_hash"] = flip_middle_byte(&proof["receipt"]["request_hash"]);
     });
-    let receipt_of_the_other = file["proofs"][1]["receipt"].clone();
-    refuse("the reply of another node", &|proof| {
-        proof["receipt"] = receipt_of_the_other.clone()
+    let other_receipt = file["proofs"][1]["receipt"].clone();
+    assert_rejected("the reply of another node", &|proof| {
+        proof["receipt"] = other_receipt.clone()
     });
 
-    the_receipt_of_another_read(world, file);
+    check_swapped_receipt_is_rejected(world, file);
     let mut other_roster = file.clone();
-    other_roster["roster"] = flipped(&file["roster"]);
-    world.both_refuse("another roster", &other_roster);
+    other_roster["roster"] = flip_middle_byte(&file["roster"]);
+    world.assert_both_reject("another roster", &other_roster);
     let other_genesis = "0".repeat(64);
     let endpoint = format!("symbolon://127.0.0.1:9?genesis={other_genesis}");
-    let ours = world.run_as(
+    let cli_output = world.run_as(
         "bot",
         &["--endpoint", &endpoint, "audit", "verify", "--proof", "key.proof"],
     );
-    assert_eq!(ours.status.code(), Some(9), "{}", text(&ours.stdout));
-    let theirs = world.python_by(&other_genesis, "key.proof");
-    assert_eq!(theirs.status.code(), Some(1), "{}", text(&theirs.stdout));
-    let mut nothing = file.clone();
-    nothing["proofs"] = Value::Array(Vec::new());
-    world.both_refuse("no proofs", &nothing);
+    assert_eq!(cli_output.status.code(), Some(9), "{}", text(&cli_output.stdout));
+    let python_output = world.verify_with_python_and_genesis(&other_genesis, "key.proof");
+    assert_eq!(python_output.status.code(), Some(1), "{}", text(&python_output.stdout));
+    let mut without_proofs = file.clone();
+    without_proofs["proofs"] = Value::Array(Vec::new());
+    world.assert_both_reject("no proofs", &without_proofs);
 }
 
-/// A reader needs only the file and the genesis hash, neither cluster nor configuration.
-fn offline(world: &World) {
+/// Checks that a proof can be verified with only the file and the genesis hash, without a cluster or configuration.
+fn check_offline_verification(world: &World) {
     let (_, genesis) = world.cluster.endpoint().split_once("?genesis=").unwrap();
     let verify = |file: &str, genesis: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_symbolon"));
@@ -316,17 +329,18 @@ fn offline(world: &World) {
     );
 }
 
-/// The same node signed this receipt properly, but for another entry. Any two reads share a node.
-fn the_receipt_of_another_read(world: &World, file: &Value) {
+/// Checks that a proof is rejected if it carries a receipt that the same node signed correctly, but for another entry.
+/// Such a receipt exists because any two reads share a node.
+fn check_swapped_receipt_is_rejected(world: &World, file: &Value) {
     world.ok_as(
         "bot",
         &["get", "prod/key", "--out", "again", "--receipt", "again.receipt"],
     );
-    let again: Value = serde_json::from_slice(&fs::read(world.path("again.receipt")).unwrap()).unwrap();
+    let second_read: Value = serde_json::from_slice(&fs::read(world.path("again.receipt")).unwrap()).unwrap();
     let mut forged = file.clone();
     let mut swapped = 0;
     for proof in forged["proofs"].as_array_mut().unwrap() {
-        let receipts = again["receipts"].as_array().unwrap();
+        let receipts = second_read["receipts"].as_array().unwrap();
         if let Some(other) = receipts.iter().find(|other| other["node"] == proof["node"]) {
             proof["receipt"] = other.clone();
             proof["receipt"]["entry"] = proof["entry"].clone();
@@ -334,46 +348,46 @@ fn the_receipt_of_another_read(world: &World, file: &Value) {
         }
     }
     assert!(swapped > 0);
-    world.both_refuse("the receipt of another read", &forged);
+    world.assert_both_reject("the receipt of another read", &forged);
 }
 
-/// Only the client that asked for a decision, and readers of the log, may see it.
-fn others_see_nothing(world: &World, file: &Value) {
+/// Checks that only the client that requested a decision, and readers of the audit log, may see the decision.
+fn check_proof_access(world: &World, file: &Value) {
     let entry = format!("{}:{}", file["proofs"][0]["node"], file["proofs"][0]["entry"]);
-    let refused = world.run_as("other", &["audit", "prove", &entry]);
-    assert_eq!(refused.status.code(), Some(4), "{}", text(&refused.stderr));
+    let denied = world.run_as("other", &["audit", "prove", &entry]);
+    assert_eq!(denied.status.code(), Some(4), "{}", text(&denied.stderr));
     world.ok(&["audit", "prove", &entry]);
-    let beyond = world.run_as("op-1", &["audit", "prove", "1:1000000"]);
-    assert_eq!(beyond.status.code(), Some(7), "{}", text(&beyond.stderr));
+    let out_of_range = world.run_as("op-1", &["audit", "prove", "1:1000000"]);
+    assert_eq!(out_of_range.status.code(), Some(7), "{}", text(&out_of_range.stderr));
     // A receipt that was tampered with must blame nobody.
     let mut receipt: Value = serde_json::from_slice(&fs::read(world.path("key.receipt")).unwrap()).unwrap();
     for reply in receipt["receipts"].as_array_mut().unwrap() {
         reply["entry"] = 1_000_000.into();
-        reply["reply"] = flipped(&reply["reply"]);
+        reply["reply"] = flip_middle_byte(&reply["reply"]);
     }
     fs::write(world.path("forged.receipt"), receipt.to_string()).unwrap();
     let forged = world.run_as("op-1", &["audit", "prove", "forged.receipt"]);
     assert_eq!(forged.status.code(), Some(9), "{}", text(&forged.stderr));
-    let told = text(&forged.stderr);
+    let stderr = text(&forged.stderr);
     assert!(
-        told.contains("the receipt cannot be believed") && !told.contains("dropped"),
-        "{told}"
+        stderr.contains("the receipt does not verify") && !stderr.contains("dropped"),
+        "{stderr}"
     );
 }
 
 fn a_refusal_is_proven(world: &World) {
     let denied = world.run_as("other", &["get", "prod/key", "--out", "nothing"]);
     assert_eq!(denied.status.code(), Some(4), "{}", text(&denied.stderr));
-    let told = text(&denied.stderr);
-    let proof = told
+    let stderr = text(&denied.stderr);
+    let proof = stderr
         .lines()
         .find_map(|line| line.trim().strip_prefix("proof    symbolon audit prove "));
-    let entry = proof.unwrap_or_else(|| panic!("no proof is named: {told}"));
-    let proven = world.ok_as(
+    let entry = proof.unwrap_or_else(|| panic!("no proof is named: {stderr}"));
+    let stdout = world.ok_as(
         "other",
         &["audit", "prove", entry, "--to", "refusal.proof", "-o", "jsonl"],
     );
-    assert!(proven.contains("\"decision\":\"refused SY0403\""), "{proven}");
-    let theirs = world.python("refusal.proof");
-    assert_eq!(theirs.status.code(), Some(0), "{}", text(&theirs.stderr));
+    assert!(stdout.contains("\"decision\":\"refused SY0403\""), "{stdout}");
+    let python_output = world.verify_with_python("refusal.proof");
+    assert_eq!(python_output.status.code(), Some(0), "{}", text(&python_output.stderr));
 }

@@ -1,4 +1,4 @@
-//! The command as a process: its output and exit codes, where no cluster is needed.
+//! Tests the output and exit codes of the `symbolon` commands that need no cluster.
 
 use std::fs;
 use std::io::Write;
@@ -22,7 +22,7 @@ impl World {
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
-        // What runs in the background may ignore signals, and the programs that it starts would inherit this.
+        // Background processes may ignore signals, and the programs that they start would inherit this.
         let mut command = Command::new("env");
         command
             .args(["--default-signal", env!("CARGO_BIN_EXE_symbolon")])
@@ -52,21 +52,21 @@ impl World {
         child.wait_with_output().unwrap()
     }
 
-    fn operator(&self, name: &str) {
-        let made = self.run(&[
+    fn create_operator(&self, name: &str) {
+        let output = self.run(&[
             "operator",
             "new",
             &format!("spiffe://acme/operator/{name}"),
             "--out",
             name,
         ]);
-        assert_eq!(made.status.code(), Some(0), "{}", text(&made.stderr));
+        assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     }
 
-    /// Writes a node's entry, with keys of valid form.
-    fn entry(&self, index: u16, region: &str) -> String {
+    /// Writes a node's roster entry, with well-formed keys, and returns the file name.
+    fn write_node_entry(&self, index: u16, region: &str) -> String {
         let key = format!("node-key-{index}");
-        self.operator(&key);
+        self.create_operator(&key);
         let public = fs::read_to_string(self.path().join(format!("{key}.pub"))).unwrap();
         let key = public
             .lines()
@@ -84,7 +84,7 @@ impl World {
     }
 }
 
-/// A new X-Wing public key, in hex.
+/// Generates an X-Wing public key and returns it in hex.
 fn sealing_key() -> String {
     let seed = symbolon_crypto::secret::Secret::random(&mut rand::rng());
     hex::encode(
@@ -122,11 +122,12 @@ fn without_a_cluster_the_error_says_how_to_get_one() {
     ");
 }
 
-/// What a job lacks is set in the platform's settings, not on the runner.
+/// The errors of a CI job point to the CI system's settings, because that is where a job is configured, not on the
+/// runner.
 #[test]
 fn a_job_learns_what_its_platform_has_to_give_it() {
     let world = World::new();
-    let told = |endpoint: &str| {
+    let stderr_for = |endpoint: &str| {
         let mut command = world.command(&["get", "prod/stripe/key"]);
         command.env("CI", "true").env("GITHUB_ACTIONS", "true");
         if !endpoint.is_empty() {
@@ -134,15 +135,15 @@ fn a_job_learns_what_its_platform_has_to_give_it() {
         }
         text(&command.output().unwrap().stderr)
     };
-    let address = told("");
+    let without_endpoint = stderr_for("");
     assert!(
-        address.contains("next     set SYMBOLON_ENDPOINT in the job's environment"),
-        "{address}"
+        without_endpoint.contains("next     set SYMBOLON_ENDPOINT in the job's environment"),
+        "{without_endpoint}"
     );
-    let token = told(&format!("symbolon://127.0.0.1:1?genesis={}\n", "0".repeat(64)));
+    let without_token = stderr_for(&format!("symbolon://127.0.0.1:1?genesis={}\n", "0".repeat(64)));
     assert!(
-        token.contains("permissions: {id-token: write, contents: read}"),
-        "{token}"
+        without_token.contains("permissions: {id-token: write, contents: read}"),
+        "{without_token}"
     );
 }
 
@@ -160,12 +161,12 @@ fn a_bad_path_is_refused_before_anything_is_read_or_sent() {
 fn a_value_on_the_command_line_is_refused_and_not_repeated() {
     let output = World::new().run(&["put", "prod/key", "hunter2"]);
     assert_eq!(output.status.code(), Some(2));
-    let shown = text(&output.stderr);
+    let stderr = text(&output.stderr);
     assert!(
-        shown.starts_with("error[SY0701]: ") && shown.contains("@file"),
-        "{shown}"
+        stderr.starts_with("error[SY0701]: ") && stderr.contains("@file"),
+        "{stderr}"
     );
-    assert!(!shown.contains("hunter2"), "{shown}");
+    assert!(!stderr.contains("hunter2"), "{stderr}");
 }
 
 #[test]
@@ -179,11 +180,11 @@ fn a_value_that_looks_like_an_option_or_stands_in_the_path_is_not_repeated() {
         &["run", "--env", "KEY=hunter2!", "--", "true"],
     ] {
         let output = World::new().run(arguments);
-        let shown = text(&output.stderr).to_lowercase();
-        assert!(matches!(output.status.code(), Some(1 | 2)), "{arguments:?}: {shown}");
+        let stderr = text(&output.stderr).to_lowercase();
+        assert!(matches!(output.status.code(), Some(1 | 2)), "{arguments:?}: {stderr}");
         assert!(
-            shown.starts_with("error[sy") && !shown.contains("unter2"),
-            "{arguments:?}: {shown}"
+            stderr.starts_with("error[sy") && !stderr.contains("unter2"),
+            "{arguments:?}: {stderr}"
         );
     }
 }
@@ -220,8 +221,11 @@ fn a_code_is_explained() {
         text(&world.run(&["explain", "403", "--field", "code"]).stdout),
         "SY0403\n"
     );
-    let all = text(&world.run(&["explain", "--all", "-o", "jsonl"]).stdout);
-    assert!(all.lines().all(|line| line.starts_with("{\"code\":\"SY")), "{all}");
+    let explanations = text(&world.run(&["explain", "--all", "-o", "jsonl"]).stdout);
+    assert!(
+        explanations.lines().all(|line| line.starts_with("{\"code\":\"SY")),
+        "{explanations}"
+    );
 }
 
 #[test]
@@ -232,15 +236,15 @@ fn completions_and_manual_pages_are_made_even_with_a_broken_configuration() {
     assert!(text(&world.run(&["completions", "bash"]).stdout).contains("_symbolon"));
     assert_eq!(world.run(&["man", "pages"]).status.code(), Some(0));
     assert!(world.path().join("pages/symbolon-put.1").is_file());
-    let refused = world.run(&["status"]);
-    assert_eq!(refused.status.code(), Some(1));
-    assert!(text(&refused.stderr).contains("line 1"), "{}", text(&refused.stderr));
+    let output = world.run(&["status"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output.stderr).contains("line 1"), "{}", text(&output.stderr));
 }
 
 #[test]
 fn an_identity_is_written_for_its_owner_alone_and_never_overwritten() {
     let world = World::new();
-    world.operator("ada");
+    world.create_operator("ada");
     assert_eq!(
         fs::metadata(world.path().join("ada")).unwrap().permissions().mode() & 0o777,
         0o600
@@ -257,20 +261,22 @@ fn an_identity_is_written_for_its_owner_alone_and_never_overwritten() {
     );
     let again = world.run(&["identity", "new", "spiffe://acme/x", "--out", "ada"]);
     assert_eq!(again.status.code(), Some(1));
-    let shown = world.run(&["identity", "show", "--identity", "ada", "--field", "name"]);
-    assert_eq!(text(&shown.stdout), "spiffe://acme/operator/ada\n");
+    let output = world.run(&["identity", "show", "--identity", "ada", "--field", "name"]);
+    assert_eq!(text(&output.stdout), "spiffe://acme/operator/ada\n");
 }
 
 #[test]
 fn a_roster_is_proposed_and_signed_by_its_operators_only() {
     let world = World::new();
-    world.operator("ada");
-    world.operator("eve");
-    let nodes: Vec<String> = (1..=3).map(|index| world.entry(index, &format!("r{index}"))).collect();
+    world.create_operator("ada");
+    world.create_operator("eve");
+    let nodes: Vec<String> = (1..=3)
+        .map(|index| world.write_node_entry(index, &format!("r{index}")))
+        .collect();
     let mut init = vec!["init", "--operator", "ada.pub", "--out", "genesis.roster"];
     nodes.iter().for_each(|node| init.extend(["--node", node]));
-    let made = world.run(&init);
-    assert_eq!(made.status.code(), Some(0), "{}", text(&made.stderr));
+    let output = world.run(&init);
+    assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     assert_eq!(world.run(&init).status.code(), Some(1), "a roster is never replaced");
 
     let hash = text(
@@ -278,30 +284,37 @@ fn a_roster_is_proposed_and_signed_by_its_operators_only() {
             .run(&["init", "check", "genesis.roster", "--field", "hash"])
             .stdout,
     );
-    let sign =
-        |who: &str, hash: &str| world.run(&["init", "sign", "genesis.roster", "--identity", who, "--hash", hash]);
-    let refused = sign("eve", hash.trim());
-    assert_eq!(refused.status.code(), Some(4));
-    assert!(text(&refused.stderr).contains("its operators are spiffe://acme/operator/ada"));
+    let sign = |identity: &str, hash: &str| {
+        world.run(&["init", "sign", "genesis.roster", "--identity", identity, "--hash", hash])
+    };
+    let by_outsider = sign("eve", hash.trim());
+    assert_eq!(by_outsider.status.code(), Some(4));
+    assert!(text(&by_outsider.stderr).contains("its operators are spiffe://acme/operator/ada"));
 
-    let missing = |world: &World| {
+    let missing_signatures = |world: &World| {
         text(
             &world
                 .run(&["init", "check", "genesis.roster", "--field", "missing_signatures"])
                 .stdout,
         )
     };
-    assert_eq!(missing(&world), "spiffe://acme/operator/ada, node 1, node 2, node 3\n");
-    let unseen = world.run(&["init", "sign", "genesis.roster", "--identity", "ada"]);
-    for refused in [unseen, sign("ada", &"00".repeat(32))] {
-        assert_eq!(refused.status.code(), Some(2));
+    assert_eq!(
+        missing_signatures(&world),
+        "spiffe://acme/operator/ada, node 1, node 2, node 3\n"
+    );
+    let without_hash = world.run(&["init", "sign", "genesis.roster", "--identity", "ada"]);
+    for output in [without_hash, sign("ada", &"00".repeat(32))] {
+        assert_eq!(output.status.code(), Some(2));
         assert!(
-            text(&refused.stderr).contains("nothing was signed"),
+            text(&output.stderr).contains("nothing was signed"),
             "{}",
-            text(&refused.stderr)
+            text(&output.stderr)
         );
     }
-    assert_eq!(missing(&world), "spiffe://acme/operator/ada, node 1, node 2, node 3\n");
+    assert_eq!(
+        missing_signatures(&world),
+        "spiffe://acme/operator/ada, node 1, node 2, node 3\n"
+    );
     let signed = sign("ada", hash.trim());
     assert_eq!(signed.status.code(), Some(0), "{}", text(&signed.stderr));
     let fingerprint = text(
@@ -309,12 +322,14 @@ fn a_roster_is_proposed_and_signed_by_its_operators_only() {
             .run(&["identity", "show", "--identity", "ada", "--field", "fingerprint"])
             .stdout,
     );
-    let shown = text(&signed.stdout);
+    let stdout = text(&signed.stdout);
     assert!(
-        fingerprint.trim().len() == 64 && shown.contains(fingerprint.trim()) && shown.contains("sealing fingerprints"),
-        "{shown}"
+        fingerprint.trim().len() == 64
+            && stdout.contains(fingerprint.trim())
+            && stdout.contains("sealing fingerprints"),
+        "{stdout}"
     );
-    assert_eq!(missing(&world), "node 1, node 2, node 3\n");
+    assert_eq!(missing_signatures(&world), "node 1, node 2, node 3\n");
     let endpoint = world.run(&["init", "check", "genesis.roster", "--field", "endpoint"]);
     assert_eq!(text(&endpoint.stdout), "-\n", "no address before all have signed");
 }
@@ -322,17 +337,17 @@ fn a_roster_is_proposed_and_signed_by_its_operators_only() {
 #[test]
 fn a_region_that_could_read_alone_is_refused() {
     let world = World::new();
-    world.operator("ada");
+    world.create_operator("ada");
     let nodes = [
-        world.entry(1, "north"),
-        world.entry(2, "north"),
-        world.entry(3, "south"),
+        world.write_node_entry(1, "north"),
+        world.write_node_entry(2, "north"),
+        world.write_node_entry(3, "south"),
     ];
     let mut init = vec!["init", "--operator", "ada.pub", "--out", "genesis.roster"];
     nodes.iter().for_each(|node| init.extend(["--node", node]));
-    let refused = world.run(&init);
-    assert_eq!(refused.status.code(), Some(2));
-    assert!(text(&refused.stderr).contains("'north'"), "{}", text(&refused.stderr));
+    let output = world.run(&init);
+    assert_eq!(output.status.code(), Some(2));
+    assert!(text(&output.stderr).contains("'north'"), "{}", text(&output.stderr));
     assert!(!world.path().join("genesis.roster").exists());
 }
 
@@ -366,12 +381,12 @@ fn doctor_without_settings_names_what_is_missing_and_fails() {
     let world = World::new();
     let output = world.run(&["doctor", "-o", "jsonl"]);
     assert_eq!(output.status.code(), Some(1));
-    let shown = text(&output.stdout);
+    let stdout = text(&output.stdout);
     for expected in [
         "\"verdict\":\"fail\",\"check\":\"identity\"",
         "\"verdict\":\"fail\",\"check\":\"cluster\"",
     ] {
-        assert!(shown.contains(expected), "{shown}");
+        assert!(stdout.contains(expected), "{stdout}");
     }
 }
 
@@ -414,31 +429,32 @@ fn an_incomplete_local_cluster_is_removed() {
         fs::set_permissions(programs.join(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
     let cluster = world.path().join("cluster");
-    // The first run must leave nothing that stops the second. The third finds a folder, which it must keep.
+    // The first run must leave nothing behind that blocks the second. The third finds an existing directory, which it
+    // must keep.
     for run in 0..3 {
         if run == 2 {
             fs::create_dir(&cluster).unwrap();
         }
         let mut dev = world.command(&["dev", "--dir", "cluster", "--software-token"]);
-        let failed = dev.env("SYMBOLON_BIN", &programs).output().unwrap();
-        let told = text(&failed.stderr);
-        assert_eq!(failed.status.code(), Some(1), "{told}");
-        assert!(told.contains("symbolon-node prepare"), "{told}");
-        let left = fs::read_dir(&cluster).map(|entries| entries.count()).ok();
-        assert_eq!(left, (run == 2).then_some(0), "{told}");
+        let output = dev.env("SYMBOLON_BIN", &programs).output().unwrap();
+        let stderr = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
+        assert!(stderr.contains("symbolon-node prepare"), "{stderr}");
+        let entry_count = fs::read_dir(&cluster).map(|entries| entries.count()).ok();
+        assert_eq!(entry_count, (run == 2).then_some(0), "{stderr}");
     }
 }
 
-/// However `symbolon dev` ends, its ports and its folder are free again.
+/// No matter how `symbolon dev` exits, its ports and its directory are free again afterwards.
 #[test]
 fn the_nodes_of_a_local_cluster_end_with_it() {
     for signal in ["HUP", "KILL"] {
         let world = World::new();
         let log = fs::File::create(world.path().join("log")).unwrap();
         let mut dev = world.command(&["dev", "--dir", "cluster", "--software-token"]);
-        let beside = Path::new(env!("CARGO_BIN_EXE_symbolon")).parent().unwrap();
-        // The folder with the nodes' program, as for all tests with nodes.
-        let bin = std::env::var_os("SYMBOLON_BIN").unwrap_or_else(|| beside.into());
+        let binary_directory = Path::new(env!("CARGO_BIN_EXE_symbolon")).parent().unwrap();
+        // Find the node binary in the same way as all other tests that start nodes.
+        let bin = std::env::var_os("SYMBOLON_BIN").unwrap_or_else(|| binary_directory.into());
         let mut dev = dev
             .env("SYMBOLON_BIN", bin)
             .stdin(Stdio::null())
@@ -447,17 +463,17 @@ fn the_nodes_of_a_local_cluster_end_with_it() {
             .spawn()
             .unwrap();
         let id = dev.id().to_string();
-        let until = |what: &str, done: &dyn Fn() -> bool| {
-            let begun = std::time::Instant::now();
-            while !done() {
-                if begun.elapsed().as_secs() >= 60 {
+        let wait_until = |description: &str, condition: &dyn Fn() -> bool| {
+            let start = std::time::Instant::now();
+            while !condition() {
+                if start.elapsed().as_secs() >= 60 {
                     let _ = Command::new("kill").arg(&id).status();
-                    panic!("{signal}: not so: {what}");
+                    panic!("{signal}: not so: {description}");
                 }
                 std::thread::sleep(std::time::Duration::from_millis(100));
             }
         };
-        until("it runs", &|| {
+        wait_until("it runs", &|| {
             fs::read_to_string(world.path().join("log"))
                 .unwrap()
                 .contains("Ctrl-C stops")
@@ -465,7 +481,7 @@ fn the_nodes_of_a_local_cluster_end_with_it() {
         let run = fs::read_dir(world.path().join("cluster/run")).unwrap();
         let files = run.map(|entry| entry.unwrap().path());
         let pids: Vec<String> = files
-            .filter(|path| path.extension().is_some_and(|ending| ending == "pid"))
+            .filter(|path| path.extension().is_some_and(|extension| extension == "pid"))
             .map(|path| fs::read_to_string(path).unwrap().trim().to_owned())
             .collect();
         assert_eq!(pids.len(), 3);
@@ -478,8 +494,8 @@ fn the_nodes_of_a_local_cluster_end_with_it() {
                 .success()
         );
         dev.wait().unwrap();
-        // A process that has ended keeps its id until its parent waits for it.
-        let ended = |pid: &String| fs::read_link(format!("/proc/{pid}/exe")).is_err();
-        until("its nodes end", &|| pids.iter().all(ended));
+        // A process that has exited keeps its ID until its parent waits for it.
+        let has_exited = |pid: &String| fs::read_link(format!("/proc/{pid}/exe")).is_err();
+        wait_until("its nodes end", &|| pids.iter().all(has_exited));
     }
 }

@@ -1,4 +1,5 @@
-//! `symbolon run` gives a command its values, and changes nothing else for it: on pipes and on a terminal.
+//! Tests that `symbolon run` passes secrets to a command and changes nothing else for it, both with pipes and on a
+//! terminal.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -13,20 +14,20 @@ use symbolon_devcluster::signal_process;
 
 use crate::on_a_cluster::{World, text};
 
-const SOON: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Runs all these tests on an existing cluster.
-pub(crate) fn run_as_if_nothing_stood_between(world: &World) {
+/// Runs all tests of this module on an existing cluster.
+pub(crate) fn check_run_is_transparent(world: &World) {
     world.put("prod/db/token", b"tok_0123456789");
     output_and_exit_code(world);
     ways_to_give_a_value(world);
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
-        a_signal_comes_once(world, signal, false);
-        a_signal_comes_once(world, signal, true);
+        a_signal_is_delivered_once(world, signal, false);
+        a_signal_is_delivered_once(world, signal, true);
     }
-    a_command_ends_for_itself(world);
-    an_interrupted_command_ends_us_alike(world);
-    what_a_command_has_started_ends_before_it_starts_anew(world);
+    run_does_not_wait_for_background_processes(world);
+    run_exits_like_an_interrupted_command(world);
+    children_exit_before_a_restart(world);
     on_a_terminal(world);
 }
 
@@ -41,8 +42,8 @@ fn output_and_exit_code(world: &World) {
             "***\nsymbolon masked secrets in output that goes to a file or a pipe; --no-mask leaves them there\n"
         )
     );
-    let ended = world.run(&["run", "--env", "TOKEN=prod/db/token", "--", "sh", "-c", "kill -9 $$"]);
-    assert_eq!(ended.status.code(), Some(137));
+    let killed = world.run(&["run", "--env", "TOKEN=prod/db/token", "--", "sh", "-c", "kill -9 $$"]);
+    assert_eq!(killed.status.code(), Some(137));
     let absent = world.run(&["run", "--env", "TOKEN=prod/db/token", "--", "no-such-program"]);
     assert_eq!(absent.status.code(), Some(127));
 }
@@ -53,7 +54,7 @@ fn ways_to_give_a_value(world: &World) {
     fs::write(world.path("app.env"), "# names only\nFROM_FILE=prod/db/token\n").unwrap();
     let script =
         r#"echo "$API_KEY" | tr a-z A-Z; echo "$FROM_FILE" | tr a-z A-Z; echo "$CERT"; od -An -c "$CERT" | tail -1"#;
-    let given = [
+    let options = [
         "--env-file",
         "app.env",
         "--file",
@@ -61,9 +62,9 @@ fn ways_to_give_a_value(world: &World) {
         "--env",
         "API_KEY=prod/app/api-key",
     ];
-    let run = world.run(&[&["run"], &given[..], &["--", "sh", "-c", script]].concat());
-    let shown = text(&run.stdout);
-    let lines: Vec<&str> = shown.lines().collect();
+    let run = world.run(&[&["run"], &options[..], &["--", "sh", "-c", script]].concat());
+    let stdout = text(&run.stdout);
+    let lines: Vec<&str> = stdout.lines().collect();
     assert_eq!(
         &lines[..2],
         ["KEY_0123456789", "TOK_0123456789"],
@@ -72,7 +73,7 @@ fn ways_to_give_a_value(world: &World) {
     );
     assert!(
         lines[2].ends_with("/CERT/cert.pem") && lines[3].contains("\\0"),
-        "{shown}"
+        "{stdout}"
     );
     assert!(!fs::exists(lines[2]).unwrap(), "the file is gone with the command");
 
@@ -89,8 +90,9 @@ fn ways_to_give_a_value(world: &World) {
     assert_eq!(text(&run.stdout).trim(), "19", "{}", text(&run.stderr));
 }
 
-/// Also if it goes to the whole group, as from a service manager: then the command has it already.
-fn a_signal_comes_once(world: &World, signal: Signal, to_all: bool) {
+/// Checks that the command receives a signal exactly once. With `to_group`, the signal goes to the whole process group,
+/// as it does from a service manager, so the command has already received it.
+fn a_signal_is_delivered_once(world: &World, signal: Signal, to_group: bool) {
     let script = r#"n=0; trap 'n=$((n+1)); echo caught' INT TERM; echo ready
         while [ $n = 0 ]; do sleep 0.05; done; sleep 0.3; echo "$n in all"; exit 9"#;
     let operator = world.cluster.paths().identity("op-1");
@@ -103,7 +105,7 @@ fn a_signal_comes_once(world: &World, signal: Signal, to_all: bool) {
         .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "ready");
-    match to_all {
+    match to_group {
         true => killpg(Pid::from_raw(child.id().try_into().unwrap()), signal).unwrap(),
         false => signal_process(child.id(), signal).unwrap(),
     }
@@ -112,20 +114,22 @@ fn a_signal_comes_once(world: &World, signal: Signal, to_all: bool) {
     assert_eq!(child.wait().unwrap().code(), Some(9));
 }
 
-/// Scripts go on after an exit code, and stop when Ctrl-C has ended a command.
-fn an_interrupted_command_ends_us_alike(world: &World) {
+/// Checks that `run` exits in the same way as its command. Scripts continue after an exit code, but stop when Ctrl-C
+/// has killed a command.
+fn run_exits_like_an_interrupted_command(world: &World) {
     for (script, code, signal) in [("kill -INT $$", None, Some(2)), ("exit 130", Some(130), None)] {
         let run = world.run(&["run", "--env", "TOKEN=prod/db/token", "--", "sh", "-c", script]);
         assert_eq!((run.status.code(), run.status.signal()), (code, signal), "{script}");
     }
 }
 
-/// A script may leave its server behind, which has the port and the old value.
-fn what_a_command_has_started_ends_before_it_starts_anew(world: &World) {
+/// Checks that a restart also stops the command's children. Otherwise a script could leave its server running, with the
+/// port and the old value.
+fn children_exit_before_a_restart(world: &World) {
     world.put("prod/left/token", b"tok_0123456789");
     let operator = world.cluster.paths().identity("op-1");
     let script = "sleep 4321 & echo $!; wait";
-    let words = [
+    let args = [
         "run",
         "--no-mask",
         "--restart",
@@ -137,19 +141,20 @@ fn what_a_command_has_started_ends_before_it_starts_anew(world: &World) {
         "-c",
         script,
     ];
-    let mut child = world.command(&operator, &words).stdout(Stdio::piped()).spawn().unwrap();
+    let mut child = world.command(&operator, &args).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let first = lines.next().unwrap().unwrap();
     world.put("prod/left/token", b"tok_9876543210");
     let second = lines.next().unwrap().unwrap();
-    let runs = |id: &str| fs::read_to_string(format!("/proc/{id}/cmdline")).is_ok_and(|words| words.contains("4321"));
-    assert!(!runs(&first) && runs(&second));
+    let is_running =
+        |id: &str| fs::read_to_string(format!("/proc/{id}/cmdline")).is_ok_and(|cmdline| cmdline.contains("4321"));
+    assert!(!is_running(&first) && is_running(&second));
     signal_process(second.parse().unwrap(), Signal::SIGKILL).unwrap();
     child.wait().unwrap();
 }
 
-fn a_command_ends_for_itself(world: &World) {
-    let begun = Instant::now();
+fn run_does_not_wait_for_background_processes(world: &World) {
+    let start = Instant::now();
     let run = world.run(&[
         "run",
         "--env",
@@ -160,18 +165,18 @@ fn a_command_ends_for_itself(world: &World) {
         "sleep 60 & echo $!",
     ]);
     assert!(
-        begun.elapsed() < SOON,
+        start.elapsed() < WAIT_TIMEOUT,
         "it waited for another process that holds a pipe"
     );
-    let left = text(&run.stdout).trim().parse().unwrap();
-    signal_process(left, Signal::SIGKILL).unwrap();
+    let background_pid = text(&run.stdout).trim().parse().unwrap();
+    signal_process(background_pid, Signal::SIGKILL).unwrap();
 }
 
-/// A shell that a person would type into.
+/// An interactive shell on a pseudo-terminal, which the test types into.
 struct Shell {
     script: Child,
-    keys: ChildStdin,
-    shown: Arc<Mutex<String>>,
+    keyboard: ChildStdin,
+    screen: Arc<Mutex<String>>,
 }
 
 impl Shell {
@@ -184,47 +189,51 @@ impl Shell {
             .env("PS1", "prompt> ")
             .env("TERM", "xterm");
         let mut script = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let keys = script.stdin.take().unwrap();
+        let keyboard = script.stdin.take().unwrap();
         let mut output = script.stdout.take().unwrap();
-        let shown = Arc::new(Mutex::new(String::new()));
-        let kept = Arc::clone(&shown);
+        let screen = Arc::new(Mutex::new(String::new()));
+        let shared_screen = Arc::clone(&screen);
         std::thread::spawn(move || {
             let mut chunk = [0; 4096];
             while let Ok(read @ 1..) = output.read(&mut chunk) {
-                kept.lock().unwrap().push_str(&text(&chunk[..read]));
+                shared_screen.lock().unwrap().push_str(&text(&chunk[..read]));
             }
         });
-        Self { script, keys, shown }
+        Self {
+            script,
+            keyboard,
+            screen,
+        }
     }
 
-    /// Types a line at the prompt: earlier input would go to the running command.
-    fn line(&mut self, line: &str) {
-        self.until("prompt> ");
-        self.type_in(&format!("{line}\n"));
+    /// Waits for the prompt and types a line. Earlier input would go to the running command.
+    fn line(&mut self, type_line: &str) {
+        self.wait_for("prompt> ");
+        self.type_in(&format!("{type_line}\n"));
     }
 
     fn type_in(&mut self, keys: &str) {
-        self.keys.write_all(keys.as_bytes()).unwrap();
-        self.keys.flush().unwrap();
+        self.keyboard.write_all(keys.as_bytes()).unwrap();
+        self.keyboard.flush().unwrap();
     }
 
-    /// Runs a script with a value in `TOKEN`.
+    /// Runs `script` under `symbolon run`, with a secret in `TOKEN`.
     fn run(&mut self, script: &str) {
         self.line(&format!(
             "\"$SYMBOLON\" run --env TOKEN=prod/db/token -- sh -c '{script}'"
         ));
     }
 
-    /// Waits for this text; returns the output up to it.
-    fn until(&self, awaited: &str) -> String {
-        let begun = Instant::now();
+    /// Waits until the terminal shows `expected`, and returns the output up to and including it.
+    fn wait_for(&self, expected: &str) -> String {
+        let start = Instant::now();
         loop {
-            let mut shown = self.shown.lock().unwrap();
-            if let Some(at) = shown.find(awaited) {
-                return shown.drain(..at + awaited.len()).collect();
+            let mut screen = self.screen.lock().unwrap();
+            if let Some(position) = screen.find(expected) {
+                return screen.drain(..position + expected.len()).collect();
             }
-            assert!(begun.elapsed() < SOON, "no {awaited:?} in {shown:?}");
-            drop(shown);
+            assert!(start.elapsed() < WAIT_TIMEOUT, "no {expected:?} in {screen:?}");
+            drop(screen);
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -233,46 +242,46 @@ impl Shell {
 fn on_a_terminal(world: &World) {
     let mut shell = Shell::start(world);
     shell.line("stty cols 91 rows 17");
-    // The words are split, because the shell shows what is typed.
+    // The expected words are split by quotes, because the shell echoes what is typed.
     shell.run(r#"test -t 0 && test -t 1 && test -t 2 && stty size && echo "a""ll $TOKEN""#);
-    let shown = shell.until("all ***");
-    assert!(shown.contains("17 91"), "{shown}");
+    let output = shell.wait_for("all ***");
+    assert!(output.contains("17 91"), "{output}");
 
     shell.run(r#"echo "ask"ing; read answer; echo "got $answer""#);
-    shell.until("asking");
+    shell.wait_for("asking");
     shell.type_in("an answer\n");
-    shell.until("got an answer");
+    shell.wait_for("got an answer");
 
     shell.run(r#"n=0; trap "n=\$((n+1))" INT; echo "w"aiting; while [ $n = 0 ]; do sleep 0.05; done; sleep 0.3; echo "caught $n""#);
-    shell.until("waiting");
+    shell.wait_for("waiting");
     shell.type_in("\x03");
-    shell.until("caught 1");
+    shell.wait_for("caught 1");
 
-    // One process: a shell that is just starting a program cannot be stopped.
+    // Use a single process, because a shell that is just starting a program cannot be stopped.
     let program = r#"import sys, time; print(\"wor\" + \"king\", flush=True); time.sleep(1); print(\"do\" + \"ne\"); sys.exit(5)"#;
     shell.run(&format!("exec python3 -c \"{program}\""));
-    shell.until("working");
+    shell.wait_for("working");
     shell.type_in("\x1a");
-    shell.until("Stopped");
+    shell.wait_for("Stopped");
     shell.line("echo \"sh\"ell $(stty -a | grep -c ' icanon')");
-    shell.until("shell 1");
+    shell.wait_for("shell 1");
     shell.line("fg");
-    shell.until("done");
+    shell.wait_for("done");
     shell.line("echo \"co\"de $?");
-    shell.until("code 5");
+    shell.wait_for("code 5");
 
-    // A key of several lines, pasted where one is asked for: the shell must not run the rest.
+    // If a multi-line key is pasted at the prompt for a value, the shell must not run the remaining lines.
     shell.line("\"$SYMBOLON\" put prod/pasted");
-    shell.until("not shown");
+    shell.wait_for("not shown");
     shell.type_in("first line\nsecond line\necho pas\"\"ted\n");
-    shell.until("several lines were pasted");
+    shell.wait_for("several lines were pasted");
     shell.line("echo \"sti\"ll here");
-    let shown = shell.until("still here");
-    assert!(!shown.contains("pasted\r\n"), "{shown}");
+    let output = shell.wait_for("still here");
+    assert!(!output.contains("pasted\r\n"), "{output}");
 
-    // A terminal that does not control the command's parent.
+    // Use a terminal that is not the controlling terminal of the command's parent.
     shell.line("setsid -w \"$SYMBOLON\" run --env TOKEN=prod/db/token -- sh -c 'echo \"wi\"thout $TOKEN'");
-    shell.until("without ***");
+    shell.wait_for("without ***");
     shell.line("exit");
     shell.script.wait().unwrap();
 }

@@ -1,5 +1,5 @@
-//! Commands that change a user's files are killed, and fail, at every step: what the user had works on. Each step is a file that
-//! is written (`fsync`) or takes the place of another (`renameat`); strace breaks it.
+//! Tests that the user's setup keeps working if a command that changes the user's files is killed, or fails, at any
+//! step. A step is a file being written (`fsync`) or replaced (`renameat`). The faults are injected with strace.
 
 use std::fs;
 use std::net::TcpListener;
@@ -29,7 +29,8 @@ for line in sys.stdin:
         print(json.dumps({"jsonrpc": "2.0", "id": message["id"], "result": result}), flush=True)
 "#;
 
-/// Starts each server of a file as its client does, and prints their tools.
+/// A Python script that starts each MCP server in `.cursor/mcp.json` as an MCP client does, and prints the servers'
+/// tools.
 const CLIENT: &str = r#"
 import json, os, subprocess, sys
 for name, server in json.load(open(".cursor/mcp.json"))["mcpServers"].items():
@@ -43,25 +44,26 @@ for name, server in json.load(open(".cursor/mcp.json"))["mcpServers"].items():
 "#;
 
 const SETTINGS: &str = r#"{"mcpServers": {"shop": {"command": "python3", "args": ["server.py"], "env": {"SHOP_TOKEN": "tok-5f0c9a1e77b24d"}}}}"#;
-const WITHOUT: &str = r#"{"theme": "dark", "mcpServers": {}}"#;
+const SETTINGS_WITHOUT_SERVERS: &str = r#"{"theme": "dark", "mcpServers": {}}"#;
 
-/// Where strace is not let, as in some containers, there is nothing to test with.
+/// Returns whether strace may trace processes here. Some containers forbid it, and then no faults can be injected.
 pub(crate) fn can_trace() -> bool {
-    let tried = Command::new("strace").args(["-qq", "-o", "/dev/null", "true"]).status();
-    tried.is_ok_and(|status| status.success())
+    let result = Command::new("strace").args(["-qq", "-o", "/dev/null", "true"]).status();
+    result.is_ok_and(|status| status.success())
 }
 
 impl World {
-    /// Runs a command in which one step fails; also returns whether it came that far.
-    fn broken(&self, (call, fault): (&str, &str), step: usize, words: &[&str]) -> (Output, bool) {
+    /// Runs a command, and injects `fault` the `step`-th time it makes the system call `call`. Returns the output, and
+    /// whether the command reached that step.
+    fn run_with_fault(&self, (call, fault): (&str, &str), step: usize, args: &[&str]) -> (Output, bool) {
         let trace = self.path("trace");
         let inject = format!("inject={call}:{fault}:when={step}");
-        let what = format!("trace={call}");
-        let strace = ["-f", "-qq", "-o", trace.to_str().unwrap(), "-e", &what, "-e", &inject];
-        // Variables may stand before the command.
-        let words = [&strace, &["env"][..], words].concat();
+        let filter = format!("trace={call}");
+        let strace = ["-f", "-qq", "-o", trace.to_str().unwrap(), "-e", &filter, "-e", &inject];
+        // The command runs through `env`, so that `args` may start with variable assignments.
+        let args = [&strace, &["env"][..], args].concat();
         let operator = self.cluster.paths().identity("op-1");
-        let output = self.program(&operator, "strace", &words).output().unwrap();
+        let output = self.program(&operator, "strace", &args).output().unwrap();
         let trace = fs::read_to_string(trace).unwrap();
         (
             output,
@@ -69,25 +71,29 @@ impl World {
         )
     }
 
-    /// The servers that a client has, each with its tools.
-    fn servers(&self, place: &str) -> String {
+    /// Returns the MCP servers that the client is configured with, each with its tools. `context` labels a failure.
+    fn list_servers(&self, context: &str) -> String {
         let operator = self.cluster.paths().identity("op-1");
-        let listed = self.program(&operator, "python3", &["-c", CLIENT]).output().unwrap();
-        assert!(listed.status.success(), "{place}: {}", text(&listed.stderr));
-        text(&listed.stdout)
+        let output = self.program(&operator, "python3", &["-c", CLIENT]).output().unwrap();
+        assert!(output.status.success(), "{context}: {}", text(&output.stderr));
+        text(&output.stdout)
     }
 
-    /// Breaks a command at each of its steps in turn, each time from the same beginning. Some steps are those of a server that
-    /// it starts, so that it may succeed all the same.
-    pub(crate) fn at_each_step(&self, words: &[&str], begin: impl Fn(), works: impl Fn(&str)) {
+    /// Injects each fault at each step of a command in turn, calling `reset` before each run and `check` after it. Some
+    /// steps belong to a server that the command starts, so the command may succeed despite the fault.
+    pub(crate) fn inject_fault_at_each_step(&self, args: &[&str], reset: impl Fn(), check: impl Fn(&str)) {
         for fault in FAULTS {
             for step in 1..30 {
-                begin();
-                let (output, came_so_far) = self.broken(fault, step, words);
-                let place = format!("{words:?}, {} at {} {step}", fault.1, fault.0);
-                works(&place);
-                if !came_so_far {
-                    assert!(output.status.success() && step > 1, "{place}: {}", text(&output.stderr));
+                reset();
+                let (output, reached_step) = self.run_with_fault(fault, step, args);
+                let context = format!("{args:?}, {} at {} {step}", fault.1, fault.0);
+                check(&context);
+                if !reached_step {
+                    assert!(
+                        output.status.success() && step > 1,
+                        "{context}: {}",
+                        text(&output.stderr)
+                    );
                     break;
                 }
             }
@@ -95,8 +101,9 @@ impl World {
     }
 }
 
-/// A server that needs a service of this machine, which its settings do not name. In a network of its own it does not reach it.
-fn lost_service(world: &World) {
+/// Checks the import of a server that needs a local service which its settings do not name. The server cannot reach
+/// that service from its own network namespace.
+fn check_unreachable_local_service(world: &World) {
     let service = TcpListener::bind("127.0.0.1:0").unwrap();
     let settings = world.path("other.json");
     let file = "other.json";
@@ -111,25 +118,29 @@ fn lost_service(world: &World) {
     );
     fs::write(&settings, &before).unwrap();
     let import = world.run(&["mcp", "import", file, "--to", "prod/other", "--yes"]);
-    let told = text(&import.stderr);
+    let stderr = text(&import.stderr);
     assert!(
-        !import.status.success() && told.contains("other tools then (count, query)"),
-        "{told}"
+        !import.status.success() && stderr.contains("other tools then (count, query)"),
+        "{stderr}"
     );
     assert_eq!(fs::read_to_string(settings).unwrap(), before);
-    // What it says to do works.
-    let next = told.lines().find_map(|line| line.split_once("from there: ")).unwrap().1;
+    // The command that the error suggests must work.
+    let suggestion = stderr
+        .lines()
+        .find_map(|line| line.split_once("from there: "))
+        .unwrap()
+        .1;
     let operator = world.cluster.paths().identity("op-1");
-    let added = world.program(&operator, "sh", &["-c", next]).output().unwrap();
+    let added = world.program(&operator, "sh", &["-c", suggestion]).output().unwrap();
     assert!(
         added.status.success() && text(&added.stdout).contains("query"),
-        "{next}: {}",
+        "{suggestion}: {}",
         text(&added.stderr)
     );
 }
 
-/// Two projects have a server of one name, with the same command and other keys.
-fn two_projects(world: &World) {
+/// Checks the import of two projects whose servers have the same name and command, but different keys.
+fn check_two_projects(world: &World) {
     let values = ["postgres://shop:s3cretX1@db/shop", "postgres://blog:s3cretX2@db/blog"];
     for (project, url) in ["shop", "blog"].into_iter().zip(values) {
         fs::create_dir(world.path(project)).unwrap();
@@ -172,57 +183,57 @@ async fn what_the_user_had_works_on() {
     fs::write(world.path("server.py"), SERVER).unwrap();
     fs::create_dir(world.path(".cursor")).unwrap();
     let settings = world.path(".cursor/mcp.json");
-    let own = world.path(".config/symbolon/mcp.toml");
+    let server_config = world.path(".config/symbolon/mcp.toml");
     let write = |text: &str| fs::write(&settings, text).unwrap();
-    let lists = |expected: &'static [&str]| {
+    let expect_servers = |expected: &'static [&str]| {
         let (world, settings) = (&world, &settings);
-        move |place: &str| {
-            let servers = world.servers(place);
-            assert!(expected.contains(&servers.as_str()), "{place}: {servers}");
-            let left: Vec<PathBuf> = fs::read_dir(settings.parent().unwrap())
+        move |context: &str| {
+            let servers = world.list_servers(context);
+            assert!(expected.contains(&servers.as_str()), "{context}: {servers}");
+            let files: Vec<PathBuf> = fs::read_dir(settings.parent().unwrap())
                 .unwrap()
                 .map(|entry| entry.unwrap().path())
                 .collect();
             assert!(
-                left.iter().all(|path| fs::read_to_string(path).unwrap() != ""),
-                "{place}: {left:?}"
+                files.iter().all(|path| fs::read_to_string(path).unwrap() != ""),
+                "{context}: {files:?}"
             );
         }
     };
 
     let import = ["symbolon", "mcp", "import", "--to", "prod/mcp", "--yes"];
-    let anew = || {
+    let reset = || {
         write(SETTINGS);
-        let _ = fs::remove_file(&own);
+        let _ = fs::remove_file(&server_config);
     };
-    world.at_each_step(&import, anew, lists(&["shop query count\n"]));
+    world.inject_fault_at_each_step(&import, reset, expect_servers(&["shop query count\n"]));
 
-    lost_service(&world);
-    two_projects(&world);
+    check_unreachable_local_service(&world);
+    check_two_projects(&world);
 
-    let kept = fs::read(&own).unwrap();
-    let begin = |text: &'static str| {
+    let saved_config = fs::read(&server_config).unwrap();
+    let reset_to = |text: &'static str| {
         let write = &write;
-        let own = &own;
-        let kept = &kept;
+        let server_config = &server_config;
+        let saved_config = &saved_config;
         move || {
             write(text);
-            fs::write(own, kept).unwrap();
+            fs::write(server_config, saved_config).unwrap();
         }
     };
     let connected = fs::read_to_string(&settings).unwrap();
     let connected: &'static str = connected.leak();
-    world.at_each_step(
+    world.inject_fault_at_each_step(
         &["symbolon", "mcp", "connect", "cursor", "shop", "--yes"],
-        begin(WITHOUT),
-        lists(&["", "shop query count\n"]),
+        reset_to(SETTINGS_WITHOUT_SERVERS),
+        expect_servers(&["", "shop query count\n"]),
     );
-    world.at_each_step(
+    world.inject_fault_at_each_step(
         &["symbolon", "mcp", "connect", "cursor", "shop", "--remove", "--yes"],
-        begin(connected),
-        lists(&["", "shop query count\n"]),
+        reset_to(connected),
+        expect_servers(&["", "shop query count\n"]),
     );
-    let again = [
+    let add_again = [
         "symbolon",
         "mcp",
         "add",
@@ -233,28 +244,28 @@ async fn what_the_user_had_works_on() {
         "python3",
         "server.py",
     ];
-    world.at_each_step(&again, begin(connected), lists(&["shop query count\n"]));
-    let worse = ["symbolon", "mcp", "add", "shop", "--", "false"];
+    world.inject_fault_at_each_step(&add_again, reset_to(connected), expect_servers(&["shop query count\n"]));
+    let add_broken_server = ["symbolon", "mcp", "add", "shop", "--", "false"];
     for fault in FAULTS {
-        begin(connected)();
-        world.broken(fault, 2, &worse);
-        lists(&["shop query count\n"])("a server that does not start");
+        reset_to(connected)();
+        world.run_with_fault(fault, 2, &add_broken_server);
+        expect_servers(&["shop query count\n"])("a server that does not start");
     }
-    world.at_each_step(
+    world.inject_fault_at_each_step(
         &["symbolon", "mcp", "allow", "shop", "query"],
-        begin(connected),
-        |place| {
-            let servers = world.servers(place);
+        reset_to(connected),
+        |context| {
+            let servers = world.list_servers(context);
             assert!(
                 ["shop query count\n", "shop query\n"].contains(&servers.as_str()),
-                "{place}: {servers}"
+                "{context}: {servers}"
             );
         },
     );
 
-    // A file that was restored from a backup, of a server whose tools are limited.
+    // Import a settings file that was restored from a backup, after the server's tools were limited.
     write(SETTINGS);
     world.ok(&import[1..]);
-    lists(&["shop query\n"])("imported again");
+    expect_servers(&["shop query\n"])("imported again");
     assert!(!fs::read_to_string(&settings).unwrap().contains("tok-"));
 }

@@ -1,6 +1,7 @@
-//! Operators join, leave, lose laptops and mistype; nodes go down, fill up, are restored, replaced and moved, and have wrong
-//! clocks; keys are made and nodes unsealed in between, in random order. The operators do what `symbolon status` says, and nothing else. Then the power fails:
-//! as many of them as are needed must open the nodes and read everything that was acknowledged.
+//! A randomized test of the advice that `symbolon status` gives. Operators join, leave, lose laptops and mistype. Nodes
+//! go down, fill their disks, get wrong clocks, and are restored, replaced and moved. Key ceremonies and unsealing
+//! happen in between. The operators do what `symbolon status` says, and nothing else. After a power failure, a quorum
+//! of operators must be able to unseal the nodes and read every acknowledged write.
 //!
 //! `SYMBOLON_TOWNS` sets the number of seeds.
 
@@ -17,17 +18,19 @@ use symbolon_fault_injection::ClockShim;
 
 use crate::on_a_cluster::{World, text};
 
-/// Events between two power cuts beside the changes of nodes, and power cuts.
+/// The number of random events per power cut, not counting changes of nodes.
 const EVENTS: usize = 5;
-const CUTS: usize = 2;
+/// The number of power cuts for each seed.
+const POWER_CUTS: usize = 2;
 const NODES: [u16; 3] = [1, 2, 3];
-/// As many operators open a node, and sign changes.
-const NEEDED: usize = 2;
-const SOON: Duration = Duration::from_secs(60);
+/// The number of operators needed to unseal a node or to sign a change.
+const OPERATORS_NEEDED: usize = 2;
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const HOUR_MS: i64 = 3_600_000;
 
-/// The node whose disk fills up, and by how much.
-const FULL: u16 = 1;
+/// The node whose disk fills up.
+const FULL_DISK_NODE: u16 = 1;
+/// The size of the file that fills the disk, in MiB.
 const FILLER_MIB: u64 = 8 * 1024;
 
 fn free_mib(path: &Path) -> u64 {
@@ -35,8 +38,8 @@ fn free_mib(path: &Path) -> u64 {
     (disk.blocks_available() * disk.fragment_size()) >> 20
 }
 
-/// What ends by itself.
-const PASSING: [&str; 7] = [
+/// Phrases in the output of `status` that indicate a condition which resolves without any action.
+const TRANSIENT_MESSAGES: [&str; 7] = [
     "is booting",
     "is catching up",
     "takes over the new ones",
@@ -46,40 +49,43 @@ const PASSING: [&str; 7] = [
     "error",
 ];
 
-/// What happens to the set of nodes. Each seed has each of these once.
+/// A change to the set of nodes. Each kind happens once for each seed.
 #[derive(Debug, Clone, Copy)]
 enum NodeChange {
-    /// A node burns. An operator first names the wrong one, and afterwards another node is restored from before the change.
-    Burns,
-    /// A change for a working node is signed while another node is down.
+    /// A node is permanently lost and replaced. An operator first names the wrong node, and afterwards another node is
+    /// restored from a backup taken before the change.
+    Loss,
+    /// The replacement of a working node is signed while another node is down.
     StaleFile,
     /// A node comes up sealed at another address.
-    Moves,
+    Move,
 }
 
-struct Town {
+/// The state of one randomized run: the cluster, its operators, and the history of events.
+struct Scenario {
     world: World,
     rng: StdRng,
     clocks: BTreeMap<u16, ClockShim>,
-    /// Nodes whose machines are being repaired: nobody can start them yet.
-    broken: BTreeSet<u16>,
-    /// Nodes with a backup, the newest of each.
+    /// The nodes whose machines are being repaired, and which cannot be started yet.
+    under_repair: BTreeSet<u16>,
+    /// The nodes that have a backup. Only the newest backup of each is kept.
     backups: BTreeSet<u16>,
-    /// Operators in force, by name, and their identities.
+    /// The identity files of the current operators, by name.
     operators: BTreeMap<String, PathBuf>,
-    /// Identities of operators who left. Those who were told to keep them still help.
-    former: Vec<PathBuf>,
-    /// Everything that was acknowledged.
+    /// The identity files of operators who have left. They still take part in unsealing if they were told to keep their
+    /// identities.
+    former_operators: Vec<PathBuf>,
+    /// The value of every acknowledged write, by path.
     written: BTreeMap<String, String>,
-    made: usize,
-    told: Vec<String>,
+    name_counter: usize,
+    history: Vec<String>,
 }
 
-impl Town {
-    async fn found(seed: u64) -> Self {
+impl Scenario {
+    async fn set_up(seed: u64) -> Self {
         let spec = Spec {
             operators: 3,
-            signatures_needed: NEEDED as u16,
+            signatures_needed: OPERATORS_NEEDED as u16,
             unseal: "quorum",
             ..Spec::default()
         };
@@ -88,17 +94,17 @@ impl Town {
             .into_iter()
             .map(|node| (node, ClockShim::new(&world.path(&format!("clock-{node}")))))
             .collect();
-        let free_mib = free_mib(&world.cluster.paths().data(FULL));
+        let free_mib = free_mib(&world.cluster.paths().data(FULL_DISK_NODE));
         for (node, clock) in &clocks {
             world.cluster.stop(*node).await.unwrap();
-            if let (&FULL, Some(reserve)) = (node, free_mib.checked_sub(FILLER_MIB / 2)) {
-                let path = world.cluster.paths().config(FULL);
+            if let (&FULL_DISK_NODE, Some(reserve)) = (node, free_mib.checked_sub(FILLER_MIB / 2)) {
+                let path = world.cluster.paths().config(FULL_DISK_NODE);
                 let text = std::fs::read_to_string(&path).unwrap();
                 std::fs::write(&path, format!("reserve_mib = {reserve}\n{text}")).unwrap();
             }
             world.cluster.start_with(*node, clock.variables()).unwrap();
         }
-        world.cluster.wait_ready(SOON).await.unwrap();
+        world.cluster.wait_ready(WAIT_TIMEOUT).await.unwrap();
         let identity = |name: &String| {
             (
                 format!("spiffe://local/operator/{name}"),
@@ -106,61 +112,67 @@ impl Town {
             )
         };
         let operators = world.cluster.operators().iter().map(identity).collect();
-        let mut town = Self {
+        let mut scenario = Self {
             world,
             rng: StdRng::seed_from_u64(seed),
             clocks,
-            broken: BTreeSet::new(),
+            under_repair: BTreeSet::new(),
             backups: BTreeSet::new(),
             operators,
-            former: Vec::new(),
+            former_operators: Vec::new(),
             written: BTreeMap::new(),
-            made: 0,
-            told: vec![format!("seed {seed}")],
+            name_counter: 0,
+            history: vec![format!("seed {seed}")],
         };
-        town.signed(&["policy", "apply", "policies"]);
-        town.follow().await;
-        town
+        scenario.sign_and_submit(&["policy", "apply", "policies"]);
+        scenario.follow_status_advice().await;
+        scenario
     }
 
-    fn note(&mut self, what: impl Into<String>) {
-        self.told.push(what.into());
+    fn note(&mut self, entry: impl Into<String>) {
+        self.history.push(entry.into());
     }
 
-    /// A name that no file has had.
-    fn fresh(&mut self, what: &str) -> String {
-        self.made += 1;
-        format!("{what}-{}", self.made)
+    /// Returns a name that starts with `prefix` and has not been used before.
+    fn unique_name(&mut self, prefix: &str) -> String {
+        self.name_counter += 1;
+        format!("{prefix}-{}", self.name_counter)
     }
 
-    fn run(&self, identity: &Path, words: &[&str]) -> Output {
-        self.world.command(identity, words).output().unwrap()
+    fn run(&self, identity: &Path, args: &[&str]) -> Output {
+        self.world.command(identity, args).output().unwrap()
     }
 
-    /// Runs it as this operator; it must succeed, or say that a node is away. Returns what it prints.
+    /// Runs a command as `identity` and returns its standard output. The command must succeed, or report that a node is
+    /// unavailable.
     #[track_caller]
-    fn must(&self, identity: &Path, words: &[&str]) -> String {
-        let done = self.run(identity, words);
-        let fine = matches!(done.status.code(), Some(0 | 6));
-        assert!(fine, "{words:?}: {}\n{}", text(&done.stderr), self.told.join("\n"));
-        text(&done.stdout)
+    fn run_checked(&self, identity: &Path, args: &[&str]) -> String {
+        let output = self.run(identity, args);
+        let is_acceptable = matches!(output.status.code(), Some(0 | 6));
+        assert!(
+            is_acceptable,
+            "{args:?}: {}\n{}",
+            text(&output.stderr),
+            self.history.join("\n")
+        );
+        text(&output.stdout)
     }
 
-    fn some(&mut self, count: usize) -> Vec<PathBuf> {
-        let all: Vec<PathBuf> = self.operators.values().cloned().collect();
-        all.sample(&mut self.rng, count).cloned().collect()
+    fn random_operators(&mut self, count: usize) -> Vec<PathBuf> {
+        let identities: Vec<PathBuf> = self.operators.values().cloned().collect();
+        identities.sample(&mut self.rng, count).cloned().collect()
     }
 
-    /// A change that operators sign.
-    fn signed(&mut self, words: &[&str]) {
-        let signers = self.some(NEEDED);
-        let file = self.fresh("change");
-        self.must(&signers[0], &[words, &["--save", &file]].concat());
-        let hash = self.must(&signers[0], &["command", "show", &file, "--field", "body_hash"]);
+    /// Saves a change, has enough random operators sign it, and submits it.
+    fn sign_and_submit(&mut self, args: &[&str]) {
+        let signers = self.random_operators(OPERATORS_NEEDED);
+        let file = self.unique_name("change");
+        self.run_checked(&signers[0], &[args, &["--save", &file]].concat());
+        let hash = self.run_checked(&signers[0], &["command", "show", &file, "--field", "body_hash"]);
         for signer in &signers[1..] {
-            self.must(signer, &["command", "sign", &file, "--body-hash", hash.trim()]);
+            self.run_checked(signer, &["command", "sign", &file, "--body-hash", hash.trim()]);
         }
-        self.must(&signers[0], &["command", "submit", &file]);
+        self.run_checked(&signers[0], &["command", "submit", &file]);
     }
 
     fn start(&mut self, node: u16) {
@@ -168,74 +180,77 @@ impl Town {
         self.world.cluster.start_with(node, clock).unwrap();
     }
 
-    /// What systemd does: starts nodes that ended with an error.
+    /// Restarts the nodes that have exited and are not under repair, as systemd would.
     fn supervise(&mut self) {
         for node in self.world.cluster.nodes() {
-            if !self.broken.contains(&node) && !self.world.cluster.runs(node).unwrap() {
+            if !self.under_repair.contains(&node) && !self.world.cluster.is_running(node).unwrap() {
                 self.start(node);
             }
         }
     }
 
-    /// All operators make keys together.
+    /// Runs the key ceremony `verb` with all current operators.
     fn ceremony(&mut self, verb: &str) {
-        let file = self.fresh("keys") + ".ceremony";
+        let file = self.unique_name("keys") + ".ceremony";
         for identity in self.operators.values() {
-            self.must(identity, &["ceremony", verb, &file, "--plain"]);
+            self.run_checked(identity, &["ceremony", verb, &file, "--plain"]);
         }
     }
 
-    /// Everybody whom the nodes may know gives a part; an identity without any share is refused.
-    fn unseal(&mut self, all: bool) {
-        let former = self.former.iter().filter(|_| all);
+    /// Runs `ceremony unseal` as each current operator and, with `include_former`, as each former one. An identity
+    /// without a share is rejected.
+    fn unseal(&mut self, include_former: bool) {
+        let former = self.former_operators.iter().filter(|_| include_former);
         for identity in self.operators.values().chain(former) {
             self.run(identity, &["ceremony", "unseal", "--plain"]);
         }
     }
 
-    /// Does what the messages say until they say nothing more that can be done.
-    async fn follow(&mut self) {
-        let begun = Instant::now();
-        let mut last = String::new();
+    /// Follows the advice of `symbolon status` until there is nothing left to do.
+    async fn follow_status_advice(&mut self) {
+        let start = Instant::now();
+        let mut last_status = String::new();
         loop {
             assert!(
-                begun.elapsed() < SOON,
-                "no end of it:\n{last}\n{}",
-                self.told.join("\n")
+                start.elapsed() < WAIT_TIMEOUT,
+                "no end of it:\n{last_status}\n{}",
+                self.history.join("\n")
             );
             self.supervise();
-            // Not a random operator: how often this loop runs depends on timing, and must not change a seed's events.
+            // Do not pick a random operator, because the number of iterations depends on timing and must not change a
+            // seed's events.
             let identity = self.operators.values().next().unwrap().clone();
-            let told = text(&self.run(&identity, &["status"]).stderr);
-            if told != last {
-                self.note(format!("  status: {}", told.trim_end()));
-                last.clone_from(&told);
+            let status = text(&self.run(&identity, &["status"]).stderr);
+            if status != last_status {
+                self.note(format!("  status: {}", status.trim_end()));
+                last_status.clone_from(&status);
             }
             let mut nodes = self.world.cluster.nodes().into_iter();
             if let Some(node) =
-                nodes.find(|node| told.contains(&format!("node {node} opens by its token alone, unlike")))
+                nodes.find(|node| status.contains(&format!("node {node} opens by its token alone, unlike")))
             {
                 let path = self.world.cluster.paths().config(node);
                 let mut config: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
                 config.insert("unseal".to_owned(), "quorum".into());
                 std::fs::write(&path, config.to_string()).unwrap();
                 self.world.cluster.stop(node).await.unwrap();
-            } else if let Some(node) = self.must_restart(&told) {
+            } else if let Some(node) = self.must_restart(&status) {
                 self.world.cluster.kill(node).unwrap();
-            } else if told.contains("symbolon ceremony init") {
+            } else if status.contains("symbolon ceremony init") {
                 self.ceremony("init");
-            } else if told.contains("symbolon ceremony rekey") {
+            } else if status.contains("symbolon ceremony rekey") {
                 self.ceremony("rekey");
-            } else if told.contains("symbolon ceremony unseal") {
-                self.unseal(told.contains("is sealed"));
-            } else if told.contains("make room there") {
+            } else if status.contains("symbolon ceremony unseal") {
+                self.unseal(status.contains("is sealed"));
+            } else if status.contains("make room there") {
                 std::fs::remove_file(self.world.path("filler")).unwrap();
-            } else if told.contains("set it (NTP)") {
-                self.clocks.values().for_each(|clock| clock.set_off_ms(0).unwrap());
-            } else if told.contains("is booting") && told.contains("start node") {
-                // The repair ends: nothing else lets the others go on.
-                self.broken.clear();
-            } else if !self.awaits_start(&told) && !PASSING.iter().any(|passing| told.contains(passing)) {
+            } else if status.contains("set it (NTP)") {
+                self.clocks.values().for_each(|clock| clock.set_offset_ms(0).unwrap());
+            } else if status.contains("is booting") && status.contains("start node") {
+                // Finish the repair, because the other nodes cannot continue otherwise.
+                self.under_repair.clear();
+            } else if !self.awaits_start(&status) && !TRANSIENT_MESSAGES.iter().any(|message| status.contains(message))
+            {
                 return;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -249,74 +264,74 @@ impl Town {
         nodes.find(|node| line.contains(&format!("node {node} is superseded")))
     }
 
-    /// Returns whether `status` misses a node that was started and does not listen yet.
+    /// Returns whether `status` reports no answer from a node that was started but is not listening yet.
     fn awaits_start(&self, status: &str) -> bool {
         let is_starting =
-            |node| !self.broken.contains(node) && status.contains(&format!("node {node} gives no answer"));
+            |node| !self.under_repair.contains(node) && status.contains(&format!("node {node} gives no answer"));
         self.world.cluster.nodes().iter().any(is_starting)
     }
 
-    /// Puts another operator, or another key of the same one, in an operator's place.
-    fn replace(&mut self, same: bool) {
+    /// Replaces a random operator with a new one or, with `same_person`, gives that operator a new key.
+    fn replace_operator(&mut self, same_person: bool) {
         let names: Vec<String> = self.operators.keys().cloned().collect();
-        let leaves = names.choose(&mut self.rng).unwrap().clone();
-        let file = self.fresh("operator");
-        let name = match same {
-            true => leaves.clone(),
+        let leaving = names.choose(&mut self.rng).unwrap().clone();
+        let file = self.unique_name("operator");
+        let name = match same_person {
+            true => leaving.clone(),
             false => format!("spiffe://local/operator/{file}"),
         };
         let other = self
             .operators
             .iter()
-            .find(|(other, _)| **other != leaves)
+            .find(|(other, _)| **other != leaving)
             .unwrap()
             .1
             .clone();
-        if same {
-            let listed = self.must(&other, &["operator", "list", "-o", "jsonl"]);
-            let line = listed
+        if same_person {
+            let listing = self.run_checked(&other, &["operator", "list", "-o", "jsonl"]);
+            let line = listing
                 .lines()
-                .find(|line| line.contains(&format!("\"{leaves}\"")))
+                .find(|line| line.contains(&format!("\"{leaving}\"")))
                 .unwrap();
             let record: serde_json::Value = serde_json::from_str(line).unwrap();
             let id = record["principal"].as_str().unwrap();
-            self.must(&other, &["identity", "new", &name, "--principal", id, "--out", &file]);
+            self.run_checked(&other, &["identity", "new", &name, "--principal", id, "--out", &file]);
         } else {
-            self.must(&other, &["operator", "new", &name, "--out", &file]);
+            self.run_checked(&other, &["operator", "new", &name, "--out", &file]);
         }
-        let old = self.operators.remove(&leaves).unwrap();
-        self.signed(&["operator", "replace", &leaves, &format!("{file}.pub")]);
+        let old = self.operators.remove(&leaving).unwrap();
+        self.sign_and_submit(&["operator", "replace", &leaving, &format!("{file}.pub")]);
         let identity = self.world.path(&file);
         self.operators.insert(name, identity);
-        // A lost laptop helps nobody.
-        self.former.extend(Some(old).filter(|_| !same));
+        // The identity on a lost laptop cannot be used for unsealing.
+        self.former_operators.extend(Some(old).filter(|_| !same_person));
     }
 
-    /// Takes room from the node whose reserve is almost the whole disk.
-    fn fill(&self) {
+    /// Uses up disk space, which affects the node whose reserve is almost all of the free space.
+    fn fill_disk(&self) {
         let file = self.world.path("filler");
         let length = format!("{FILLER_MIB}MiB");
-        let done = Command::new("fallocate").args(["--length", &length]).arg(file).status();
-        assert!(done.unwrap().success());
+        let status = Command::new("fallocate").args(["--length", &length]).arg(file).status();
+        assert!(status.unwrap().success());
     }
 
-    fn offline(&self, node: u16, words: &[&str], backup: &PathBuf) {
+    fn run_node_command(&self, node: u16, args: &[&str], backup: &PathBuf) {
         let cluster = &self.world.cluster;
         let mut program = Command::new(&cluster.binaries().node);
         program
-            .args(words)
+            .args(args)
             .arg(backup)
             .arg("--config")
             .arg(cluster.paths().config(node));
-        let done = program
+        let output = program
             .env("SOFTHSM2_CONF", cluster.paths().softhsm_conf(node))
             .output()
             .unwrap();
         assert!(
-            done.status.success(),
+            output.status.success(),
             "{}\n{}",
-            text(&done.stderr),
-            self.told.join("\n")
+            text(&output.stderr),
+            self.history.join("\n")
         );
     }
 
@@ -324,7 +339,7 @@ impl Town {
         self.note(format!("node {node} is backed up"));
         let file = self.world.path(&format!("backup-{node}.tar"));
         let _ = std::fs::remove_file(&file);
-        self.offline(node, &["backup", "--to"], &file);
+        self.run_node_command(node, &["backup", "--to"], &file);
         self.backups.insert(node);
     }
 
@@ -332,150 +347,150 @@ impl Town {
         self.note(format!("node {node} loses its disk, and is restored"));
         self.world.cluster.kill(node).unwrap();
         std::fs::remove_dir_all(self.world.cluster.paths().data(node)).unwrap();
-        self.offline(
+        self.run_node_command(
             node,
             &["restore", "--from"],
             &self.world.path(&format!("backup-{node}.tar")),
         );
     }
 
-    /// Starts a new node for the place of `leaving`, and returns its index and its entry.
-    async fn newcomer(&mut self, leaving: u16) -> (u16, String) {
+    /// Starts a new node to replace `leaving`, and returns its index and the path of its roster entry.
+    async fn start_replacement_node(&mut self, leaving: u16) -> (u16, String) {
         let node = self.clocks.keys().max().unwrap() + 1;
         self.clocks
             .insert(node, ClockShim::new(&self.world.path(&format!("clock-{node}"))));
         let entry = self
             .world
             .cluster
-            .newcomer(node, &format!("after-{leaving}"))
+            .start_joining_node(node, &format!("after-{leaving}"))
             .await
             .unwrap();
         (node, entry.display().to_string())
     }
 
-    /// The first operator's part of a change of nodes. Returns the file, or `None` if the change is refused.
-    fn propose(&mut self, words: &[&str]) -> Option<String> {
-        let file = self.fresh("nodes");
+    /// Proposes a change of nodes as the first operator. Returns the saved file, or `None` if the change is rejected.
+    fn propose(&mut self, args: &[&str]) -> Option<String> {
+        let file = self.unique_name("nodes");
         let first = self.operators.values().next().unwrap().clone();
-        let done = self.run(&first, &[&["node"], words, &["--yes", "--save", &file]].concat());
-        self.note(format!("  node {words:?}: {}", text(&done.stderr)));
+        let output = self.run(&first, &[&["node"], args, &["--yes", "--save", &file]].concat());
+        self.note(format!("  node {args:?}: {}", text(&output.stderr)));
         self.world.path(&file).exists().then_some(file)
     }
 
-    /// The second operator signs whatever the command lets through; returns whether the change was made.
+    /// Signs `file` as a second operator, who accepts whatever `node sign` offers. Returns whether the change was made.
     fn cosign(&mut self, file: &str) -> bool {
         let second = self.operators.values().last().unwrap().clone();
-        let mut shown = text(&self.run(&second, &["node", "sign", file]).stderr);
-        let hash = shown.lines().find_map(|line| line.trim().strip_prefix("hash "));
+        let mut stderr = text(&self.run(&second, &["node", "sign", file]).stderr);
+        let hash = stderr.lines().find_map(|line| line.trim().strip_prefix("hash "));
         let signed = hash.map(|hash| self.run(&second, &["node", "sign", file, "--hash", hash]));
-        shown.extend(signed.iter().map(|signed| text(&signed.stderr)));
-        self.note(format!("  node sign: {shown}"));
+        stderr.extend(signed.iter().map(|signed| text(&signed.stderr)));
+        self.note(format!("  node sign: {stderr}"));
         signed.is_some_and(|signed| signed.status.success())
     }
 
     #[track_caller]
-    fn change_nodes(&mut self, words: &[&str]) {
-        let is_done = self.propose(words).is_some_and(|file| self.cosign(&file));
-        assert!(is_done, "{}", self.told.join("\n"));
+    fn change_nodes(&mut self, args: &[&str]) {
+        let is_done = self.propose(args).is_some_and(|file| self.cosign(&file));
+        assert!(is_done, "{}", self.history.join("\n"));
     }
 
-    /// Runs `node move` while the node that has moved is still sealed. It must say so, once that node listens.
+    /// Runs `node move` while the moved node is still sealed. The command must report this once that node is listening.
     fn move_too_early(&mut self) {
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
             self.supervise();
-            assert!(self.propose(&["move"]).is_none(), "{}", self.told.join("\n"));
+            assert!(self.propose(&["move"]).is_none(), "{}", self.history.join("\n"));
             if self
-                .told
+                .history
                 .last()
                 .is_some_and(|output| output.contains("ceremony unseal"))
             {
                 return;
             }
-            assert!(begun.elapsed() < SOON, "{}", self.told.join("\n"));
+            assert!(start.elapsed() < WAIT_TIMEOUT, "{}", self.history.join("\n"));
         }
     }
 
-    async fn node_change(&mut self, change: NodeChange) {
-        self.broken.clear();
-        self.follow().await;
+    async fn apply_node_change(&mut self, change: NodeChange) {
+        self.under_repair.clear();
+        self.follow_status_advice().await;
         let mut nodes = self.world.cluster.nodes();
-        nodes.retain(|node| *node != FULL);
+        nodes.retain(|node| *node != FULL_DISK_NODE);
         nodes.shuffle(&mut self.rng);
         let (node, other) = (nodes[0], nodes[1]);
         self.note(format!("{change:?}: node {node}"));
         match change {
-            NodeChange::Burns => {
+            NodeChange::Loss => {
                 self.back_up(other);
-                self.world.cluster.burn(node).unwrap();
-                let (_, entry) = self.newcomer(node).await;
+                self.world.cluster.destroy_node(node).unwrap();
+                let (_, entry) = self.start_replacement_node(node).await;
                 let mistyped = self.propose(&["replace", &other.to_string(), &entry]);
                 assert!(
                     !mistyped.is_some_and(|file| self.cosign(&file)),
                     "{}",
-                    self.told.join("\n")
+                    self.history.join("\n")
                 );
                 self.change_nodes(&["replace", &node.to_string(), &entry]);
-                self.follow().await;
+                self.follow_status_advice().await;
                 self.restore(other);
             }
             NodeChange::StaleFile => {
-                let (new, entry) = self.newcomer(node).await;
+                let (new, entry) = self.start_replacement_node(node).await;
                 let file = self.propose(&["replace", &node.to_string(), &entry]).unwrap();
                 self.world.cluster.kill(other).unwrap();
-                assert!(!self.cosign(&file), "{}", self.told.join("\n"));
-                self.world.cluster.burn(new).unwrap();
+                assert!(!self.cosign(&file), "{}", self.history.join("\n"));
+                self.world.cluster.destroy_node(new).unwrap();
             }
-            NodeChange::Moves => {
+            NodeChange::Move => {
                 self.world.cluster.stop(node).await.unwrap();
                 self.world.cluster.move_to_new_port(node).unwrap();
                 self.move_too_early();
-                self.follow().await;
+                self.follow_status_advice().await;
                 self.change_nodes(&["move"]);
             }
         }
     }
 
-    async fn event(&mut self) {
+    async fn random_event(&mut self) {
         let node = *self.world.cluster.nodes().choose(&mut self.rng).unwrap();
-        let there = self.broken.is_empty();
+        let all_nodes_up = self.under_repair.is_empty();
         match self.rng.random_range(0..10) {
             0 => {
                 self.note("an operator leaves, and another one comes");
-                self.replace(false);
+                self.replace_operator(false);
             }
             1 => {
                 self.note("an operator loses the laptop");
-                self.replace(true);
+                self.replace_operator(true);
             }
-            2 if there => {
+            2 if all_nodes_up => {
                 self.note(format!("node {node} breaks down"));
                 self.world.cluster.kill(node).unwrap();
-                self.broken.insert(node);
+                self.under_repair.insert(node);
             }
             3 => {
                 self.note("what was broken is repaired");
-                self.broken.clear();
+                self.under_repair.clear();
             }
-            4 if there => self.back_up(node),
-            5 if there && self.backups.contains(&node) => self.restore(node),
+            4 if all_nodes_up => self.back_up(node),
+            5 if all_nodes_up && self.backups.contains(&node) => self.restore(node),
             7 if free_mib(&self.world.path("")) > 2 * FILLER_MIB => {
-                self.note(format!("the disk of node {FULL} fills up"));
-                self.fill();
+                self.note(format!("the disk of node {FULL_DISK_NODE} fills up"));
+                self.fill_disk();
             }
-            6 if there => {
+            6 if all_nodes_up => {
                 self.note(format!("node {node} starts with a wrong clock"));
                 self.world.cluster.kill(node).unwrap();
                 let hours = self.rng.random_range(-20..20);
-                self.clocks[&node].set_off_ms(hours * HOUR_MS).unwrap();
+                self.clocks[&node].set_offset_ms(hours * HOUR_MS).unwrap();
             }
             _ => {
-                let path = self.fresh("prod/key");
-                let value = self.fresh("value");
+                let path = self.unique_name("prod/key");
+                let value = self.unique_name("value");
                 self.note(format!("{path} is written"));
                 std::fs::write(self.world.path("value"), &value).unwrap();
-                let operator = self.some(1).remove(0);
-                self.must(&operator, &["put", &path, "@value"]);
+                let operator = self.random_operators(1).remove(0);
+                self.run_checked(&operator, &["put", &path, "@value"]);
                 self.written.insert(path, value);
             }
         }
@@ -484,63 +499,64 @@ impl Town {
     async fn power_cut(&mut self) {
         self.note("the power fails");
         for node in self.world.cluster.nodes() {
-            if self.world.cluster.runs(node).unwrap() {
+            if self.world.cluster.is_running(node).unwrap() {
                 self.world.cluster.kill(node).unwrap();
             }
         }
-        self.broken.clear();
+        self.under_repair.clear();
         self.supervise();
-        let openers = self.some(NEEDED);
-        let begun = Instant::now();
+        let unsealers = self.random_operators(OPERATORS_NEEDED);
+        let start = Instant::now();
         loop {
             let mut ready = 0;
             for node in self.world.cluster.nodes() {
-                ready += usize::from(self.world.cluster.ready(node).await.unwrap_or(false));
+                ready += usize::from(self.world.cluster.is_ready(node).await.unwrap_or(false));
             }
             if ready == self.world.cluster.nodes().len() {
                 break;
             }
-            for opener in &openers {
-                let told = self.run(opener, &["ceremony", "unseal", "--plain"]);
-                self.told.push(text(&told.stdout) + &text(&told.stderr));
+            for unsealer in &unsealers {
+                let output = self.run(unsealer, &["ceremony", "unseal", "--plain"]);
+                self.history.push(text(&output.stdout) + &text(&output.stderr));
             }
-            let late = begun.elapsed() > SOON;
+            let timed_out = start.elapsed() > WAIT_TIMEOUT;
             assert!(
-                !late,
+                !timed_out,
                 "today's operators cannot open the nodes\n{}",
-                self.told.join("\n")
+                self.history.join("\n")
             );
             self.supervise();
         }
         for (path, value) in &self.written {
-            let read = self.run(&openers[0], &["get", path, "--reveal"]);
-            assert_eq!(&text(&read.stdout), value, "{path}\n{}", self.told.join("\n"));
+            let read = self.run(&unsealers[0], &["get", path, "--reveal"]);
+            assert_eq!(&text(&read.stdout), value, "{path}\n{}", self.history.join("\n"));
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_who_follow_the_messages_always_open_the_nodes_and_lose_nothing() {
-    let towns = std::env::var("SYMBOLON_TOWNS").map_or(1, |towns| towns.parse().expect("a number of seeds"));
+    let seed_count =
+        std::env::var("SYMBOLON_TOWNS").map_or(1, |seed_count| seed_count.parse().expect("a number of seeds"));
     let first = std::env::var("SYMBOLON_TOWN").map_or(1, |first| first.parse().expect("a seed"));
-    for seed in first..first + towns {
-        let mut town = Town::found(seed).await;
-        let mut changes = vec![None; CUTS * EVENTS];
-        changes.extend([NodeChange::Burns, NodeChange::StaleFile, NodeChange::Moves].map(Some));
-        changes.shuffle(&mut town.rng);
-        for events in changes.chunks(changes.len().div_ceil(CUTS)) {
+    for seed in first..first + seed_count {
+        let mut scenario = Scenario::set_up(seed).await;
+        let mut changes = vec![None; POWER_CUTS * EVENTS];
+        changes.extend([NodeChange::Loss, NodeChange::StaleFile, NodeChange::Move].map(Some));
+        changes.shuffle(&mut scenario.rng);
+        for events in changes.chunks(changes.len().div_ceil(POWER_CUTS)) {
             for event in events {
                 match event {
-                    Some(change) => town.node_change(*change).await,
-                    None => town.event().await,
+                    Some(change) => scenario.apply_node_change(*change).await,
+                    None => scenario.random_event().await,
                 }
-                town.follow().await;
+                scenario.follow_status_advice().await;
             }
-            // Whatever is broken is repaired first: a node that is away takes over no keys.
-            town.broken.clear();
-            town.follow().await;
-            town.power_cut().await;
+            // Repair all nodes first, because a node that is down cannot take over new keys.
+            scenario.under_repair.clear();
+            scenario.follow_status_advice().await;
+            scenario.power_cut().await;
         }
-        println!("{}", town.told.join("\n"));
+        println!("{}", scenario.history.join("\n"));
     }
 }

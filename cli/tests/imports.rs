@@ -1,14 +1,15 @@
-//! Secrets arrive from files and other clusters without a changed byte, and leave again for a shell and for Docker.
+//! Tests that secrets are imported from files and other clusters byte for byte, and exported unchanged for a shell and
+//! for Docker.
 
 use std::fs;
 
 use symbolon_crypto::sign::SigningKey;
 use symbolon_devcluster::Spec;
-use symbolon_logins::testing::PlatformKey;
+use symbolon_logins::testing::IssuerSigningKey;
 
 use crate::on_a_cluster::{World, text};
 
-/// Values that files, shells and JSON like to change.
+/// Variables with values that `.env` files, shells and JSON parsers tend to alter.
 const VARIABLES: [(&str, &str); 7] = [
     ("PIN", "00123456789012345678901234567890"),
     ("PASSWORD", " it's $5 \\ `x` \"q\" #1 "),
@@ -35,7 +36,7 @@ async fn values_arrive_unchanged_and_leave_again() {
     };
     let lines = VARIABLES.map(|(name, value)| format!("{name}={}\n", quoted(value)));
     fs::write(world.path("shop.env"), lines.concat()).unwrap();
-    // In Vault's JSON, names that differ in their letters alone are refused: each of them names one path.
+    // In Vault's JSON, names that differ only in case are rejected, because they map to the same path.
     let fields = VARIABLES.iter().filter(|(name, _)| *name != "http_proxy");
     let fields = fields.map(|(name, value)| format!("{}: {}", json_string(name), json_string(value)));
     let fields: Vec<String> = fields.collect();
@@ -45,12 +46,12 @@ async fn values_arrive_unchanged_and_leave_again() {
     );
     fs::write(world.path("vault.json"), vault).unwrap();
 
-    let unasked = world.run(&["import", "shop.env", "--to", "prod/file"]);
+    let unconfirmed = world.run(&["import", "shop.env", "--to", "prod/file"]);
     assert_eq!(
-        unasked.status.code(),
+        unconfirmed.status.code(),
         Some(2),
         "nobody agreed: {}",
-        text(&unasked.stderr)
+        text(&unconfirmed.stderr)
     );
     assert_eq!(
         world.run(&["get", "prod/file/pin"]).status.code(),
@@ -58,12 +59,12 @@ async fn values_arrive_unchanged_and_leave_again() {
         "nothing is written"
     );
     for (source, folder, count) in [("shop.env", "prod/file", 7), ("vault.json", "prod/vault", 6)] {
-        let written = world.run(&["import", source, "--to", folder, "--yes"]);
-        assert_eq!(written.status.code(), Some(0), "{}", text(&written.stderr));
+        let output = world.run(&["import", source, "--to", folder, "--yes"]);
+        assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
         assert!(
-            text(&written.stderr).contains(&format!("{count} secrets written")),
+            text(&output.stderr).contains(&format!("{count} secrets written")),
             "{}",
-            text(&written.stderr)
+            text(&output.stderr)
         );
         let again = world.run(&["import", source, "--to", folder, "--yes"]);
         assert!(
@@ -102,7 +103,7 @@ async fn values_arrive_unchanged_and_leave_again() {
 async fn another_cluster_s_secrets_keep_expiry_and_metadata() {
     let world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
-    // The same cluster under another name, and another folder of it.
+    // The source is another folder of the same cluster, under a different context name.
     let identity = world.cluster.paths().identity("op-1");
     fs::create_dir_all(world.path(".config/symbolon")).unwrap();
     let config = format!(
@@ -173,13 +174,13 @@ async fn another_cluster_s_secrets_keep_expiry_and_metadata() {
 #[tokio::test(flavor = "multi_thread")]
 async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_part() {
     let (old, new) = tokio::join!(World::with_a_bot(), World::with(Spec::default()));
-    let key = PlatformKey::new("k", SigningKey::generate(&mut rand::rng()));
-    fs::write(old.path("keys.json"), key.published()).unwrap();
-    old.ends(
+    let key = IssuerSigningKey::new("k", SigningKey::generate(&mut rand::rng()));
+    fs::write(old.path("keys.json"), key.key_set_json()).unwrap();
+    old.expect_exit(
         0,
         "symbolon issuer add oidc --name ci --url https://ci.example.org --keys keys.json",
     );
-    old.ends(0, "symbolon agent suspend billing-bot prod/payroll");
+    old.expect_exit(0, "symbolon agent suspend billing-bot prod/payroll");
     old.put("prod/key", b"value");
     let identity = old.cluster.paths().identity("op-1");
     let context = format!(
@@ -188,10 +189,10 @@ async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_
     );
     fs::create_dir_all(new.path(".config/symbolon")).unwrap();
     fs::write(new.path(".config/symbolon/config.toml"), context).unwrap();
-    new.says(
+    new.expect_output(
         0,
         "symbolon import --from old --access --yes",
         "billing-bot is left out, because it is suspended",
     );
-    new.says(0, "symbolon issuer list", "ci.example.org");
+    new.expect_output(0, "symbolon issuer list", "ci.example.org");
 }

@@ -1,4 +1,4 @@
-//! Gateways and leases, with real nodes and servers.
+//! Tests gateways and leases with real nodes and database servers.
 
 use std::fs::{self, File, Permissions};
 use std::io::{BufRead, BufReader};
@@ -15,16 +15,16 @@ use crate::live::{Live, Redis, Session, eventually, free_port};
 use crate::on_a_cluster::{World, text};
 use crate::server::Server;
 
-/// A process that ends with the test.
-pub(crate) struct Started(pub(crate) Child);
+/// A child process that is killed when this guard is dropped.
+pub(crate) struct ChildGuard(pub(crate) Child);
 
-impl Started {
+impl ChildGuard {
     pub(crate) fn signal(&self, signal: Signal) {
         kill(Pid::from_raw(self.0.id().try_into().unwrap()), signal).unwrap();
     }
 
-    /// The next line of its output; empty at the end.
-    pub(crate) fn line(&mut self) -> String {
+    /// Reads the next line of the process's standard output. Returns an empty string at the end of the output.
+    pub(crate) fn read_line(&mut self) -> String {
         let mut line = String::new();
         BufReader::with_capacity(1, self.0.stdout.as_mut().unwrap())
             .read_line(&mut line)
@@ -33,60 +33,62 @@ impl Started {
     }
 }
 
-impl Drop for Started {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         self.0.kill().unwrap();
         self.0.wait().unwrap();
     }
 }
 
-/// Prints its login, and runs until its input ends.
-pub(crate) const HOLDS: &str = "--no-mask -- sh -c 'echo $DB_USER $DB_PASSWORD; exec cat'";
+/// The `symbolon run` arguments for a program that prints its database credentials and runs until its input is closed.
+pub(crate) const HOLD_LEASE_ARGS: &str = "--no-mask -- sh -c 'echo $DB_USER $DB_PASSWORD; exec cat'";
 
 impl World {
-    /// A line for a shell, as the first operator.
-    pub(crate) fn line(&self, line: &str) -> Command {
-        self.program(&self.cluster.paths().identity("op-1"), "bash", &["-euc", line])
+    /// Returns a command that runs `shell` in bash as the first operator.
+    pub(crate) fn line(&self, shell: &str) -> Command {
+        self.program(&self.cluster.paths().identity("op-1"), "bash", &["-euc", shell])
     }
 
-    /// All that the line prints, which must end with this code.
+    /// Runs the shell command `line` and asserts that it exits with `code`. Returns its standard output followed by its
+    /// standard error.
     #[track_caller]
-    pub(crate) fn ends(&self, code: i32, line: &str) -> String {
+    pub(crate) fn expect_exit(&self, code: i32, line: &str) -> String {
         let output = self.line(line).output().unwrap();
-        let told = text(&output.stdout) + &text(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{line}: {told}");
-        told
+        let printed = text(&output.stdout) + &text(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{line}: {printed}");
+        printed
     }
 
+    /// Runs the shell command `line`, and asserts that it exits with `code` and prints `expected`.
     #[track_caller]
-    pub(crate) fn says(&self, code: i32, line: &str, expected: &str) {
-        let told = self.ends(code, line);
-        assert!(told.contains(expected), "{line}: {expected} is not in\n{told}");
+    pub(crate) fn expect_output(&self, code: i32, line: &str, expected: &str) {
+        let output = self.expect_exit(code, line);
+        assert!(output.contains(expected), "{line}: {expected} is not in\n{output}");
     }
 
-    /// Starts `symbolon` with these words; its messages go to the file `log`.
-    pub(crate) fn start(&self, words: &str, log: &str) -> Started {
-        let mut command = self.line(&format!("exec symbolon {words}"));
+    /// Starts `symbolon` with `args` in the background. Its standard error goes to the file `log`.
+    pub(crate) fn start(&self, args: &str, log: &str) -> ChildGuard {
+        let mut command = self.line(&format!("exec symbolon {args}"));
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(self.path(log)).unwrap());
-        Started(command.spawn().unwrap())
+        ChildGuard(command.spawn().unwrap())
     }
 
-    pub(crate) async fn until_logged(&self, log: &str, expected: &str) {
+    pub(crate) async fn wait_for_log(&self, log: &str, expected: &str) {
         let read = || fs::read_to_string(self.path(log)).unwrap_or_default();
         eventually(&format!("{expected} in {log}"), async || read().contains(expected)).await;
     }
 
-    /// With policies, and the agent `billing-bot`, whose identity is the file `bot`.
+    /// Starts a cluster with policies and the agent `billing-bot`, whose identity is in the file `bot`.
     pub(crate) async fn with_a_bot() -> Self {
         let world = Self::with(Spec::default()).await;
         world.ok(&["policy", "apply", "policies"]);
         let operator = world.cluster.operator().await.unwrap();
         world
             .cluster
-            .agent(&operator, AgentSpec::new("billing-bot", &[]))
+            .register_agent(&operator, AgentSpec::new("billing-bot", &[]))
             .await
             .unwrap();
         fs::copy(world.cluster.paths().identity("billing-bot"), world.path("bot")).unwrap();
@@ -94,36 +96,45 @@ impl World {
         world
     }
 
-    /// Adds a database with the role `NAME/orders`; a new gateway joins, with its name as the file of its identity.
+    /// Adds a database with the role `NAME/orders`. If `gateway` is new, it joins and stores its identity in a file of
+    /// that name.
     pub(crate) fn add_database(&self, name: &str, url: &str, gateway: &str) {
         let add = format!("symbolon database add {name} {url} @admin --gateway {gateway}");
         let join = format!("--field invitation | symbolon join --out {gateway}");
-        self.ends(
+        self.expect_exit(
             0,
             &format!("{add} {}", if self.path(gateway).exists() { "" } else { &join }),
         );
-        self.ends(0, &format!("symbolon lease add {name}/orders --like shop --yes"));
-        self.ends(
+        self.expect_exit(0, &format!("symbolon lease add {name}/orders --like shop --yes"));
+        self.expect_exit(
             0,
             &format!("symbolon allow billing-bot --read leases/{name}/ --expires 1d"),
         );
     }
 
-    /// A gateway that programs find, and its port.
-    pub(crate) async fn gateway(&self, name: &str) -> (Started, u16) {
+    /// Starts the gateway `name` and waits until it responds. Returns its process and its port.
+    pub(crate) async fn start_gateway(&self, name: &str) -> (ChildGuard, u16) {
         let port = free_port();
-        let started = self.start(
+        let process = self.start(
             &format!("--identity {name} gateway --listen 127.0.0.1:{port}"),
             &format!("{name}.log"),
         );
         eventually("the gateway answers", async || !metrics(port).is_empty()).await;
-        (started, port)
+        (process, port)
     }
 
-    /// A program of the agent, and a session with its login.
-    pub(crate) async fn holder(&self, server: &impl Live, role: &str) -> (Started, Box<dyn Session>, String) {
-        let mut run = self.start(&format!("--identity bot run --lease DB={role} {HOLDS}"), "run.log");
-        let line = run.line();
+    /// Starts a program that holds a lease for `role` as the agent. Returns the process, a database session with the
+    /// leased credentials, and the user name.
+    pub(crate) async fn start_lease_holder(
+        &self,
+        server: &impl Live,
+        role: &str,
+    ) -> (ChildGuard, Box<dyn Session>, String) {
+        let mut run = self.start(
+            &format!("--identity bot run --lease DB={role} {HOLD_LEASE_ARGS}"),
+            "run.log",
+        );
+        let line = run.read_line();
         let (user, password) = line
             .split_once(' ')
             .unwrap_or_else(|| panic!("{:?}", fs::read_to_string(self.path("run.log"))));
@@ -132,18 +143,18 @@ impl World {
         (run, session, user.to_owned())
     }
 
-    async fn commands(&self) -> u64 {
-        let mut all = 0;
+    async fn command_count(&self) -> u64 {
+        let mut total = 0;
         for node in self.cluster.nodes() {
             let text = self.cluster.http(node, "/metrics").await.unwrap().body;
-            all += text
+            total += text
                 .lines()
                 .find_map(|line| line.strip_prefix("symbolon_commands_total "))
                 .unwrap()
                 .parse::<u64>()
                 .unwrap();
         }
-        all
+        total
     }
 }
 
@@ -158,7 +169,7 @@ fn metrics(port: u16) -> String {
     )
 }
 
-/// For its admin, through this port.
+/// Returns the URL with which the admin of `server` connects through `port`.
 pub(crate) fn url_at(server: &impl Live, port: u16) -> String {
     let scheme = server.value().split(':').next().unwrap();
     format!("{scheme}://admin@127.0.0.1:{port}/{}", server.address().name)
@@ -168,13 +179,13 @@ pub(crate) fn url(server: &impl Live) -> String {
     url_at(server, server.address().port)
 }
 
-pub(crate) fn script(path: &Path, text: &str) {
+pub(crate) fn write_script(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, format!("#!/bin/bash\n{text}\n")).unwrap();
     fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
 }
 
-/// Stands for systemd: it runs the command of a user's unit, for as long as the test's folder is there.
+/// A fake `systemctl` that runs the command of a user unit for as long as the test's directory exists.
 pub(crate) const SYSTEMCTL: &str = r#"
 [[ $2 == restart && ! -e broken ]] || exit 0
 ( eval "exec env -i $(sed -n 's/^ExecStart=//p' ~/.config/systemd/user/$3)" & while [[ -d ~ ]]; do sleep 0.3; done; kill $! ) >unit.log 2>&1 &"#;
@@ -183,8 +194,8 @@ pub(crate) const SYSTEMCTL: &str = r#"
 async fn the_first_lease_works_as_the_page_says() {
     let server = Server::start().await;
     let world = World::with_a_bot().await;
-    script(&world.path("bin/systemctl"), SYSTEMCTL);
-    script(
+    write_script(&world.path("bin/systemctl"), SYSTEMCTL);
+    write_script(
         &world.path("report"),
         r#"echo "$DB"; psql "$DB" -Atc "SELECT 'orders: ' || count(*) FROM orders""#,
     );
@@ -195,51 +206,51 @@ async fn the_first_lease_works_as_the_page_says() {
         .map(|line| line.split('#').next().unwrap())
         .collect();
     let add = lines[0].replace("postgres://admin@db.acme.example/shop", &url(&server));
-    world.ends(0, &format!("{add} @admin --field invitation >invitation"));
+    world.expect_exit(0, &format!("{add} @admin --field invitation >invitation"));
     let install = lines[1].replace("sudo", "PATH=$PWD/bin:$PATH");
     let install = format!("{install} --user --yes --listen 127.0.0.1:{} <invitation", free_port());
-    world.says(6, &format!("touch broken; {install}"), "as it was before");
+    world.expect_output(6, &format!("touch broken; {install}"), "as it was before");
     assert!(!world.path(".config/systemd/user/symbolon-gateway.service").exists());
-    world.says(
+    world.expect_output(
         0,
         &format!("rm broken; {install}"),
         "gw-1 serves main at https://127.0.0.1:",
     );
-    world.says(1, lines[2], "has no account orders");
-    world.says(0, "symbolon lease roles", "no role yet");
-    world.ends(0, &lines[2].replace("--like orders", "--like shop"));
+    world.expect_output(1, lines[2], "has no account orders");
+    world.expect_output(0, "symbolon lease roles", "no role yet");
+    world.expect_exit(0, &lines[2].replace("--like orders", "--like shop"));
     let run = format!("SYMBOLON_IDENTITY=bot {}", lines[4]);
-    world.says(4, &run, "symbolon allow WHO --read leases/main/orders");
-    world.ends(0, lines[3]);
+    world.expect_output(4, &run, "symbolon allow WHO --read leases/main/orders");
+    world.expect_exit(0, lines[3]);
 
-    let before = world.commands().await;
+    let before = world.command_count().await;
     for _ in 0..5 {
-        world.says(0, &run, "orders: 1");
+        world.expect_output(0, &run, "orders: 1");
     }
     assert!(
-        before > 0 && world.commands().await == before,
+        before > 0 && world.command_count().await == before,
         "a lease adds no command to the log"
     );
-    let told = world.ends(3, "symbolon run --lease PG=main/orders -- sh -c 'psql -c \"TABLE orders\" && echo $PGPASSWORD | tee kept; exit 3'");
+    let output = world.expect_exit(3, "symbolon run --lease PG=main/orders -- sh -c 'psql -c \"TABLE orders\" && echo $PGPASSWORD | tee kept; exit 3'");
     assert!(
-        !told.contains(fs::read_to_string(world.path("kept")).unwrap().trim()),
-        "{told}"
+        !output.contains(fs::read_to_string(world.path("kept")).unwrap().trim()),
+        "{output}"
     );
-    world.says(
+    world.expect_output(
         7,
         "symbolon run --lease A=main/orders --lease B=main/none -- true",
         "there is no role main/none",
     );
-    world.says(0, "symbolon lease list", "no program has a lease");
+    world.expect_output(0, "symbolon lease list", "no program has a lease");
     let ids = world.ok(&["lease", "list", "--all", "--field", "lease"]);
-    world.says(
+    world.expect_output(
         0,
         "symbolon audit search leases/main/orders",
         &format!("[lease {}]", ids.lines().next().unwrap()),
     );
 
-    world.says(2, "symbolon database remove main", "symbolon lease remove main/orders");
-    world.ends(
+    world.expect_output(2, "symbolon database remove main", "symbolon lease remove main/orders");
+    world.expect_exit(
         0,
         "symbolon lease remove main/orders; symbolon database remove main; ! grep -w main policies/gateway-gw-1.cedar",
     );
@@ -260,9 +271,9 @@ async fn adding_a_database_again_joins_the_accounts_that_its_roles_lend() {
     let world = World::with_a_bot().await;
     world.add_database("main", &url(&server), "gw");
     // This is what a restored dump of the roles does to the membership.
-    let again = "ALTER ROLE shop RENAME TO old_shop; CREATE ROLE shop LOGIN";
-    server.run("admin", "admin", again).await;
-    world.ends(0, &format!("symbolon database add main {} @admin", url(&server)));
+    let recreate_role = "ALTER ROLE shop RENAME TO old_shop; CREATE ROLE shop LOGIN";
+    server.run("admin", "admin", recreate_role).await;
+    world.expect_exit(0, &format!("symbolon database add main {} @admin", url(&server)));
 
     let memberships = "SELECT pg_get_userbyid(roleid)::text FROM pg_auth_members \
                        WHERE pg_get_userbyid(member) LIKE 'symbolon%' AND pg_get_userbyid(roleid) LIKE '%shop'";
@@ -279,41 +290,44 @@ async fn a_lease_ends_with_its_program_its_right_or_its_holder() {
     for gateway in ["gw-1", "gw-2"] {
         world.add_database("main", &url(&server), gateway);
     }
-    world.says(
+    world.expect_output(
         6,
         "symbolon run --lease DB=main/orders -- true",
         "sudo symbolon gateway install",
     );
-    let (first, _) = world.gateway("gw-1").await;
-    let (mut run, mut session, _) = world.holder(&server, "main/orders").await;
-    // The program has never heard of the second one.
-    let (second, port) = world.gateway("gw-2").await;
+    let (first, _) = world.start_gateway("gw-1").await;
+    let (mut run, mut session, _) = world.start_lease_holder(&server, "main/orders").await;
+    // The program does not know about the second gateway, which starts after it.
+    let (second, port) = world.start_gateway("gw-2").await;
     first.signal(Signal::SIGSTOP);
     assert!(run.0.wait().unwrap().success() && !session.works().await);
 
-    world.ends(0, "symbolon lease add main/short --like shop --for 30s --yes");
-    let (mut run, mut session, user) = world.holder(&server, "main/short --restart 1h").await;
-    world.says(0, "symbolon lease list", "billing-bot");
-    world.ends(4, "symbolon --identity bot lease revoke main/orders");
-    world.says(0, &format!("symbolon lease revoke {user}"), "has ended");
+    world.expect_exit(0, "symbolon lease add main/short --like shop --for 30s --yes");
+    let (mut run, mut session, user) = world.start_lease_holder(&server, "main/short --restart 1h").await;
+    world.expect_output(0, "symbolon lease list", "billing-bot");
+    world.expect_exit(4, "symbolon --identity bot lease revoke main/orders");
+    world.expect_output(0, &format!("symbolon lease revoke {user}"), "has ended");
     assert!(!session.works().await);
-    let again = run.line();
-    assert!(again.starts_with("symbolon_") && !again.starts_with(&user), "{again}");
+    let new_credentials = run.read_line();
+    assert!(
+        new_credentials.starts_with("symbolon_") && !new_credentials.starts_with(&user),
+        "{new_credentials}"
+    );
     assert!(run.0.wait().unwrap().success());
 
-    // A hostile program: nobody gives the account back.
-    let (run, mut session, _) = world.holder(&server, "main/orders").await;
+    // Simulate a hostile program, which never returns its account.
+    let (run, mut session, _) = world.start_lease_holder(&server, "main/orders").await;
     drop(run);
     world.ok(&["agent", "suspend", "billing-bot"]);
     eventually("a suspended agent loses its session", async || !session.works().await).await;
     world.ok(&["agent", "resume", "billing-bot"]);
 
-    let (_run, mut session, _) = world.holder(&server, "main/orders --ask-every 1s").await;
-    world.ends(0, "rm policies/billing-bot-*; symbolon policy apply policies");
+    let (_run, mut session, _) = world.start_lease_holder(&server, "main/orders --ask-every 1s").await;
+    world.expect_exit(0, "rm policies/billing-bot-*; symbolon policy apply policies");
     eventually("the lease ends with the right", async || !session.works().await).await;
-    world.until_logged("run.log", "may not read leases/main/orders").await;
+    world.wait_for_log("run.log", "may not read leases/main/orders").await;
 
-    // Another gateway's key at this address gets no password.
+    // A gateway with a different key at the same address gets no password.
     drop((first, second));
     let _other = world.start(
         &format!(
@@ -322,8 +336,8 @@ async fn a_lease_ends_with_its_program_its_right_or_its_holder() {
         ),
         "other.log",
     );
-    world.until_logged("other.log", "serves").await;
-    world.says(
+    world.wait_for_log("other.log", "serves").await;
+    world.expect_output(
         6,
         "symbolon run --lease DB=main/orders -- true",
         "does not have this gateway's key",
@@ -345,7 +359,7 @@ async fn a_gateway_rotates_on_its_own_databases_and_gets_nothing_of_others() {
     );
     world.put("prod/door", b"old");
     world.add_database("main", &url(&server), "gw-1");
-    world.ends(
+    world.expect_exit(
         0,
         &format!(
             "symbolon database add main-2 {} @admin; symbolon rotation add prod/cache --database main-2 --every 30d",
@@ -353,17 +367,17 @@ async fn a_gateway_rotates_on_its_own_databases_and_gets_nothing_of_others() {
         ),
     );
     world.add_database("main-2", &url(&cache), "gw-2");
-    let (_gateway, port) = world.gateway("gw-1").await;
-    world.ends(
+    let (_gateway, port) = world.start_gateway("gw-1").await;
+    world.expect_exit(
         0,
         "symbolon rotation add prod/door --program door --gateway gw-1 --every 30d",
     );
     let expires = "DO $$ BEGIN EXECUTE format('ALTER ROLE shop VALID UNTIL %L', now() + '1 day'); END $$";
     server.run("admin", "admin", expires).await;
-    world.ends(0, "symbolon rotation add prod/db --database main --every 30d");
-    world.until_logged("gw-1.log", "prod/db: shop_2 works now").await;
+    world.expect_exit(0, "symbolon rotation add prod/db --database main --every 30d");
+    world.wait_for_log("gw-1.log", "prod/db: shop_2 works now").await;
     eventually("its metrics", async || metrics(port).contains("{path=\"prod/db\"}")).await;
-    world.says(0, "symbolon status", "prod/door does not change");
+    world.expect_output(0, "symbolon status", "prod/door does not change");
 
     for path in [
         "rotation/databases/main-2",
@@ -372,30 +386,30 @@ async fn a_gateway_rotates_on_its_own_databases_and_gets_nothing_of_others() {
         "leases/main-2",
         "leases/main-2/orders",
     ] {
-        world.ends(0, &format!("symbolon --identity gw-2 get {path}"));
+        world.expect_exit(0, &format!("symbolon --identity gw-2 get {path}"));
         for verb in [
             format!("get {path}"),
             format!("put {path} @admin"),
             format!("metadata get {path}"),
         ] {
-            world.ends(4, &format!("symbolon --identity gw-1 {verb}"));
+            world.expect_exit(4, &format!("symbolon --identity gw-1 {verb}"));
         }
     }
-    world.ends(4, "symbolon --identity gw-1 put rotation/databases/main @admin");
-    let seen = world.ends(
+    world.expect_exit(4, "symbolon --identity gw-1 put rotation/databases/main @admin");
+    let listing = world.expect_exit(
         0,
         "for folder in leases rotation; do symbolon --identity gw-1 list --recursive $folder; done",
     );
     assert!(
-        seen.contains("orders") && !seen.contains("main-2") && !seen.contains("cache"),
-        "{seen}"
+        listing.contains("orders") && !listing.contains("main-2") && !listing.contains("cache"),
+        "{listing}"
     );
-    // Nor through an operator, who may change both.
-    world.ends(0, r#"export SYMBOLON_IDENTITY=gw-1; record=rotation/secrets/prod/db
+    // The gateway cannot get access through an operator either, who may change both databases.
+    world.expect_exit(0, r#"export SYMBOLON_IDENTITY=gw-1; record=rotation/secrets/prod/db
         symbolon get $record | sed 's/"main"/"main-2"/' | symbolon put $record -; printf redis://shop:x@cache | symbolon put prod/db -"#);
-    world.says(4, "symbolon rotation run prod/db", "the policy of gw-1 says main");
-    world.says(1, "symbolon rotation run", "the policy of gw-1 says main");
-    world.ends(
+    world.expect_output(4, "symbolon rotation run prod/db", "the policy of gw-1 says main");
+    world.expect_output(1, "symbolon rotation run", "the policy of gw-1 says main");
+    world.expect_exit(
         4,
         "symbolon rotation remove prod/db; symbolon --identity gw-1 get prod/db",
     );
@@ -407,40 +421,41 @@ async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other()
     let other = Redis::start().await;
     let mut world = World::with_a_bot().await;
     world.add_database("main", &url(&server), "gw-1");
-    let (_gateway, port) = world.gateway("gw-1").await;
+    let (_gateway, port) = world.start_gateway("gw-1").await;
     world.add_database("other", &url(&other), "gw-1");
-    world.ends(
+    world.expect_exit(
         0,
         "for name in main other; do symbolon lease add $name/orders --like shop --for 30s --yes; done",
     );
-    let (_, mut forgotten, _) = world.holder(&other, "other/orders").await;
+    let (_, mut abandoned_session, _) = world.start_lease_holder(&other, "other/orders").await;
     world.ok(&["lease", "list"]);
     other.signal("-STOP");
     eventually("a warning", async || {
         world
-            .ends(0, "symbolon status")
+            .expect_exit(0, "symbolon status")
             .contains("gw-1 cannot make or drop accounts of leases on other")
     })
     .await;
-    world.says(
+    world.expect_output(
         1,
         "symbolon lease revoke other/orders",
         "no lease of other can be ended now",
     );
-    world.says(7, "symbolon lease revoke main/ordres", "there is no role main/ordres");
-    let (mut run, mut session, _) = world.holder(&server, "main/orders").await;
-    let (_, mut of_a_dead_program, _) = world.holder(&server, "main/orders").await;
+    world.expect_output(7, "symbolon lease revoke main/ordres", "there is no role main/ordres");
+    let (mut run, mut session, _) = world.start_lease_holder(&server, "main/orders").await;
+    let (_, mut orphaned_session, _) = world.start_lease_holder(&server, "main/orders").await;
 
     for node in [1, 2] {
         world.cluster.kill(node).unwrap();
     }
-    // Longer than a voucher and a term together.
+    // Wait longer than a voucher's lifetime and a lease's TTL together.
     tokio::time::sleep(Duration::from_secs(95)).await;
-    assert!(session.works().await && !of_a_dead_program.works().await);
-    let told = metrics(port);
+    assert!(session.works().await && !orphaned_session.works().await);
+    let gateway_metrics = metrics(port);
     assert!(
-        told.contains("symbolon_lease_not_dropped{database=\"other\"") && told.contains("does not answer"),
-        "{told}"
+        gateway_metrics.contains("symbolon_lease_not_dropped{database=\"other\"")
+            && gateway_metrics.contains("does not answer"),
+        "{gateway_metrics}"
     );
     assert!(run.0.wait().unwrap().success() && !session.works().await);
 
@@ -448,7 +463,7 @@ async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other()
         world.cluster.start(node).unwrap();
     }
     other.signal("-CONT");
-    let users = async || {
+    let user_count = async || {
         other
             .ask::<Vec<String>>("ACL USERS")
             .await
@@ -457,31 +472,31 @@ async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other()
             .matches("symbolon_")
             .count()
     };
-    eventually("only the managing account is left", async || users().await == 1).await;
-    assert!(!forgotten.works().await);
+    eventually("only the managing account is left", async || user_count().await == 1).await;
+    assert!(!abandoned_session.works().await);
     eventually("no warning", async || {
         !text(&world.run(&["status"]).stderr).contains("warning: the gateway")
     })
     .await;
-    world.holder(&other, "other/orders").await;
+    world.start_lease_holder(&other, "other/orders").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn several_operators_sign_for_a_new_gateway() {
     let server = Redis::start().await;
     let world = World::with_a_bot().await;
-    world.ends(
+    world.expect_exit(
         0,
         "symbolon operator new spiffe://acme/operator/eve --out eve; symbolon operator add eve.pub --signatures 2",
     );
     let add = format!("symbolon database add main {} @admin --gateway gw-1", url(&server));
-    world.says(4, &add, "--save");
-    world.says(0, "symbolon database list", "no database yet");
-    world.ends(0, &format!("{add} --save gw --field invitation >invitation
+    world.expect_output(4, &add, "--save");
+    world.expect_output(0, "symbolon database list", "no database yet");
+    world.expect_exit(0, &format!("{add} --save gw --field invitation >invitation
         for file in gw gw.invitation; do
           symbolon --identity eve command sign $file --hash $(symbolon command show $file --field body_hash); symbolon command submit $file
         done
         symbolon join --out gw-1 <invitation; symbolon lease add main/orders --like shop"));
-    let _gateway = world.gateway("gw-1").await;
-    world.ends(0, "symbolon run --lease DB=main/orders -- true");
+    let _gateway = world.start_gateway("gw-1").await;
+    world.expect_exit(0, "symbolon run --lease DB=main/orders -- true");
 }

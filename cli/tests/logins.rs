@@ -1,4 +1,5 @@
-//! The pages about logins work as printed. The platforms are one on loopback, which signs the claims that theirs do.
+//! Tests that the commands in the manual's login pages work as printed. One fake OIDC issuer on loopback stands in for
+//! all providers, and signs the same claims as they do.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,14 +11,14 @@ use std::sync::Arc;
 
 use symbolon_crypto::sign::SigningKey;
 use symbolon_devcluster::Spec;
-use symbolon_logins::testing::PlatformKey;
+use symbolon_logins::testing::IssuerSigningKey;
 
 use crate::every_step::can_trace;
 use crate::on_a_cluster::{World, text};
 
 const VALUE: &str = "postgres://shop:s3cret@db/shop";
 
-/// Claims of jobs, as the platforms' manuals show them.
+/// The claims of a GitHub job. This and the following sets of claims are taken from the providers' manuals.
 const GITHUB: &str = r#""sub":"repo:acme/shop:ref:refs/heads/main","repository":"acme/shop","repository_id":"1296269",
     "repository_owner_id":"583231","ref":"refs/heads/main","event_name":"push","run_id":"77""#;
 const GITLAB: &str = r#""sub":"project_path:acme/shop:ref_type:branch:ref:main","project_path":"acme/shop","project_id":"42",
@@ -25,46 +26,46 @@ const GITLAB: &str = r#""sub":"project_path:acme/shop:ref_type:branch:ref:main",
 const KUBERNETES: &str = r#""sub":"system:serviceaccount:shop:web",
     "kubernetes.io":{"namespace":"shop","serviceaccount":{"name":"web","uid":"0d3c5a"},"pod":{"name":"web-1","uid":"77"}}"#;
 
-struct Platform {
+struct FakeIssuer {
     url: String,
-    key: PlatformKey,
+    key: IssuerSigningKey,
 }
 
-impl Platform {
-    /// Serves until the test program ends.
+impl FakeIssuer {
+    /// Starts the issuer, which serves requests until the test program exits.
     fn start() -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let platform = Arc::new(Self {
             url: format!("http://{}", listener.local_addr().unwrap()),
-            key: PlatformKey::new("k1", SigningKey::generate(&mut rand::rng())),
+            key: IssuerSigningKey::new("k1", SigningKey::generate(&mut rand::rng())),
         });
-        let serving = Arc::clone(&platform);
+        let server = Arc::clone(&platform);
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let mut stream = stream.unwrap();
                 let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
-                let first = lines.next().unwrap_or_default();
-                let path = first.split(' ').nth(1).unwrap_or_default().to_owned();
+                let request_line = lines.next().unwrap_or_default();
+                let path = request_line.split(' ').nth(1).unwrap_or_default().to_owned();
                 // The rest of the request has to be read, or the client sees a broken connection.
                 lines.take_while(|line| !line.is_empty()).for_each(drop);
-                let (status, body) = serving
-                    .answer(&path)
+                let (status, body) = server
+                    .response_body(&path)
                     .map_or(("404 Not Found", String::new()), |body| ("200 OK", body));
                 let length = body.len();
-                let answer =
+                let response =
                     format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}");
-                // A client that has gone is no error.
-                let _ = stream.write_all(answer.as_bytes());
+                // It is not an error if the client has disconnected.
+                let _ = stream.write_all(response.as_bytes());
             }
         });
         platform
     }
 
-    fn answer(&self, path: &str) -> Option<String> {
+    fn response_body(&self, path: &str) -> Option<String> {
         let url = &self.url;
         Some(match path {
             "/.well-known/openid-configuration" => format!(r#"{{"issuer":"{url}","jwks_uri":"{url}/keys"}}"#),
-            "/keys" => self.key.published(),
+            "/keys" => self.key.key_set_json(),
             "/repos/acme/shop" => r#"{"id":1296269,"full_name":"acme/shop","owner":{"id":583231}}"#.to_owned(),
             "/api/v4/projects/acme%2Fshop" => {
                 r#"{"id":42,"path_with_namespace":"acme/shop","namespace":{"id":7}}"#.to_owned()
@@ -85,36 +86,36 @@ impl Platform {
     }
 }
 
-/// The text of each block of this language.
-fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
-    let begin = format!("```{language}\n");
+/// Returns the content of each code block in `page` that is written in `language`.
+fn code_blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    let fence = format!("```{language}\n");
     let blocks = page
-        .split(&begin)
+        .split(&fence)
         .skip(1)
         .map(|block| block.split("```").next().unwrap());
     blocks.collect()
 }
 
-/// Runs the operator's commands of a page, against the platform on loopback.
-fn set_up(world: &World, platform: &Platform, page: &str, issuer: &str) -> String {
-    let here = format!("{issuer} --url {} --inner", platform.url);
-    let mut told = String::new();
-    for block in blocks(page, "sh") {
+/// Runs the operator's commands in `page` against the fake issuer, and returns their standard output.
+fn set_up(world: &World, platform: &FakeIssuer, page: &str, issuer: &str) -> String {
+    let local_issuer = format!("{issuer} --url {} --inner", platform.url);
+    let mut stdout = String::new();
+    for block in code_blocks(page, "sh") {
         let script = format!(
             "set -eu\nexport GITHUB_API_URL={}\n{}",
             platform.url,
-            block.replace(issuer, &here)
+            block.replace(issuer, &local_issuer)
         );
         let operator = world.cluster.paths().identity("op-1");
         let output = world.program(&operator, "bash", &["-c", &script]).output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{block}\n{}", text(&output.stderr));
-        told += &text(&output.stdout);
+        stdout += &text(&output.stdout);
     }
-    told
+    stdout
 }
 
-/// A program on a machine that has no identity and no configuration.
-fn elsewhere(world: &World, script: &str) -> Command {
+/// Returns a command that runs `script` as on a machine that has no identity and no configuration.
+fn on_unconfigured_machine(world: &World, script: &str) -> Command {
     let home = world.path("runner");
     fs::create_dir_all(&home).unwrap();
     let mut command = world.program(&home, "bash", &["-c", script]);
@@ -122,45 +123,46 @@ fn elsewhere(world: &World, script: &str) -> Command {
     command
 }
 
-/// What `deploy.sh` was given.
-fn deployed(world: &World, output: &Output) -> String {
+/// Asserts that the job succeeded, and returns the database URL that `deploy.sh` received.
+fn deployed_url(world: &World, output: &Output) -> String {
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     let path = world.path("deployed");
-    let given = fs::read_to_string(&path).unwrap();
+    let url = fs::read_to_string(&path).unwrap();
     fs::remove_file(path).unwrap();
-    given
+    url
 }
 
-/// The audiences in a page, for this cluster, by node.
+/// Returns the token audience for each node that `page` mentions, with `cluster` filled in.
 fn audiences(page: &str, cluster: &str) -> BTreeMap<u16, String> {
-    let named = page.split("symbolon:CLUSTER:node-").skip(1);
-    let nodes = named.map(|rest| rest.split('"').next().unwrap().parse().unwrap());
+    let mentions = page.split("symbolon:CLUSTER:node-").skip(1);
+    let nodes = mentions.map(|rest| rest.split('"').next().unwrap().parse().unwrap());
     nodes
         .map(|node| (node, format!("symbolon:{cluster}:node-{node}")))
         .collect()
 }
 
-/// A new folder with policies holds all that are in force, or is not there: a later `policy apply` takes it for the whole set.
-fn allow_at_each_step(world: &World, platform: &Platform) {
+/// Checks that a failing `symbolon allow` either creates its policy directory with all active policies or not at all,
+/// because a later `policy apply` treats the directory as the complete set.
+fn allow_at_each_step(world: &World, platform: &FakeIssuer) {
     let api = format!("GITHUB_API_URL={}", platform.url);
-    let folder = world.path("team");
+    let directory = world.path("team");
     let allow = "allow github:acme/shop --read prod/other --expires 1d --policies team";
-    let words: Vec<&str> = [api.as_str(), "symbolon"].into_iter().chain(allow.split(' ')).collect();
-    let begin = || {
-        // There is none at first.
-        let _ = fs::remove_dir_all(&folder);
+    let args: Vec<&str> = [api.as_str(), "symbolon"].into_iter().chain(allow.split(' ')).collect();
+    let reset = || {
+        // The directory does not exist at first.
+        let _ = fs::remove_dir_all(&directory);
     };
-    let works = |place: &str| {
-        let policies = fs::read_dir(&folder).map_or(2, Iterator::count);
-        assert!(policies >= 2, "{place}: {policies} are left");
+    let check = |context: &str| {
+        let policies = fs::read_dir(&directory).map_or(2, Iterator::count);
+        assert!(policies >= 2, "{context}: {policies} are left");
     };
-    world.at_each_step(&words, begin, works);
+    world.inject_fault_at_each_step(&args, reset, check);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_page_about_logins_works_as_printed() {
     let world = World::with(Spec::default()).await;
-    let platform = Platform::start();
+    let platform = FakeIssuer::start();
     world.ok(&["policy", "apply", "policies"]);
     world.put("prod/shop/database_url", VALUE.as_bytes());
     for name in ["deploy.sh", "shop"] {
@@ -174,7 +176,7 @@ async fn each_page_about_logins_works_as_printed() {
     }
     let page = include_str!("../../docs/logins/github.md");
     set_up(&world, &platform, page, "issuer add github");
-    let [workflow] = blocks(page, "yaml")[..] else {
+    let [workflow] = code_blocks(page, "yaml")[..] else {
         panic!("one workflow")
     };
     assert!(workflow.contains("id-token: write") && workflow.contains("SYMBOLON_ENDPOINT"));
@@ -183,21 +185,21 @@ async fn each_page_about_logins_works_as_printed() {
         .find_map(|line| line.trim().strip_prefix("- run: symbolon"))
         .unwrap();
     let job = |script: &str| {
-        let mut job = elsewhere(&world, script);
+        let mut job = on_unconfigured_machine(&world, script);
         job.env("ACTIONS_ID_TOKEN_REQUEST_URL", format!("{}/token?v=2", platform.url));
         job.env("ACTIONS_ID_TOKEN_REQUEST_TOKEN", "secret");
         job.output().unwrap()
     };
-    assert_eq!(deployed(&world, &job(&format!("symbolon{step}"))), VALUE);
-    let refused = job("echo x | symbolon put prod/shop/database_url -");
-    assert_eq!(refused.status.code(), Some(4));
+    assert_eq!(deployed_url(&world, &job(&format!("symbolon{step}"))), VALUE);
+    let denied = job("echo x | symbolon put prod/shop/database_url -");
+    assert_eq!(denied.status.code(), Some(4));
     assert!(
-        text(&refused.stderr).contains("symbolon agent invite"),
+        text(&denied.stderr).contains("symbolon agent invite"),
         "{}",
-        text(&refused.stderr)
+        text(&denied.stderr)
     );
     let cache = crate::live::Redis::start().await;
-    world.ends(
+    world.expect_exit(
         0,
         &format!(
             "echo admin | symbolon database add main {} - --gateway gw-1 --field invitation | symbolon join --out gw-1
@@ -207,27 +209,27 @@ async fn each_page_about_logins_works_as_printed() {
             platform.url
         ),
     );
-    let _gateway = world.gateway("gw-1").await;
+    let _gateway = world.start_gateway("gw-1").await;
     let leased = job("symbolon run --lease DATABASE_URL=main/orders -- ./deploy.sh");
-    assert!(deployed(&world, &leased).starts_with("redis://symbolon_"));
+    assert!(deployed_url(&world, &leased).starts_with("redis://symbolon_"));
     if can_trace() {
         allow_at_each_step(&world, &platform);
     }
     world.ok(&["issuer", "remove", "github"]);
 
-    // Each platform is another issuer, but here all are one: the last has gone.
+    // All providers share one issuer URL here, so the previous issuer had to be removed first.
     let page = include_str!("../../docs/logins/gitlab.md");
-    let told = set_up(&world, &platform, page, "issuer add gitlab");
-    // As `issuer add` prints the audiences.
-    let cluster = told.split("symbolon:").nth(1).unwrap().split(':').next().unwrap();
-    let [jobs] = blocks(page, "yaml")[..] else {
+    let output = set_up(&world, &platform, page, "issuer add gitlab");
+    // Take the cluster's ID from the audiences that `issuer add` prints.
+    let cluster = output.split("symbolon:").nth(1).unwrap().split(':').next().unwrap();
+    let [jobs] = code_blocks(page, "yaml")[..] else {
         panic!("one job")
     };
     let step = jobs
         .lines()
         .find_map(|line| line.trim().strip_prefix("- symbolon"))
         .unwrap();
-    let mut job = elsewhere(&world, &format!("symbolon{step}"));
+    let mut job = on_unconfigured_machine(&world, &format!("symbolon{step}"));
     for (node, audience) in audiences(jobs, cluster) {
         assert!(jobs.contains(&format!("SYMBOLON_TOKEN_{node}: ")));
         job.env(
@@ -235,30 +237,30 @@ async fn each_page_about_logins_works_as_printed() {
             platform.token(&platform.url, GITLAB, &audience),
         );
     }
-    assert_eq!(deployed(&world, &job.output().unwrap()), VALUE);
-    let listed = world.ok(&["issuer", "list", "-o", "json"]);
-    assert!(listed.contains(&format!("symbolon:{cluster}:node-3")), "{listed}");
+    assert_eq!(deployed_url(&world, &job.output().unwrap()), VALUE);
+    let issuers = world.ok(&["issuer", "list", "-o", "json"]);
+    assert!(issuers.contains(&format!("symbolon:{cluster}:node-3")), "{issuers}");
     world.ok(&["issuer", "remove", "gitlab"]);
 
     let page = include_str!("../../docs/logins/kubernetes.md");
-    // Operators bring the keys, so nobody asks this address.
+    // The operator supplies the keys, so nothing connects to this address.
     let issuer = platform.url.replace("http:", "https:");
     let kubectl = format!(
         "#!/bin/sh\ncase \"$*\" in\n*openid-configuration) echo '{{\"issuer\":\"{issuer}\"}}' ;;\n*jwks) echo '{}' ;;\n\
          *serviceaccount*web*shop*) echo 0d3c5a ;;\n*) exit 1 ;;\nesac\n",
-        platform.key.published()
+        platform.key.key_set_json()
     );
     fs::create_dir(world.path("bin")).unwrap();
     fs::write(world.path("bin/kubectl"), kubectl).unwrap();
     fs::set_permissions(world.path("bin/kubectl"), fs::Permissions::from_mode(0o755)).unwrap();
-    let script = format!("PATH=$PWD/bin:$PATH\n{}", blocks(page, "sh")[0]);
+    let script = format!("PATH=$PWD/bin:$PATH\n{}", code_blocks(page, "sh")[0]);
     let operator = world.cluster.paths().identity("op-1");
     let output = world.program(&operator, "bash", &["-ec", &script]).output().unwrap();
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
-    let [pod] = blocks(page, "yaml")[..] else {
+    let [pod] = code_blocks(page, "yaml")[..] else {
         panic!("one pod")
     };
-    let started = pod
+    let pod_command = pod
         .split("command: [")
         .nth(1)
         .unwrap()
@@ -271,24 +273,24 @@ async fn each_page_about_logins_works_as_printed() {
         let token = platform.token(&issuer, KUBERNETES, &audience);
         fs::write(world.path("tokens").join(format!("node-{node}")), token).unwrap();
     }
-    let mut shop = elsewhere(&world, &started);
+    let mut shop = on_unconfigured_machine(&world, &pod_command);
     shop.env("SYMBOLON_TOKENS", world.path("tokens"));
-    assert_eq!(deployed(&world, &shop.output().unwrap()), VALUE);
+    assert_eq!(deployed_url(&world, &shop.output().unwrap()), VALUE);
 
     let page = include_str!("../../docs/logins/server.md");
-    let invited = set_up(&world, &platform, page, "unused");
-    let invitation = invited
+    let invite_output = set_up(&world, &platform, page, "unused");
+    let invitation = invite_output
         .split_whitespace()
         .find(|word| word.starts_with("join-"))
         .unwrap();
-    let joined = elsewhere(
+    let joined = on_unconfigured_machine(
         &world,
         &format!("symbolon join <<<{invitation} && symbolon identity show"),
     );
     let joined = { joined }.output().unwrap();
     assert_eq!(joined.status.code(), Some(0), "{}", text(&joined.stderr));
     assert!(text(&joined.stdout).contains("spiffe://acme/server/web-1"));
-    let again = elsewhere(&world, &format!("symbolon join --out again <<<{invitation}"))
+    let again = on_unconfigured_machine(&world, &format!("symbolon join --out again <<<{invitation}"))
         .output()
         .unwrap();
     assert_eq!(again.status.code(), Some(3), "{}", text(&again.stderr));

@@ -1,5 +1,6 @@
-//! A node is lost for good, and another one was restarted: `status` names the command that lets the cluster serve again, and
-//! operators who joined later can sign it although too few nodes serve to name them.
+//! Tests recovery when one node is permanently lost and another was restarted. `status` must name the command that lets
+//! the cluster serve again. Operators who joined later must be able to sign it, although too few nodes are serving to
+//! list them.
 
 use std::process::Output;
 use std::time::{Duration, Instant};
@@ -22,18 +23,27 @@ async fn operators_end_the_wait_for_a_lost_node() {
     world.cluster.kill(3).unwrap();
     world.cluster.kill(2).unwrap();
     world.cluster.start(2).unwrap();
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
-        let told = text(&world.run(&["status"]).stderr);
-        if told.contains("node 2 is booting") && told.contains("symbolon operator lost 3") {
+        let status = text(&world.run(&["status"]).stderr);
+        if status.contains("node 2 is booting") && status.contains("symbolon operator lost 3") {
             break;
         }
-        assert!(begun.elapsed() < Duration::from_secs(30), "{told}");
+        assert!(start.elapsed() < Duration::from_secs(30), "{status}");
     }
 
-    let alone = world.run(&["operator", "override", "3"]);
-    assert_eq!(alone.status.code(), Some(4), "{}", text(&alone.stderr));
-    assert!(text(&alone.stderr).contains("--save FILE"), "{}", text(&alone.stderr));
+    let with_one_signature = world.run(&["operator", "override", "3"]);
+    assert_eq!(
+        with_one_signature.status.code(),
+        Some(4),
+        "{}",
+        text(&with_one_signature.stderr)
+    );
+    assert!(
+        text(&with_one_signature.stderr).contains("--save FILE"),
+        "{}",
+        text(&with_one_signature.stderr)
+    );
     world.ok(&["operator", "override", "3", "--save", "override.command"]);
     let hash = world.ok(&["command", "show", "override.command", "--field", "body_hash"]);
     let sign = ["command", "sign", "override.command", "--body-hash", hash.trim()];
@@ -43,7 +53,8 @@ async fn operators_end_the_wait_for_a_lost_node() {
     assert_eq!(world.ok(&["get", "prod/key", "--reveal"]), "value");
 }
 
-/// Log time stands still while nobody leads. The clocks of the restarted nodes are an hour ahead of it here.
+/// Log time does not advance while there is no leader. In this test, the clocks of the restarted nodes are an hour
+/// ahead of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_end_the_wait_an_hour_later() {
     for command in ["override", "lost"] {
@@ -56,12 +67,12 @@ async fn operators_end_the_wait_an_hour_later() {
         }
         for node in [1, 2] {
             let clock = ClockShim::new(&world.cluster.root().join(format!("clock-{node}")));
-            clock.set_off_ms(3_600_000).unwrap();
+            clock.set_offset_ms(3_600_000).unwrap();
             world.cluster.start_with(node, clock.variables()).unwrap();
         }
-        let begun = Instant::now();
+        let start = Instant::now();
         while text(&world.run(&["status"]).stderr).matches("is booting").count() < 2 {
-            assert!(begun.elapsed() < Duration::from_secs(30), "the nodes do not start");
+            assert!(start.elapsed() < Duration::from_secs(30), "the nodes do not start");
         }
         world.ok(&["operator", command, "3"]);
         assert_eq!(world.ok(&["get", "prod/key", "--reveal"]), "value");
@@ -74,22 +85,22 @@ async fn nobody_waits_for_a_node_that_operators_declared_lost() {
     let mut world = World::with(Spec::default()).await;
     world.ok(&["policy", "apply", "policies"]);
     world.put("prod/key", b"value");
-    let there = world.run(&["operator", "lost", "3"]);
-    assert!(text(&there.stderr).contains("node 3 answers, and is not lost"));
+    let while_running = world.run(&["operator", "lost", "3"]);
+    assert!(text(&while_running.stderr).contains("node 3 answers, and is not lost"));
 
     world.cluster.kill(3).unwrap();
     world.ok(&["operator", "lost", "3"]);
     for node in [1, 2] {
         world.cluster.kill(node).unwrap();
         world.cluster.start(node).unwrap();
-        let begun = Instant::now();
+        let start = Instant::now();
         while !world
             .cluster
             .http(node, "/ready")
             .await
-            .is_ok_and(|answer| answer.status == 200)
+            .is_ok_and(|response| response.status == 200)
         {
-            assert!(begun.elapsed() < Duration::from_secs(30), "node {node} waits");
+            assert!(start.elapsed() < Duration::from_secs(30), "node {node} waits");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -97,13 +108,13 @@ async fn nobody_waits_for_a_node_that_operators_declared_lost() {
     assert_eq!(world.ok(&["get", "prod/key", "--reveal"]), "value");
 
     world.cluster.start(3).unwrap();
-    let begun = Instant::now();
+    let start = Instant::now();
     loop {
         let log = std::fs::read_to_string(world.cluster.paths().log(3)).unwrap();
         if log.contains("operators declared node 3 lost") {
             break;
         }
-        assert!(begun.elapsed() < Duration::from_secs(30), "{log}");
+        assert!(start.elapsed() < Duration::from_secs(30), "{log}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let status = world.run(&["status"]);

@@ -1,4 +1,5 @@
-//! All tests of this crate in one program, because each program must be linked with all dependencies.
+//! All integration tests of this crate. They form one program, because each test program must be linked with all
+//! dependencies.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,

@@ -1,24 +1,24 @@
-//! `import --move`, `--undo`, and `run` with references.
+//! Tests `import --move`, `import --undo`, and `run` with `.env` files that contain references.
 
 use std::fs;
 
 use crate::every_step::can_trace;
 use crate::on_a_cluster::World;
-use crate::scan::BEGIN;
+use crate::scan::SHELL_SETUP;
 
 const MOVE: &str = "symbolon import .env --move --to prod/shop --yes";
 const RUN: &str = "symbolon run --no-mask --env-file .env";
-const MARK: &str = "# symbolon: keys are references\n";
+const MARKER_COMMENT: &str = "# symbolon: keys are references\n";
 const FILE: &str = "# the shop\n\nPORT = 3000\nexport API_KEY=\"canary#1\\n2\"  # live\nDB_PASSWORD=canary$2é\nEMPTY= # later\n\
                     TLS_KEY='canary\nmore \"lines\"'\nURL=postgres://app:${DB_PASSWORD}@db:${PORT}\nCLUSTER=symbolon://a:1";
-const SHOW: &str = "-- printenv PORT API_KEY DB_PASSWORD EMPTY TLS_KEY URL CLUSTER";
-const SHOWN: &str =
+const PRINT_VARIABLES: &str = "-- printenv PORT API_KEY DB_PASSWORD EMPTY TLS_KEY URL CLUSTER";
+const EXPECTED_VARIABLES: &str =
     "3000\ncanary#1\n2\ncanary$2é\n\ncanary\nmore \"lines\"\npostgres://app:canary$2é@db:3000\nsymbolon://a:1\n";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_program_has_the_same_variables_and_undo_gives_the_same_bytes() {
     let world = World::with_a_bot().await;
-    let savings: [fn(&str) -> Vec<u8>; 3] = [
+    let encodings: [fn(&str) -> Vec<u8>; 3] = [
         |text| text.into(),
         |text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
         |text| {
@@ -28,25 +28,38 @@ async fn the_program_has_the_same_variables_and_undo_gives_the_same_bytes() {
                 .collect()
         },
     ];
-    for saved in savings {
-        fs::write(world.path(".env"), saved(FILE)).unwrap();
-        let told = world.ends(0, &format!("chmod 660 .env; {MOVE}; tr -cd ' -~' <.env"));
+    for encode in encodings {
+        fs::write(world.path(".env"), encode(FILE)).unwrap();
+        let output = world.expect_exit(0, &format!("chmod 660 .env; {MOVE}; tr -cd ' -~' <.env"));
         assert!(
-            told.contains("now needs symbolon run") && !told.contains("canary") && !told.contains("leaked"),
-            "{told}"
+            output.contains("now needs symbolon run") && !output.contains("canary") && !output.contains("leaked"),
+            "{output}"
         );
-        world.says(0, MOVE, "no key to move");
-        world.says(2, &MOVE.replace("--move", ""), "has references");
-        assert_eq!(world.ends(0, &format!("{RUN} {SHOW}")), SHOWN);
-        world.says(0, &format!("PORT=1 DB_PASSWORD=own {RUN} {SHOW}"), "app:own@db:1\n");
-        world.says(
+        world.expect_output(0, MOVE, "no key to move");
+        world.expect_output(2, &MOVE.replace("--move", ""), "has references");
+        assert_eq!(
+            world.expect_exit(0, &format!("{RUN} {PRINT_VARIABLES}")),
+            EXPECTED_VARIABLES
+        );
+        world.expect_output(
             0,
-            &format!("API_KEY=symbolon:prod/shop/api_key URL=a:symbolon:prod/b {RUN} {SHOW}"),
-            SHOWN,
+            &format!("PORT=1 DB_PASSWORD=own {RUN} {PRINT_VARIABLES}"),
+            "app:own@db:1\n",
         );
-        world.says(0, "symbolon import .env --undo; stat -c %a .env", "660");
-        assert_eq!(fs::read(world.path(".env")).unwrap(), saved(&format!("{MARK}{FILE}")));
-        assert_eq!(world.ends(0, &format!("unset SYMBOLON_ENDPOINT; {RUN} {SHOW}")), SHOWN);
+        world.expect_output(
+            0,
+            &format!("API_KEY=symbolon:prod/shop/api_key URL=a:symbolon:prod/b {RUN} {PRINT_VARIABLES}"),
+            EXPECTED_VARIABLES,
+        );
+        world.expect_output(0, "symbolon import .env --undo; stat -c %a .env", "660");
+        assert_eq!(
+            fs::read(world.path(".env")).unwrap(),
+            encode(&format!("{MARKER_COMMENT}{FILE}"))
+        );
+        assert_eq!(
+            world.expect_exit(0, &format!("unset SYMBOLON_ENDPOINT; {RUN} {PRINT_VARIABLES}")),
+            EXPECTED_VARIABLES
+        );
     }
 }
 
@@ -67,10 +80,10 @@ async fn a_file_stays_as_it_was_if_a_program_could_notice() {
     ] {
         let text = format!("A_KEY=canary\n{line}\n");
         fs::write(world.path(".env"), &text).unwrap();
-        assert!(!world.ends(code, MOVE).contains("canary"));
+        assert!(!world.expect_exit(code, MOVE).contains("canary"));
         assert_eq!(fs::read_to_string(world.path(".env")).unwrap(), text);
     }
-    world.says(
+    world.expect_output(
         0,
         &format!("{MOVE} --keep B_KEY; cat .env"),
         "A_KEY=symbolon:prod/shop/a_key\nB_KEY=canary",
@@ -80,31 +93,31 @@ async fn a_file_stays_as_it_was_if_a_program_could_notice() {
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_any_step_the_key_is_in_the_file_or_in_the_cluster() {
     let world = World::with_a_bot().await;
-    let begin = || {
+    let reset = || {
         world.run(&["destroy", "prod/shop/api_key", "--all", "--yes"]);
-        world.ends(0, "rm -rf .config/symbolon/agreed-references");
+        world.expect_exit(0, "rm -rf .config/symbolon/agreed-references");
         fs::write(world.path(".env"), FILE).unwrap();
     };
-    let works = |place: &str| {
+    let check = |context: &str| {
         let is_as_before = fs::read_to_string(world.path(".env")).unwrap() == FILE;
         assert!(
-            is_as_before || world.ends(0, &format!("{RUN} {SHOW}")) == SHOWN,
-            "{place}"
+            is_as_before || world.expect_exit(0, &format!("{RUN} {PRINT_VARIABLES}")) == EXPECTED_VARIABLES,
+            "{context}"
         );
-        world.says(0, &format!("{MOVE}; {RUN} {SHOW}"), SHOWN);
+        world.expect_output(0, &format!("{MOVE}; {RUN} {PRINT_VARIABLES}"), EXPECTED_VARIABLES);
     };
     if !can_trace() {
         return println!("skipped: strace cannot trace here");
     }
-    world.at_each_step(&MOVE.split(' ').collect::<Vec<_>>(), begin, works);
-    world.at_each_step(&["symbolon", "import", ".env", "--undo"], || {}, works);
+    world.inject_fault_at_each_step(&MOVE.split(' ').collect::<Vec<_>>(), reset, check);
+    world.inject_fault_at_each_step(&["symbolon", "import", ".env", "--undo"], || {}, check);
     for packet in (1..100).step_by(7) {
-        begin();
-        world.ends(
+        reset();
+        world.expect_exit(
             0,
             &format!("strace -fqq -o /dev/null -e inject=sendmsg:signal=SIGKILL:when={packet} {MOVE} || true"),
         );
-        works(&format!("at packet {packet}"));
+        check(&format!("at packet {packet}"));
     }
 }
 
@@ -112,35 +125,35 @@ async fn killed_at_any_step_the_key_is_in_the_file_or_in_the_cluster() {
 async fn a_reference_of_somebody_else_opens_nothing_before_the_user_agrees() {
     let world = World::with_a_bot().await;
     world.put("prod/payroll/x", b"payroll");
-    world.ends(0, &format!("echo A_KEY=canary >.env; {MOVE}"));
+    world.expect_exit(0, &format!("echo A_KEY=canary >.env; {MOVE}"));
     let marked = [
         "proxy openai=prod/payroll/x",
         "A_KEY=symbolon:prod/payroll/x",
         "X=symbolon:prod/payroll/x",
     ]
-    .map(|line| format!("{MARK}{line}"));
+    .map(|line| format!("{MARKER_COMMENT}{line}"));
     for text in ["X=prod/payroll/x".to_owned()].into_iter().chain(marked) {
         fs::write(world.path(".env"), text).unwrap();
-        world.says(2, &format!("yes | {RUN} -- env"), "not agreed");
+        world.expect_output(2, &format!("yes | {RUN} -- env"), "not agreed");
     }
-    world.says(2, "symbolon import .env --undo --yes", "--env X=prod/payroll/x");
-    world.says(
+    world.expect_output(2, "symbolon import .env --undo --yes", "--env X=prod/payroll/x");
+    world.expect_output(
         2,
         &format!("printf '\nB_KEY=b' >>.env; {MOVE}; {RUN} -- env"),
         "not agreed",
     );
     assert!(
         !world
-            .ends(0, "symbolon audit search prod/payroll/x -o jsonl")
+            .expect_exit(0, "symbolon audit search prod/payroll/x -o jsonl")
             .contains("\"read\"")
     );
-    world.says(0, &format!("{RUN} --env-from prod/payroll -- env"), "X=payroll");
+    world.expect_output(0, &format!("{RUN} --env-from prod/payroll -- env"), "X=payroll");
     let typing = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/approvals/type ''");
-    world.says(0, &format!("{typing} {RUN} -- true; {RUN} -- env"), "X=payroll");
+    world.expect_output(0, &format!("{typing} {RUN} -- true; {RUN} -- env"), "X=payroll");
 
     // No program starts without its key.
-    world.ends(4, &format!("{RUN} --identity bot -- touch started"));
-    world.ends(
+    world.expect_exit(4, &format!("{RUN} --identity bot -- touch started"));
+    world.expect_exit(
         7,
         &format!("symbolon delete prod/payroll/x --all; {RUN} --env-from prod/payroll -- touch started"),
     );
@@ -152,16 +165,16 @@ async fn a_key_that_git_has_had_counts_as_leaked_until_it_has_a_newer_version() 
     let world = World::with_a_bot().await;
     let project =
         "git init -q; echo $KEY >notes; git add notes; git commit -qm a; umask 77; echo STRIPE_API_KEY=$KEY >.env";
-    world.says(
+    world.expect_output(
         0,
-        &format!("{BEGIN}; {project}; {MOVE}"),
+        &format!("{SHELL_SETUP}; {project}; {MOVE}"),
         "because it is in git; new key: dashboard.stripe.com",
     );
     let proxied = format!(
         "echo 'B=${{STRIPE_API_KEY}}' >>.env; {RUN} --no-hide --proxy stripe=prod/shop/stripe_api_key -- printenv B"
     );
-    world.says(0, &proxied, "sk_live_symbolon");
-    world.says(
+    world.expect_output(0, &proxied, "sk_live_symbolon");
+    world.expect_output(
         0,
         "symbolon history prod/shop/stripe_api_key",
         "version 1 counts as leaked",
@@ -169,10 +182,10 @@ async fn a_key_that_git_has_had_counts_as_leaked_until_it_has_a_newer_version() 
     world.put("prod/shop/stripe_api_key", b"new");
     assert!(
         !world
-            .ends(0, "symbolon history prod/shop/stripe_api_key")
+            .expect_exit(0, "symbolon history prod/shop/stripe_api_key")
             .contains("leaked")
     );
-    world.says(
+    world.expect_output(
         0,
         &format!("echo DB=postgres://a:p4ssw0rd@db >>.env; git add .env; git commit -qm b; {MOVE}"),
         "rotation run prod/shop/db --leaked",
@@ -193,12 +206,12 @@ async fn the_printed_command_gives_a_project_with_several_files_the_same_variabl
     ] {
         fs::write(world.path(name), text).unwrap();
     }
-    let told = world.ends(0, MOVE);
-    let commands = told
+    let output = world.expect_exit(0, MOVE);
+    let commands = output
         .lines()
-        .filter_map(|line| line.find("symbolon run --env-file").map(|at| &line[at..]));
+        .filter_map(|line| line.find("symbolon run --env-file").map(|start| &line[start..]));
     let show = |command: &str| {
-        world.ends(
+        world.expect_exit(
             0,
             &command.replace("-- PROGRAM", "--no-mask -- printenv URL MODEL VAULT_KEY"),
         )
@@ -210,20 +223,20 @@ async fn the_printed_command_gives_a_project_with_several_files_the_same_variabl
             "canary-1@db.prod\nopenai/gpt\nop://a/b/c\n"
         ]
     );
-    world.says(0, &format!("{RUN} -- true"), ".env.local no longer overrides HOST");
+    world.expect_output(0, &format!("{RUN} -- true"), ".env.local no longer overrides HOST");
 
     let rewritten = format!("echo X=prod/shop/db_password >.env.local; {RUN} --env-file .env.local -- env");
-    world.says(2, &rewritten, "not agreed");
+    world.expect_output(2, &rewritten, "not agreed");
 
     // Without its comment, the file still has references.
-    world.says(
+    world.expect_output(
         2,
         &format!("sed -i 1d .env; {}", MOVE.replace("--move", "")),
         "has references",
     );
-    world.says(0, "symbolon import .env --undo; cat .env", "DB_PASSWORD=canary-1");
+    world.expect_output(0, "symbolon import .env --undo; cat .env", "DB_PASSWORD=canary-1");
 
-    world.says(
+    world.expect_output(
         2,
         &format!("echo OTHER_KEY=encrypted:BDqDBibm4ws >>.env; {MOVE}"),
         "encrypted by another tool",
@@ -240,7 +253,7 @@ async fn lines_that_use_variables_of_another_file_keep_their_values_or_are_named
         "DB_PASSWORD=canary-1\nURL=db://${HOST}\nPING=$HOST\n",
     )
     .unwrap();
-    let output = world.ends(0, MOVE);
+    let output = world.expect_exit(0, MOVE);
     for warning in [
         "DSN has a $ without braces",
         "PING has a $ without braces",
@@ -249,8 +262,8 @@ async fn lines_that_use_variables_of_another_file_keep_their_values_or_are_named
         assert!(output.contains(warning), "{output}");
     }
     let run = format!("{RUN} --env-file .env.local -- printenv URL");
-    world.says(0, &run, "db://localhost");
-    world.says(
+    world.expect_output(0, &run, "db://localhost");
+    world.expect_output(
         2,
         &format!("tr '\\n' '\\r' <.env >old; mv old .env; {run}"),
         "carriage return alone",
@@ -260,7 +273,7 @@ async fn lines_that_use_variables_of_another_file_keep_their_values_or_are_named
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reference_for_the_proxy_is_valid_for_shells_and_consent_holds_for_one_cluster() {
     let (world, other) = tokio::join!(World::with_a_bot(), World::with_a_bot());
-    world.ends(0, &format!("echo OPENAI_API_KEY=canary-of-the-shop >.env; {MOVE}"));
+    world.expect_exit(0, &format!("echo OPENAI_API_KEY=canary-of-the-shop >.env; {MOVE}"));
     other.put("prod/shop/openai_api_key", b"production");
     let identity = other.cluster.paths().identity("op-1");
     let context = format!(
@@ -270,14 +283,14 @@ async fn a_reference_for_the_proxy_is_valid_for_shells_and_consent_holds_for_one
     fs::write(world.path(".config/symbolon/config.toml"), context).unwrap();
     fs::write(world.path(".symbolon.toml"), "context = \"prod\"").unwrap();
     let unset = "unset SYMBOLON_ENDPOINT SYMBOLON_IDENTITY";
-    world.says(2, &format!("{unset}; {RUN} -- env"), "not agreed to for this cluster");
+    world.expect_output(2, &format!("{unset}; {RUN} -- env"), "not agreed to for this cluster");
     fs::remove_file(world.path(".symbolon.toml")).unwrap();
 
-    world.ends(0, "sed -i s/=symbolon:/=symbolon:proxy:openai=/ .env; . ./.env");
+    world.expect_exit(0, "sed -i s/=symbolon:/=symbolon:proxy:openai=/ .env; . ./.env");
     let typing = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/third-party/approvals/type ''");
-    let told = world.ends(0, &format!("{typing} {RUN} -- printenv OPENAI_API_KEY"));
-    assert!(told.contains("sk-") && !told.contains("canary"), "{told}");
-    world.says(
+    let output = world.expect_exit(0, &format!("{typing} {RUN} -- printenv OPENAI_API_KEY"));
+    assert!(output.contains("sk-") && !output.contains("canary"), "{output}");
+    world.expect_output(
         0,
         "symbolon import .env --undo; cat .env",
         "OPENAI_API_KEY=canary-of-the-shop",

@@ -1,11 +1,11 @@
-//! Nodes get other addresses, one after another and all at once, and programs go on.
+//! Tests that clients keep working while nodes move to new addresses, one after another or all together.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use symbolon_client::{Client, Options};
 use symbolon_devcluster::Spec;
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 
 use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
@@ -19,12 +19,12 @@ async fn client(world: &World) -> Client {
         .unwrap()
 }
 
-async fn reads(client: &Client) {
-    let begun = Instant::now();
+async fn wait_until_readable(client: &Client) {
+    let start = Instant::now();
     loop {
         match client.get("prod/key", None, "").await {
-            Ok(opened) => return assert_eq!(opened.value.expose(), b"value"),
-            Err(error) => assert!(begun.elapsed() < Duration::from_secs(30), "{error}"),
+            Ok(secret) => return assert_eq!(secret.value.expose(), b"value"),
+            Err(error) => assert!(start.elapsed() < Duration::from_secs(30), "{error}"),
         }
     }
 }
@@ -40,21 +40,21 @@ async fn nodes_move_one_after_another() {
         world.cluster.stop(node).await.unwrap();
         world.cluster.move_to_new_port(node).unwrap();
         world.cluster.start(node).unwrap();
-        world.cluster.wait_ready(READY_WITHIN).await.unwrap();
-        reads(&program).await;
+        world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+        wait_until_readable(&program).await;
         // The node is ready once it reaches the others. They notice the move only when they connect to it in turn.
         eventually("`status` warns that the node has moved", async || {
             text(&world.run(&["status"]).stderr).contains(&format!("node {node} has moved"))
         })
         .await;
         let moved = world.run(&["node", "move", "--yes"]);
-        let told = text(&moved.stderr);
-        assert_eq!(moved.status.code(), Some(0), "{told}");
-        assert!(told.contains(world.cluster.endpoint()), "{told}");
-        reads(&program).await;
+        let stderr = text(&moved.stderr);
+        assert_eq!(moved.status.code(), Some(0), "{stderr}");
+        assert!(stderr.contains(world.cluster.endpoint()), "{stderr}");
+        wait_until_readable(&program).await;
     }
-    let told = text(&world.run(&["status"]).stderr);
-    assert!(!told.contains("has moved"), "{told}");
+    let status = text(&world.run(&["status"]).stderr);
+    assert!(!status.contains("has moved"), "{status}");
 }
 
 /// Returns the number of each node's last clock reading that counts for log time, as node 1 has applied it.
@@ -67,15 +67,15 @@ async fn counted_readings(client: &Client) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_clocks_of_nodes_that_have_run_for_long_count_right_after_a_change_of_nodes() {
     let mut world = World::with(Spec::default()).await;
-    let early = client(&world).await;
+    let first_client = client(&world).await;
     eventually("the nodes have run for a while", async || {
-        counted_readings(&early).await[0] >= 20
+        counted_readings(&first_client).await[0] >= 20
     })
     .await;
     world.cluster.stop(3).await.unwrap();
     world.cluster.move_to_new_port(3).unwrap();
     world.cluster.start(3).unwrap();
-    world.cluster.wait_ready(READY_WITHIN).await.unwrap();
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     world.ok(&["node", "move", "--yes"]);
 
     // Node 3 has just started, so its readings serve as the measure of time.
@@ -107,12 +107,12 @@ async fn all_nodes_move_at_once() {
         let cluster = format!("cluster = {:?}\n{config}", world.cluster.endpoint());
         std::fs::write(&path, cluster).unwrap();
     }
-    world.cluster.start_all(READY_WITHIN).await.unwrap();
-    // Programs with the new address go on, before and after the others learn of it.
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    // Clients that use the new address keep working, both before and after the move is recorded.
     let program = client(&world).await;
-    reads(&program).await;
+    wait_until_readable(&program).await;
     world.ok(&["node", "move", "--yes"]);
-    reads(&program).await;
+    wait_until_readable(&program).await;
     assert_eq!(world.ok(&["get", "prod/key", "--reveal"]), "value");
     world.put("prod/key", b"later");
 }
@@ -123,16 +123,16 @@ async fn an_address_at_which_a_node_is_not_found_changes_nothing() {
     world.cluster.stop(2).await.unwrap();
     let path = world.cluster.paths().config(2);
     let config = std::fs::read_to_string(&path).unwrap();
-    let wrong = config.lines().map(|line| match line.starts_with("address = ") {
+    let edited_lines = config.lines().map(|line| match line.starts_with("address = ") {
         true => "address = \"127.0.0.1:9\"",
         false => line,
     });
-    std::fs::write(&path, wrong.collect::<Vec<_>>().join("\n")).unwrap();
+    std::fs::write(&path, edited_lines.collect::<Vec<_>>().join("\n")).unwrap();
     world.cluster.start(2).unwrap();
-    world.cluster.wait_ready(READY_WITHIN).await.unwrap();
-    let refused = world.run(&["node", "move", "--yes"]);
-    assert_eq!(refused.status.code(), Some(2), "{}", text(&refused.stderr));
-    assert!(text(&refused.stderr).contains("127.0.0.1:9, and is not found there"));
+    world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    let output = world.run(&["node", "move", "--yes"]);
+    assert_eq!(output.status.code(), Some(2), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("127.0.0.1:9, and is not found there"));
     assert!(!text(&world.run(&["status"]).stderr).contains("roster 1"));
 }
 
@@ -144,13 +144,13 @@ async fn two_nodes_swap_their_addresses() {
     let roster = client(&world).await.roster().clone();
     world.cluster.stop_all().await.unwrap();
     for (node, other) in [(1, 3), (3, 1)] {
-        let [own, new] = [node, other].map(|node| &roster.node(node).unwrap().address);
+        let [old_address, new_address] = [node, other].map(|node| &roster.node(node).unwrap().address);
         let path = world.cluster.paths().config(node);
         let config = std::fs::read_to_string(&path).unwrap();
-        // `listen` and `address`; the port for HTTP may have the same number.
-        std::fs::write(&path, config.replacen(own, new, 2)).unwrap();
+        // Replace only `listen` and `address`, because the HTTP port may have the same number.
+        std::fs::write(&path, config.replacen(old_address, new_address, 2)).unwrap();
     }
-    world.cluster.start_all(READY_WITHIN).await.unwrap();
-    world.says(0, "symbolon node move --yes", "move node 3");
-    reads(&client(&world).await).await;
+    world.cluster.start_all(READY_TIMEOUT).await.unwrap();
+    world.expect_output(0, "symbolon node move --yes", "move node 3");
+    wait_until_readable(&client(&world).await).await;
 }

@@ -1,12 +1,13 @@
-//! `notify` with receivers that reject messages or ask for a pause, and as a service behind a company's proxy.
+//! Tests `notify` with receivers that reject messages or ask for a pause, and as a service behind a corporate proxy.
 
 use std::fs;
 
-use crate::leases::{SYSTEMCTL, Started, script};
+use crate::leases::{ChildGuard, SYSTEMCTL, write_script};
 use crate::live::free_port;
 use crate::on_a_cluster::World;
 
-/// Asks for a pause of 7 s once the file `busy` exists, and rejects messages with the word `blocked`.
+/// A webhook receiver in Python. It asks for a pause of 7 s while the file `busy` exists, and rejects messages that
+/// contain `blocked`.
 const RECEIVER: &str = r#"
 import http.server, os, sys
 class Receiver(http.server.BaseHTTPRequestHandler):
@@ -29,24 +30,24 @@ async fn a_rejected_message_does_not_hold_up_later_ones_and_a_pause_is_kept() {
     let port = free_port();
     fs::write(world.path("receiver.py"), RECEIVER).unwrap();
     let receiver = format!("exec python3 receiver.py {port} >chat 2>/dev/null");
-    let _chat = Started(world.line(&receiver).spawn().unwrap());
-    world.until_logged("chat", "listening").await;
+    let _chat = ChildGuard(world.line(&receiver).spawn().unwrap());
+    world.wait_for_log("chat", "listening").await;
     world.put("ops/webhook", format!("http://127.0.0.1:{port}/x").as_bytes());
 
-    script(&world.path("bin/systemctl"), SYSTEMCTL);
+    write_script(&world.path("bin/systemctl"), SYSTEMCTL);
     let proxy = r#"HTTPS_PROXY='http://user:p$w@127.0.0.1:9' NO_PROXY=127.0.0.1"#;
     let install = "symbolon notify install --user --yes --to ops/webhook --timeout 60s";
-    world.ends(0, &format!("{proxy} PATH=$PWD/bin:$PATH {install}"));
-    let unit = world.ends(0, "cat .config/systemd/user/*.service");
+    world.expect_exit(0, &format!("{proxy} PATH=$PWD/bin:$PATH {install}"));
+    let unit = world.expect_exit(0, "cat .config/systemd/user/*.service");
     assert!(unit.contains("EnvironmentFile=") && !unit.contains("user:p"), "{unit}");
-    let loaded = "stat -c %a .config/systemd/user/*.env; . .config/systemd/user/*.env; echo $HTTPS_PROXY";
-    world.says(0, loaded, "600\nhttp://user:p$w@127.0.0.1:9");
+    let load_env_file = "stat -c %a .config/systemd/user/*.env; . .config/systemd/user/*.env; echo $HTTPS_PROXY";
+    world.expect_output(0, load_env_file, "600\nhttp://user:p$w@127.0.0.1:9");
 
-    world.ends(0, "symbolon agent change billing-bot --purpose blocked");
-    world.ends(0, "symbolon allow billing-bot --read prod/payroll/ --expires 1d");
-    world.until_logged("chat", "has rejected a message").await;
-    world.until_logged("chat", "added policies/billing-bot").await;
+    world.expect_exit(0, "symbolon agent change billing-bot --purpose blocked");
+    world.expect_exit(0, "symbolon allow billing-bot --read prod/payroll/ --expires 1d");
+    world.wait_for_log("chat", "has rejected a message").await;
+    world.wait_for_log("chat", "added policies/billing-bot").await;
 
-    world.ends(0, "touch busy; symbolon agent change billing-bot --purpose later");
-    world.until_logged("unit.log", "answers 429; again in 7 s").await;
+    world.expect_exit(0, "touch busy; symbolon agent change billing-bot --purpose later");
+    world.wait_for_log("unit.log", "answers 429; again in 7 s").await;
 }

@@ -1,4 +1,4 @@
-//! The command against real nodes. Needs `symbolon-node`: `cargo build -p symbolon-node`.
+//! Tests the `symbolon` command against real nodes. The tests need `symbolon-node`: `cargo build -p symbolon-node`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Spec};
 
 const POLICIES: &str = r#"@id("operators")
@@ -18,13 +18,15 @@ permit(principal in Group::"bots", action == Action::"read", resource in Folder:
 permit(principal in Group::"trial", action == Action::"readAudit", resource);
 "#;
 
-/// A cluster of two operators, both of whom must sign; and a user's folder.
+/// The test fixture: a cluster of real nodes, and a temporary directory that serves as the user's home and working
+/// directory.
 pub(crate) struct World {
     pub(crate) cluster: Cluster,
-    folder: tempfile::TempDir,
+    home: tempfile::TempDir,
 }
 
 impl World {
+    /// Starts a cluster with two operators, both of whom must sign changes.
     async fn new() -> Self {
         Self::with(Spec {
             operators: 2,
@@ -35,60 +37,59 @@ impl World {
     }
 
     pub(crate) async fn with(spec: Spec) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let mut cluster = Cluster::create(folder.path().join("cluster"), spec).await.unwrap();
-        cluster.start_all(READY_WITHIN).await.unwrap();
-        fs::create_dir(folder.path().join("policies")).unwrap();
-        fs::write(folder.path().join("policies/all.cedar"), POLICIES).unwrap();
-        Self { cluster, folder }
+        let home = tempfile::tempdir().unwrap();
+        let mut cluster = Cluster::create(home.path().join("cluster"), spec).await.unwrap();
+        cluster.start_all(READY_TIMEOUT).await.unwrap();
+        fs::create_dir(home.path().join("policies")).unwrap();
+        fs::write(home.path().join("policies/all.cedar"), POLICIES).unwrap();
+        Self { cluster, home }
     }
 
-    /// What a released build stored, packed; not started.
-    pub(crate) fn stored(packed: &Path) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let unpacked = Command::new("tar")
+    /// Unpacks a cluster from `archive`, which holds the data that a released build stored. The nodes are not started.
+    pub(crate) fn from_archive(archive: &Path) -> Self {
+        let home = tempfile::tempdir().unwrap();
+        let status = Command::new("tar")
             .args(["--zstd", "--strip-components=1", "-xf"])
-            .arg(packed)
-            .current_dir(folder.path())
+            .arg(archive)
+            .current_dir(home.path())
             .status();
-        assert!(unpacked.unwrap().success(), "{}", packed.display());
-        let root = folder.path().join("cluster");
-        // Its settings name the folder in which it was made.
-        let made_in = "/tmp/symbolon-released";
-        let now_in = folder.path().to_str().unwrap();
+        assert!(status.unwrap().success(), "{}", archive.display());
+        let root = home.path().join("cluster");
+        // The settings contain the path of the directory in which the cluster was created.
+        let old_directory = "/tmp/symbolon-released";
+        let new_directory = home.path().to_str().unwrap();
         let settings = [root.join("config"), root.join("tokens")];
-        let mut listed = Command::new("grep");
-        listed
-            .args(["-rlI", made_in])
+        let mut grep = Command::new("grep");
+        grep.args(["-rlI", old_directory])
             .args(settings)
             .arg(root.join("cluster.toml"));
-        for file in text(&listed.output().unwrap().stdout).lines() {
-            let changed = fs::read_to_string(file).unwrap().replace(made_in, now_in);
+        for file in text(&grep.output().unwrap().stdout).lines() {
+            let changed = fs::read_to_string(file).unwrap().replace(old_directory, new_directory);
             fs::write(file, changed).unwrap();
         }
         let cluster = Cluster::open(root).unwrap();
-        Self { cluster, folder }
+        Self { cluster, home }
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.home.path().join(name)
     }
 
     pub(crate) fn command(&self, identity: &Path, arguments: &[&str]) -> Command {
         self.program(identity, env!("CARGO_BIN_EXE_symbolon"), arguments)
     }
 
-    /// Any program, in the user's environment.
+    /// Returns a command that runs `program` in the test user's environment, with `identity` as the Symbolon identity.
     pub(crate) fn program(&self, identity: &Path, program: &str, arguments: &[&str]) -> Command {
         // A shell makes tests in the background ignore signals, and the programs that they start would inherit this.
         let mut command = Command::new("env");
         command
             .args(["--default-signal", program])
             .args(arguments)
-            .current_dir(self.folder.path())
+            .current_dir(self.home.path())
             .env_clear();
         command
-            .env("HOME", self.folder.path())
+            .env("HOME", self.home.path())
             .env("PATH", path_with_the_program());
         command
             .env("SYMBOLON_ENDPOINT", self.cluster.endpoint())
@@ -97,7 +98,7 @@ impl World {
         command
     }
 
-    /// Runs the command as the first operator.
+    /// Runs `symbolon` with `arguments` as the first operator.
     pub(crate) fn run(&self, arguments: &[&str]) -> Output {
         self.command(&self.cluster.paths().identity("op-1"), arguments)
             .output()
@@ -148,39 +149,52 @@ impl World {
         }
     }
 
-    /// Saves a change, has the second operator sign it, submits it.
-    fn both_sign(&self, arguments: &[&str]) {
-        let alone = self.run(arguments);
+    /// Saves a change, has the second operator sign it, and submits it. Also checks that one signature is not enough.
+    fn sign_with_both_operators(&self, arguments: &[&str]) {
+        let with_one_signature = self.run(arguments);
         assert_eq!(
-            alone.status.code(),
+            with_one_signature.status.code(),
             Some(4),
             "one signature must not be enough: {}",
-            text(&alone.stderr)
+            text(&with_one_signature.stderr)
         );
-        let mut saving = arguments.to_vec();
-        saving.extend(["--save", "change.command"]);
-        self.ok(&saving);
-        let early = self.run(&["command", "submit", "change.command"]);
-        assert_eq!(early.status.code(), Some(4), "{}", text(&early.stderr));
+        let mut save_args = arguments.to_vec();
+        save_args.extend(["--save", "change.command"]);
+        self.ok(&save_args);
+        let submitted_early = self.run(&["command", "submit", "change.command"]);
+        assert_eq!(
+            submitted_early.status.code(),
+            Some(4),
+            "{}",
+            text(&submitted_early.stderr)
+        );
         // The refused command has used up its nonce, so create the change again.
-        let kept = self.run(&saving);
-        assert_eq!(kept.status.code(), Some(1), "a file with signatures is not replaced");
-        assert!(text(&kept.stderr).contains("--force"), "{}", text(&kept.stderr));
-        saving.push("--force");
-        self.ok(&saving);
+        let without_force = self.run(&save_args);
+        assert_eq!(
+            without_force.status.code(),
+            Some(1),
+            "a file with signatures is not replaced"
+        );
+        assert!(
+            text(&without_force.stderr).contains("--force"),
+            "{}",
+            text(&without_force.stderr)
+        );
+        save_args.push("--force");
+        self.ok(&save_args);
         let second = self.cluster.paths().identity("op-2");
-        let sign = |also: &[&str]| {
-            let arguments = [&["command", "sign", "change.command"], also].concat();
+        let sign = |extra_args: &[&str]| {
+            let arguments = [&["command", "sign", "change.command"], extra_args].concat();
             self.command(&second, &arguments).output().unwrap()
         };
         let before = fs::read(self.path("change.command")).unwrap();
-        for unseen in [&[][..], &["--body-hash", &"00".repeat(32)]] {
-            let refused = sign(unseen);
-            assert_eq!(refused.status.code(), Some(2), "{}", text(&refused.stderr));
+        for hash_args in [&[][..], &["--body-hash", &"00".repeat(32)]] {
+            let output = sign(hash_args);
+            assert_eq!(output.status.code(), Some(2), "{}", text(&output.stderr));
             assert!(
-                text(&refused.stderr).contains("nothing was signed"),
+                text(&output.stderr).contains("nothing was signed"),
                 "{}",
-                text(&refused.stderr)
+                text(&output.stderr)
             );
         }
         assert_eq!(fs::read(self.path("change.command")).unwrap(), before);
@@ -188,7 +202,8 @@ impl World {
         let signed = sign(&["--body-hash", hash.trim()]);
         assert_eq!(signed.status.code(), Some(0), "{}", text(&signed.stderr));
         self.ok(&["command", "submit", "change.command"]);
-        // The same bytes count once. A new command for this change would now conflict, or find that it exists.
+        // Submitting the same bytes again has no further effect. A new command for this change would now conflict, or
+        // find that the change exists.
         let again = self.ok(&["command", "submit", "change.command", "-o", "jsonl"]);
         assert!(
             again.contains("\"kind\":") && again.contains("\"repeated\":true"),
@@ -199,8 +214,8 @@ impl World {
 }
 
 fn path_with_the_program() -> OsString {
-    let folder = Path::new(env!("CARGO_BIN_EXE_symbolon")).parent().unwrap();
-    let mut path = folder.as_os_str().to_owned();
+    let directory = Path::new(env!("CARGO_BIN_EXE_symbolon")).parent().unwrap();
+    let mut path = directory.as_os_str().to_owned();
     path.push(":");
     path.push(std::env::var_os("PATH").unwrap_or_default());
     path
@@ -227,7 +242,7 @@ async fn daily_commands_work_and_return_the_promised_exit_codes() {
         text(&denied.stderr)
     );
 
-    world.both_sign(&["policy", "apply", "policies"]);
+    world.sign_with_both_operators(&["policy", "apply", "policies"]);
     assert_eq!(
         world.ok(&["policy", "show", "--field", "place"]),
         "policies/all.cedar:1\npolicies/all.cedar:3\npolicies/all.cedar:5\n"
@@ -240,7 +255,7 @@ async fn daily_commands_work_and_return_the_promised_exit_codes() {
         "{}",
         text(&unknown.stderr)
     );
-    stands_in_no_roster(&world);
+    check_non_operator_cannot_sign(&world);
     let register = [
         "agent",
         "register",
@@ -254,20 +269,20 @@ async fn daily_commands_work_and_return_the_promised_exit_codes() {
         "--expires",
         "1h",
     ];
-    world.both_sign(&register);
+    world.sign_with_both_operators(&register);
 
     secrets(&world);
-    batches(&world);
-    another_address(&world);
+    check_batches(&world);
+    check_explicit_endpoint(&world);
     metadata(&world);
-    watching(&world);
-    crate::commands::run_as_if_nothing_stood_between(&world);
+    check_watch(&world);
+    crate::commands::check_run_is_transparent(&world);
     crate::agents::work_without_keys(&world).await;
     audit_logs(&world);
-    changed_agents(&world);
-    variables(&world);
-    new_keys(&world);
-    operators(&world);
+    check_agent_changes(&world);
+    check_env_file_round_trip(&world);
+    check_agent_rekey(&world);
+    check_operators(&world);
 
     assert_eq!(world.ok(&["status", "--field", "state"]), "serving\nserving\nserving\n");
     for node in [1, 2] {
@@ -278,12 +293,13 @@ async fn daily_commands_work_and_return_the_promised_exit_codes() {
     without_any_node(&world);
 }
 
-/// Two of two must sign. A third joins as a spare one, and signs when one of the first has lost the key.
-fn operators(world: &World) {
+/// Checks adding and removing operators. Two signatures are needed, so a third operator joins as a spare and signs when
+/// one of the first two has lost their key.
+fn check_operators(world: &World) {
     world.ok(&["operator", "new", "spiffe://acme/operator/eve", "--out", "eve"]);
-    world.both_sign(&["operator", "add", "eve.pub"]);
-    let listed = world.ok(&["operator", "list", "--field", "name"]);
-    let names: Vec<&str> = listed.lines().collect();
+    world.sign_with_both_operators(&["operator", "add", "eve.pub"]);
+    let listing = world.ok(&["operator", "list", "--field", "name"]);
+    let names: Vec<&str> = listing.lines().collect();
     assert_eq!((names.len(), names[2]), (3, "spiffe://acme/operator/eve"));
 
     let lost = names[1];
@@ -292,30 +308,31 @@ fn operators(world: &World) {
     let signed = world.run_as("eve", &["command", "sign", "lost.command", "--body-hash", hash.trim()]);
     assert_eq!(signed.status.code(), Some(0), "{}", text(&signed.stderr));
     world.ok(&["command", "submit", "lost.command"]);
-    let told = world.run(&["operator", "list"]);
-    assert_eq!(text(&told.stdout).lines().count(), 3, "a heading and two operators");
+    let output = world.run(&["operator", "list"]);
+    assert_eq!(text(&output.stdout).lines().count(), 3, "a heading and two operators");
     assert!(
-        text(&told.stderr).contains("every operator must sign"),
+        text(&output.stderr).contains("every operator must sign"),
         "{}",
-        text(&told.stderr)
+        text(&output.stderr)
     );
 
     let lost = world.cluster.paths().identity("op-2");
-    let refused = world.command(&lost, &["agent", "list"]).output().unwrap();
-    assert_eq!(refused.status.code(), Some(3), "{}", text(&refused.stderr));
-    let one = world.run(&["operator", "remove", "spiffe://acme/operator/eve"]);
-    assert_eq!(one.status.code(), Some(2), "{}", text(&one.stderr));
+    let rejected = world.command(&lost, &["agent", "list"]).output().unwrap();
+    assert_eq!(rejected.status.code(), Some(3), "{}", text(&rejected.stderr));
+    let removal = world.run(&["operator", "remove", "spiffe://acme/operator/eve"]);
+    assert_eq!(removal.status.code(), Some(2), "{}", text(&removal.stderr));
     assert!(
-        text(&one.stderr).contains("--signatures M, from 1 to 1"),
+        text(&removal.stderr).contains("--signatures M, from 1 to 1"),
         "{}",
-        text(&one.stderr)
+        text(&removal.stderr)
     );
 }
 
-/// One operator suspends an agent at once; both change and resume it. `access` and `audit search` show the effect.
-fn changed_agents(world: &World) {
+/// Checks that one operator can suspend an agent immediately, that changing or resuming it takes both, and that
+/// `access` and `audit search` show the effect.
+fn check_agent_changes(world: &World) {
     let get = ["get", "prod/db/password", "--reveal"];
-    world.both_sign(&["agent", "change", "bot", "--join", "trial", "--expires", "90d"]);
+    world.sign_with_both_operators(&["agent", "change", "bot", "--join", "trial", "--expires", "90d"]);
     assert!(
         world
             .ok(&["agent", "list", "-o", "jsonl"])
@@ -332,28 +349,28 @@ fn changed_agents(world: &World) {
     world.ok(&["agent", "suspend", "bot"]);
     let refused = world.run_as("bot", &get);
     assert_eq!(refused.status.code(), Some(3), "{}", text(&refused.stderr));
-    world.both_sign(&["agent", "resume", "bot"]);
+    world.sign_with_both_operators(&["agent", "resume", "bot"]);
     assert_eq!(world.run_as("bot", &get).status.code(), Some(0));
 
-    let found = |arguments: &[&str]| world.ok(&[&["audit", "search", "-o", "jsonl"], arguments].concat());
-    let suspended = found(&["--agent", "bot", "--action", "suspendAgent"]);
+    let search = |arguments: &[&str]| world.ok(&[&["audit", "search", "-o", "jsonl"], arguments].concat());
+    let suspended = search(&["--agent", "bot", "--action", "suspendAgent"]);
     assert!(
         suspended.lines().count() == 1 && suspended.matches("signed by").count() == 1,
         "one record for three nodes: {suspended}"
     );
-    let resumed = found(&["--agent", "bot", "--action", "changeAgent", "--since", "1h"]);
+    let resumed = search(&["--agent", "bot", "--action", "changeAgent", "--since", "1h"]);
     assert_eq!(
         resumed.matches("signed by").count(),
         4,
         "two changes, each by two: {resumed}"
     );
-    let refusals = found(&["prod/db", "--agent", "bot", "--decision", "refused"]);
+    let refusals = search(&["prod/db", "--agent", "bot", "--decision", "refused"]);
     assert!(
         refusals.contains("SY0401") && refusals.contains("agent/bot"),
         "{refusals}"
     );
-    assert_eq!(found(&["--until", "2020-01-01"]), "");
-    // Each page that an auditor reads adds an entry; the search must end all the same.
+    assert_eq!(search(&["--until", "2020-01-01"]), "");
+    // Each page that an auditor reads adds an entry, but the search must still terminate.
     let audited = world.run_as("bot", &["audit", "search", "--since", "1h", "--field", "resource"]);
     assert!(
         text(&audited.stdout).contains("prod/db/password"),
@@ -365,8 +382,8 @@ fn changed_agents(world: &World) {
     assert!(lines.lines().count() > 20 && lines.lines().all(|line| line.starts_with(r#"{"node":"#)));
 }
 
-/// A `.env` file is stored, and read back unchanged.
-fn variables(world: &World) {
+/// Checks that a `.env` file is stored and read back unchanged.
+fn check_env_file_round_trip(world: &World) {
     world.ok(&["put", "prod/nothing", "--empty"]);
     assert_eq!(world.ok(&["get", "prod/nothing"]), "");
     let text = "DB_URL='postgres://a:p$x@h/db?a b'\nEMPTY=\nPEM='line\nline\n'\n";
@@ -375,28 +392,34 @@ fn variables(world: &World) {
     assert_eq!(world.ok(&["get", "prod/shop/", "--format", "env"]), text);
 }
 
-/// Keys that change nothing, or that the agent could not use, are refused; valid ones replace the old keys.
-fn new_keys(world: &World) {
+/// Checks that `agent rekey` rejects keys that change nothing or that the agent could not use, and that valid keys
+/// replace the old ones.
+fn check_agent_rekey(world: &World) {
     let name = "spiffe://acme/agent/bot";
-    let present = world.run(&["agent", "rekey", name, "bot.pub"]);
-    assert_eq!(present.status.code(), Some(2), "{}", text(&present.stderr));
+    let same_keys = world.run(&["agent", "rekey", name, "bot.pub"]);
+    assert_eq!(same_keys.status.code(), Some(2), "{}", text(&same_keys.stderr));
     assert!(
-        text(&present.stderr).contains("has these keys already"),
+        text(&same_keys.stderr).contains("has these keys already"),
         "{}",
-        text(&present.stderr)
+        text(&same_keys.stderr)
     );
     world.ok(&["identity", "new", name, "--out", "stranger"]);
-    let stranger = world.run(&["agent", "rekey", name, "stranger.pub"]);
-    assert_eq!(stranger.status.code(), Some(2), "{}", text(&stranger.stderr));
-    assert!(
-        text(&stranger.stderr).contains("was made for principal"),
+    let other_principal = world.run(&["agent", "rekey", name, "stranger.pub"]);
+    assert_eq!(
+        other_principal.status.code(),
+        Some(2),
         "{}",
-        text(&stranger.stderr)
+        text(&other_principal.stderr)
+    );
+    assert!(
+        text(&other_principal.stderr).contains("was made for principal"),
+        "{}",
+        text(&other_principal.stderr)
     );
 
     let id = world.ok(&["identity", "show", "--identity", "bot", "--field", "principal"]);
     world.ok(&["identity", "new", name, "--principal", id.trim(), "--out", "bot-2"]);
-    world.both_sign(&["agent", "rekey", name, "bot-2.pub"]);
+    world.sign_with_both_operators(&["agent", "rekey", name, "bot-2.pub"]);
     let get = ["get", "prod/db/password", "--reveal"];
     let new = world.run_as("bot-2", &get);
     assert_eq!(new.status.code(), Some(0), "{}", text(&new.stderr));
@@ -420,46 +443,48 @@ fn without_a_quorum(world: &World) {
         (&["get", "prod/db/password"], &[6]),
         (&["status"], &[6]),
         (&["list", "prod"], &[6]),
-        // 6 if a node does not know whether the last entry is committed: the caller may have lost the right.
+        // Exit code 6 if a node does not know whether the last entry is committed, because the caller may have lost the
+        // permission.
         (&["audit", "tail"], &[0, 6]),
         // 11 if it may have been proposed, 6 if no node could propose it.
         (&["put", "prod/db/late", "@value"], &[6, 11]),
         (&["delete", "prod/db/password", "--versions", "2"], &[6, 11]),
     ];
     for (verb, codes) in verbs {
-        let since = Instant::now();
+        let start = Instant::now();
         let output = world.run(&[&["--timeout", "5s"], verb].concat());
-        let took = since.elapsed();
+        let elapsed = start.elapsed();
         let code = output.status.code().unwrap();
-        let told = text(&output.stderr);
-        assert!(codes.contains(&code), "{verb:?}: {code}: {told}");
-        let tails = verb == ["audit", "tail"];
-        assert!(!tails || code == 0 || told.contains("error[SY0504]"), "{told}");
+        let stderr = text(&output.stderr);
+        assert!(codes.contains(&code), "{verb:?}: {code}: {stderr}");
+        let is_tail = verb == ["audit", "tail"];
+        assert!(!is_tail || code == 0 || stderr.contains("error[SY0504]"), "{stderr}");
         // Without the deadline some take 30 s; a busy machine takes seconds to start a process.
-        assert!(took < Duration::from_secs(15), "{verb:?} took {took:?} of 5 s");
+        assert!(elapsed < Duration::from_secs(15), "{verb:?} took {elapsed:?} of 5 s");
     }
     let doctor = text(&world.run(&["--timeout", "3s", "doctor"]).stdout);
     assert!(!doctor.contains("NTP"), "no clock is off: {doctor}");
 }
 
 fn without_any_node(world: &World) {
-    let since = Instant::now();
+    let start = Instant::now();
     let output = world.run(&["--timeout", "2s", "get", "prod/db/password"]);
-    let told = text(&output.stderr);
-    assert_eq!(output.status.code(), Some(6), "{told}");
-    assert!(told.starts_with("error[SY0521]: no node can be reached"), "{told}");
+    let stderr = text(&output.stderr);
+    assert_eq!(output.status.code(), Some(6), "{stderr}");
+    assert!(stderr.starts_with("error[SY0521]: no node can be reached"), "{stderr}");
     assert_eq!(
-        told.matches("does not answer").count(),
+        stderr.matches("does not answer").count(),
         3,
-        "each address with its cause: {told}"
+        "each address with its cause: {stderr}"
     );
-    assert!(told.contains("symbolon doctor"), "{told}");
+    assert!(stderr.contains("symbolon doctor"), "{stderr}");
     // The default timeout is 10 s; a busy machine takes seconds to start a process.
-    assert!(since.elapsed() < Duration::from_secs(6), "{:?} of 2 s", since.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(6), "{:?} of 2 s", start.elapsed());
 }
 
-/// An outsider's signature would not count, so the command does not make it.
-fn stands_in_no_roster(world: &World) {
+/// Checks that `command sign` does not sign for an identity that is not an operator, because the signature would not
+/// count.
+fn check_non_operator_cannot_sign(world: &World) {
     world.ok(&["policy", "apply", "policies", "--save", "theirs.command"]);
     let before = fs::read(world.path("theirs.command")).unwrap();
     let refused = world.run_as("bot", &["command", "sign", "theirs.command"]);
@@ -467,13 +492,13 @@ fn stands_in_no_roster(world: &World) {
     assert_eq!(fs::read(world.path("theirs.command")).unwrap(), before);
 }
 
-/// Hosts that the user names are tried, even if the cluster's roster is cached.
-fn another_address(world: &World) {
+/// Checks that the client tries the hosts that the user names, even if the cluster's roster is cached.
+fn check_explicit_endpoint(world: &World) {
     let (_, genesis) = world.cluster.endpoint().split_once('?').unwrap();
     let endpoint = format!("symbolon://127.0.0.1:9?{genesis}");
-    let wrong = world.run(&["--endpoint", &endpoint, "--timeout", "2s", "list"]);
-    assert_eq!(wrong.status.code(), Some(6), "{}", text(&wrong.stderr));
-    assert!(text(&wrong.stderr).contains("127.0.0.1:9"), "{}", text(&wrong.stderr));
+    let output = world.run(&["--endpoint", &endpoint, "--timeout", "2s", "list"]);
+    assert_eq!(output.status.code(), Some(6), "{}", text(&output.stderr));
+    assert!(text(&output.stderr).contains("127.0.0.1:9"), "{}", text(&output.stderr));
 }
 
 fn secrets(world: &World) {
@@ -523,15 +548,15 @@ fn secrets(world: &World) {
     );
     world.ok(&["undelete", "prod/db/password", "--versions", "1"]);
     world.ok(&["get", "prod/db/password", "--version", "1", "--out", "again"]);
-    let unasked = world.run(&["destroy", "prod/db/password", "--versions", "1"]);
-    assert_eq!(unasked.status.code(), Some(2), "who cannot be asked must say --yes");
+    let unconfirmed = world.run(&["destroy", "prod/db/password", "--versions", "1"]);
+    assert_eq!(unconfirmed.status.code(), Some(2), "who cannot be asked must say --yes");
     world.ok(&["destroy", "prod/db/password", "--versions", "1", "--yes"]);
     assert_eq!(
         world.ok(&["history", "prod/db/password", "--field", "state"]),
         "destroyed\nlive\n"
     );
-    let gone = world.run(&["undelete", "prod/db/password", "--versions", "1"]);
-    assert_eq!(gone.status.code(), Some(7), "{}", text(&gone.stderr));
+    let undelete = world.run(&["undelete", "prod/db/password", "--versions", "1"]);
+    assert_eq!(undelete.status.code(), Some(7), "{}", text(&undelete.stderr));
     assert_eq!(
         world.ok(&["get", "prod/db/password", "-o", "json", "--field", "value"]),
         "second\n"
@@ -545,16 +570,21 @@ fn secrets(world: &World) {
     );
 }
 
-/// `put --batch` takes what `get` prints for several paths.
-fn batches(world: &World) {
+/// Checks that `put --batch` accepts what `get` prints for several paths.
+fn check_batches(world: &World) {
     world.put("prod/batch/text", "text \u{20ac}\n".as_bytes());
     world.put("prod/batch/bytes", &[0, 255, 7]);
-    let both = ["get", "prod/batch/text", "prod/batch/bytes"];
-    let for_people = world.run(&both);
-    assert_eq!(for_people.status.code(), Some(2), "{}", text(&for_people.stderr));
-    assert!(for_people.stdout.is_empty() && text(&for_people.stderr).contains("-o json"));
+    let get_both = ["get", "prod/batch/text", "prod/batch/bytes"];
+    let default_format = world.run(&get_both);
+    assert_eq!(
+        default_format.status.code(),
+        Some(2),
+        "{}",
+        text(&default_format.stderr)
+    );
+    assert!(default_format.stdout.is_empty() && text(&default_format.stderr).contains("-o json"));
     for format in ["json", "jsonl"] {
-        let read = world.ok(&[&both[..], &["-o", format]].concat());
+        let read = world.ok(&[&get_both[..], &["-o", format]].concat());
         fs::write(world.path("batch"), read).unwrap();
         world.ok(&["put", "--batch", "batch"]);
     }
@@ -568,16 +598,20 @@ fn batches(world: &World) {
     let lines =
         "{\"path\":\"prod/batch/new\",\"value\":\"x\"}\n{\"path\":\"prod/batch/text\",\"value\":\"x\",\"cas\":9}\n";
     fs::write(world.path("batch"), lines).unwrap();
-    let partly = world.run(&["put", "--batch", "batch", "-o", "jsonl"]);
-    assert_eq!(partly.status.code(), Some(8), "{}", text(&partly.stderr));
+    let partial = world.run(&["put", "--batch", "batch", "-o", "jsonl"]);
+    assert_eq!(partial.status.code(), Some(8), "{}", text(&partial.stderr));
     assert!(
-        text(&partly.stderr).contains("1 of 2 failed, prod/batch/text first"),
+        text(&partial.stderr).contains("1 of 2 failed, prod/batch/text first"),
         "{}",
-        text(&partly.stderr)
+        text(&partial.stderr)
     );
-    assert!(text(&partly.stdout).starts_with("{\"path\":\"prod/batch/new\",\"version\":1,"));
-    let none = world.run(&["get", "prod/batch/new", "prod/batch/none", "-o", "json"]);
-    assert_eq!((none.status.code(), none.stdout.len()), (Some(7), 0), "all or none");
+    assert!(text(&partial.stdout).starts_with("{\"path\":\"prod/batch/new\",\"version\":1,"));
+    let with_missing_path = world.run(&["get", "prod/batch/new", "prod/batch/none", "-o", "json"]);
+    assert_eq!(
+        (with_missing_path.status.code(), with_missing_path.stdout.len()),
+        (Some(7), 0),
+        "all or none"
+    );
 }
 
 fn metadata(world: &World) {
@@ -614,9 +648,13 @@ fn metadata(world: &World) {
         world.ok(&["metadata", "get", "prod/db/password", "-o", "jsonl"]),
         "{\"path\":\"prod/db/password\",\"metadata_version\":3,\"max_versions\":2,\"cas_required\":true,\"entries\":{\"owner\":\"billing\"}}\n"
     );
-    let blind = world.run(&["put", "prod/db/password", "@new"]);
-    assert_eq!(blind.status.code(), Some(2), "{}", text(&blind.stderr));
-    assert!(text(&blind.stderr).contains("--cas 2"), "{}", text(&blind.stderr));
+    let without_cas = world.run(&["put", "prod/db/password", "@new"]);
+    assert_eq!(without_cas.status.code(), Some(2), "{}", text(&without_cas.stderr));
+    assert!(
+        text(&without_cas.stderr).contains("--cas 2"),
+        "{}",
+        text(&without_cas.stderr)
+    );
     world.ok(&["put", "prod/db/password", "@new", "--cas", "2"]);
     let history = world.ok(&["history", "prod/db/password", "-o", "jsonl"]);
     assert_eq!(history.matches("\"state\":\"live\"").count(), 2);
@@ -624,12 +662,13 @@ fn metadata(world: &World) {
         history.contains("\"bytes_at_most\":252") && history.contains("operator"),
         "{history}"
     );
-    let nothing = world.run(&["metadata", "set", "prod/db/password"]);
-    assert_eq!(nothing.status.code(), Some(2), "a change of nothing is a mistake");
+    let empty_change = world.run(&["metadata", "set", "prod/db/password"]);
+    assert_eq!(empty_change.status.code(), Some(2), "a change of nothing is a mistake");
 }
 
-/// `watch` prints one JSON line for each change, from the position that it names. Ctrl-C ends it with success.
-fn watching(world: &World) {
+/// Checks that `watch` prints one JSON line for each change after the position that it reports, and exits successfully
+/// on Ctrl-C.
+fn check_watch(world: &World) {
     use std::io::{BufRead, BufReader};
     world.put("prod/watched/key", b"one");
     let operator = world.cluster.paths().identity("op-1");
@@ -639,10 +678,13 @@ fn watching(world: &World) {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut said = BufReader::new(child.stderr.take().unwrap());
-    let mut begins = String::new();
-    said.read_line(&mut begins).unwrap();
-    assert!(begins.starts_with("watching prod/watched/ from position "), "{begins}");
+    let mut stderr = BufReader::new(child.stderr.take().unwrap());
+    let mut start_message = String::new();
+    stderr.read_line(&mut start_message).unwrap();
+    assert!(
+        start_message.starts_with("watching prod/watched/ from position "),
+        "{start_message}"
+    );
     world.put("prod/watched/key", b"two");
     world.ok(&["delete", "prod/watched/key", "--versions", "1"]);
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -659,14 +701,20 @@ fn watching(world: &World) {
     let pid = nix::unistd::Pid::from_raw(child.id() as i32);
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGINT).unwrap();
     assert_eq!(child.wait().unwrap().code(), Some(0));
-    let mut ended = String::new();
-    said.read_line(&mut ended).unwrap();
-    let go_on = "stopped; to resume: symbolon watch prod/watched/ --after ";
-    let position: u64 = ended.trim_end().strip_prefix(go_on).unwrap().parse().unwrap();
-    assert!(position >= indices[1], "{ended}");
+    let mut stop_message = String::new();
+    stderr.read_line(&mut stop_message).unwrap();
+    let resume_prefix = "stopped; to resume: symbolon watch prod/watched/ --after ";
+    let position: u64 = stop_message
+        .trim_end()
+        .strip_prefix(resume_prefix)
+        .unwrap()
+        .parse()
+        .unwrap();
+    assert!(position >= indices[1], "{stop_message}");
     assert!(lines.next().is_none(), "nothing was told twice");
 
-    // Watch from the first line on: the second comes again, now for people. The watch ends when its reader is gone.
+    // Resume after the first change. The second is printed again, now in the default format. The watch exits when its
+    // reader is gone.
     let after = indices[0].to_string();
     let mut child = world
         .command(&operator, &["watch", "prod/watched/key", "--after", &after])
@@ -685,19 +733,19 @@ fn watching(world: &World) {
     assert_eq!(child.wait().unwrap().code(), Some(0));
 
     assert_eq!(world.run_as("bot", &["watch", "prod/watched/"]).status.code(), Some(4));
-    let wrong = world.run(&["watch", "prod//"]);
-    assert_eq!(wrong.status.code(), Some(2), "{}", text(&wrong.stderr));
+    let invalid_path = world.run(&["watch", "prod//"]);
+    assert_eq!(invalid_path.status.code(), Some(2), "{}", text(&invalid_path.stderr));
 }
 
 fn audit_logs(world: &World) {
     let verified = world.ok(&["audit", "verify", "--field", "verdict"]);
     assert_eq!(verified, "verified\nverified\nverified\n");
-    let refused = world.ok(&["audit", "tail", "--limit", "1000", "-o", "jsonl"]);
+    let records = world.ok(&["audit", "tail", "--limit", "1000", "-o", "jsonl"]);
     assert!(
-        refused.lines().any(|line| line.contains("\"code\":\"SY0403\"")),
+        records.lines().any(|line| line.contains("\"code\":\"SY0403\"")),
         "refusals are recorded"
     );
-    assert!(!refused.contains("correct horse"), "values are not");
+    assert!(!records.contains("correct horse"), "values are not");
     world.ok(&["audit", "export", "--node", "2", "--to", "log-2"]);
     world.ok(&["audit", "verify", "--dir", "log-2"]);
     fs::rename(world.path("log-2/boots"), world.path("boots")).unwrap();
@@ -714,6 +762,6 @@ fn audit_logs(world: &World) {
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
     fs::write(&leaves, bytes).unwrap();
-    let broken = world.run(&["audit", "verify", "--dir", "log-2"]);
-    assert_eq!(broken.status.code(), Some(9), "{}", text(&broken.stderr));
+    let corrupted = world.run(&["audit", "verify", "--dir", "log-2"]);
+    assert_eq!(corrupted.status.code(), Some(9), "{}", text(&corrupted.stderr));
 }

@@ -1,4 +1,4 @@
-//! The commands of the manual run as they are printed.
+//! Tests that the commands in the manual work as printed.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,14 +7,14 @@ use symbolon_devcluster::Spec;
 
 use crate::on_a_cluster::{World, text};
 
-/// Pages whose commands build on each other.
+/// The manual pages whose commands build on each other, in the order in which they run.
 const PAGES: [&str; 3] = [
     include_str!("../../docs/quickstart.md"),
     include_str!("../../docs/programs.md"),
     include_str!("../../docs/auditing.md"),
 ];
 
-/// The commands in blocks that are marked `sh`.
+/// Returns the content of each `sh` code block in `page`.
 fn commands(page: &str) -> Vec<&str> {
     let blocks = page.split("```sh\n").skip(1);
     blocks.map(|block| block.split("```").next().unwrap()).collect()
@@ -36,24 +36,25 @@ async fn the_commands_of_the_first_steps_and_of_an_audit_run_as_printed() {
         let operator = world.cluster.paths().identity("op-1");
         let script = format!("set -eu\nset -o pipefail\n{block}");
         let output = world.program(&operator, "bash", &["-c", &script]).output().unwrap();
-        let told = text(&output.stdout);
-        let errors = text(&output.stderr);
-        assert_eq!(output.status.code(), Some(0), "{block}\n{told}\n{errors}");
+        let stdout = text(&output.stdout);
+        let stderr = text(&output.stderr);
+        assert_eq!(output.status.code(), Some(0), "{block}\n{stdout}\n{stderr}");
         if block.contains("audit search") {
-            assert!(!told.trim().is_empty(), "{block}\n{errors}");
+            assert!(!stdout.trim().is_empty(), "{block}\n{stderr}");
         }
     }
-    snippets(&world);
-    readme(&world);
-    mcp(&world);
+    check_snippets(&world);
+    check_readme(&world);
+    check_mcp_page(&world);
 }
 
-/// Programs in the page about programs: the one in Rust is a part of the example that is compiled with the client.
-fn snippets(world: &World) {
+/// Checks the code in docs/programs.md. The Rust code must be part of the client's compiled example, and the Python
+/// code must run.
+fn check_snippets(world: &World) {
     let block = |language: &str| {
         let page = include_str!("../../docs/programs.md");
-        let begin = format!("```{language}\n");
-        page.split(&begin).nth(1).unwrap().split("```").next().unwrap()
+        let fence = format!("```{language}\n");
+        page.split(&fence).nth(1).unwrap().split("```").next().unwrap()
     };
     let compiled = include_str!("../../client/src/lib.rs");
     for line in block("rust").lines().filter(|line| !line.starts_with("charge(")) {
@@ -64,32 +65,32 @@ fn snippets(world: &World) {
         "import subprocess\n{}assert key == b'sk_live_123', key",
         block("python")
     );
-    let done = world.program(&operator, "python3", &["-c", &script]).output().unwrap();
-    assert!(done.status.success(), "{}", text(&done.stderr));
+    let output = world.program(&operator, "python3", &["-c", &script]).output().unwrap();
+    assert!(output.status.success(), "{}", text(&output.stderr));
 }
 
-/// What a reader types, by a page's prompts.
-fn typed(page: &str) -> impl Iterator<Item = &str> {
+/// Returns the commands that follow a `$` prompt in `page`.
+fn prompt_commands(page: &str) -> impl Iterator<Item = &str> {
     page.lines().filter_map(|line| line.strip_prefix("$ "))
 }
 
-/// The first steps, without those that build the programs and start a cluster.
-fn readme(world: &World) {
+/// Runs the README's commands, except those that build the programs and start a cluster.
+fn check_readme(world: &World) {
     let operator = world.cluster.paths().identity("op-1");
-    let mut steps = typed(include_str!("../../README.md")).skip_while(|step| !step.contains("symbolon put"));
-    let mut told = String::new();
+    let mut steps = prompt_commands(include_str!("../../README.md")).skip_while(|step| !step.contains("symbolon put"));
+    let mut stdout = String::new();
     for step in &mut steps {
-        let done = world.program(&operator, "bash", &["-c", step]).output().unwrap();
-        assert!(done.status.success(), "{step}: {}", text(&done.stderr));
-        told += &text(&done.stdout);
+        let output = world.program(&operator, "bash", &["-c", step]).output().unwrap();
+        assert!(output.status.success(), "{step}: {}", text(&output.stderr));
+        stdout += &text(&output.stdout);
     }
     assert!(
-        told.contains("sk_live_123") && told.contains("STRIPE_API_KEY=sk_"),
-        "{told}"
+        stdout.contains("sk_live_123") && stdout.contains("STRIPE_API_KEY=sk_"),
+        "{stdout}"
     );
 }
 
-/// Stands in for each package of npm: a server with two tools.
+/// A fake `npx` that acts as an MCP server with two tools, whichever package is requested.
 const NPX: &str = r#"#!/usr/bin/env python3
 import json, sys
 tools = [{"name": name, "description": name, "inputSchema": {"type": "object"}} for name in ["get_issue", "create_issue"]]
@@ -101,7 +102,7 @@ for line in sys.stdin:
         print(json.dumps({"jsonrpc": "2.0", "id": message["id"], "result": result}), flush=True)
 "#;
 
-fn mcp(world: &World) {
+fn check_mcp_page(world: &World) {
     fs::create_dir_all(world.path("bin")).unwrap();
     fs::write(world.path("bin/npx"), NPX).unwrap();
     fs::set_permissions(world.path("bin/npx"), fs::Permissions::from_mode(0o755)).unwrap();
@@ -119,23 +120,23 @@ fn mcp(world: &World) {
     world.put("prod/github", b"ghp_5f0c9a1e77b24d5f0c9a1e77b24d5f0c9a1e");
     let operator = world.cluster.paths().identity("op-1");
     let page = include_str!("../../docs/mcp.md");
-    let mut done = 0;
-    for step in typed(page).filter(|step| step.starts_with("symbolon mcp")) {
-        // Nobody is there to agree.
-        let asks = ["mcp import", "mcp connect"].iter().any(|verb| step.contains(verb));
+    let mut step_count = 0;
+    for step in prompt_commands(page).filter(|step| step.starts_with("symbolon mcp")) {
+        // There is no terminal for a confirmation, so pass `--yes`.
+        let needs_confirmation = ["mcp import", "mcp connect"].iter().any(|verb| step.contains(verb));
         let step = match step.split_once(" #") {
-            _ if !asks => step.to_owned(),
-            Some((words, _)) => format!("{words} --yes"),
+            _ if !needs_confirmation => step.to_owned(),
+            Some((command, _)) => format!("{command} --yes"),
             None => format!("{step} --yes"),
         };
         let script = format!("PATH=$PWD/bin:$PATH; {step}");
         let output = world.program(&operator, "bash", &["-c", &script]).output().unwrap();
-        let errors = text(&output.stderr);
-        // The page shows what is refused.
-        let refused = errors.lines().find(|line| line.starts_with("error"));
-        assert!(refused.is_none_or(|error| page.contains(error)), "{step}: {errors}");
-        assert_eq!(output.status.success(), refused.is_none(), "{step}: {errors}");
-        done += 1;
+        let stderr = text(&output.stderr);
+        // A command may fail only with an error that the page shows.
+        let error_line = stderr.lines().find(|line| line.starts_with("error"));
+        assert!(error_line.is_none_or(|error| page.contains(error)), "{step}: {stderr}");
+        assert_eq!(output.status.success(), error_line.is_none(), "{step}: {stderr}");
+        step_count += 1;
     }
-    assert!(done > 5, "the commands were found");
+    assert!(step_count > 5, "the commands were found");
 }

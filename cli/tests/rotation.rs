@@ -1,4 +1,4 @@
-//! The page about rotation works as printed, on a PostgreSQL server of this machine.
+//! Tests that the commands in docs/rotation.md work as printed, on a local PostgreSQL server.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader};
@@ -29,8 +29,8 @@ async fn a_password_changes_itself_as_the_page_says() {
         .nth(1)
         .and_then(|rest| rest.split("```").next())
         .unwrap();
-    let here = format!("postgres://admin@127.0.0.1:{port}/shop @admin");
-    let commands = commands.replace("postgres://admin@db.acme.example/shop", &here);
+    let local_database = format!("postgres://admin@127.0.0.1:{port}/shop @admin");
+    let commands = commands.replace("postgres://admin@db.acme.example/shop", &local_database);
     // Here the operator does the gateway's work.
     let commands = commands.replace("sudo symbolon gateway install", "symbolon rotation list");
     let shell = |script: &str| {
@@ -43,10 +43,10 @@ async fn a_password_changes_itself_as_the_page_says() {
     let change = "symbolon get prod/shop/db >taken-up.part && mv taken-up.part taken-up";
     let mut watch = world.command(&operator, &["watch", PATH, "--run", change]);
     let mut watch = watch.stderr(Stdio::piped()).spawn().unwrap();
-    let mut told = BufReader::new(watch.stderr.take().unwrap()).lines();
-    assert!(told.next().unwrap().unwrap().starts_with("watching"));
+    let mut watch_stderr = BufReader::new(watch.stderr.take().unwrap()).lines();
+    assert!(watch_stderr.next().unwrap().unwrap().starts_with("watching"));
     let line = r#"echo "$DB"; exec sleep 100"#;
-    let words = [
+    let args = [
         "run",
         "--no-mask",
         "--restart",
@@ -58,34 +58,40 @@ async fn a_password_changes_itself_as_the_page_says() {
         "-c",
         line,
     ];
-    let mut program = world.command(&operator, &words).stdout(Stdio::piped()).spawn().unwrap();
+    let mut program = world.command(&operator, &args).stdout(Stdio::piped()).spawn().unwrap();
     let mut logins = BufReader::new(program.stdout.take().unwrap())
         .lines()
         .map(Result::unwrap);
     assert!(logins.next().unwrap().starts_with("postgres://shop:s3cret@"));
-    let old = server.client("shop", "s3cret").await.unwrap();
-    let due = shell("symbolon rotation run");
-    assert_eq!((due.status.code(), text(&due.stderr).as_str()), (Some(0), ""));
-    let now = shell("symbolon rotation run prod/shop/db");
-    let told = text(&now.stderr);
-    assert!(told.contains("shop_2 works now, with a new password"), "{told}");
-    let waits = shell("symbolon rotation run prod/shop/db");
-    let told = text(&waits.stderr);
-    assert_eq!(waits.status.code(), Some(1), "{told}");
-    assert!(told.contains("because  worker on 127.0.0.1 (1 session)"), "{told}");
+    let old_session = server.client("shop", "s3cret").await.unwrap();
+    let scheduled_run = shell("symbolon rotation run");
+    assert_eq!(
+        (scheduled_run.status.code(), text(&scheduled_run.stderr).as_str()),
+        (Some(0), "")
+    );
+    let forced_run = shell("symbolon rotation run prod/shop/db");
+    let stderr = text(&forced_run.stderr);
+    assert!(stderr.contains("shop_2 works now, with a new password"), "{stderr}");
+    let blocked_run = shell("symbolon rotation run prod/shop/db");
+    let stderr = text(&blocked_run.stderr);
+    assert_eq!(blocked_run.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("because  worker on 127.0.0.1 (1 session)"), "{stderr}");
     let state = world.ok(&["rotation", "list", "-o", "jsonl", "--field", "state"]);
     assert!(state.contains("shop is still used by worker on 127.0.0.1"), "{state}");
     let warning = "warning: the password at prod/shop/db does not change: shop is still used by worker";
-    let told = text(&world.run(&["status"]).stderr);
-    assert!(told.contains(warning), "{told}");
-    drop(old);
+    let status = text(&world.run(&["status"]).stderr);
+    assert!(status.contains(warning), "{status}");
+    drop(old_session);
     let run = world.run(&["rotation", "run", "--metrics", "rotation.prom"]);
     assert_eq!(run.status.code(), Some(0), "{}", text(&run.stderr));
-    let told = text(&world.run(&["status"]).stderr);
-    assert!(!told.contains("password"), "{told}");
+    let status = text(&world.run(&["status"]).stderr);
+    assert!(!status.contains("password"), "{status}");
     let metrics = fs::read_to_string(world.path("rotation.prom")).unwrap();
-    let due = "symbolon_rotation_due_timestamp_seconds{path=\"prod/shop/db\"} 1";
-    assert!(metrics.contains(due) && !metrics.contains("held_up{"), "{metrics}");
+    let due_metric = "symbolon_rotation_due_timestamp_seconds{path=\"prod/shop/db\"} 1";
+    assert!(
+        metrics.contains(due_metric) && !metrics.contains("held_up{"),
+        "{metrics}"
+    );
 
     let value = world.ok(&["get", PATH]);
     assert!(
@@ -105,8 +111,8 @@ async fn a_password_changes_itself_as_the_page_says() {
     assert_eq!(fs::read_to_string(world.path("taken-up")).unwrap(), value);
     for mut child in [watch, program] {
         // The command gets the signal as well.
-        let ended = Command::new("kill").arg(child.id().to_string()).status().unwrap();
-        assert!(ended.success());
+        let status = Command::new("kill").arg(child.id().to_string()).status().unwrap();
+        assert!(status.success());
         child.wait().unwrap();
     }
     for (verb, state) in [("pause", "paused"), ("resume", "ok")] {
@@ -118,7 +124,7 @@ async fn a_password_changes_itself_as_the_page_says() {
     assert_eq!(world.ok(&["get", PATH]), value);
 }
 
-/// Each failed try brings our own account nearer to being locked.
+/// Each failed login brings Symbolon's own database account closer to being locked.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_refuses_our_own_account_is_asked_once_a_run() {
     let server = Server::start().await;
@@ -133,22 +139,22 @@ async fn a_server_that_refuses_our_own_account_is_asked_once_a_run() {
         world.put(path, format!("postgres://{login}@127.0.0.1:{port}/shop").as_bytes());
         world.ok(&["rotation", "add", path, "--database", "main", "--every", "30d"]);
     }
-    let ours = world.ok(&["database", "list", "-o", "jsonl", "--field", "account"]);
-    let ours = ours.trim().trim_matches('"');
+    let account = world.ok(&["database", "list", "-o", "jsonl", "--field", "account"]);
+    let account = account.trim().trim_matches('"');
     server
-        .run("admin", "admin", &format!("ALTER ROLE {ours} PASSWORD 'other'"))
+        .run("admin", "admin", &format!("ALTER ROLE {account} PASSWORD 'other'"))
         .await;
     let run = world.run(&["rotation", "run"]);
-    let told = text(&run.stderr);
-    assert_eq!(run.status.code(), Some(1), "{told}");
-    assert_eq!(told.matches("refuses the password").count(), 1, "{told}");
-    let told = text(&world.run(&["status"]).stderr);
-    assert!(told.contains("prod/web/db does not change: 127.0.0.1"), "{told}");
+    let stderr = text(&run.stderr);
+    assert_eq!(run.status.code(), Some(1), "{stderr}");
+    assert_eq!(stderr.matches("refuses the password").count(), 1, "{stderr}");
+    let status = text(&world.run(&["status"]).stderr);
+    assert!(status.contains("prod/web/db does not change: 127.0.0.1"), "{status}");
     world.ok(&["database", "add", "main", &address, "@admin"]);
     world.ok(&["rotation", "run"]);
 }
 
-/// As its documentation describes SendGrid's API.
+/// A mock of SendGrid's API for keys, written in Python from SendGrid's documentation.
 const SENDGRID: &str = r#"
 import http.server, itertools, json
 keys, number = {"k0": ("shop", "SG.k0.x"), "k9": ("other", "SG.k9.x")}, itertools.count(1)
@@ -194,9 +200,9 @@ async fn a_program_makes_new_api_keys_as_the_page_says() {
         .and_then(|rest| rest.split("```").next())
         .unwrap();
     let script = script.replace("https://api.sendgrid.com/v3/api_keys", &api);
-    let folder = world.path(".config/symbolon/rotation");
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("sendgrid"), script).unwrap();
+    let directory = world.path(".config/symbolon/rotation");
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("sendgrid"), script).unwrap();
     world.put("prod/mail/key", b"SG.k0.x");
     let add = [
         "rotation",
@@ -208,32 +214,32 @@ async fn a_program_makes_new_api_keys_as_the_page_says() {
         "--every",
         "90d",
     ];
-    let refused = text(&world.run(&add).stderr);
-    assert!(refused.contains("next     chmod +x"), "{refused}");
-    fs::set_permissions(folder.join("sendgrid"), Permissions::from_mode(0o755)).unwrap();
+    let stderr = text(&world.run(&add).stderr);
+    assert!(stderr.contains("next     chmod +x"), "{stderr}");
+    fs::set_permissions(directory.join("sendgrid"), Permissions::from_mode(0o755)).unwrap();
     world.ok(&add);
 
     let keys = || {
         let value = world.ok(&["get", "prod/mail/key"]);
         let header = format!("Authorization: Bearer {value}");
-        let listed = Command::new("curl")
+        let output = Command::new("curl")
             .args(["-fsS", "-H", &header, &api])
             .output()
             .unwrap();
-        let listed: serde_json::Value = serde_json::from_slice(&listed.stdout).unwrap();
-        let ids = listed["result"]
+        let response: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let ids = response["result"]
             .as_array()
             .unwrap()
             .iter()
             .map(|key| key["api_key_id"].to_string());
         (value, ids.collect::<Vec<_>>().join(" ").replace('"', ""))
     };
-    let now = ["rotation", "run", "prod/mail/key"];
+    let rotate = ["rotation", "run", "prod/mail/key"];
     for expected in [("SG.k1.x", "k0 k9 k1"), ("SG.k2.x", "k9 k1 k2")] {
-        world.ok(&now);
+        world.ok(&rotate);
         assert_eq!(keys(), (expected.0.to_owned(), expected.1.to_owned()));
     }
-    world.ok(&[&now[..], &["--leaked"]].concat());
+    world.ok(&[&rotate[..], &["--leaked"]].concat());
     assert_eq!(keys(), ("SG.k4.x".to_owned(), "k9 k3 k4".to_owned()));
     mock.kill().unwrap();
     mock.wait().unwrap();

@@ -1,5 +1,5 @@
-//! The moments after operators have unsealed a node: it refuses no connection, and its audit log stays valid if it is
-//! stopped.
+//! Tests a node just after operators have unsealed it: it must not refuse connections, and its audit log must stay
+//! valid if it is stopped.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,10 +14,10 @@ use tokio::task::JoinSet;
 
 use crate::on_a_cluster::{World, text};
 
-const SOON: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl World {
-    /// A cluster whose nodes need one of its two operators after a restart.
+    /// Starts a cluster whose nodes must be unsealed by one of its two operators after a restart.
     async fn with_unseal_keys() -> Self {
         let spec = Spec {
             operators: 2,
@@ -26,25 +26,25 @@ impl World {
         };
         let world = Self::with(spec).await;
         world.ok(&["policy", "apply", "policies"]);
-        world.both(&["ceremony", "init", "keys.ceremony"]);
-        world.both(&["ceremony", "unseal"]);
+        world.run_as_both_operators(&["ceremony", "init", "keys.ceremony"]);
+        world.run_as_both_operators(&["ceremony", "unseal"]);
         world.wait_for_replication();
         world
     }
 
-    /// Both operators take part in a ceremony, at the nodes that run.
-    fn both(&self, words: &[&str]) {
+    /// Runs a ceremony command as each of the two operators. Nodes may be down.
+    fn run_as_both_operators(&self, args: &[&str]) {
         for operator in ["op-1", "op-2"] {
             let identity = self.cluster.paths().identity(operator);
-            let done = self
-                .command(&identity, &[words, &["--plain"]].concat())
+            let output = self
+                .command(&identity, &[args, &["--plain"]].concat())
                 .output()
                 .unwrap();
-            // 6: a node is away.
+            // Exit code 6 means that a node is unavailable.
             assert!(
-                matches!(done.status.code(), Some(0 | 6)),
-                "{words:?}: {}",
-                text(&done.stderr)
+                matches!(output.status.code(), Some(0 | 6)),
+                "{args:?}: {}",
+                text(&output.stderr)
             );
         }
     }
@@ -62,15 +62,15 @@ impl World {
         move || endpoint.connect(address, &server_name(1)).unwrap()
     }
 
-    async fn until(&self, node: u16, standing: &str) {
-        let begun = Instant::now();
+    async fn wait_for_state(&self, node: u16, state: &str) {
+        let start = Instant::now();
         while !self
             .cluster
             .http(node, "/health")
             .await
-            .is_ok_and(|answer| answer.body.contains(standing))
+            .is_ok_and(|response| response.body.contains(state))
         {
-            assert!(begun.elapsed() < SOON, "node {node} is not {standing}");
+            assert!(start.elapsed() < WAIT_TIMEOUT, "node {node} is not {state}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -82,20 +82,20 @@ async fn a_node_stopped_between_unsealing_and_serving_keeps_a_valid_audit_log() 
     for node in 1..=3 {
         world.cluster.kill(node).unwrap();
     }
-    // Node 1 is away, so the others wait for its word.
+    // Node 1 is down, so the others wait to hear from it.
     for node in [2, 3] {
         world.cluster.start(node).unwrap();
-        world.until(node, "\"sealed\"").await;
+        world.wait_for_state(node, "\"sealed\"").await;
     }
-    world.both(&["ceremony", "unseal"]);
-    world.until(3, "booting").await;
+    world.run_as_both_operators(&["ceremony", "unseal"]);
+    world.wait_for_state(3, "booting").await;
     world.cluster.kill(3).unwrap();
     for node in [1, 3] {
         world.cluster.start(node).unwrap();
-        world.until(node, "\"sealed\"").await;
+        world.wait_for_state(node, "\"sealed\"").await;
     }
-    world.both(&["ceremony", "unseal"]);
-    world.cluster.wait_ready(SOON).await.unwrap();
+    world.run_as_both_operators(&["ceremony", "unseal"]);
+    world.cluster.wait_ready(WAIT_TIMEOUT).await.unwrap();
     let verified = world.ok(&["audit", "verify"]);
     assert!(verified.contains('3'), "{verified}");
 
@@ -106,12 +106,12 @@ async fn a_node_stopped_between_unsealing_and_serving_keeps_a_valid_audit_log() 
             world.cluster.start(node).unwrap();
         }
         for node in 1..=3 {
-            world.until(node, "\"sealed\"").await;
+            world.wait_for_state(node, "\"sealed\"").await;
         }
-        world.both(&["ceremony", "unseal"]);
+        world.run_as_both_operators(&["ceremony", "unseal"]);
         tokio::time::sleep(Duration::from_millis(after_ms)).await;
     }
-    world.cluster.wait_ready(SOON).await.unwrap();
+    world.cluster.wait_ready(WAIT_TIMEOUT).await.unwrap();
     world.ok(&["audit", "verify"]);
     let status = world.run(&["status"]);
     assert!(!text(&status.stderr).contains("audit log"), "{}", text(&status.stderr));
@@ -123,7 +123,7 @@ async fn a_node_that_was_just_unsealed_refuses_no_connection() {
     let dial = world.dialer().await;
     world.cluster.kill(1).unwrap();
     world.cluster.start(1).unwrap();
-    world.until(1, "\"sealed\"").await;
+    world.wait_for_state(1, "\"sealed\"").await;
     // An open connection prolongs the handover from the sealed node to the open one.
     let _idle_connection = dial().await.unwrap();
     let unsealed = world.run(&["ceremony", "unseal", "--plain"]);
@@ -155,6 +155,6 @@ async fn a_node_that_was_just_unsealed_refuses_no_connection() {
             assert!(printed.contains("all 3 nodes are open"), "{printed}");
             break;
         }
-        assert!(start.elapsed() < SOON, "{printed}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "{printed}");
     }
 }

@@ -14,14 +14,14 @@ use symbolon_wire::{Code, v1};
 /// A part of an audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuditRange {
-    /// Leaves from this index on.
+    /// The leaves that start at a given index.
     From {
         /// The first index.
         index: u64,
         /// Maximum number of leaves, at most [`AUDIT_PAGE_MAX`].
         limit: u32,
     },
-    /// The last leaves.
+    /// The last leaves of the log.
     Tail {
         /// Maximum number of leaves, at most [`AUDIT_PAGE_MAX`].
         limit: u32,
@@ -42,9 +42,10 @@ pub struct AuditPage {
     pub checkpoint: Bytes,
     /// The boots whose keys signed checkpoints, each signed by the node's identity key.
     pub boots: Vec<Boot>,
-    /// The statements of those boots, as the node sent them.
+    /// The signed statements from which `boots` was verified, as the node sent them.
     pub statements: Vec<v1::BootKeys>,
-    /// Hashes that replace leaves whose archive the node does not have now.
+    /// The hashes of archived leaves. The node sends these instead of the leaves if it does not currently have the
+    /// archive.
     pub archived: Vec<Hash>,
 }
 
@@ -65,8 +66,8 @@ impl Client {
     /// the roster does not have.
     pub async fn audit(&self, node: u16, range: AuditRange) -> Result<AuditPage, Error> {
         let inner = self.inner();
-        let unknown = || Error::new(Code::Usage, format!("the roster has no node {node}"));
-        let target = inner.node(node).ok_or_else(unknown)?;
+        let unknown_node_error = || Error::new(Code::Usage, format!("the roster has no node {node}"));
+        let target = inner.node(node).ok_or_else(unknown_node_error)?;
         let request = match range {
             AuditRange::From { index, limit } => v1::AuditRequest {
                 from: index,
@@ -87,9 +88,9 @@ impl Client {
         let archived: Vec<Hash> = archived.collect::<Result<_, _>>().map_err(not_an_answer)?;
         let entries = reply.leaves.len() + archived.len();
         let too_many = entries > usize::try_from(request.limit).unwrap_or(usize::MAX);
-        let mixed = !reply.leaves.is_empty() && !archived.is_empty();
+        let mixes_leaves_and_hashes = !reply.leaves.is_empty() && !archived.is_empty();
         let overflows = reply.from.checked_add(entries as u64).is_none();
-        if mixed || too_many || overflows || (!request.tail && reply.from != request.from) {
+        if mixes_leaves_and_hashes || too_many || overflows || (!request.tail && reply.from != request.from) {
             return Err(Error::at_fault(node, Misdeed::NotAnAnswer));
         }
         let boots = reply

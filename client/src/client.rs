@@ -11,8 +11,8 @@ use crate::limits::{BOOTING_RETRY_PAUSE, COMMANDS_BYTES_MAX, LEADERLESS_WITHIN};
 use crate::link;
 use crate::node::{Node, SharedContext};
 use crate::random;
-use crate::roster_chain::follow;
-use crate::session::Sessions;
+use crate::roster_chain::fetch_roster_chain;
+use crate::session::SessionSlot;
 use crate::write::PathCache;
 use bytes::Bytes;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
@@ -30,7 +30,7 @@ use symbolon_wire::v1;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// The name of a throwaway identity. Certificates show no name, so nobody sees it.
+/// The name of the temporary identity that fetches the roster. Certificates contain no name, so it is never sent.
 const THROWAWAY_NAME: &str = "spiffe://symbolon.invalid/throwaway";
 
 /// The time limits of a client.
@@ -50,13 +50,13 @@ pub struct Options {
     /// How long the cluster may still accept a command, by log time; at most 10 min. Longer than `write_within`, so
     /// that a command with an unknown outcome can be sent again.
     pub command_life: Duration,
-    /// The deadline for everything that the client does, including connecting. It overrides the limits above.
+    /// The deadline for everything that the client does, including connecting. It overrides all other time limits.
     pub until: Option<Instant>,
 }
 
 impl Options {
     /// Returns `limit`, or the time left until the deadline if that is shorter.
-    pub(crate) fn within(&self, limit: Duration) -> Duration {
+    pub(crate) fn limit_to_deadline(&self, limit: Duration) -> Duration {
         match self.until {
             Some(until) => limit.min(until.saturating_duration_since(tokio::time::Instant::now().into_std())),
             None => limit,
@@ -82,7 +82,7 @@ impl Default for Options {
 #[derive(Clone)]
 pub struct Client {
     /// The state for the roster with which the client connected. The states for later rosters are chained to it.
-    first: Arc<Inner>,
+    initial_state: Arc<Inner>,
 }
 
 /// A client's state for one roster: its connections to the nodes, and its caches.
@@ -94,18 +94,18 @@ pub(crate) struct Inner {
     pub(crate) clock: LogClock,
     /// The index of the leader that t nodes named most recently, or 0 if there is none.
     pub(crate) leader: AtomicU16,
-    pub(crate) sessions: Sessions,
+    pub(crate) session_slot: SessionSlot,
     pub(crate) paths: PathCache,
     /// The semaphore that limits the bytes of large commands in flight.
-    pub(crate) commands: Semaphore,
+    pub(crate) command_bytes: Semaphore,
     /// The queued queries about the outcomes of commands.
-    pub(crate) questions: OutcomeQueries,
+    pub(crate) outcome_queries: OutcomeQueries,
     /// The delays after which an additional node is asked.
     pub(crate) hedge_delays: HedgeDelays,
     /// The cluster's address, which is used to fetch a newer roster.
     endpoint: Endpoint,
     /// The state for a later roster, which takes over once the cluster's nodes have changed.
-    next: OnceLock<Arc<Inner>>,
+    successor: OnceLock<Arc<Inner>>,
     /// The lock that is held while a later roster is fetched.
     roster_update_lock: tokio::sync::Mutex<()>,
 }
@@ -132,23 +132,23 @@ impl Client {
             Some(rosters) => rosters,
             None => fetch_roster(endpoint.hosts(), endpoint.genesis(), &options, ALPN_CLIENT, None).await?,
         };
-        let first = Arc::new(Inner::new(rosters, identity, options, endpoint)?);
-        let mut connected = first.connect_nodes(WaitFor::ThresholdOrNewRoster).await;
-        if first.net.roster_changed.swap(false, Ordering::AcqRel) {
-            if let Some(next) = first.follow().await {
-                return Ok(Self { first: next });
+        let state = Arc::new(Inner::new(rosters, identity, options, endpoint)?);
+        let mut connect_result = state.connect_nodes(WaitFor::ThresholdOrNewRoster).await;
+        if state.net.roster_changed.swap(false, Ordering::AcqRel) {
+            if let Some(next) = state.connect_to_newer_roster().await {
+                return Ok(Self { initial_state: next });
             }
-            // One node claims a later roster that nobody can prove, so use the other nodes.
-            connected = first.connect_nodes(WaitFor::Threshold).await;
+            // A node claims that there is a later roster, but no node can prove it, so use the other nodes.
+            connect_result = state.connect_nodes(WaitFor::Threshold).await;
         }
-        connected?;
-        Ok(Self { first })
+        connect_result?;
+        Ok(Self { initial_state: state })
     }
 
     /// Returns the state for the newest known roster. If the nodes have changed, the new roster is fetched in the
     /// background while the remaining nodes keep serving.
     pub(crate) fn inner(&self) -> &Arc<Inner> {
-        self.first.latest()
+        self.initial_state.latest()
     }
 
     /// Returns the newest verified roster. It changes when the cluster's nodes change.
@@ -173,11 +173,11 @@ impl Client {
     /// Asks the nodes for the cluster's time, without waiting for silent ones, and returns [`Client::now_ms`].
     pub async fn ask_the_time(&self) -> u64 {
         let inner = self.inner();
-        inner.ask_the_time().await;
+        inner.refresh_log_time().await;
         inner.clock.now_ms()
     }
 
-    /// Returns the identity under which the nodes accepted this job, if it logged in with an OIDC token.
+    /// Returns the identity under which the nodes accepted this client, if it logged in with an OIDC token.
     #[must_use]
     pub fn login(&self) -> Option<v1::LoginReply> {
         let inner = self.inner();
@@ -195,8 +195,8 @@ impl Client {
 impl std::fmt::Debug for Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Client")
-            .field("cluster", &self.first.net.roster.cluster)
-            .field("identity", &self.first.net.identity)
+            .field("cluster", &self.initial_state.net.roster.cluster)
+            .field("identity", &self.initial_state.net.identity)
             .finish_non_exhaustive()
     }
 }
@@ -229,8 +229,8 @@ impl Inner {
             identity,
             dialer: Dialer::default(),
             options,
-            fallback: endpoint.hosts().to_vec(),
-            started: tokio::time::Instant::now(),
+            fallback_hosts: endpoint.hosts().to_vec(),
+            started_at: tokio::time::Instant::now(),
             login: Mutex::default(),
             roster_changed: AtomicBool::new(false),
         });
@@ -244,13 +244,13 @@ impl Inner {
             net,
             clock: LogClock::default(),
             leader: AtomicU16::new(0),
-            sessions: Sessions::default(),
+            session_slot: SessionSlot::default(),
             paths: PathCache::default(),
-            commands: Semaphore::new(COMMANDS_BYTES_MAX),
-            questions: OutcomeQueries::default(),
+            command_bytes: Semaphore::new(COMMANDS_BYTES_MAX),
+            outcome_queries: OutcomeQueries::default(),
             hedge_delays,
             endpoint,
-            next: OnceLock::new(),
+            successor: OnceLock::new(),
             roster_update_lock: tokio::sync::Mutex::default(),
         })
     }
@@ -258,7 +258,7 @@ impl Inner {
     /// Returns the state for the newest known roster. If the nodes have changed, it starts fetching the new roster in
     /// the background.
     pub(crate) fn latest(self: &Arc<Self>) -> &Arc<Self> {
-        let current = self.last();
+        let current = self.last_in_chain();
         if current.net.roster_changed.load(Ordering::Acquire)
             && current.roster_update_lock.try_lock().is_ok()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -270,9 +270,9 @@ impl Inner {
     }
 
     /// Returns the last state in the chain of rosters.
-    fn last(self: &Arc<Self>) -> &Arc<Self> {
+    fn last_in_chain(self: &Arc<Self>) -> &Arc<Self> {
         let mut current = self;
-        while let Some(next) = current.next.get() {
+        while let Some(next) = current.successor.get() {
             current = next;
         }
         current
@@ -281,23 +281,23 @@ impl Inner {
     /// Returns the state for a later roster, if a node has shown one. Fetches that roster first if necessary.
     pub(crate) async fn follow_roster_change(self: &Arc<Self>) -> Option<Arc<Self>> {
         let _guard = self.roster_update_lock.lock().await;
-        if self.next.get().is_none() && self.net.roster_changed.load(Ordering::Acquire) {
-            if let Some(next) = self.follow().await {
+        if self.successor.get().is_none() && self.net.roster_changed.load(Ordering::Acquire) {
+            if let Some(next) = self.connect_to_newer_roster().await {
                 // Only the task that holds the lock sets it.
-                let _ = self.next.set(next);
+                let _ = self.successor.set(next);
             }
-            // A node that does not prove its roster changes nothing.
+            // Ignore the claim of a node that does not prove its roster.
             self.net.roster_changed.store(false, Ordering::Release);
         }
-        self.next.get().map(|next| Arc::clone(next.last()))
+        self.successor.get().map(|next| Arc::clone(next.last_in_chain()))
     }
 
-    /// Returns the state with which to retry a failed call, or `None` if a retry cannot help. It helps if the cluster's
-    /// nodes have changed meanwhile, or are just starting.
+    /// Returns the state with which to retry a failed call, or `None` if a retry cannot help. A retry helps if the
+    /// cluster's nodes have changed meanwhile, or are just starting.
     pub(crate) async fn state_for_retry(
         self: &Arc<Self>,
         error: &Error,
-        until: tokio::time::Instant,
+        deadline: tokio::time::Instant,
     ) -> Option<Arc<Self>> {
         let is_transient = matches!(
             error.code,
@@ -310,7 +310,7 @@ impl Inner {
                 | Code::NodeAtFault
                 | Code::NotTheNode
         );
-        if !is_transient || tokio::time::Instant::now() >= until {
+        if !is_transient || tokio::time::Instant::now() >= deadline {
             return None;
         }
         loop {
@@ -320,7 +320,7 @@ impl Inner {
             match self.follow_roster_change().await {
                 Some(next) => return Some(next),
                 // Nodes show the new roster a moment after it has become active.
-                None if error.code == Code::EpochChanged && tokio::time::Instant::now() < until => {
+                None if error.code == Code::EpochChanged && tokio::time::Instant::now() < deadline => {
                     tokio::time::sleep(BOOTING_RETRY_PAUSE).await;
                 }
                 None => break,
@@ -338,11 +338,11 @@ impl Inner {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let until = tokio::time::Instant::now() + self.net.options.within(LEADERLESS_WITHIN);
+        let deadline = tokio::time::Instant::now() + self.net.options.limit_to_deadline(LEADERLESS_WITHIN);
         let mut inner = Arc::clone(self);
         loop {
             match request(Arc::clone(&inner)).await {
-                Err(error) => match inner.state_for_retry(&error, until).await {
+                Err(error) => match inner.state_for_retry(&error, deadline).await {
                     Some(next) => inner = next,
                     None => return Err(error),
                 },
@@ -351,10 +351,11 @@ impl Inner {
         }
     }
 
-    /// Connects to the nodes of a later roster, if there is one.
-    async fn follow(&self) -> Option<Arc<Self>> {
+    /// Fetches a newer roster and connects to its nodes. Returns the state for that roster, or `None` if either step
+    /// fails.
+    async fn connect_to_newer_roster(&self) -> Option<Arc<Self>> {
         let options = &self.net.options;
-        // The hosts that the address names may have left long ago.
+        // Ask the roster's nodes too, because the hosts in the cluster's address may have been removed long ago.
         let members = self.net.roster.nodes.iter().map(|node| node.address.clone());
         let hosts: Vec<String> = self.endpoint.hosts().iter().cloned().chain(members).collect();
         let known_version = Some(self.net.roster.version);
@@ -374,34 +375,35 @@ impl Inner {
 
     /// Opens connections to all nodes. Returns as soon as t are open, or with fewer when the others take too long.
     async fn connect_nodes(&self, wait_for: WaitFor) -> Result<(), Error> {
-        let deadline = tokio::time::Instant::now() + self.net.options.within(self.net.options.connect_timeout);
-        let mut dialling = JoinSet::new();
+        let deadline =
+            tokio::time::Instant::now() + self.net.options.limit_to_deadline(self.net.options.connect_timeout);
+        let mut connect_tasks = JoinSet::new();
         for node in &self.nodes {
             let node = node.clone();
-            dialling.spawn(async move { node.live().await.map(|_| ()) });
+            connect_tasks.spawn(async move { node.get_or_connect().await.map(|_| ()) });
         }
-        let (mut connected, mut errors) = (0, Vec::new());
+        let (mut connected_count, mut errors) = (0, Vec::new());
         loop {
-            let joined = match connected {
-                0 => dialling.join_next().await,
+            let joined = match connected_count {
+                0 => connect_tasks.join_next().await,
                 // The remaining nodes may be down; a caller that needs them waits for them again.
-                _ => match tokio::time::timeout_at(deadline, dialling.join_next()).await {
+                _ => match tokio::time::timeout_at(deadline, connect_tasks.join_next()).await {
                     Ok(joined) => joined,
                     Err(_) => break,
                 },
             };
             let Some(joined) = joined else { break };
             match joined {
-                Ok(Ok(())) => connected += 1,
+                Ok(Ok(())) => connected_count += 1,
                 Ok(Err(error)) => errors.push(error),
-                Err(aborted) => errors.push(Error::new(Code::Internal, aborted.to_string())),
+                Err(join_error) => errors.push(Error::new(Code::Internal, join_error.to_string())),
             }
             let roster_changed = || self.net.roster_changed.load(Ordering::Acquire);
-            if connected >= self.threshold() || (wait_for == WaitFor::ThresholdOrNewRoster && roster_changed()) {
+            if connected_count >= self.threshold() || (wait_for == WaitFor::ThresholdOrNewRoster && roster_changed()) {
                 break;
             }
         }
-        match connected {
+        match connected_count {
             0 => Err(no_usable_node_error(errors)),
             _ => Ok(()),
         }
@@ -412,8 +414,8 @@ impl Inner {
         usize::from(self.net.roster.threshold)
     }
 
-    /// Returns the number of refusals that makes t answers impossible: n − t + 1.
-    pub(crate) fn blocking_refusals(&self) -> usize {
+    /// Returns how many nodes must refuse a request so that t answers are no longer possible: n − t + 1.
+    pub(crate) fn refusal_threshold(&self) -> usize {
         self.nodes.len() - self.threshold() + 1
     }
 
@@ -432,8 +434,8 @@ impl Inner {
     }
 }
 
-/// Asks the hosts of `endpoint` for the cluster's rosters, and verifies them from its genesis hash. With `after`, only rosters
-/// that end with a higher version count. No identity is needed.
+/// Asks the hosts of `endpoint` for the cluster's rosters, and verifies them from its genesis hash. If `after` is
+/// given, the newest roster must have a higher version than `after`. No identity is needed.
 ///
 /// # Errors
 /// [`Code::Unreachable`], [`Code::Sealed`], or [`Code::NotTheNode`] if no host shows such rosters.
@@ -458,19 +460,19 @@ pub(crate) async fn fetch_roster(
         let host = host.clone();
         let throwaway = throwaway.clone();
         let dialer = dialer.clone();
-        let (pinned, within): (Hash, _) = (*genesis, options.within(options.connect_timeout));
+        let (pinned, timeout): (Hash, _) = (*genesis, options.limit_to_deadline(options.connect_timeout));
         tasks.spawn(async move {
             // No node has index 0: any may answer.
-            let connection = link::connect(&dialer, &host, 0, &throwaway, None, within).await;
+            let connection = link::connect(&dialer, &host, 0, &throwaway, None, timeout).await;
             let connection = connection.map_err(|error| Error::new(error.code(), error.to_string()))?;
-            let followed = follow(&connection, &pinned, within).await;
-            let newer = followed.and_then(|rosters| match known_version {
+            let verified_rosters = fetch_roster_chain(&connection, &pinned, timeout).await;
+            let newer_rosters = verified_rosters.and_then(|rosters| match known_version {
                 Some(known_version) if rosters.newest().version <= known_version => {
                     Err("it knows no newer roster".to_owned())
                 }
                 _ => Ok(rosters),
             });
-            newer.map_err(|reason| Error::new(Code::NotTheNode, format!("{host}: {reason}")))
+            newer_rosters.map_err(|reason| Error::new(Code::NotTheNode, format!("{host}: {reason}")))
         });
     }
     let mut errors = Vec::new();
@@ -478,7 +480,7 @@ pub(crate) async fn fetch_roster(
         match joined {
             Ok(Ok(rosters)) => return Ok(rosters),
             Ok(Err(error)) => errors.push(error),
-            Err(aborted) => errors.push(Error::new(Code::Internal, aborted.to_string())),
+            Err(join_error) => errors.push(Error::new(Code::Internal, join_error.to_string())),
         }
     }
     Err(no_usable_node_error(errors))
@@ -488,14 +490,16 @@ pub(crate) async fn fetch_roster(
 /// that is unreachable.
 pub(crate) fn no_usable_node_error(mut errors: Vec<Error>) -> Error {
     let find_code = |code: Code| errors.iter().find(|error| error.code == code).map(|error| error.code);
-    let other = || {
+    let other_code = || {
         errors
             .iter()
             .map(|error| error.code)
             .find(|code| *code != Code::Unreachable)
     };
-    let code = find_code(Code::NotTheNode).or_else(other).unwrap_or(Code::Unreachable);
-    // All nodes may say the same, about this client's token or key.
+    let code = find_code(Code::NotTheNode)
+        .or_else(other_code)
+        .unwrap_or(Code::Unreachable);
+    // If all nodes give the same error, for example about this client's token or key, return that error.
     if let [first, others @ ..] = errors.as_slice()
         && !matches!(code, Code::NotTheNode | Code::Unreachable)
         && others.iter().all(|other| other.message == first.message)
@@ -537,13 +541,13 @@ pub(crate) fn no_usable_node_error(mut errors: Vec<Error>) -> Error {
 mod tests {
     use super::*;
 
-    fn silent(host: &str) -> Error {
+    fn no_answer_error(host: &str) -> Error {
         Error::new(Code::Unreachable, format!("{host} does not answer within 2000 ms"))
     }
 
     #[test]
     fn when_nobody_answers_every_address_is_named_with_its_cause() {
-        let error = no_usable_node_error(vec![silent("b:1"), silent("a:1")]);
+        let error = no_usable_node_error(vec![no_answer_error("b:1"), no_answer_error("a:1")]);
         assert_eq!(error.code, Code::Unreachable);
         assert_eq!(
             error.because,
@@ -558,7 +562,7 @@ mod tests {
     #[test]
     fn somebody_who_proves_another_genesis_is_told_apart_from_nobody() {
         let error = no_usable_node_error(vec![
-            silent("a:1"),
+            no_answer_error("a:1"),
             Error::new(Code::NotTheNode, "b:1: another genesis"),
         ]);
         assert_eq!(error.code, Code::NotTheNode);

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 pub(crate) struct LogClock(Mutex<Option<(u64, Instant)>>);
 
 impl LogClock {
-    /// Sets the log time that a single node reported, but only if it is earlier than the estimate. If the client signed
-    /// a command for a later time, a node could hold the command back, report it as expired, and have it applied when
-    /// nobody expects it any more.
+    /// Sets the estimate to the log time that a single node reported, but only if that time is earlier than the
+    /// estimate. If the client signed a command for a later time, a node could hold the command back, report it as
+    /// expired, and have it applied when nobody expects it any more.
     pub(crate) fn set_if_earlier(&self, log_time_ms: u64) {
         if log_time_ms < self.now_ms() {
             self.set(log_time_ms);
@@ -28,7 +28,7 @@ impl LogClock {
     pub(crate) fn now_ms(&self) -> u64 {
         let last_report = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match last_report {
-            Some((ms, at)) => ms.saturating_add(millis(at.elapsed())),
+            Some((ms, reported_at)) => ms.saturating_add(millis(reported_at.elapsed())),
             None => wall_ms(),
         }
     }

@@ -23,7 +23,7 @@ pub fn build_command(cluster: ClusterId, principal: PrincipalId, payload: Payloa
     }
 }
 
-/// Adds a signature over the command's bytes as they are. The signer must have read them.
+/// Signs the command's bytes with `identity`, and adds the signature. The signer must have reviewed the command first.
 ///
 /// # Errors
 /// [`Code::Exists`] if this key has signed already, [`Code::TooLarge`] if the command has the maximum number of
@@ -51,8 +51,8 @@ pub fn sign_command(command: &mut v1::Command, identity: &Identity) -> Result<()
 }
 
 impl Client {
-    /// Builds a command of this client's principal, without signatures, that expires `expires_in` from now by log time.
-    /// For kinds that several operators sign: each signs the same bytes, then anyone submits them.
+    /// Builds an unsigned command from this client's principal that expires after `expires_in`, by log time. Use it for
+    /// commands that several operators must sign: each signs the same bytes, and then anyone can submit them.
     #[must_use]
     pub fn build_command(&self, payload: Payload, expires_in: Duration) -> v1::Command {
         let inner = self.inner();

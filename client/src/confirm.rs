@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::node::{Failure, Node};
 use crate::query::{ask, encode};
 use crate::round::{Event, Round};
-use crate::submit::{Level, Recorded, submit_to_node};
+use crate::submit::{Level, ReportedOutcome, submit_to_node};
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,12 +20,12 @@ use tokio::time::Instant;
 /// The outcome that one node has recorded for a command, and the state index of its answer.
 type NodeOutcome = (v1::RecordedOutcome, u64);
 
-/// The node that is asked, and the node whose claim is checked. If a lying node invents an index, it thus delays only
-/// the questions about its own answers.
+/// The key of a query queue: the node that is asked, and the node whose claim is checked. Because each pair has its own
+/// queue, a lying node that invents a log index delays only the queries about its own answers.
 type NodePair = (u16, u16);
 
-/// Queries about the outcomes of commands that wait for the answer to the previous query. A client that writes a lot
-/// thus asks about many commands in one request.
+/// The queues of queries about command outcomes. A query waits until the previous request to the same node is answered,
+/// so a client that writes a lot asks about many commands in one request.
 #[derive(Default)]
 pub(crate) struct OutcomeQueries(Mutex<HashMap<NodePair, Vec<OutcomeQuery>>>);
 
@@ -33,48 +33,48 @@ pub(crate) struct OutcomeQueries(Mutex<HashMap<NodePair, Vec<OutcomeQuery>>>);
 struct OutcomeQuery {
     command: v1::CommandRef,
     index: u64,
-    respond: oneshot::Sender<Result<NodeOutcome, Failure>>,
+    reply_sender: oneshot::Sender<Result<NodeOutcome, Failure>>,
 }
 
 impl OutcomeQueries {
     /// Queues a query. Returns `true` if no task is sending queries for this pair yet.
-    fn add(&self, pair: NodePair, waiting: OutcomeQuery) -> bool {
-        let mut questions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let idle = !questions.contains_key(&pair);
-        questions.entry(pair).or_default().push(waiting);
-        idle
+    fn add(&self, pair: NodePair, query: OutcomeQuery) -> bool {
+        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_idle = !queues.contains_key(&pair);
+        queues.entry(pair).or_default().push(query);
+        is_idle
     }
 
     /// Removes and returns the next batch of queries. If it is empty, the task that sends them must exit.
-    fn next(&self, pair: NodePair) -> Vec<OutcomeQuery> {
-        let mut questions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(waiting) = questions.get_mut(&pair) else {
+    fn take_batch(&self, pair: NodePair) -> Vec<OutcomeQuery> {
+        let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(queue) = queues.get_mut(&pair) else {
             return Vec::new();
         };
-        let next: Vec<_> = waiting.drain(..waiting.len().min(OUTCOMES_MAX)).collect();
-        if next.is_empty() {
-            questions.remove(&pair);
+        let batch: Vec<_> = queue.drain(..queue.len().min(OUTCOMES_MAX)).collect();
+        if batch.is_empty() {
+            queues.remove(&pair);
         }
-        next
+        batch
     }
 }
 
 impl Inner {
-    /// Asks other nodes until t nodes, including `claimant`, report the same outcome for a command. Otherwise returns what
-    /// they reported instead.
+    /// Asks other nodes until t nodes, including `claimant`, report the same outcome for a command. If too few do,
+    /// returns the failure or contradicting answer of each other node.
     pub(crate) async fn confirm_outcome(
         self: &Arc<Self>,
         command: &CommandId,
         claimant: u16,
-        recorded: &Recorded,
-        until: Instant,
+        recorded: &ReportedOutcome,
+        deadline: Instant,
     ) -> Result<(), Vec<(u16, Failure)>> {
         let mut needed = self.threshold().saturating_sub(1);
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::OneNodesWord.on() {
             needed = 0;
         }
-        let asking = |node: Arc<Node>| {
+        let query_node = |node: Arc<Node>| {
             let inner = self.clone();
             let command = command.to_message();
             let index = recorded.index();
@@ -82,23 +82,23 @@ impl Inner {
         };
         let mut round = Round::new(self.ranked_nodes(&[claimant]), &self.hedge_delays.confirmations);
         for _ in 0..needed {
-            round.ask(asking);
+            round.ask(query_node);
         }
         let mut failures = Vec::new();
         while needed > 0 {
-            let event = tokio::time::timeout_at(until, round.next()).await;
+            let event = tokio::time::timeout_at(deadline, round.next()).await;
             match event.unwrap_or(Event::Idle) {
-                Event::From(_, Ok((outcome, _))) if recorded.matches_outcome(&outcome) => needed -= 1,
-                Event::From(node, Ok((outcome, state_index))) => {
-                    failures.push((node, contradiction(&outcome, state_index)));
-                    round.ask(asking);
+                Event::Response(_, Ok((outcome, _))) if recorded.matches_outcome(&outcome) => needed -= 1,
+                Event::Response(node, Ok((outcome, state_index))) => {
+                    failures.push((node, contradiction_failure(&outcome, state_index)));
+                    round.ask(query_node);
                 }
-                Event::From(node, Err(failure)) => {
+                Event::Response(node, Err(failure)) => {
                     failures.push((node, failure));
-                    round.ask(asking);
+                    round.ask(query_node);
                 }
                 Event::Slow => {
-                    round.ask(asking);
+                    round.ask(query_node);
                 }
                 Event::Idle => return Err(failures),
             }
@@ -113,10 +113,12 @@ impl Inner {
         self: &Arc<Self>,
         level: Level,
         bytes: &Bytes,
-        (claimant, recorded): (u16, &Recorded),
-        until: Instant,
+        (claimant, recorded): (u16, &ReportedOutcome),
+        deadline: Instant,
     ) -> Result<(), Option<u16>> {
-        let Recorded::Done(done) = recorded else { return Ok(()) };
+        let ReportedOutcome::Applied(done) = recorded else {
+            return Ok(());
+        };
         let mut needed = match level {
             Level::Committed => 0,
             Level::Verified | Level::Full => self.threshold().saturating_sub(1),
@@ -125,34 +127,34 @@ impl Inner {
         if symbolon_sabotage::Bug::OneNodesLevel.on() {
             needed = 0;
         }
-        let ask = |node: Arc<Node>| {
+        let submit = |node: Arc<Node>| {
             let bytes = bytes.clone();
-            async move { submit_to_node(&node, bytes, until.saturating_duration_since(Instant::now())).await }
+            async move { submit_to_node(&node, bytes, deadline.saturating_duration_since(Instant::now())).await }
         };
         let mut round = Round::new(self.ranked_nodes(&[claimant]), &self.hedge_delays.confirmations);
         for _ in 0..needed {
-            round.ask(ask);
+            round.ask(submit);
         }
-        let mut gone_according_to = None;
+        let mut node_reporting_not_found = None;
         while needed > 0 {
             match round.next().await {
-                Event::From(_, Ok(Recorded::Done(other)))
+                Event::Response(_, Ok(ReportedOutcome::Applied(other)))
                     if (other.version, other.record_hash) == (done.version, done.record_hash) =>
                 {
                     needed -= 1;
                 }
-                Event::From(node, result) => {
-                    if let Ok(Recorded::Refused { error, .. }) | Err(Failure::Refused { error, .. }) = result
+                Event::Response(node, result) => {
+                    if let Ok(ReportedOutcome::Refused { error, .. }) | Err(Failure::Refused { error, .. }) = result
                         && error.code == Code::NotFound
                     {
-                        gone_according_to = gone_according_to.or(Some(node));
+                        node_reporting_not_found = node_reporting_not_found.or(Some(node));
                     }
-                    round.ask(ask);
+                    round.ask(submit);
                 }
                 Event::Slow => {
-                    round.ask(ask);
+                    round.ask(submit);
                 }
-                Event::Idle => return Err(gone_according_to),
+                Event::Idle => return Err(node_reporting_not_found),
             }
         }
         Ok(())
@@ -165,32 +167,32 @@ impl Inner {
         command: v1::CommandRef,
         index: u64,
     ) -> Result<NodeOutcome, Failure> {
-        let (respond, answer) = oneshot::channel();
+        let (reply_sender, reply_receiver) = oneshot::channel();
         let pair = (node.index, claimant);
-        if self.questions.add(
+        if self.outcome_queries.add(
             pair,
             OutcomeQuery {
                 command,
                 index,
-                respond,
+                reply_sender,
             },
         ) {
             let inner = self.clone();
             tokio::spawn(async move { inner.send_queued_queries(node, pair).await });
         }
         let aborted = |_| Failure::Unanswered(Error::new(Code::Internal, "asking for an outcome was aborted"));
-        answer.await.map_err(aborted)?
+        reply_receiver.await.map_err(aborted)?
     }
 
     /// Sends the queued queries to one node until none are left for it.
     async fn send_queued_queries(&self, node: Arc<Node>, pair: NodePair) {
         loop {
-            let mut waiting = self.questions.next(pair);
-            let Some(min_index) = waiting.iter().map(|query| query.index).max() else {
+            let mut queries = self.outcome_queries.take_batch(pair);
+            let Some(min_index) = queries.iter().map(|query| query.index).max() else {
                 return;
             };
             let request = Kind::Outcomes(v1::OutcomesRequest {
-                commands: waiting.iter().map(|query| query.command.clone()).collect(),
+                commands: queries.iter().map(|query| query.command.clone()).collect(),
                 min_index,
             });
             let answer = ask::<v1::OutcomesReply>(node.clone(), encode(request), self.net.options.request_timeout);
@@ -198,28 +200,28 @@ impl Inner {
                 biased;
                 answer = answer => answer,
                 // Other nodes have confirmed them all. Dropping the request marks this node as slow.
-                () = wait_until_abandoned(&mut waiting) => continue,
+                () = wait_until_abandoned(&mut queries) => continue,
             };
             let mut answer = answer.map(|reply| (reply.outcomes.into_iter(), reply.state_index));
-            for query in waiting {
+            for query in queries {
                 let outcome = match &mut answer {
                     Ok((outcomes, state_index)) => Ok((outcomes.next().unwrap_or_default(), *state_index)),
                     Err(failure) => Err(failure.clone()),
                 };
                 // The caller may have given up.
-                let _ = query.respond.send(outcome);
+                let _ = query.reply_sender.send(outcome);
             }
         }
     }
 }
 
-async fn wait_until_abandoned(waiting: &mut [OutcomeQuery]) {
-    for query in waiting {
-        query.respond.closed().await;
+async fn wait_until_abandoned(queries: &mut [OutcomeQuery]) {
+    for query in queries {
+        query.reply_sender.closed().await;
     }
 }
 
-fn contradiction(recorded: &v1::RecordedOutcome, state_index: u64) -> Failure {
+fn contradiction_failure(recorded: &v1::RecordedOutcome, state_index: u64) -> Failure {
     let message = match &recorded.outcome {
         None => format!("has no record of it up to log index {state_index}"),
         Some(outcome) => format!(

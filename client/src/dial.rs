@@ -34,41 +34,41 @@ const NO_APPLICATION_PROTOCOL: u64 = 0x100 + 120;
 /// The reason why a connection could not be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DialError {
-    #[error("{host} does not resolve: {why}")]
-    Resolve { host: String, why: String },
-    #[error("no UDP socket: {why}")]
-    Socket { why: String },
-    #[error("{host} does not answer within {within_ms} ms")]
-    Silent { host: String, within_ms: u128 },
-    #[error("{host}: {why}")]
-    Lost { host: String, why: String },
+    #[error("{host} does not resolve: {reason}")]
+    Resolve { host: String, reason: String },
+    #[error("no UDP socket: {reason}")]
+    Socket { reason: String },
+    #[error("{host} does not answer within {timeout_ms} ms")]
+    Timeout { host: String, timeout_ms: u128 },
+    #[error("{host}: {reason}")]
+    ConnectionLost { host: String, reason: String },
     /// The certificate or the handshake is not what the roster requires, as this client sees it.
-    #[error("{host}: TLS handshake failed: {why}")]
-    Handshake { host: String, why: String },
+    #[error("{host}: TLS handshake failed: {reason}")]
+    Handshake { host: String, reason: String },
     /// A certificate is out of date by the clock of this machine or of the node.
     #[error("{host}: the clock of this machine and that of the node are far apart")]
-    Clock { host: String },
-    #[error("{host} speaks no protocol that this build speaks")]
+    ClockSkew { host: String },
+    #[error("{host} supports no protocol version that this build supports")]
     Protocol { host: String },
     #[error("{description}")]
     Sealed { description: String },
     #[error("it admits operators only, and this key does not belong to an operator")]
-    NoOperator,
-    #[error("{host}: its first message {why}")]
-    Hello { host: String, why: String },
-    #[error("this client's certificate or TLS configuration was refused: {why}")]
-    Configuration { why: String },
+    NotAnOperator,
+    #[error("{host}: its first message {reason}")]
+    Hello { host: String, reason: String },
+    #[error("this client's certificate or TLS configuration was refused: {reason}")]
+    Configuration { reason: String },
 }
 
 impl DialError {
     pub(crate) fn code(&self) -> Code {
         match self {
-            Self::Resolve { .. } | Self::Silent { .. } | Self::Lost { .. } => Code::Unreachable,
+            Self::Resolve { .. } | Self::Timeout { .. } | Self::ConnectionLost { .. } => Code::Unreachable,
             Self::Handshake { .. } | Self::Hello { .. } => Code::NotTheNode,
             Self::Protocol { .. } => Code::UnknownVersion,
-            Self::Clock { .. } => Code::ClockApart,
+            Self::ClockSkew { .. } => Code::ClockApart,
             Self::Sealed { .. } => Code::Sealed,
-            Self::NoOperator => Code::UnknownKey,
+            Self::NotAnOperator => Code::UnknownKey,
             Self::Socket { .. } | Self::Configuration { .. } => Code::Local,
         }
     }
@@ -115,52 +115,54 @@ impl Dialer {
         }
     }
 
-    /// Connects to `host` as `identity`. `expected` is the identity key that must have issued the node's certificate;
-    /// `None` only for a throwaway identity that fetches the roster.
+    /// Connects to `host` as `identity`. `expected_key` is the identity key that must have issued the node's
+    /// certificate. It is `None` only when a throwaway identity fetches the roster.
     pub(crate) async fn connect(
         &self,
         host: &str,
         server_name: &str,
         identity: &Identity,
-        expected: Option<VerifyingKey>,
-        within: Duration,
+        expected_key: Option<VerifyingKey>,
+        timeout: Duration,
     ) -> Result<UnverifiedConnection, DialError> {
-        let silent = || DialError::Silent {
+        let timeout_error = || DialError::Timeout {
             host: host.to_owned(),
-            within_ms: within.as_millis(),
+            timeout_ms: timeout.as_millis(),
         };
-        let connect = self.connect_all(host, server_name, identity, expected, within);
-        tokio::time::timeout(within, connect).await.map_err(|_| silent())?
+        let connect = self.connect_any_address(host, server_name, identity, expected_key, timeout);
+        tokio::time::timeout(timeout, connect)
+            .await
+            .map_err(|_| timeout_error())?
     }
 
-    async fn connect_all(
+    async fn connect_any_address(
         &self,
         host: &str,
         server_name: &str,
         identity: &Identity,
-        expected: Option<VerifyingKey>,
-        within: Duration,
+        expected_key: Option<VerifyingKey>,
+        timeout: Duration,
     ) -> Result<UnverifiedConnection, DialError> {
-        let unresolved = |why: String| DialError::Resolve {
+        let resolve_error = |reason: String| DialError::Resolve {
             host: host.to_owned(),
-            why,
+            reason,
         };
         let addresses = tokio::net::lookup_host(host)
             .await
-            .map_err(|error| unresolved(error.to_string()))?;
+            .map_err(|error| resolve_error(error.to_string()))?;
         let addresses: Vec<SocketAddr> = addresses.collect();
-        // A silent address must leave time for the next one.
-        let per_address = within / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-        let config = quic_config(identity, expected, self.protocol)?;
-        let mut last_error = unresolved("it has no address".to_owned());
+        // Split the time, so that an address that does not answer leaves time for the next one.
+        let per_address = timeout / u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
+        let config = quic_config(identity, expected_key, self.protocol)?;
+        let mut last_error = resolve_error("it has no address".to_owned());
         for address in addresses {
             let connecting = self.connect_one(host, address, server_name, config.clone());
             last_error = match tokio::time::timeout(per_address, connecting).await {
-                Ok(Ok(dialled)) => return Ok(dialled),
+                Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) => error,
-                Err(_) => DialError::Silent {
+                Err(_) => DialError::Timeout {
                     host: host.to_owned(),
-                    within_ms: within.as_millis(),
+                    timeout_ms: timeout.as_millis(),
                 },
             };
         }
@@ -174,20 +176,20 @@ impl Dialer {
         server_name: &str,
         config: quinn::ClientConfig,
     ) -> Result<UnverifiedConnection, DialError> {
-        let lost = |why: String| DialError::Lost {
+        let connection_lost = |reason: String| DialError::ConnectionLost {
             host: host.to_owned(),
-            why,
+            reason,
         };
         let connecting = self.endpoint(address)?.connect_with(config, address, server_name);
-        let connection = connecting.map_err(|error| lost(error.to_string()))?;
+        let connection = connecting.map_err(|error| connection_lost(error.to_string()))?;
         let connection = connection.await.map_err(|error| handshake_error(host, &error))?;
-        let tls_key = leaf_key(&connection).map_err(|why| DialError::Handshake {
+        let tls_key = leaf_key(&connection).map_err(|reason| DialError::Handshake {
             host: host.to_owned(),
-            why,
+            reason,
         })?;
-        let invalid_hello = |why: String| DialError::Hello {
+        let invalid_hello = |reason: String| DialError::Hello {
             host: host.to_owned(),
-            why,
+            reason,
         };
         let mut stream = connection
             .accept_uni()
@@ -195,7 +197,7 @@ impl Dialer {
             .map_err(|error| handshake_error(host, &error))?;
         let hello = stream.read_to_end(HELLO_BYTES_MAX).await.map_err(|error| match error {
             quinn::ReadToEndError::TooLong => invalid_hello(format!("is longer than {HELLO_BYTES_MAX} bytes")),
-            quinn::ReadToEndError::Read(error) => lost(error.to_string()),
+            quinn::ReadToEndError::Read(error) => connection_lost(error.to_string()),
         })?;
         let hello = decode(Bytes::from(hello), HELLO_BYTES_MAX).map_err(|error| invalid_hello(error.to_string()))?;
         Ok(UnverifiedConnection {
@@ -206,14 +208,16 @@ impl Dialer {
     }
 
     fn endpoint(&self, to: SocketAddr) -> Result<&quinn::Endpoint, DialError> {
-        let (slot, any) = match to {
+        let (slot, bind_address) = match to {
             SocketAddr::V4(_) => (&self.v4, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0))),
             SocketAddr::V6(_) => (&self.v6, SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0))),
         };
         if let Some(endpoint) = slot.get() {
             return Ok(endpoint);
         }
-        let endpoint = quinn::Endpoint::client(any).map_err(|error| DialError::Socket { why: error.to_string() })?;
+        let endpoint = quinn::Endpoint::client(bind_address).map_err(|error| DialError::Socket {
+            reason: error.to_string(),
+        })?;
         Ok(slot.get_or_init(|| endpoint))
     }
 }
@@ -225,7 +229,7 @@ pub(crate) fn handshake_error(host: &str, error: &ConnectionError) -> DialError 
         let reason = sanitize(&String::from_utf8_lossy(&close.reason));
         match u32::try_from(u64::from(close.error_code)) {
             Ok(CLOSED_SEALED) => return DialError::Sealed { description: reason },
-            Ok(CLOSED_NO_OPERATOR) => return DialError::NoOperator,
+            Ok(CLOSED_NO_OPERATOR) => return DialError::NotAnOperator,
             _ => {}
         }
     }
@@ -236,14 +240,14 @@ pub(crate) fn handshake_error(host: &str, error: &ConnectionError) -> DialError 
     };
     match code {
         NO_APPLICATION_PROTOCOL => DialError::Protocol { host },
-        CERTIFICATE_EXPIRED => DialError::Clock { host },
+        CERTIFICATE_EXPIRED => DialError::ClockSkew { host },
         code if CRYPTO_ERRORS.contains(&code) => DialError::Handshake {
             host,
-            why: error.to_string(),
+            reason: error.to_string(),
         },
-        _ => DialError::Lost {
+        _ => DialError::ConnectionLost {
             host,
-            why: error.to_string(),
+            reason: error.to_string(),
         },
     }
 }
@@ -289,14 +293,14 @@ fn leaf_key(connection: &quinn::Connection) -> Result<VerifyingKey, String> {
 /// certificate is valid.
 fn quic_config(
     identity: &Identity,
-    expected: Option<VerifyingKey>,
+    expected_key: Option<VerifyingKey>,
     protocol: &[u8],
 ) -> Result<quinn::ClientConfig, DialError> {
-    let config_error = |why: String| DialError::Configuration { why };
+    let config_error = |reason: String| DialError::Configuration { reason };
     let certificate = identity
         .certificate()
         .map_err(|error| config_error(error.message.clone()))?;
-    let tls = client_config(certificate, protocol, expected, Arc::new(AwsLc))
+    let tls = client_config(certificate, protocol, expected_key, Arc::new(AwsLc))
         .map_err(|error| config_error(error.to_string()))?;
     let quic = QuicClientConfig::try_from(tls).map_err(|error| config_error(error.to_string()))?;
     let mut config = quinn::ClientConfig::new(Arc::new(quic));

@@ -87,13 +87,13 @@ impl Endpoint {
         }
         let mut genesis = [0; 32];
         hex::decode_to_slice(hash, &mut genesis).map_err(|_| BadEndpoint::Genesis)?;
-        let found = hosts.split(',').filter(|host| !host.is_empty()).count();
-        if found == 0 || hosts.split(',').count() > HOSTS_MAX {
+        let host_count = hosts.split(',').filter(|host| !host.is_empty()).count();
+        if host_count == 0 || hosts.split(',').count() > HOSTS_MAX {
             return Err(BadEndpoint::Hosts {
-                found: if found == 0 { 0 } else { hosts.split(',').count() },
+                found: if host_count == 0 { 0 } else { hosts.split(',').count() },
             });
         }
-        let mut parsed: Vec<String> = Vec::with_capacity(found);
+        let mut parsed: Vec<String> = Vec::with_capacity(host_count);
         for host in hosts.split(',') {
             check_host(host)?;
             if parsed.iter().any(|earlier| earlier == host) {
@@ -127,8 +127,8 @@ fn check_host(text: &str) -> Result<(), BadEndpoint> {
     let bad_port = || BadEndpoint::Port { host: text.to_owned() };
     let bad_host = || BadEndpoint::Host { host: text.to_owned() };
     let (host, port) = text.rsplit_once(':').ok_or_else(bad_port)?;
-    let digits = !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) && !port.starts_with('0');
-    if !digits || port.parse::<u16>().is_err() {
+    let is_decimal = !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) && !port.starts_with('0');
+    if !is_decimal || port.parse::<u16>().is_err() {
         return Err(bad_port());
     }
     if let Some(inner) = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
@@ -170,13 +170,13 @@ impl fmt::Display for Endpoint {
 mod tests {
     use super::*;
 
-    fn with(hosts: &str) -> String {
+    fn address_with_hosts(hosts: &str) -> String {
         format!("symbolon://{hosts}?genesis={}", "0a".repeat(32))
     }
 
     #[test]
     fn an_address_comes_back_as_it_was_written() {
-        let text = with("node-1.example:7601,127.0.0.1:7602,[::1]:7603");
+        let text = address_with_hosts("node-1.example:7601,127.0.0.1:7602,[::1]:7603");
         let endpoint = Endpoint::parse(&text).unwrap();
         assert_eq!(
             endpoint.hosts(),
@@ -205,27 +205,31 @@ mod tests {
                 format!("https://a:1?genesis={hash}"),
                 BadEndpoint::Scheme,
             ),
-            ("no hosts", with(""), BadEndpoint::Hosts { found: 0 }),
+            ("no hosts", address_with_hosts(""), BadEndpoint::Hosts { found: 0 }),
             (
                 "too many hosts",
-                with(&many),
+                address_with_hosts(&many),
                 BadEndpoint::Hosts { found: HOSTS_MAX + 1 },
             ),
-            ("an empty host", with("a:1,,b:2"), port("")),
-            ("no port", with("a"), port("a")),
-            ("port 0", with("a:0"), port("a:0")),
-            ("port with leading zero", with("a:01"), port("a:01")),
-            ("port too high", with("a:65536"), port("a:65536")),
-            ("signed port", with("a:+1"), port("a:+1")),
-            ("user", with("root@a:1"), host("root@a:1")),
-            ("path", with("a/b:1"), host("a/b:1")),
-            ("capitals", with("A:1"), host("A:1")),
-            ("bare IPv6", with("::1:7601"), host("::1:7601")),
-            ("empty label", with("a..b:1"), host("a..b:1")),
-            ("label with a hyphen at its end", with("a-:1"), host("a-:1")),
+            ("an empty host", address_with_hosts("a:1,,b:2"), port("")),
+            ("no port", address_with_hosts("a"), port("a")),
+            ("port 0", address_with_hosts("a:0"), port("a:0")),
+            ("port with leading zero", address_with_hosts("a:01"), port("a:01")),
+            ("port too high", address_with_hosts("a:65536"), port("a:65536")),
+            ("signed port", address_with_hosts("a:+1"), port("a:+1")),
+            ("user", address_with_hosts("root@a:1"), host("root@a:1")),
+            ("path", address_with_hosts("a/b:1"), host("a/b:1")),
+            ("capitals", address_with_hosts("A:1"), host("A:1")),
+            ("bare IPv6", address_with_hosts("::1:7601"), host("::1:7601")),
+            ("empty label", address_with_hosts("a..b:1"), host("a..b:1")),
+            (
+                "label with a hyphen at its end",
+                address_with_hosts("a-:1"),
+                host("a-:1"),
+            ),
             (
                 "the same host twice",
-                with("a:1,a:1"),
+                address_with_hosts("a:1,a:1"),
                 BadEndpoint::Twice { host: "a:1".to_owned() },
             ),
             (

@@ -9,7 +9,7 @@ use symbolon_crypto::Hash;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::{Code, v1};
 
-/// The party at fault.
+/// A party that an error blames: a node, or the author of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Who {
     /// A node, by its roster index.
@@ -30,10 +30,10 @@ impl fmt::Display for Who {
 /// A kind of misbehaviour by a node or by the author of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Misdeed {
-    /// Certificate, boot statement or roster do not match or do not verify.
+    /// The node's certificate, boot statement or roster does not match or does not verify.
     #[error("could not prove who it is")]
     NotTheNode,
-    /// The frame does not decode, or answers another question.
+    /// The response does not decode, or belongs to a different request.
     #[error("sent an invalid answer")]
     NotAnAnswer,
     /// The reply has no fragment, or a malformed field.
@@ -45,10 +45,10 @@ pub enum Misdeed {
     /// The fragment is not the one whose hash the node signed.
     #[error("sent another fragment than the one that it signed")]
     FragmentHash,
-    /// The fragment does not fit its commitment.
+    /// The fragment does not match its commitment.
     #[error("sent a wrong fragment")]
     WrongFragment,
-    /// The body is not the one whose record hash the node signed.
+    /// The reply's body does not match the record hash that the node signed.
     #[error("sent another ciphertext, header or commitments than those of the record that it signed")]
     WrongBody,
     /// The node answered from an older state than the request required.
@@ -63,25 +63,26 @@ pub enum Misdeed {
     /// The node's audit log does not verify.
     #[error("keeps an audit log that does not verify")]
     BrokenAudit,
-    /// The author's fragments fit their commitments but not the key.
+    /// The author's fragments match their commitments, but do not combine to the committed data key.
     #[error("dealt fragments that do not give the committed key")]
     BadDealing,
-    /// The author's value does not open under its committed key.
+    /// The author's ciphertext does not decrypt with its committed data key.
     #[error("encrypted a value that does not open under its committed key")]
     BadCiphertext,
 }
 
-/// Evidence for others: a reply that the node signed, and the request that it answers.
+/// Evidence of misbehaviour that third parties can verify: a reply that the node signed, and the request that it
+/// answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evidence {
     /// The encoded [`v1::ReadReply`], without its body.
     pub reply: Bytes,
-    /// The request that it answers: an encoded [`v1::Request`]; empty if only its hash was kept. A wrong fragment proves
-    /// nothing if the request says that an unproven one is good enough.
+    /// The encoded [`v1::Request`] that the reply answers, or empty if only its hash was kept. A wrong fragment proves
+    /// nothing if the request accepts an unproven fragment.
     pub request: Bytes,
     /// SHA-256 of the request.
     pub request_hash: Hash,
-    /// The client key that the reply was for.
+    /// The fingerprint of the client key for which the node signed the reply.
     pub client_key: Hash,
 }
 
@@ -92,7 +93,7 @@ pub struct Culprit {
     pub who: Who,
     /// The kind of misbehaviour.
     pub what: Misdeed,
-    /// The evidence; empty if only this connection saw it.
+    /// The evidence that third parties can verify. It is empty if the misbehaviour was visible only on this connection.
     pub evidence: Vec<Evidence>,
 }
 
@@ -115,9 +116,9 @@ pub struct Report {
     pub next: Option<String>,
     /// The location of the decision's audit entry: the node, and the index in its audit log.
     pub audit: Option<(u16, u64)>,
-    /// The parties at fault.
+    /// The nodes or authors whose misbehaviour caused the error.
     pub culprits: Vec<Culprit>,
-    /// With [`Code::OutcomeUnknown`]: the encoded command. The same bytes may be sent again.
+    /// The encoded command, if the code is [`Code::OutcomeUnknown`]. The same bytes may be sent again.
     pub unknown_outcome_command: Option<Bytes>,
 }
 
@@ -154,7 +155,7 @@ impl Error {
         self
     }
 
-    /// Names a party at fault.
+    /// Adds a node or author that is to blame for the error.
     #[must_use]
     pub fn culprit(mut self, culprit: Culprit) -> Self {
         self.0.culprits.push(culprit);
@@ -162,14 +163,14 @@ impl Error {
     }
 
     /// Creates an error that blames a node, without evidence that others could check.
-    pub(crate) fn at_fault(node: u16, what: Misdeed) -> Self {
-        let code = match what {
+    pub(crate) fn at_fault(node: u16, misdeed: Misdeed) -> Self {
+        let code = match misdeed {
             Misdeed::NotTheNode => Code::NotTheNode,
             _ => Code::NodeAtFault,
         };
         let culprit = Culprit {
             who: Who::Node(node),
-            what,
+            what: misdeed,
             evidence: Vec::new(),
         };
         Self::new(code, culprit.to_string()).culprit(culprit)
@@ -222,8 +223,9 @@ pub(crate) fn sanitize(text: &str) -> String {
         .map(|(at, c)| at + c.len_utf8())
         .take_while(|end| *end <= NODE_TEXT_BYTES_MAX)
         .last();
-    let cut = text.get(..end.unwrap_or(0)).unwrap_or_default();
-    cut.chars()
+    let truncated = text.get(..end.unwrap_or(0)).unwrap_or_default();
+    truncated
+        .chars()
         .map(|c| if c.is_control() { '\u{fffd}' } else { c })
         .collect()
 }

@@ -5,8 +5,9 @@ use crate::error::{Culprit, Error};
 use crate::node::Failure;
 use symbolon_wire::Code;
 
-/// Returns whether a refusal is about the request. All other refusals are about the node.
-pub(crate) fn is_about_request(code: Code) -> bool {
+/// Returns whether an error code means that the request itself is rejected. All other codes report a problem of the
+/// node.
+pub(crate) fn is_request_rejection(code: Code) -> bool {
     use Code::{
         ApprovalMissing, BadDealing, BadPath, BadPolicy, BadSession, BadSignature, CasRequired, Conflict, Denied,
         EpochChanged, Exists, Expired, Malformed, NonceReused, NotFound, TooFewSignatures, TooLarge, TooManyCommands,
@@ -39,9 +40,9 @@ pub(crate) fn is_about_request(code: Code) -> bool {
 }
 
 /// Returns the code and the state index of a failure, if it is a refusal about the request.
-pub(crate) fn refusal(failure: &Failure) -> Option<(Code, u64)> {
+pub(crate) fn as_request_rejection(failure: &Failure) -> Option<(Code, u64)> {
     match failure {
-        Failure::Refused { error, state_index } if is_about_request(error.code) => Some((error.code, *state_index)),
+        Failure::Refused { error, state_index } if is_request_rejection(error.code) => Some((error.code, *state_index)),
         _ => None,
     }
 }
@@ -51,16 +52,16 @@ pub(crate) struct AttemptSummary<'a> {
     /// The name of the operation in the message, such as "read prod/stripe/key".
     pub(crate) operation_name: &'a str,
     /// The number of answers that were needed.
-    pub(crate) needed: usize,
+    pub(crate) required_answers: usize,
     /// The number of usable answers.
-    pub(crate) answered: usize,
+    pub(crate) answer_count: usize,
     /// The number of nodes that must say the same before it counts as the cluster's answer.
     pub(crate) threshold: usize,
-    /// Number of refusals that settle the call.
-    pub(crate) blocking_refusals: usize,
+    /// The number of nodes that must refuse the request for the refusal to be final.
+    pub(crate) refusal_threshold: usize,
 }
 
-/// Returns the error for a call that failed.
+/// Builds the error for a failed call from the failures of the individual nodes, and attaches `culprits`.
 pub(crate) fn error_from_failures(
     summary: &AttemptSummary<'_>,
     failures: Vec<(u16, Failure)>,
@@ -84,13 +85,15 @@ pub(crate) fn error_from_failures(
 fn cluster_refusal(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)]) -> Option<Error> {
     let refusals: Vec<(Code, u64, &Failure)> = failures
         .iter()
-        .filter_map(|(_, failure)| refusal(failure).map(|(code, state_index)| (code, state_index, failure)))
+        .filter_map(|(_, failure)| {
+            as_request_rejection(failure).map(|(code, state_index)| (code, state_index, failure))
+        })
         .collect();
-    if refusals.len() < summary.blocking_refusals {
+    if refusals.len() < summary.refusal_threshold {
         return None;
     }
     let has_quorum = |code: Code| refusals.iter().filter(|(other, ..)| *other == code).count() >= summary.threshold;
-    // Between equals, prefer the one that says more: a denial has reasons.
+    // If the refusals are otherwise equal, prefer a denial, because it includes reasons.
     let (.., failure) = refusals
         .iter()
         .max_by_key(|(code, state_index, _)| (has_quorum(*code), *state_index, *code == Code::Denied))?;
@@ -104,18 +107,18 @@ fn cluster_refusal(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)]) ->
 }
 
 fn too_few_answers_error(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)], culprits: &[Culprit]) -> Error {
-    let unreachable = |failure: &Failure| matches!(failure, Failure::NotSent(error) if matches!(error.code, Code::Unreachable | Code::Timeout));
+    let is_unreachable = |failure: &Failure| matches!(failure, Failure::NotSent(error) if matches!(error.code, Code::Unreachable | Code::Timeout));
     let code = if !culprits.is_empty() {
         Code::NodeAtFault
-    } else if summary.answered == 0 && failures.iter().all(|(_, failure)| unreachable(failure)) {
+    } else if summary.answer_count == 0 && failures.iter().all(|(_, failure)| is_unreachable(failure)) {
         Code::Unreachable
     } else {
         Code::NoQuorum
     };
     let AttemptSummary {
         operation_name,
-        needed,
-        answered,
+        required_answers: needed,
+        answer_count: answered,
         ..
     } = summary;
     let mut error = Error::new(
@@ -137,10 +140,10 @@ mod tests {
 
     const SUMMARY: AttemptSummary<'_> = AttemptSummary {
         operation_name: "read a/b",
-        needed: 2,
-        answered: 0,
+        required_answers: 2,
+        answer_count: 0,
         threshold: 2,
-        blocking_refusals: 2,
+        refusal_threshold: 2,
     };
 
     fn refused(code: Code) -> Failure {

@@ -11,7 +11,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct HedgeDelays {
     pub(crate) reads: HedgeDelay,
-    pub(crate) questions: HedgeDelay,
+    pub(crate) queries: HedgeDelay,
     pub(crate) confirmations: HedgeDelay,
     pub(crate) commands: HedgeDelay,
     pub(crate) large_commands: HedgeDelay,
@@ -26,7 +26,7 @@ impl HedgeDelays {
         } = *options;
         Self {
             reads: HedgeDelay::new(spare_delay),
-            questions: HedgeDelay::new(spare_delay),
+            queries: HedgeDelay::new(spare_delay),
             confirmations: HedgeDelay::new(spare_delay),
             commands: HedgeDelay::new(write_spare_delay),
             large_commands: HedgeDelay::new(write_spare_delay.max(LARGE_SPARE_DELAY)),
@@ -65,17 +65,18 @@ impl HedgeDelay {
         unusually_long.min(SPARE_DELAY_MAX).max(self.minimum)
     }
 
-    /// Records the time to the first answer. A single slow node does not count, because it is not the first.
-    pub(crate) fn answered(&self, took: Duration) {
+    /// Records how long the first answer of a round took. A single slow node has no effect, because its answer is not
+    /// the first.
+    pub(crate) fn record_first_answer(&self, elapsed: Duration) {
         let mut stats = self.stats();
         *stats = Some(match *stats {
             None => ResponseTimeStats {
-                mean: took,
-                deviation: took / 2,
+                mean: elapsed,
+                deviation: elapsed / 2,
             },
             Some(ResponseTimeStats { mean, deviation }) => ResponseTimeStats {
-                mean: (mean * 7 + took) / 8,
-                deviation: (deviation * 3 + took.abs_diff(mean)) / 4,
+                mean: (mean * 7 + elapsed) / 8,
+                deviation: (deviation * 3 + elapsed.abs_diff(mean)) / 4,
             },
         });
     }
@@ -89,7 +90,7 @@ impl HedgeDelay {
 mod tests {
     use super::*;
 
-    const LEAST: Duration = Duration::from_millis(30);
+    const MINIMUM: Duration = Duration::from_millis(30);
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
@@ -97,35 +98,35 @@ mod tests {
 
     #[test]
     fn of_quick_nodes_a_spare_is_asked_after_the_least_time() {
-        let spare = HedgeDelay::new(LEAST);
-        assert_eq!(spare.delay(), LEAST);
+        let hedge = HedgeDelay::new(MINIMUM);
+        assert_eq!(hedge.delay(), MINIMUM);
         for _ in 0..100 {
-            spare.answered(ms(2));
-            assert_eq!(spare.delay(), LEAST);
+            hedge.record_first_answer(ms(2));
+            assert_eq!(hedge.delay(), MINIMUM);
         }
     }
 
     #[test]
     fn the_spare_delay_grows_with_busy_nodes_up_to_a_maximum() {
-        let spare = HedgeDelay::new(LEAST);
-        for took in [400, 600, 500, 550, 450, 500, 600, 400] {
-            spare.answered(ms(took));
-            assert!(spare.delay() > ms(600), "{:?}", spare.delay());
+        let hedge = HedgeDelay::new(MINIMUM);
+        for elapsed_ms in [400, 600, 500, 550, 450, 500, 600, 400] {
+            hedge.record_first_answer(ms(elapsed_ms));
+            assert!(hedge.delay() > ms(600), "{:?}", hedge.delay());
         }
-        assert!(spare.delay() < ms(1500), "{:?}", spare.delay());
-        spare.answered(Duration::from_secs(60));
-        assert_eq!(spare.delay(), SPARE_DELAY_MAX);
+        assert!(hedge.delay() < ms(1500), "{:?}", hedge.delay());
+        hedge.record_first_answer(Duration::from_secs(60));
+        assert_eq!(hedge.delay(), SPARE_DELAY_MAX);
     }
 
     #[test]
     fn the_spare_delay_falls_with_quick_nodes() {
-        let spare = HedgeDelay::new(LEAST);
-        spare.answered(Duration::from_secs(3));
-        let answers = std::iter::repeat_with(|| spare.answered(ms(1)));
+        let hedge = HedgeDelay::new(MINIMUM);
+        hedge.record_first_answer(Duration::from_secs(3));
+        let answers = std::iter::repeat_with(|| hedge.record_first_answer(ms(1)));
         assert!(
-            answers.take(60).count() == 60 && spare.delay() == LEAST,
+            answers.take(60).count() == 60 && hedge.delay() == MINIMUM,
             "{:?}",
-            spare.delay()
+            hedge.delay()
         );
     }
 }

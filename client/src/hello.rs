@@ -70,7 +70,7 @@ pub enum BadBoot {
     /// The statement was made under another roster.
     #[error("the boot statement is of another roster")]
     OtherRoster,
-    /// A field of the wrong length.
+    /// A field of the boot statement has the wrong length.
     #[error(transparent)]
     Field(#[from] CommandError),
     /// A key that does not parse.
@@ -87,10 +87,10 @@ pub enum BadBoot {
     FeatureSignature,
 }
 
-/// The keys of one boot of a node. Only [`Boot::verify`] makes one.
+/// The verified public keys of one boot (one run of a node's process). Only [`Boot::verify`] creates one.
 #[derive(Debug, Clone)]
 pub struct Boot {
-    /// Cluster, node and boot counter of the signer.
+    /// The cluster, node and boot counter that identify this boot in its signatures.
     pub signer: Signer,
     /// The key that signs replies and heads.
     pub signing_key: VerifyingKey,
@@ -98,12 +98,12 @@ pub struct Boot {
     pub tls_key: VerifyingKey,
     /// The key that signs checkpoints.
     pub checkpoint_key: Ed25519VerifyingKey,
-    /// The encoded statement, as evidence for others.
+    /// The encoded boot statement, which third parties can verify.
     pub statement: Bytes,
 }
 
 impl Boot {
-    /// Does the same as [`Boot::verify`], under whichever of these rosters the statement was made.
+    /// Verifies a boot statement like [`Boot::verify`], against the roster in `rosters` that the statement names.
     pub(crate) fn verify_under(rosters: &Rosters, node: u16, statement: &v1::BootKeys) -> Result<Self, BadBoot> {
         let roster = rosters.of_hash(&statement.roster_hash).ok_or(BadBoot::OtherRoster)?;
         Self::verify(roster, node, statement)
@@ -114,10 +114,10 @@ impl Boot {
     /// # Errors
     /// [`BadBoot`] names the defect.
     pub fn verify(roster: &Roster, node: u16, statement: &v1::BootKeys) -> Result<Self, BadBoot> {
-        let other = BadBoot::OtherNode { found: statement.node };
-        let member = roster.node(node).ok_or_else(|| other.clone())?;
+        let other_node_error = BadBoot::OtherNode { found: statement.node };
+        let member = roster.node(node).ok_or_else(|| other_node_error.clone())?;
         if statement.node != u32::from(node) {
-            return Err(other);
+            return Err(other_node_error);
         }
         if statement.roster_hash != roster.hash.as_slice() {
             return Err(BadBoot::OtherRoster);
@@ -131,14 +131,18 @@ impl Boot {
             node,
             boot_counter: statement.boot_counter,
         };
-        let signed = signer.boot(
+        let signed_bytes = signer.boot(
             &roster.hash,
             &statement.signing_key,
             &statement.tls_key,
             &statement.checkpoint_key,
         );
         AwsLc
-            .p256(&member.identity, &signed, &fixed("signature", &statement.signature)?)
+            .p256(
+                &member.identity,
+                &signed_bytes,
+                &fixed("signature", &statement.signature)?,
+            )
             .map_err(|_| BadBoot::Signature)?;
         let feature = signer.feature(statement.feature_level);
         AwsLc
@@ -158,7 +162,7 @@ impl Boot {
     }
 }
 
-/// Returns the genesis roster of a first message, after verifying it against the pinned hash.
+/// Returns the genesis roster from a node's first message, after verifying it against the pinned hash.
 ///
 /// # Errors
 /// [`BadHello`].
@@ -168,7 +172,8 @@ pub(crate) fn pinned_roster(hello: &v1::Hello, pinned: &Hash) -> Result<Roster, 
     Ok(Roster::genesis(encoded, Some(pinned), &AwsLc)?)
 }
 
-/// Checks a first message from `node`, whose connection has the key `tls_key`.
+/// Verifies the first message from `node`, whose connection has the key `tls_key`, and returns the node's boot. Rejects
+/// a boot counter below `highest_boot_seen`.
 ///
 /// # Errors
 /// [`BadHello`].
@@ -177,14 +182,14 @@ pub(crate) fn verify(
     roster: &Roster,
     node: u16,
     tls_key: &VerifyingKey,
-    seen: u64,
+    highest_boot_seen: u64,
 ) -> Result<Boot, BadHello> {
     let (genesis, later) = rosters(hello)?;
-    let found = roster_hash(&later.last().unwrap_or(genesis).body);
-    if found != roster.hash {
+    let newest_roster_hash = roster_hash(&later.last().unwrap_or(genesis).body);
+    if newest_roster_hash != roster.hash {
         return Err(match later.len() {
             0 => BadHello::OtherRoster {
-                found: hex::encode(found),
+                found: hex::encode(newest_roster_hash),
             },
             count => BadHello::LaterRosters { count },
         });
@@ -193,13 +198,13 @@ pub(crate) fn verify(
     if boot.tls_key != *tls_key {
         return Err(BadHello::TlsKey);
     }
-    let is_older_boot = boot.signer.boot_counter < seen;
+    let is_older_boot = boot.signer.boot_counter < highest_boot_seen;
     #[cfg(feature = "sabotage")]
     let is_older_boot = is_older_boot && !symbolon_sabotage::Bug::OlderBootBelieved.on();
     if is_older_boot {
         return Err(BadHello::OlderBoot {
             found: boot.signer.boot_counter,
-            seen,
+            seen: highest_boot_seen,
         });
     }
     Ok(boot)

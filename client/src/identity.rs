@@ -13,8 +13,9 @@
 //! """
 //! ```
 //!
-//! The same key authenticates connections and signs commands; labels keep the two uses apart. The client secret hedges
-//! the randomness of writes (docs/specs/sealing.md); it is made with the identity and never leaves the file.
+//! The same key authenticates connections and signs commands; labels keep the two uses apart. The client secret is
+//! mixed into the randomness of writes, as a hedge against a weak random generator (docs/specs/sealing.md). It is
+//! created with the identity and never leaves the file.
 
 use crate::error::Error;
 use crate::limits::IDENTITY_FILE_BYTES_MAX;
@@ -100,7 +101,7 @@ pub enum IdentityError {
         /// The path of the identity file.
         path: PathBuf,
     },
-    /// A version that this build does not know.
+    /// The file has a format version that this build does not know.
     #[error("{} has version {found}; this build knows version {FILE_VERSION}", path.display())]
     Version {
         /// The path of the identity file.
@@ -116,7 +117,7 @@ pub enum IdentityError {
         /// The name of the field.
         field: &'static str,
     },
-    /// The key does not work.
+    /// The private key cannot be created, encoded or used.
     #[error("the key cannot be used")]
     Key,
 }
@@ -190,7 +191,7 @@ impl Drop for IdentityFile {
 }
 
 impl Identity {
-    /// Generates id, key and client secret for a principal of this name, which is a SPIFFE ID.
+    /// Generates a new identity, with a random id, key and client secret. `name` must be a SPIFFE ID.
     ///
     /// # Errors
     /// [`BadPath`] if the name is not a SPIFFE ID.
@@ -202,7 +203,7 @@ impl Identity {
             // aws-lc accepts every generated key; the loop only avoids an error that cannot occur.
             let key = SigningKey::generate(rng);
             let secret = Secret::random(rng);
-            if let Ok(identity) = Self::assemble(PrincipalId(id), name.clone(), key, secret) {
+            if let Ok(identity) = Self::from_parts(PrincipalId(id), name.clone(), key, secret) {
                 return Ok(identity);
             }
         }
@@ -235,9 +236,9 @@ impl Identity {
     }
 
     /// Creates the identity that an invitation contains.
-    pub(crate) fn invited(principal: PrincipalId, name: SpiffeId, key: SigningKey) -> Option<Self> {
-        // It writes no value, so its client secret hedges nothing.
-        Self::assemble(principal, name, key, Secret::fill(|bytes| bytes.fill(0))).ok()
+    pub(crate) fn from_invitation(principal: PrincipalId, name: SpiffeId, key: SigningKey) -> Option<Self> {
+        // An invitation never writes a value, so it needs no random client secret.
+        Self::from_parts(principal, name, key, Secret::fill(|bytes| bytes.fill(0))).ok()
     }
 
     /// Creates an identity with this key, for simulations.
@@ -252,10 +253,10 @@ impl Identity {
         secret: Secret<32>,
     ) -> Result<Self, IdentityError> {
         let name = SpiffeId::parse_typed(name).map_err(|_| IdentityError::Key)?;
-        Self::assemble(principal, name, key, secret)
+        Self::from_parts(principal, name, key, secret)
     }
 
-    fn assemble(
+    fn from_parts(
         principal: PrincipalId,
         name: SpiffeId,
         key: SigningKey,
@@ -289,13 +290,13 @@ impl Identity {
     /// # Errors
     /// As [`Self::load`].
     pub fn unlock(path: &Path, ask: impl FnMut() -> Option<SecretBytes>) -> Result<Self, IdentityError> {
-        let io = |source| IdentityError::Io {
+        let io_error = |source| IdentityError::Io {
             path: path.to_owned(),
             doing: "read",
             source,
         };
-        let file = File::open(path).map_err(io)?;
-        let meta = file.metadata().map_err(io)?;
+        let file = File::open(path).map_err(io_error)?;
+        let meta = file.metadata().map_err(io_error)?;
         if !meta.is_file() && !meta.file_type().is_fifo() {
             return Err(IdentityError::NotAFile { path: path.to_owned() });
         }
@@ -314,8 +315,8 @@ impl Identity {
         }
         // One allocation that never grows, so that no copy of the text stays in memory.
         let mut text = Zeroizing::new(String::with_capacity(IDENTITY_FILE_BYTES_MAX));
-        let read = file.take(IDENTITY_FILE_BYTES_MAX as u64).read_to_string(&mut text);
-        let bytes = read.map_err(io)? as u64;
+        let read_result = file.take(IDENTITY_FILE_BYTES_MAX as u64).read_to_string(&mut text);
+        let bytes = read_result.map_err(io_error)? as u64;
         // The size of a pipe's content is known only at its end.
         if !meta.is_file() && bytes == IDENTITY_FILE_BYTES_MAX as u64 {
             let path = path.to_owned();
@@ -324,7 +325,11 @@ impl Identity {
         Self::from_text(&text, path, ask)
     }
 
-    fn from_text(text: &str, path: &Path, ask: impl FnMut() -> Option<SecretBytes>) -> Result<Self, IdentityError> {
+    fn from_text(
+        text: &str,
+        path: &Path,
+        ask_passphrase: impl FnMut() -> Option<SecretBytes>,
+    ) -> Result<Self, IdentityError> {
         let field = |field| IdentityError::Field {
             path: path.to_owned(),
             field,
@@ -348,16 +353,16 @@ impl Identity {
         let der = SecretBytes::from_vec(der);
         let der = match label {
             PEM_LABEL => der,
-            passphrase::LABEL => std::iter::from_fn(ask)
-                .find_map(|typed| passphrase::unlock(&der, &typed))
+            passphrase::LABEL => std::iter::from_fn(ask_passphrase)
+                .find_map(|entered_passphrase| passphrase::decrypt_key(&der, &entered_passphrase))
                 .ok_or_else(|| IdentityError::Locked { path: path.to_owned() })?,
             _ => return Err(field("key")),
         };
         let key = SigningKey::from_pkcs8_der(der.expose()).map_err(|_| field("key"))?;
-        Self::assemble(PrincipalId(id), name, key, client_secret)
+        Self::from_parts(PrincipalId(id), name, key, client_secret)
     }
 
-    /// Writes the file with mode 0600. A failed write leaves no partial file.
+    /// Writes the identity to a file with mode 0600. A failed write leaves no partial file.
     ///
     /// # Errors
     /// [`IdentityError::Exists`], [`IdentityError::Io`] or [`IdentityError::Key`].
@@ -375,7 +380,7 @@ impl Identity {
         overwrite: Overwrite,
         passphrase: Option<&SecretBytes>,
     ) -> Result<(), IdentityError> {
-        let io = |source: io::Error| match source.kind() {
+        let io_error = |source: io::Error| match source.kind() {
             io::ErrorKind::AlreadyExists => IdentityError::Exists { path: path.to_owned() },
             _ => IdentityError::Io {
                 path: path.to_owned(),
@@ -384,38 +389,42 @@ impl Identity {
             },
         };
         let text = self.to_text(passphrase)?;
-        let write = |to: &Path| -> io::Result<()> {
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to)?;
-            let written = file
+        let write = |destination: &Path| -> io::Result<()> {
+            let mut file = OpenOptions::new()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(destination)?;
+            let write_result = file
                 .set_permissions(std::fs::Permissions::from_mode(0o600))
                 .and_then(|()| file.write_all(text.as_bytes()))
                 .and_then(|()| file.sync_all());
-            if written.is_err() {
+            if write_result.is_err() {
                 // Remove the partial file. If that fails too, the caller still gets the first error.
-                let _ = std::fs::remove_file(to);
+                let _ = std::fs::remove_file(destination);
             }
-            written
+            write_result
         };
         if overwrite == Overwrite::Never {
-            return write(path).map_err(io);
+            return write(path).map_err(io_error);
         }
         let mut temporary = path.as_os_str().to_owned();
         temporary.push(format!(".{}.new", hex::encode(rand::random::<[u8; 8]>())));
         let temporary = PathBuf::from(temporary);
-        let replaced = write(&temporary).and_then(|()| std::fs::rename(&temporary, path));
-        replaced.map_err(|source| {
+        let replace_result = write(&temporary).and_then(|()| std::fs::rename(&temporary, path));
+        replace_result.map_err(|source| {
             // If only the renaming failed, the new file is still there.
             let _ = std::fs::remove_file(&temporary);
-            io(source)
+            io_error(source)
         })
     }
 
     fn to_text(&self, passphrase: Option<&SecretBytes>) -> Result<Zeroizing<String>, IdentityError> {
         let der = self.key.to_pkcs8_der().map_err(|_| IdentityError::Key)?;
         let (label, der) = match passphrase {
-            Some(typed) => (
+            Some(entered_passphrase) => (
                 passphrase::LABEL,
-                passphrase::lock(&der, typed).ok_or(IdentityError::Key)?,
+                passphrase::encrypt_key(&der, entered_passphrase).ok_or(IdentityError::Key)?,
             ),
             None => (PEM_LABEL, der),
         };
@@ -455,19 +464,19 @@ impl Identity {
         self.key.verifying_key()
     }
 
-    /// Returns the client key, which is the SHA-256 hash of the public key.
+    /// Returns the SHA-256 hash of the public key. The protocol calls this hash the client key.
     #[must_use]
     pub fn fingerprint(&self) -> &Hash {
         &self.fingerprint
     }
 
-    /// Signs SHA-256 of `message`.
+    /// Signs the SHA-256 hash of `message` with the identity's P-256 key.
     ///
     /// # Errors
     /// [`SignError`] if the library fails.
     pub fn sign(&self, message: &[u8]) -> Result<P256Signature, SignError> {
         #[cfg(feature = "simulation")]
-        if crate::simulation::is_on() {
+        if crate::simulation::is_active() {
             return Ok(self.key.sign(message));
         }
         self.signer.sign(message)
@@ -509,7 +518,7 @@ mod tests {
         Identity::generate("spiffe://acme/billing-bot", &mut rand::rng()).unwrap()
     }
 
-    fn saved() -> (tempfile::TempDir, PathBuf, Identity) {
+    fn saved_identity() -> (tempfile::TempDir, PathBuf, Identity) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bot.identity");
         let identity = identity();
@@ -517,7 +526,7 @@ mod tests {
         (folder, path, identity)
     }
 
-    fn change(path: &Path, from: &str, to: &str) {
+    fn replace_in_file(path: &Path, from: &str, to: &str) {
         let text = std::fs::read_to_string(path).unwrap();
         assert!(text.contains(from), "{from}");
         std::fs::write(path, text.replace(from, to)).unwrap();
@@ -525,18 +534,18 @@ mod tests {
 
     #[test]
     fn an_identity_survives_its_file() {
-        let (_folder, path, identity) = saved();
-        let again = Identity::load(&path).unwrap();
-        assert_eq!(again.principal(), identity.principal());
-        assert_eq!(again.name(), "spiffe://acme/billing-bot");
-        assert_eq!(again.spki(), identity.spki());
-        assert!(again.client_secret.ct_eq(&identity.client_secret));
+        let (_folder, path, identity) = saved_identity();
+        let loaded = Identity::load(&path).unwrap();
+        assert_eq!(loaded.principal(), identity.principal());
+        assert_eq!(loaded.name(), "spiffe://acme/billing-bot");
+        assert_eq!(loaded.spki(), identity.spki());
+        assert!(loaded.client_secret.ct_eq(&identity.client_secret));
         assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
     }
 
     #[test]
     fn a_file_is_taken_as_services_get_it_and_from_a_pipe() {
-        let (_folder, path, identity) = saved();
+        let (_folder, path, identity) = saved_identity();
         for mode in [0o400, 0o440, 0o640] {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
             assert_eq!(
@@ -557,7 +566,7 @@ mod tests {
 
     #[test]
     fn a_file_that_others_may_read_is_refused_with_the_remedy() {
-        let (_folder, path, _) = saved();
+        let (_folder, path, _) = saved_identity();
         for mode in [0o644, 0o604, 0o620, 0o610, 0o601] {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
             let error = Identity::load(&path).unwrap_err();
@@ -569,7 +578,7 @@ mod tests {
 
     #[test]
     fn a_file_is_never_overwritten_unless_asked() {
-        let (_folder, path, first) = saved();
+        let (_folder, path, first) = saved_identity();
         let second = identity();
         assert!(matches!(
             second.save(&path, Overwrite::Never),
@@ -587,10 +596,10 @@ mod tests {
 
     #[test]
     fn neither_debug_nor_errors_show_the_key() {
-        let (_folder, path, identity) = saved();
+        let (_folder, path, identity) = saved_identity();
         let secret = hex::encode(identity.client_secret.expose());
         assert!(!format!("{identity:?}").contains(&secret));
-        change(&path, &secret, &format!("{secret}00"));
+        replace_in_file(&path, &secret, &format!("{secret}00"));
         let error = Identity::load(&path).unwrap_err();
         assert!(matches!(
             error,
@@ -604,8 +613,8 @@ mod tests {
 
     #[test]
     fn a_file_of_another_version_is_refused() {
-        let (_folder, path, _) = saved();
-        change(&path, "version = 1", "version = 2");
+        let (_folder, path, _) = saved_identity();
+        replace_in_file(&path, "version = 1", "version = 2");
         assert!(matches!(
             Identity::load(&path),
             Err(IdentityError::Version { found: 2, .. })
@@ -614,17 +623,17 @@ mod tests {
 
     #[test]
     fn an_unknown_key_and_a_missing_one_are_refused() {
-        let (_folder, path, _) = saved();
-        change(&path, "version = 1", "version = 1\nadmin = true");
+        let (_folder, path, _) = saved_identity();
+        replace_in_file(&path, "version = 1", "version = 1\nadmin = true");
         assert!(matches!(Identity::load(&path), Err(IdentityError::Form { .. })));
-        change(&path, "admin = true\n", "");
-        change(&path, "name = \"spiffe://acme/billing-bot\"\n", "");
+        replace_in_file(&path, "admin = true\n", "");
+        replace_in_file(&path, "name = \"spiffe://acme/billing-bot\"\n", "");
         assert!(matches!(Identity::load(&path), Err(IdentityError::Form { .. })));
     }
 
     #[test]
     fn a_file_that_is_too_large_is_refused_before_it_is_read() {
-        let (_folder, path, _) = saved();
+        let (_folder, path, _) = saved_identity();
         OpenOptions::new()
             .write(true)
             .open(&path)

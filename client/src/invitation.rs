@@ -48,7 +48,8 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// Creates an invitation to the cluster at `endpoint` for a principal of this name. An operator has to register it.
+    /// Creates an invitation to the cluster at `endpoint` for a principal called `name`. An operator must then register
+    /// it.
     ///
     /// # Errors
     /// [`Code::BadPath`] if the name is not a SPIFFE ID.
@@ -112,10 +113,10 @@ impl Invitation {
     /// # Errors
     /// [`BadInvitation`].
     pub fn parse(text: &str) -> Result<Self, BadInvitation> {
-        Self::read(text).ok_or(BadInvitation)
+        Self::decode(text).ok_or(BadInvitation)
     }
 
-    fn read(text: &str) -> Option<Self> {
+    fn decode(text: &str) -> Option<Self> {
         let bytes = URL_SAFE_NO_PAD.decode(text.trim().strip_prefix(PREFIX)?).ok()?;
         let bytes = Zeroizing::new(bytes);
         let (version, rest) = bytes.split_first()?;
@@ -131,7 +132,7 @@ impl Invitation {
         let name = SpiffeId::parse(name).ok()?;
         Some(Self {
             endpoint: Endpoint::parse(&endpoint).ok().filter(|_| *version == VERSION)?,
-            identity: Identity::invited(PrincipalId(*id), name, key)?,
+            identity: Identity::from_invitation(PrincipalId(*id), name, key)?,
         })
     }
 
@@ -171,19 +172,22 @@ mod tests {
     fn an_invitation_is_one_word_that_holds_all_that_a_machine_needs() {
         let address = format!("symbolon://10.0.0.1:7601,[fd12::1]:7601?genesis={}", "ab".repeat(32));
         let endpoint = Endpoint::parse(&address).unwrap();
-        let made = Invitation::new(endpoint.clone(), "spiffe://acme/server/web-1", &mut rand::rng()).unwrap();
-        let text = made.to_text();
+        let original = Invitation::new(endpoint.clone(), "spiffe://acme/server/web-1", &mut rand::rng()).unwrap();
+        let text = original.to_text();
         assert!(
             text.len() < 260 && !text.contains(char::is_whitespace),
             "{}",
             text.len()
         );
-        let read = Invitation::parse(&format!("{}\n", text.as_str())).unwrap();
-        assert_eq!((read.principal(), read.name()), (made.principal(), made.name()));
-        assert_eq!((read.spki(), read.endpoint()), (made.spki(), &endpoint));
-        for cut in [0, 5, 20, text.len() - 30] {
-            assert!(Invitation::parse(&text[..cut]).is_err(), "{cut}");
+        let parsed = Invitation::parse(&format!("{}\n", text.as_str())).unwrap();
+        assert_eq!(
+            (parsed.principal(), parsed.name()),
+            (original.principal(), original.name())
+        );
+        assert_eq!((parsed.spki(), parsed.endpoint()), (original.spki(), &endpoint));
+        for length in [0, 5, 20, text.len() - 30] {
+            assert!(Invitation::parse(&text[..length]).is_err(), "{length}");
         }
-        assert!(!format!("{made:?}").contains(&text[5..40]));
+        assert!(!format!("{original:?}").contains(&text[5..40]));
     }
 }

@@ -21,7 +21,7 @@
 //! # }
 //! ```
 //!
-//! Read in this order: [`Client`], then `read.rs` and `write.rs`.
+//! Start reading at [`Client`], then continue with `read/mod.rs` and `write.rs`.
 #![forbid(unsafe_code)]
 
 pub mod audit;

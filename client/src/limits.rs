@@ -1,4 +1,4 @@
-//! Every limit of the client, with its reason.
+//! The client's limits, timeouts and delays, each with the reason for its value.
 
 use std::time::Duration;
 
@@ -8,13 +8,15 @@ pub const HOSTS_MAX: usize = 16;
 /// The maximum size of an identity file, in bytes. A PKCS#8 key, two ids and a name take about 700.
 pub const IDENTITY_FILE_BYTES_MAX: usize = 16 * 1024;
 
-/// How long the client waits for the log time of the remaining nodes once t nodes agree on it.
+/// How long the client waits for the remaining nodes to answer, once t nodes agree on the log time.
 pub const OTHERS_WITHIN: Duration = Duration::from_millis(250);
 
-/// The largest difference, in ms, at which log times count as equal. Nodes answer from states of about the same moment.
+/// The largest difference, in ms, at which the log times of two nodes count as equal. Nodes answer at about the same
+/// moment, but not exactly.
 pub const TIMES_APART_MS_MAX: u64 = 10_000;
 
-/// How long nodes may take to reach the highest state index shown before a read fails (docs/specs/release.md).
+/// How long a read waits for lagging nodes to reach the highest state index that any node has reported, before it fails
+/// (docs/specs/release.md).
 pub const FRESH_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long the client repeats a read while nodes do not agree: after the loss of a region, the others need some seconds to
@@ -25,10 +27,10 @@ pub const LEADERLESS_WITHIN: Duration = Duration::from_secs(8);
 pub(crate) const BOOTING_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a node counts as starting after it has reported that it is.
-pub(crate) const BOOTING_FOR: Duration = Duration::from_secs(1);
+pub(crate) const BOOTING_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The number of attempts at a write after version conflicts, before the caller gets the conflict. With this many, 16
-/// writers that always collide almost certainly succeed.
+/// The number of times a write is attempted before a version conflict is returned to the caller. With this many
+/// attempts, 16 writers that always collide almost certainly succeed.
 pub const CONFLICT_ATTEMPTS: u32 = 16;
 
 /// The maximum number of new sealing sessions for one write. Only in a race does the cluster reject a session that it
@@ -43,23 +45,23 @@ pub const SESSION_USED_WITHIN: Duration = Duration::from_secs(50 * 60);
 /// connection, and the same bytes may go to a second node meanwhile.
 pub const COMMANDS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The size in bytes above which a command counts as large. Smaller ones are no burden, even on every stream of a
-/// connection.
+/// The size in bytes above which a command counts as large. Smaller commands need no limit, even if every stream of a
+/// connection carries one.
 pub const COMMAND_LARGE_FROM: usize = 64 * 1024;
 
-/// Delay before a large command goes to one more node: its size alone takes a while, and each further copy that is
-/// proposed adds an entry to the log.
+/// The delay before a large command is also sent to an additional node. It is long because the transfer alone takes a
+/// while, and each further copy that is proposed adds an entry to the log.
 pub const LARGE_SPARE_DELAY: Duration = Duration::from_secs(3);
 
-/// How long one node may take with a large command.
+/// The time limit for one node's answer to a large command.
 pub const LARGE_WITHIN: Duration = Duration::from_secs(15);
 
 /// The maximum number of paths whose secret id and latest version are cached. Above it, the paths that are not in use
 /// are evicted.
 pub const PATHS_KNOWN_MAX: usize = 65_536;
 
-/// The number of verified group signatures that are cached for one connection: enough for the groups that are answered
-/// at one time.
+/// The number of verified signatures over reply groups (batches of replies that a node signs together) that are cached
+/// for one connection. It is enough for all groups that are in flight at one time.
 pub const GROUPS_KNOWN_MAX: usize = 64;
 
 /// The maximum length of a node's text in an error message, in bytes. Longer text is truncated, because it goes to a
@@ -72,18 +74,20 @@ pub const NODE_LINES_MAX: usize = 32;
 /// Delay before a failed connection is tried again, so that the client does not dial in a loop.
 pub const REDIAL_AFTER: Duration = Duration::from_millis(250);
 
-/// How long after a request a node may send nothing at all before the client may ask another node. If the request was
-/// abandoned, the client then drops the connection. A live node acknowledges within a round trip.
+/// How long a node may send no packets at all after a request, before the client considers it down and may ask another
+/// node. If the request was abandoned, the client then drops the connection. A live node acknowledges within a round
+/// trip.
 pub const SILENT_FOR: Duration = Duration::from_millis(250);
 
-/// How long a failed node is asked last.
+/// How long a node stays last in the order of nodes to ask, after a request to it has failed.
 pub const ASKED_LAST_FOR: Duration = Duration::from_secs(1);
 
 /// The longest delay before an additional node is asked, however long answers usually take. If nothing makes progress,
 /// one more request costs nothing.
 pub const SPARE_DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// Pause between rounds of a write that no node accepts, doubled up to [`RETRY_PAUSE_MAX`]: an election takes a second.
+/// The initial pause before a write that no node has accepted is retried. It doubles up to [`RETRY_PAUSE_MAX`], because
+/// a leader election takes a second.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The longest pause between rounds of a write that no node accepts.
@@ -93,10 +97,11 @@ pub const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// most a quarter of the write's time limit is reserved.
 pub const TOLD_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long reporting a divergence to the nodes may take.
+/// The time limit for reporting to the nodes that two of them show different log histories.
 pub const REPORT_WITHIN: Duration = Duration::from_secs(1);
 
-/// How long a certificate is valid before and after now: clocks differ, and each connection gets a new certificate.
+/// How long the client's TLS certificate is valid before and after its creation. The margin allows for clock skew; each
+/// connection gets a new certificate.
 pub const CERTIFICATE_SPAN: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Maximum size of a file of an exported audit log; a log of 10 million decisions has about 5 GB.
@@ -108,14 +113,15 @@ const _: () = assert!(symbolon_wire::limits::COMMAND_BYTES_MAX < COMMANDS_BYTES_
 /// How long the client waits for one node's statement about an anchor; the other nodes may be enough.
 pub const ANCHOR_WITHIN: Duration = Duration::from_secs(2);
 
-/// How often nodes are asked for an anchor on which t agree, before a log is verified without one.
+/// The number of times the client asks for an anchor on which t nodes agree, before it verifies an audit log without
+/// one.
 pub const ANCHOR_ATTEMPTS: u32 = 3;
 
 /// Pause before the client asks again whether a log has been cosigned and anchored.
 pub const PROOF_PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a record may take to reach the disk before its node is said to have dropped it: with `audit = "buffered"`
-/// it may be written after the answer.
+/// How long the client waits for an audit entry to reach a node's disk before it concludes that the node has dropped
+/// the entry. With `audit = "buffered"`, the entry may be written after the answer.
 pub const DURABLE_WITHIN: Duration = Duration::from_secs(3);
 
 /// The maximum number of proofs in one file: more than any cluster has nodes.
@@ -125,27 +131,28 @@ pub const PROOFS_MAX: usize = 64;
 /// below a node's limit for one client.
 pub const BATCH_IN_FLIGHT: usize = 64;
 
-/// How long a node is asked to wait for changes before it answers that there are none.
+/// How long a node may hold a watch request while it waits for changes, before it answers that there are none.
 pub const WATCH_WAIT: Duration = Duration::from_secs(20);
 
 /// The delay before a node whose watch request failed is asked again.
 pub const WATCH_REST: Duration = Duration::from_millis(500);
 
-/// The delay before nodes that disagree on an entry are asked again. Permissions may have changed between their
+/// The delay before a watch asks again when nodes disagree on an entry. Permissions may have changed between their
 /// answers.
 pub const WATCH_DOUBT: Duration = Duration::from_secs(1);
 
-/// A watch fails when t nodes have agreed on nothing for this long, not even that nothing changed. It can continue
-/// after that.
+/// The time after which a watch fails if t nodes have not agreed on anything, not even that nothing changed. The caller
+/// can continue the watch afterwards.
 pub const WATCH_STALLED_AFTER: Duration = Duration::from_secs(40);
 
-/// The maximum number of unconfirmed changes from one node. Above it, the client asks that node for no more.
+/// The maximum number of unconfirmed changes that a watch buffers from one node. Above it, the client stops asking that
+/// node for more.
 pub const WATCH_BACKLOG_MAX: usize = 1024;
 
 const _: () = assert!(WATCH_WAIT.as_millis() <= symbolon_wire::limits::WATCH_WAIT_MS_MAX as u128);
 const _: () = assert!(WATCH_WAIT.as_millis() * 3 / 2 < WATCH_STALLED_AFTER.as_millis());
 
-/// A job's connection is replaced this long before its token expires.
+/// How long before a job's OIDC token expires the client replaces the job's connection.
 pub(crate) const LOGIN_RENEWAL_MARGIN: Duration = Duration::from_secs(45);
 /// The minimum time for which a job's connection is used, because an OIDC issuer may give out tokens that expire soon.
 pub(crate) const LOGIN_LIFETIME_MIN: Duration = Duration::from_secs(5);

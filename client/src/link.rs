@@ -19,13 +19,13 @@ pub(crate) enum Link {
 /// The reason why a request got no answer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoAnswer {
-    /// Nothing was sent.
+    /// The request was not sent.
     #[error("{0}")]
     NotSent(String),
     /// The connection was lost, and the request may have arrived.
     #[error("{0}")]
     Lost(String),
-    /// The answer has more than this many bytes.
+    /// The answer exceeds the size limit, which is given in bytes.
     #[error("an answer of more than {0} bytes")]
     TooLong(usize),
 }
@@ -37,26 +37,26 @@ pub(crate) struct UnverifiedLink {
     pub(crate) hello: v1::Hello,
 }
 
-/// Connects to node `index` at `host` as `identity`. `expected` is the identity key that must have issued the node's
-/// certificate; without it any node may answer, as index 0.
+/// Connects to node `index` at `host` as `identity`. `expected_key` is the identity key that must have issued the
+/// node's certificate. To accept any node, pass `None` and index 0.
 pub(crate) async fn connect(
     dialer: &Dialer,
     host: &str,
     index: u16,
     identity: &Identity,
-    expected: Option<VerifyingKey>,
-    within: Duration,
+    expected_key: Option<VerifyingKey>,
+    timeout: Duration,
 ) -> Result<UnverifiedLink, DialError> {
     #[cfg(feature = "simulation")]
-    if let Some(linking) = crate::simulation::connect(host, identity.fingerprint(), within) {
-        return linking.await;
+    if let Some(connecting) = crate::simulation::connect(host, identity.fingerprint(), timeout) {
+        return connecting.await;
     }
     let name = server_name(index);
-    let connected = dialer.connect(host, &name, identity, expected, within).await?;
+    let unverified = dialer.connect(host, &name, identity, expected_key, timeout).await?;
     Ok(UnverifiedLink {
-        link: Link::Quic(connected.connection),
-        tls_key: connected.tls_key,
-        hello: connected.hello,
+        link: Link::Quic(unverified.connection),
+        tls_key: unverified.tls_key,
+        hello: unverified.hello,
     })
 }
 
@@ -67,11 +67,11 @@ impl Link {
             Self::Quic(connection) => {
                 let answer = symbolon_quic::exchange(connection, request, bytes_max).await;
                 answer.map_err(|error| match error {
-                    symbolon_quic::NoAnswer::NotSent(_) => NoAnswer::NotSent(error.to_string()),
-                    symbolon_quic::NoAnswer::Sending(_) | symbolon_quic::NoAnswer::Waiting(_) => {
+                    symbolon_quic::ExchangeError::NotSent(_) => NoAnswer::NotSent(error.to_string()),
+                    symbolon_quic::ExchangeError::SendFailed(_) | symbolon_quic::ExchangeError::ReceiveFailed(_) => {
                         NoAnswer::Lost(error.to_string())
                     }
-                    symbolon_quic::NoAnswer::TooLong(bytes) => NoAnswer::TooLong(bytes),
+                    symbolon_quic::ExchangeError::TooLong(bytes) => NoAnswer::TooLong(bytes),
                 })
             }
             #[cfg(feature = "simulation")]
@@ -106,7 +106,7 @@ impl Link {
     }
 
     /// Returns the number of datagrams received, which rises with every sign of life.
-    pub(crate) fn received(&self) -> u64 {
+    pub(crate) fn datagrams_received(&self) -> u64 {
         match self {
             Self::Quic(connection) => connection.stats().udp_rx.datagrams,
             #[cfg(feature = "simulation")]

@@ -4,9 +4,9 @@
 use crate::client::Client;
 use crate::error::Error;
 use crate::limits::CONFLICT_ATTEMPTS;
-use crate::resolve::{Intent, Resolved};
+use crate::resolve::{Intent, ResolvedSecret};
 use crate::submit::Submitted;
-use crate::write::pause;
+use crate::write::back_off;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use symbolon_wire::path::Path;
@@ -22,17 +22,18 @@ pub struct MetadataChange {
     pub remove: BTreeSet<String>,
     /// Whether to remove all other entries.
     pub replace: bool,
-    /// How many versions to keep; older ones are destroyed. 0: as many as possible.
+    /// The number of versions of the secret to keep, or 0 for as many as possible. Older versions are destroyed.
     pub max_versions: Option<u64>,
-    /// Whether writes must name the version that they follow.
+    /// Whether writes to the secret must use check-and-set, that is, name the version that they replace.
     pub cas_required: Option<bool>,
-    /// The version of the metadata that this change follows: applied only if that is still the latest (0: only if
-    /// nothing was ever set). `None`: the latest version.
+    /// The expected current version of the metadata, for check-and-set. The change is applied only if this version is
+    /// still the latest; 0 means that no metadata was ever set. With `None`, the change applies to the latest version.
     pub cas: Option<u64>,
 }
 
 impl Client {
-    /// Changes the metadata or settings of the secret at `path`. The answer's version is that of the metadata.
+    /// Changes the metadata or settings of the secret at `path`. The version in the result is the new version of the
+    /// metadata.
     ///
     /// # Errors
     /// [`Code::BadPath`]; the recorded refusal: [`Code::NotFound`] if there is no secret, [`Code::Conflict`] with
@@ -45,13 +46,17 @@ impl Client {
         loop {
             attempt += 1;
             let resolved = self.inner().resolve(&path, Intent::WriteMetadata).await?;
-            if resolved.known.latest == 0 {
+            if resolved.path.latest == 0 {
                 return Err(Error::new(Code::NotFound, format!("there is no secret at {path}")));
             }
-            let message = message(&path, &resolved, change);
-            match self.inner().command(&operation, Payload::Metadata(message)).await {
+            let message = set_metadata_message(&path, &resolved, change);
+            match self
+                .inner()
+                .sign_and_submit(&operation, Payload::Metadata(message))
+                .await
+            {
                 Err(error) if error.code == Code::Conflict && change.cas.is_none() && attempt < CONFLICT_ATTEMPTS => {
-                    pause(attempt).await;
+                    back_off(attempt).await;
                 }
                 result => return result,
             }
@@ -59,7 +64,7 @@ impl Client {
     }
 }
 
-fn message(path: &Path, resolved: &Resolved, change: &MetadataChange) -> v1::SetMetadata {
+fn set_metadata_message(path: &Path, resolved: &ResolvedSecret, change: &MetadataChange) -> v1::SetMetadata {
     let entries = change.set.iter().map(|(key, text)| v1::MetadataEntry {
         key: key.clone(),
         text: text.clone(),
@@ -70,9 +75,9 @@ fn message(path: &Path, resolved: &Resolved, change: &MetadataChange) -> v1::Set
     };
     let changes_settings = change.max_versions.is_some() || change.cas_required.is_some();
     v1::SetMetadata {
-        tenant: Bytes::copy_from_slice(resolved.known.tenant.bytes()),
+        tenant: Bytes::copy_from_slice(resolved.path.tenant.bytes()),
         path: path.as_str().to_owned(),
-        secret: Bytes::copy_from_slice(resolved.known.secret.bytes()),
+        secret: Bytes::copy_from_slice(resolved.path.secret.bytes()),
         previous: change.cas.unwrap_or(resolved.metadata_version),
         replace: change.replace,
         set: entries.collect(),
@@ -87,9 +92,9 @@ mod tests {
     use crate::resolve::ResolvedPath;
     use symbolon_wire::ids::{SecretId, TenantId};
 
-    fn found() -> Resolved {
-        Resolved {
-            known: ResolvedPath {
+    fn resolved_secret() -> ResolvedSecret {
+        ResolvedSecret {
+            path: ResolvedPath {
                 tenant: TenantId([1; 16]),
                 secret: SecretId([2; 16]),
                 latest: 3,
@@ -105,25 +110,25 @@ mod tests {
     #[test]
     fn a_setting_that_is_not_named_stays_as_it_is() {
         let path = Path::parse("a/b").unwrap();
-        let message_for = |change: MetadataChange| message(&path, &found(), &change);
-        let changed = message_for(MetadataChange {
+        let message_for = |change: MetadataChange| set_metadata_message(&path, &resolved_secret(), &change);
+        let with_settings = message_for(MetadataChange {
             max_versions: Some(9),
             ..MetadataChange::default()
         });
         let (max_versions, cas_required) = (9, true);
         assert_eq!(
-            changed.settings,
+            with_settings.settings,
             Some(v1::SecretSettings {
                 max_versions,
                 cas_required
             })
         );
-        assert_eq!(changed.previous, 7, "it follows what was found");
-        let stated = message_for(MetadataChange {
+        assert_eq!(with_settings.previous, 7, "it follows what was found");
+        let with_cas = message_for(MetadataChange {
             set: [("owner".to_owned(), "billing".to_owned())].into(),
             cas: Some(4),
             ..MetadataChange::default()
         });
-        assert_eq!((stated.previous, stated.settings), (4, None));
+        assert_eq!((with_cas.previous, with_cas.settings), (4, None));
     }
 }

@@ -7,7 +7,7 @@ use crate::error::{Error, Misdeed};
 use crate::hello::{self, BadHello, Boot};
 use crate::identity::Identity;
 use crate::limits::{
-    ASKED_LAST_FOR, BOOTING_FOR, LOGIN_LIFETIME_MAX, LOGIN_LIFETIME_MIN, LOGIN_RENEWAL_MARGIN, LOGIN_TIMEOUT,
+    ASKED_LAST_FOR, BOOTING_GRACE_PERIOD, LOGIN_LIFETIME_MAX, LOGIN_LIFETIME_MIN, LOGIN_RENEWAL_MARGIN, LOGIN_TIMEOUT,
     REDIAL_AFTER, SILENT_FOR,
 };
 use crate::link::{self, Link, NoAnswer};
@@ -38,7 +38,7 @@ pub(crate) enum Failure {
         /// The index of the state on which the node decided, or 0 if it did not say.
         state_index: u64,
     },
-    /// Nothing was sent.
+    /// The request was not sent.
     NotSent(Error),
     /// The request was sent, but no complete answer came: it may have had an effect.
     Unanswered(Error),
@@ -68,9 +68,9 @@ impl Failure {
 pub(crate) struct NodeConnection {
     link: Link,
     pub(crate) boot: Boot,
-    pub(crate) groups: VerifiedGroupCache,
+    pub(crate) verified_groups: VerifiedGroupCache,
     /// The time until which a job's login is valid on this connection.
-    until: Option<Instant>,
+    login_valid_until: Option<Instant>,
     /// Whether a task is checking that the other end is still there.
     is_being_probed: AtomicBool,
 }
@@ -78,20 +78,20 @@ pub(crate) struct NodeConnection {
 impl NodeConnection {
     /// Returns whether a request can be sent on this connection.
     fn is_usable(&self) -> bool {
-        self.link.is_open() && self.until.is_none_or(|until| Instant::now() < until)
+        self.link.is_open() && self.login_valid_until.is_none_or(|deadline| Instant::now() < deadline)
     }
 
     /// Returns the number of datagrams received so far. Any datagram is a sign of life.
-    fn received(&self) -> u64 {
-        self.link.received()
+    fn datagrams_received(&self) -> u64 {
+        self.link.datagrams_received()
     }
 }
 
 /// A snapshot of a connection's activity just before a request, which later shows whether the node has been silent.
 pub(crate) struct ActivitySnapshot {
     /// The connection, or `None` if there was none.
-    live: Option<Arc<NodeConnection>>,
-    received: u64,
+    connection: Option<Arc<NodeConnection>>,
+    datagrams_received: u64,
     rtt: Duration,
 }
 
@@ -106,7 +106,7 @@ impl ActivitySnapshot {
 pub(crate) struct NodeAnswer {
     pub(crate) answer: Answer,
     pub(crate) fragment: Option<ReleasedFragment>,
-    pub(crate) live: Arc<NodeConnection>,
+    pub(crate) connection: Arc<NodeConnection>,
 }
 
 /// The state that a client's connections to all nodes share.
@@ -119,8 +119,8 @@ pub(crate) struct SharedContext {
     pub(crate) dialer: Dialer,
     pub(crate) options: Options,
     /// Hosts to try when the roster's address of a node fails.
-    pub(crate) fallback: Vec<String>,
-    pub(crate) started: Instant,
+    pub(crate) fallback_hosts: Vec<String>,
+    pub(crate) started_at: Instant,
     /// The identity under which a node most recently accepted this job's login.
     pub(crate) login: Mutex<Option<v1::LoginReply>>,
     /// Whether a node has shown a different roster than `roster`.
@@ -132,17 +132,17 @@ pub(crate) struct Node {
     pub(crate) index: u16,
     member: roster::Node,
     net: Arc<SharedContext>,
-    live: RwLock<Option<Arc<NodeConnection>>>,
-    reconnecting: AtomicBool,
+    connection: RwLock<Option<Arc<NodeConnection>>>,
+    is_reconnecting: AtomicBool,
     /// The lock that is held while connecting. It holds the last failure, so that tasks that waited do not reconnect
     /// immediately.
-    dialling: tokio::sync::Mutex<Option<(Instant, Error)>>,
+    connect_lock: tokio::sync::Mutex<Option<(Instant, Error)>>,
     highest_boot_seen: AtomicU64,
     /// The time at which the node last reported that it is still starting.
     booting_reported_at: Mutex<Option<Instant>>,
     /// The address at which other nodes reach this node, if it is not the one in the roster.
     moved_address: Mutex<Option<String>>,
-    pace: LatencyEstimate,
+    latency: LatencyEstimate,
 }
 
 impl Node {
@@ -151,22 +151,22 @@ impl Node {
             index: member.index,
             member,
             net,
-            live: RwLock::new(None),
-            reconnecting: AtomicBool::new(false),
-            dialling: tokio::sync::Mutex::new(None),
+            connection: RwLock::new(None),
+            is_reconnecting: AtomicBool::new(false),
+            connect_lock: tokio::sync::Mutex::new(None),
             highest_boot_seen: AtomicU64::new(0),
             booting_reported_at: Mutex::new(None),
             moved_address: Mutex::new(None),
-            pace: LatencyEstimate::default(),
+            latency: LatencyEstimate::default(),
         })
     }
 
-    /// Connects if necessary, sends `request` and reads the answer, all within `within`.
-    pub(crate) async fn request(self: &Arc<Self>, request: Bytes, within: Duration) -> Result<NodeAnswer, Failure> {
-        let within = self.net.options.within(within);
-        let deadline = Instant::now() + within;
-        match self.request_once(request.clone(), within, deadline).await {
-            Err(failure) if self.is_login_invalidated(&failure) => self.request_once(request, within, deadline).await,
+    /// Connects if necessary, sends `request` and reads the answer, all within `timeout`.
+    pub(crate) async fn request(self: &Arc<Self>, request: Bytes, timeout: Duration) -> Result<NodeAnswer, Failure> {
+        let timeout = self.net.options.limit_to_deadline(timeout);
+        let deadline = Instant::now() + timeout;
+        match self.request_once(request.clone(), timeout, deadline).await {
+            Err(failure) if self.is_login_invalidated(&failure) => self.request_once(request, timeout, deadline).await,
             result => result,
         }
     }
@@ -174,34 +174,34 @@ impl Node {
     async fn request_once(
         self: &Arc<Self>,
         request: Bytes,
-        within: Duration,
+        timeout: Duration,
         deadline: Instant,
     ) -> Result<NodeAnswer, Failure> {
-        let connected = match within.is_zero() {
+        let connect_result = match timeout.is_zero() {
             // A request that is sent too late for an answer could have an effect that the caller never learns of.
-            true => Err(self.connect_timeout_error(within)),
-            false => tokio::time::timeout_at(deadline, self.live())
+            true => Err(self.connect_timeout_error(timeout)),
+            false => tokio::time::timeout_at(deadline, self.get_or_connect())
                 .await
-                .unwrap_or_else(|_| Err(self.connect_timeout_error(within))),
+                .unwrap_or_else(|_| Err(self.connect_timeout_error(timeout))),
         };
-        let live = connected.map_err(|error| {
-            self.pace.failed(self.net.started);
+        let connection = connect_result.map_err(|error| {
+            self.latency.record_failure(self.net.started_at);
             Failure::NotSent(error)
         })?;
-        let timer = RequestTimer::new(self.clone(), live.clone());
-        let outcome = tokio::time::timeout_at(deadline, self.exchange(&live, request)).await;
+        let timer = RequestTimer::new(self.clone(), connection.clone());
+        let outcome = tokio::time::timeout_at(deadline, self.exchange(&connection, request)).await;
         match outcome {
             Ok(Ok((response, fragment))) => {
-                timer.answered();
-                self.classify_response(response, fragment, live)
+                timer.record_answer();
+                self.classify_response(response, fragment, connection)
             }
             Ok(Err(failure)) => {
-                timer.failed();
+                timer.record_failure();
                 Err(failure)
             }
             Err(_) => {
-                timer.failed();
-                let message = format!("node {} does not answer within {} ms", self.index, within.as_millis());
+                timer.record_failure();
+                let message = format!("node {} does not answer within {} ms", self.index, timeout.as_millis());
                 Err(Failure::Unanswered(Error::new(Code::Timeout, message)))
             }
         }
@@ -209,30 +209,30 @@ impl Node {
 
     /// Sends a request like [`Self::request`], but one that the node answers only when something happens. The wait says
     /// nothing about the node's speed, so it is not measured.
-    pub(crate) async fn long_poll(self: &Arc<Self>, request: Bytes, within: Duration) -> Result<NodeAnswer, Failure> {
-        match self.long_poll_once(request.clone(), within).await {
-            Err(failure) if self.is_login_invalidated(&failure) => self.long_poll_once(request, within).await,
+    pub(crate) async fn long_poll(self: &Arc<Self>, request: Bytes, timeout: Duration) -> Result<NodeAnswer, Failure> {
+        match self.long_poll_once(request.clone(), timeout).await {
+            Err(failure) if self.is_login_invalidated(&failure) => self.long_poll_once(request, timeout).await,
             result => result,
         }
     }
 
-    async fn long_poll_once(self: &Arc<Self>, request: Bytes, within: Duration) -> Result<NodeAnswer, Failure> {
-        let within = self.net.options.within(within);
-        let deadline = Instant::now() + within;
-        let connect_within = within.min(self.net.options.connect_timeout);
-        let live = match tokio::time::timeout(connect_within, self.live()).await {
+    async fn long_poll_once(self: &Arc<Self>, request: Bytes, timeout: Duration) -> Result<NodeAnswer, Failure> {
+        let timeout = self.net.options.limit_to_deadline(timeout);
+        let deadline = Instant::now() + timeout;
+        let connect_timeout = timeout.min(self.net.options.connect_timeout);
+        let connection = match tokio::time::timeout(connect_timeout, self.get_or_connect()).await {
             Ok(connected) => connected.map_err(Failure::NotSent)?,
-            Err(_) => return Err(Failure::NotSent(self.connect_timeout_error(connect_within))),
+            Err(_) => return Err(Failure::NotSent(self.connect_timeout_error(connect_timeout))),
         };
-        match tokio::time::timeout_at(deadline, self.exchange(&live, request)).await {
-            Ok(Ok((response, fragment))) => self.classify_response(response, fragment, live),
+        match tokio::time::timeout_at(deadline, self.exchange(&connection, request)).await {
+            Ok(Ok((response, fragment))) => self.classify_response(response, fragment, connection),
             Ok(Err(failure)) => {
-                self.forget(&live);
+                self.discard_connection(&connection);
                 Err(failure)
             }
             Err(_) => {
-                self.forget(&live);
-                let message = format!("node {} does not answer within {} ms", self.index, within.as_millis());
+                self.discard_connection(&connection);
+                let message = format!("node {} does not answer within {} ms", self.index, timeout.as_millis());
                 Err(Failure::Unanswered(Error::new(Code::Timeout, message)))
             }
         }
@@ -245,8 +245,8 @@ impl Node {
         is_unknown_key && self.net.identity.tokens().is_some()
     }
 
-    fn connect_timeout_error(&self, within: Duration) -> Error {
-        let message = match within.as_millis() {
+    fn connect_timeout_error(&self, timeout: Duration) -> Error {
+        let message = match timeout.as_millis() {
             0 => format!("no time is left to ask node {}", self.index),
             ms => format!("no connection to node {} could be opened within {ms} ms", self.index),
         };
@@ -255,31 +255,31 @@ impl Node {
 
     async fn exchange(
         &self,
-        live: &NodeConnection,
+        connection: &NodeConnection,
         request: Bytes,
     ) -> Result<(v1::Response, Option<ReleasedFragment>), Failure> {
-        let lost = |cause: &dyn std::fmt::Display| {
+        let connection_lost = |cause: &dyn std::fmt::Display| {
             let message = format!("the connection to node {} was lost", self.index);
             Error::new(Code::Unreachable, message).because(cause.to_string())
         };
-        let result = live.link.exchange(request, RESPONSE_BYTES_MAX).await;
-        if result.is_err() && live.link.is_closed_for_roster_change() {
+        let result = connection.link.exchange(request, RESPONSE_BYTES_MAX).await;
+        if result.is_err() && connection.link.is_closed_for_roster_change() {
             self.net.roster_changed.store(true, Ordering::Release);
         }
         let frame = result.map_err(|error| match error {
-            NoAnswer::NotSent(_) => Failure::NotSent(lost(&error)),
-            NoAnswer::Lost(_) => Failure::Unanswered(lost(&error)),
+            NoAnswer::NotSent(_) => Failure::NotSent(connection_lost(&error)),
+            NoAnswer::Lost(_) => Failure::Unanswered(connection_lost(&error)),
             NoAnswer::TooLong(_) => Failure::AtFault(Error::at_fault(self.index, Misdeed::NotAnAnswer)),
         })?;
         decode_response(frame).map_err(|_| Failure::AtFault(Error::at_fault(self.index, Misdeed::NotAnAnswer)))
     }
 
-    /// Separates errors from answers.
+    /// Converts a response into a [`NodeAnswer`], or into a [`Failure`] if it is an error or is empty.
     fn classify_response(
         &self,
         response: v1::Response,
         fragment: Option<ReleasedFragment>,
-        live: Arc<NodeConnection>,
+        connection: Arc<NodeConnection>,
     ) -> Result<NodeAnswer, Failure> {
         match response.result {
             Some(Answer::Error(error)) => {
@@ -289,66 +289,74 @@ impl Node {
                     state_index,
                 };
                 if self.is_login_invalidated(&failure) {
-                    self.forget(&live);
+                    self.discard_connection(&connection);
                 }
                 if failure.error().code == Code::Booting {
                     *self.booting_reported_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
                 }
                 Err(failure)
             }
-            Some(answer) => Ok(NodeAnswer { answer, fragment, live }),
+            Some(answer) => Ok(NodeAnswer {
+                answer,
+                fragment,
+                connection,
+            }),
             None => Err(Failure::AtFault(Error::at_fault(self.index, Misdeed::NotAnAnswer))),
         }
     }
 
     /// Returns the open connection, or opens a new one.
-    pub(crate) async fn live(self: &Arc<Self>) -> Result<Arc<NodeConnection>, Error> {
-        if let Some(live) = self.current() {
-            return Ok(live);
+    pub(crate) async fn get_or_connect(self: &Arc<Self>) -> Result<Arc<NodeConnection>, Error> {
+        if let Some(connection) = self.usable_connection() {
+            return Ok(connection);
         }
         // This runs in its own task: if the caller gives up, the connection is still wanted.
         let node = self.clone();
-        let dialled = tokio::spawn(async move { node.dial_once().await }).await;
-        dialled.unwrap_or_else(|error| Err(Error::new(Code::Internal, format!("dialling was aborted: {error}"))))
+        let join_result = tokio::spawn(async move { node.dial_once().await }).await;
+        join_result.unwrap_or_else(|error| Err(Error::new(Code::Internal, format!("dialling was aborted: {error}"))))
     }
 
-    fn current(&self) -> Option<Arc<NodeConnection>> {
-        let live = self.live.read().unwrap_or_else(PoisonError::into_inner);
-        live.as_ref().filter(|live| live.is_usable()).cloned()
+    fn usable_connection(&self) -> Option<Arc<NodeConnection>> {
+        let slot = self.connection.read().unwrap_or_else(PoisonError::into_inner);
+        slot.as_ref().filter(|connection| connection.is_usable()).cloned()
     }
 
     /// Returns whether the node is still starting, and does not serve yet.
     pub(crate) fn is_booting(&self) -> bool {
         let booting_reported_at = *self.booting_reported_at.lock().unwrap_or_else(PoisonError::into_inner);
-        booting_reported_at.is_some_and(|reported_at| reported_at.elapsed() < BOOTING_FOR)
+        booting_reported_at.is_some_and(|reported_at| reported_at.elapsed() < BOOTING_GRACE_PERIOD)
     }
 
     /// Returns whether there is an open connection, as far as the client knows.
-    pub(crate) fn connected(&self) -> bool {
-        self.current().is_some()
+    pub(crate) fn is_connected(&self) -> bool {
+        self.usable_connection().is_some()
     }
 
-    /// Takes a connection out of use; requests on it may still finish.
-    fn forget(&self, live: &Arc<NodeConnection>) {
-        let mut slot = self.live.write().unwrap_or_else(PoisonError::into_inner);
-        if slot.as_ref().is_some_and(|current| Arc::ptr_eq(current, live)) {
+    /// Stops using a connection for new requests. Requests that are already running on it may still finish.
+    fn discard_connection(&self, connection: &Arc<NodeConnection>) {
+        let mut slot = self.connection.write().unwrap_or_else(PoisonError::into_inner);
+        if slot.as_ref().is_some_and(|current| Arc::ptr_eq(current, connection)) {
             *slot = None;
         }
     }
 
+    /// Opens a connection, one task at a time. Returns the previous error if the last attempt failed very recently.
     async fn dial_once(self: Arc<Self>) -> Result<Arc<NodeConnection>, Error> {
-        let mut last_failure = self.dialling.lock().await;
-        if let Some(live) = self.current() {
-            return Ok(live);
+        let mut last_failure = self.connect_lock.lock().await;
+        if let Some(connection) = self.usable_connection() {
+            return Ok(connection);
         }
-        if let Some((_, error)) = last_failure.as_ref().filter(|(when, _)| when.elapsed() < REDIAL_AFTER) {
+        if let Some((_, error)) = last_failure
+            .as_ref()
+            .filter(|(failed_at, _)| failed_at.elapsed() < REDIAL_AFTER)
+        {
             return Err(error.clone());
         }
         match self.dial().await {
-            Ok(live) => {
+            Ok(connection) => {
                 *last_failure = None;
-                *self.live.write().unwrap_or_else(PoisonError::into_inner) = Some(live.clone());
-                Ok(live)
+                *self.connection.write().unwrap_or_else(PoisonError::into_inner) = Some(connection.clone());
+                Ok(connection)
             }
             Err(error) => {
                 *last_failure = Some((Instant::now(), error.clone()));
@@ -357,15 +365,15 @@ impl Node {
         }
     }
 
-    /// Tries the roster's address first, then the hosts of the cluster's address that are not in the roster. The server
-    /// there must prove that it is this node.
+    /// Opens a connection to the node. Tries its address in the roster first, then the hosts of the cluster's address
+    /// that are not in the roster. The server must prove that it is this node.
     async fn dial(self: &Arc<Self>) -> Result<Arc<NodeConnection>, Error> {
         let mut roster_address_error = match self.dial_host(&self.member.address).await {
-            Ok(live) => return Ok(live),
+            Ok(connection) => return Ok(connection),
             Err(error) => error,
         };
         let is_in_roster = |host: &String| self.net.roster.nodes.iter().any(|node| node.address == *host);
-        let mut dialling = JoinSet::new();
+        let mut connect_tasks = JoinSet::new();
         let moved_address = self
             .moved_address
             .lock()
@@ -376,18 +384,18 @@ impl Node {
             |host: &String| roster_address_error.code == Code::NotTheNode && *host != self.member.address;
         let fallback = self
             .net
-            .fallback
+            .fallback_hosts
             .iter()
             .filter(|host| !is_in_roster(host) || may_be_swapped(host))
             .cloned();
         for host in fallback.chain(moved_address) {
             let node = self.clone();
-            dialling.spawn(async move { node.dial_host(&host).await });
+            connect_tasks.spawn(async move { node.dial_host(&host).await });
         }
-        while let Some(joined) = dialling.join_next().await {
-            match joined.unwrap_or_else(|aborted| Err(Error::new(Code::Internal, aborted.to_string()))) {
-                Ok(live) => return Ok(live),
-                // It has proved that it is this node, at another address.
+        while let Some(joined) = connect_tasks.join_next().await {
+            match joined.unwrap_or_else(|join_error| Err(Error::new(Code::Internal, join_error.to_string()))) {
+                Ok(connection) => return Ok(connection),
+                // The server has proved that it is this node, at another address.
                 Err(error) if error.code == Code::Sealed => return Err(error),
                 Err(error) if error.code == Code::NotTheNode && roster_address_error.code == error.code => {}
                 Err(error) => roster_address_error.because.extend(error.because.iter().cloned()),
@@ -406,19 +414,26 @@ impl Node {
         let is_new = previous.as_deref() != Some(address);
         if is_new {
             // The last failure was at the old address.
-            *self.dialling.lock().await = None;
+            *self.connect_lock.lock().await = None;
         }
         is_new
     }
 
     pub(crate) async fn dial_host(&self, host: &str) -> Result<Arc<NodeConnection>, Error> {
         let net = &self.net;
-        let expected = Some(self.member.identity.clone());
-        let within = net.options.within(net.options.connect_timeout);
-        let linked = link::connect(&net.dialer, host, self.index, &net.identity, expected, within).await;
-        let linked = linked.map_err(|error| error.into_error(self.index))?;
-        let seen = self.highest_boot_seen.load(Ordering::Acquire);
-        let boot = hello::verify(&linked.hello, &net.roster, self.index, &linked.tls_key, seen).map_err(|reason| {
+        let expected_key = Some(self.member.identity.clone());
+        let timeout = net.options.limit_to_deadline(net.options.connect_timeout);
+        let unverified = link::connect(&net.dialer, host, self.index, &net.identity, expected_key, timeout).await;
+        let unverified = unverified.map_err(|error| error.into_error(self.index))?;
+        let highest_boot_seen = self.highest_boot_seen.load(Ordering::Acquire);
+        let boot = hello::verify(
+            &unverified.hello,
+            &net.roster,
+            self.index,
+            &unverified.tls_key,
+            highest_boot_seen,
+        )
+        .map_err(|reason| {
             if matches!(reason, BadHello::LaterRosters { .. }) {
                 net.roster_changed.store(true, Ordering::Release);
             }
@@ -426,20 +441,20 @@ impl Node {
         })?;
         self.highest_boot_seen
             .fetch_max(boot.signer.boot_counter, Ordering::AcqRel);
-        let until = match net.identity.tokens() {
+        let login_valid_until = match net.identity.tokens() {
             Some(tokens) => {
-                let login = self.log_in(&linked.link, tokens.as_ref());
-                let in_time = tokio::time::timeout(net.options.within(LOGIN_TIMEOUT), login).await;
+                let login = self.log_in(&unverified.link, tokens.as_ref());
+                let login_result = tokio::time::timeout(net.options.limit_to_deadline(LOGIN_TIMEOUT), login).await;
                 let timeout_message = format!("node {} does not answer a login in time", self.index);
-                Some(in_time.unwrap_or_else(|_| Err(Error::new(Code::Timeout, timeout_message)))?)
+                Some(login_result.unwrap_or_else(|_| Err(Error::new(Code::Timeout, timeout_message)))?)
             }
             None => None,
         };
         Ok(Arc::new(NodeConnection {
-            until,
-            link: linked.link,
+            login_valid_until,
+            link: unverified.link,
             boot,
-            groups: VerifiedGroupCache::default(),
+            verified_groups: VerifiedGroupCache::default(),
             is_being_probed: AtomicBool::new(false),
         }))
     }
@@ -447,27 +462,27 @@ impl Node {
     /// Logs in to the node with this job's OIDC token. Returns the time until which the connection may be used.
     async fn log_in(&self, link: &Link, tokens: &dyn Tokens) -> Result<Instant, Error> {
         let cluster = self.net.roster.cluster;
-        let wanted = Wanted {
+        let token_request = Wanted {
             audience: &audience::of_client(cluster, self.net.identity.fingerprint()),
             node: self.index,
         };
-        let token = tokens.token(wanted).await?;
+        let token = tokens.token(token_request).await?;
         let login = v1::LoginRequest {
             token: token.expose().to_owned(),
         };
         let sent_at = Instant::now();
         let result = link.exchange(encode(Kind::Login(login)), RESPONSE_BYTES_MAX).await;
-        let lost = |reason: String| {
+        let no_answer_error = |reason: String| {
             Error::new(Code::Unreachable, format!("node {} does not answer", self.index)).because(reason)
         };
-        let frame = result.map_err(|error| lost(error.to_string()))?;
-        let (response, _) = decode_response(frame).map_err(|error| lost(error.to_string()))?;
+        let frame = result.map_err(|error| no_answer_error(error.to_string()))?;
+        let (response, _) = decode_response(frame).map_err(|error| no_answer_error(error.to_string()))?;
         match response.result {
             Some(Answer::Login(login)) => {
                 let now_ms = std::time::UNIX_EPOCH.elapsed().map_or(0, millis);
                 let remaining = Duration::from_millis(login.expires_ms.saturating_sub(now_ms));
                 *self.net.login.lock().unwrap_or_else(PoisonError::into_inner) = Some(login);
-                // A request that is under way may take as long as a watch waits.
+                // Stop using the connection early, because a request in progress may take as long as a watch waits.
                 Ok(sent_at
                     + remaining
                         .saturating_sub(LOGIN_RENEWAL_MARGIN)
@@ -478,65 +493,72 @@ impl Node {
         }
     }
 
-    /// Asks this node last for a while, because others do not confirm what it said.
+    /// Moves this node to the end of the order of nodes to ask for a while, because other nodes do not confirm its
+    /// answer.
     pub(crate) fn deprioritize(&self) {
-        self.pace.failed(self.net.started);
+        self.latency.record_failure(self.net.started_at);
     }
 
     /// Returns the key by which nodes are sorted for asking, lowest first. Nodes without a connection come last.
     pub(crate) fn rank(&self) -> (bool, u64) {
-        let (failing, pace) = self.pace.rank(self.net.started);
-        (failing || self.current().is_none(), pace)
+        let (is_failing, latency_us) = self.latency.rank(self.net.started_at);
+        (is_failing || self.usable_connection().is_none(), latency_us)
     }
 
     /// Returns a snapshot of the connection's activity, for [`Self::is_silent_since`].
     pub(crate) fn last_activity(&self) -> ActivitySnapshot {
-        let live = self.current();
-        let (received, rtt) = live
-            .as_ref()
-            .map_or_else(Default::default, |live| (live.received(), live.link.rtt()));
-        ActivitySnapshot { live, received, rtt }
+        let connection = self.usable_connection();
+        let (received, rtt) = connection.as_ref().map_or_else(Default::default, |connection| {
+            (connection.datagrams_received(), connection.link.rtt())
+        });
+        ActivitySnapshot {
+            connection,
+            datagrams_received: received,
+            rtt,
+        }
     }
 
     /// Returns whether nothing at all was received from the node since `snapshot`, and no new connection was opened. A live
     /// node acknowledges a request within a round trip, long before it answers.
     pub(crate) fn is_silent_since(&self, snapshot: &ActivitySnapshot) -> bool {
-        match (self.current(), &snapshot.live) {
+        match (self.usable_connection(), &snapshot.connection) {
             (None, _) => true,
-            (Some(now), Some(then)) => Arc::ptr_eq(&now, then) && now.received() == snapshot.received,
+            (Some(current), Some(earlier)) => {
+                Arc::ptr_eq(&current, earlier) && current.datagrams_received() == snapshot.datagrams_received
+            }
             (Some(_), None) => false,
         }
     }
 
     /// Opens a missing connection in the background, so that no request has to wait for it.
     pub(crate) fn reconnect(self: &Arc<Self>) {
-        if self.current().is_some() || self.reconnecting.swap(true, Ordering::AcqRel) {
+        if self.usable_connection().is_some() || self.is_reconnecting.swap(true, Ordering::AcqRel) {
             return;
         }
         let node = self.clone();
         tokio::spawn(async move {
             // The node keeps the failure, and reports it to the next caller that needs the connection.
             let _ = node.clone().dial_once().await;
-            node.reconnecting.store(false, Ordering::Release);
+            node.is_reconnecting.store(false, Ordering::Release);
         });
     }
 
     /// Checks the connection after a request was abandoned. If nothing at all is received for a while, the connection
     /// is dead: the node was killed or cut off, and may be back under the same address.
-    fn probe_connection(self: &Arc<Self>, live: &Arc<NodeConnection>, received: u64) {
+    fn probe_connection(self: &Arc<Self>, connection: &Arc<NodeConnection>, received: u64) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;
         };
-        if live.received() != received || live.is_being_probed.swap(true, Ordering::AcqRel) {
+        if connection.datagrams_received() != received || connection.is_being_probed.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (node, live) = (self.clone(), live.clone());
+        let (node, connection) = (self.clone(), connection.clone());
         runtime.spawn(async move {
-            tokio::time::sleep(SILENT_FOR.max(live.link.rtt() * 8)).await;
-            if live.received() == received {
-                node.forget(&live);
+            tokio::time::sleep(SILENT_FOR.max(connection.link.rtt() * 8)).await;
+            if connection.datagrams_received() == received {
+                node.discard_connection(&connection);
             }
-            live.is_being_probed.store(false, Ordering::Release);
+            connection.is_being_probed.store(false, Ordering::Release);
         });
     }
 }
@@ -547,23 +569,23 @@ impl Node {
 struct LatencyEstimate {
     /// The round-trip time of the connection, in µs.
     rtt_us: AtomicU64,
-    /// Average time to an answer, µs.
+    /// The moving average of the time that the node takes to answer, in µs.
     answer_us: AtomicU64,
     /// The time of the last measurement, in ms since the client started.
     measured_ms: AtomicU64,
-    /// The time until which the node is asked last, in ms since the client started.
+    /// The time until which the node is ranked last after a failure, in ms since the client started.
     penalty_until_ms: AtomicU64,
 }
 
 impl LatencyEstimate {
-    fn failed(&self, started: Instant) {
+    fn record_failure(&self, started: Instant) {
         let until = started.elapsed() + ASKED_LAST_FOR;
         self.penalty_until_ms.store(millis(until), Ordering::Relaxed);
     }
 
-    fn record_answer(&self, started: Instant, took: Duration) {
+    fn record_answer(&self, started: Instant, elapsed: Duration) {
         let previous = self.decayed_average(started);
-        let sample = micros(took);
+        let sample = micros(elapsed);
         let average = if previous == 0 {
             sample
         } else {
@@ -573,10 +595,10 @@ impl LatencyEstimate {
         self.measured_ms.store(millis(started.elapsed()), Ordering::Relaxed);
     }
 
-    /// Records that the node had not answered after the time `after`.
-    fn record_abandoned(&self, started: Instant, after: Duration) {
-        if micros(after) > self.decayed_average(started) {
-            self.record_answer(started, after);
+    /// Records a request that was abandoned without an answer after `elapsed`, if that is longer than the average.
+    fn record_abandoned(&self, started: Instant, elapsed: Duration) {
+        if micros(elapsed) > self.decayed_average(started) {
+            self.record_answer(started, elapsed);
         }
     }
 
@@ -590,57 +612,57 @@ impl LatencyEstimate {
     }
 
     fn rank(&self, started: Instant) -> (bool, u64) {
-        let failing = millis(started.elapsed()) < self.penalty_until_ms.load(Ordering::Relaxed);
+        let is_failing = millis(started.elapsed()) < self.penalty_until_ms.load(Ordering::Relaxed);
         (
-            failing,
+            is_failing,
             self.decayed_average(started).max(self.rtt_us.load(Ordering::Relaxed)),
         )
     }
 }
 
-/// Measures one request. If it is dropped without an answer (others were faster), the node counts as at least that
-/// slow.
+/// A timer that measures the latency of one request. If it is dropped without an answer, because other nodes were
+/// faster, the node counts as at least as slow as the elapsed time.
 struct RequestTimer {
     node: Arc<Node>,
-    live: Arc<NodeConnection>,
-    received: u64,
-    since: Instant,
-    done: bool,
+    connection: Arc<NodeConnection>,
+    datagrams_received: u64,
+    started_at: Instant,
+    is_finished: bool,
 }
 
 impl RequestTimer {
-    fn new(node: Arc<Node>, live: Arc<NodeConnection>) -> Self {
-        let received = live.received();
+    fn new(node: Arc<Node>, connection: Arc<NodeConnection>) -> Self {
+        let received = connection.datagrams_received();
         Self {
             node,
-            live,
-            received,
-            since: Instant::now(),
-            done: false,
+            connection,
+            datagrams_received: received,
+            started_at: Instant::now(),
+            is_finished: false,
         }
     }
 
-    fn answered(mut self) {
-        self.done = true;
-        let Node { pace, net, .. } = &*self.node;
-        pace.rtt_us.store(micros(self.live.link.rtt()), Ordering::Relaxed);
-        pace.record_answer(net.started, self.since.elapsed());
+    fn record_answer(mut self) {
+        self.is_finished = true;
+        let Node { latency: pace, net, .. } = &*self.node;
+        pace.rtt_us.store(micros(self.connection.link.rtt()), Ordering::Relaxed);
+        pace.record_answer(net.started_at, self.started_at.elapsed());
     }
 
-    fn failed(mut self) {
-        self.done = true;
-        self.node.pace.failed(self.node.net.started);
-        self.node.forget(&self.live);
+    fn record_failure(mut self) {
+        self.is_finished = true;
+        self.node.latency.record_failure(self.node.net.started_at);
+        self.node.discard_connection(&self.connection);
     }
 }
 
 impl Drop for RequestTimer {
     fn drop(&mut self) {
-        if !self.done {
+        if !self.is_finished {
             self.node
-                .pace
-                .record_abandoned(self.node.net.started, self.since.elapsed());
-            self.node.probe_connection(&self.live, self.received);
+                .latency
+                .record_abandoned(self.node.net.started_at, self.started_at.elapsed());
+            self.node.probe_connection(&self.connection, self.datagrams_received);
         }
     }
 }
@@ -666,7 +688,7 @@ mod tests {
         quick.record_answer(started, Duration::from_millis(1));
         slow.record_answer(started, Duration::from_millis(20));
         failed.record_answer(started, Duration::from_micros(10));
-        failed.failed(started);
+        failed.record_failure(started);
         assert!(quick.rank(started) < slow.rank(started));
         assert!(slow.rank(started) < failed.rank(started));
     }
@@ -674,12 +696,12 @@ mod tests {
     #[test]
     fn a_request_that_was_given_up_counts_as_slow() {
         let started = Instant::now();
-        let pace = LatencyEstimate::default();
-        pace.record_abandoned(started, Duration::from_millis(2));
-        assert!(pace.rank(started).1 >= 2_000);
-        pace.record_abandoned(started, Duration::from_micros(1));
+        let latency = LatencyEstimate::default();
+        latency.record_abandoned(started, Duration::from_millis(2));
+        assert!(latency.rank(started).1 >= 2_000);
+        latency.record_abandoned(started, Duration::from_micros(1));
         assert!(
-            pace.rank(started).1 >= 2_000,
+            latency.rank(started).1 >= 2_000,
             "given up early says nothing of a slow node"
         );
     }
@@ -687,8 +709,8 @@ mod tests {
     #[test]
     fn slowness_fades() {
         let long_ago = Instant::now().checked_sub(Duration::from_secs(30)).unwrap();
-        let pace = LatencyEstimate::default();
-        pace.answer_us.store(1_000_000, Ordering::Relaxed);
-        assert_eq!(pace.rank(long_ago), (false, 0), "measured at the start, 30 s ago");
+        let latency = LatencyEstimate::default();
+        latency.answer_us.store(1_000_000, Ordering::Relaxed);
+        assert_eq!(latency.rank(long_ago), (false, 0), "measured at the start, 30 s ago");
     }
 }

@@ -9,18 +9,19 @@ pub(crate) const LABEL: &str = "ENCRYPTED PRIVATE KEY";
 /// The base-2 logarithm of scrypt's cost N. Each guess of a passphrase takes 128 MiB of memory.
 const LOG_N: u8 = 17;
 
-pub(crate) fn lock(key: &SecretBytes, passphrase: &SecretBytes) -> Option<SecretBytes> {
+/// Encrypts a PKCS#8 private key with a passphrase.
+pub(crate) fn encrypt_key(key: &SecretBytes, passphrase: &SecretBytes) -> Option<SecretBytes> {
     let cost = scrypt::Params::new(LOG_N, 8, 1).ok()?;
     let parameters = pbes2::Parameters::scrypt_aes256gcm(cost, &rand::random::<[u8; 16]>(), rand::random()).ok()?;
-    let locked = PrivateKeyInfoRef::try_from(key.expose())
+    let encrypted = PrivateKeyInfoRef::try_from(key.expose())
         .ok()?
         .encrypt_with_params(parameters, passphrase.expose());
-    Some(SecretBytes::copy_from(locked.ok()?.as_bytes()))
+    Some(SecretBytes::copy_from(encrypted.ok()?.as_bytes()))
 }
 
 /// Decrypts a private key. Returns `None` if the passphrase is wrong or the key is damaged.
-pub(crate) fn unlock(locked: &SecretBytes, passphrase: &SecretBytes) -> Option<SecretBytes> {
-    let key = EncryptedPrivateKeyInfoRef::try_from(locked.expose())
+pub(crate) fn decrypt_key(encrypted: &SecretBytes, passphrase: &SecretBytes) -> Option<SecretBytes> {
+    let key = EncryptedPrivateKeyInfoRef::try_from(encrypted.expose())
         .ok()?
         .decrypt(passphrase.expose());
     Some(SecretBytes::copy_from(key.ok()?.as_bytes()))

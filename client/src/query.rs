@@ -3,11 +3,11 @@
 
 use crate::client::{Client, Inner};
 use crate::error::{Error, Misdeed};
-use crate::failure_summary::{AttemptSummary, error_from_failures, refusal};
+use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures};
 use crate::limits::{FRESH_WITHIN, OTHERS_WITHIN, TIMES_APART_MS_MAX};
 use crate::node::{Failure, Node};
 use crate::random;
-use crate::round::{Agreement, Event, Round, agreement};
+use crate::round::{Agreement, Event, Round, find_agreement};
 use crate::submit::Submitted;
 use bytes::Bytes;
 use futures::future::join_all;
@@ -35,7 +35,7 @@ pub(crate) trait FromAnswer: Message + Default + Sized + Send + 'static {
 /// A reply that is the same from every node in the same state, so that the replies of several nodes can be compared.
 pub(crate) trait ReplicatedReply: FromAnswer {
     fn state_index(&self) -> u64;
-    /// Removes the fields that may differ between states.
+    /// Returns the reply with the fields cleared that may differ between nodes that agree, such as the state index.
     fn without_index(self) -> Self;
 }
 
@@ -112,7 +112,7 @@ impl Client {
     /// [`Code::BadPath`]; node errors as for [`Client::get`].
     pub async fn list(&self, path: &str, after: &str, limit: u32) -> Result<v1::ListReply, Error> {
         if !path.is_empty() {
-            parse(path)?;
+            parse_path(path)?;
         }
         let limit = limit.min(LIST_MAX);
         let (path, after) = (path.to_owned(), after.to_owned());
@@ -137,7 +137,7 @@ impl Client {
     /// # Errors
     /// As [`Client::list`].
     pub async fn metadata(&self, path: &str) -> Result<v1::MetadataReply, Error> {
-        let path = parse(path)?.as_str().to_owned();
+        let path = parse_path(path)?.as_str().to_owned();
         self.inner()
             .ask_quorum(&format!("look at {path}"), |nonce, min_index| {
                 Kind::Metadata(v1::MetadataRequest {
@@ -157,11 +157,11 @@ impl Client {
         Ok(self.changes_of_operators().await?.1)
     }
 
-    /// Returns every change of operators since genesis, and the current operators.
+    /// Fetches and verifies every change of operators since genesis. Returns the changes and the current operators.
     pub(crate) async fn changes_of_operators(&self) -> Result<(Vec<v1::Command>, Operators), Error> {
         let genesis = self.inner().net.rosters.genesis();
-        let ask = |_, min_index| Kind::Operators(v1::OperatorsRequest { min_index });
-        let reply = match self.inner().ask_quorum("show the operators", ask).await {
+        let build_request = |_, min_index| Kind::Operators(v1::OperatorsRequest { min_index });
+        let reply = match self.inner().ask_quorum("show the operators", build_request).await {
             Ok(reply) => reply,
             // Nodes of earlier builds know only the operators of the genesis roster.
             Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => v1::OperatorsReply::default(),
@@ -176,13 +176,13 @@ impl Client {
         Ok((reply.changes, operators))
     }
 
-    /// Lets booted nodes continue without the lost nodes that they wait for: sends them `command`, which enough
-    /// operators have signed. Returns each node's answer.
+    /// Sends all nodes `command`, which lets nodes that have started continue without the lost nodes that they are
+    /// waiting for. Enough operators must have signed it. Returns each node's answer.
     pub async fn go_on(&self, command: &v1::Command) -> Vec<(u16, Result<(), Error>)> {
-        let within = self.inner().net.options.request_timeout;
+        let timeout = self.inner().net.options.request_timeout;
         let answers = self
             .inner()
-            .ask_all::<v1::Reported>(Kind::GoOn(command.clone()), within)
+            .ask_all::<v1::Reported>(Kind::GoOn(command.clone()), timeout)
             .await;
         answers
             .into_iter()
@@ -195,8 +195,8 @@ impl Client {
     /// # Errors
     /// Node errors as for [`Client::get`].
     pub async fn policies(&self) -> Result<v1::PoliciesReply, Error> {
-        let ask = |_, min_index| Kind::Policies(v1::PoliciesRequest { min_index });
-        self.inner().ask_quorum("show the policies", ask).await
+        let build_request = |_, min_index| Kind::Policies(v1::PoliciesRequest { min_index });
+        self.inner().ask_quorum("show the policies", build_request).await
     }
 
     /// Returns all principals.
@@ -204,22 +204,26 @@ impl Client {
     /// # Errors
     /// Node errors as for [`Client::get`].
     pub async fn principals(&self) -> Result<v1::PrincipalsReply, Error> {
-        let mut all = v1::PrincipalsReply::default();
+        let mut combined = v1::PrincipalsReply::default();
         loop {
-            let after = all.principals.last().map(|last| last.id.clone()).unwrap_or_default();
-            let ask = |_, min_index| {
+            let after = combined
+                .principals
+                .last()
+                .map(|last| last.id.clone())
+                .unwrap_or_default();
+            let build_request = |_, min_index| {
                 Kind::Principals(v1::PrincipalsRequest {
                     min_index,
                     after: after.clone(),
                     paged: true,
                 })
             };
-            let page: v1::PrincipalsReply = self.inner().ask_quorum("show the principals", ask).await?;
-            let more = page.more && !page.principals.is_empty();
-            all.principals.extend(page.principals);
-            all.state_index = page.state_index;
-            if !more {
-                return Ok(all);
+            let page: v1::PrincipalsReply = self.inner().ask_quorum("show the principals", build_request).await?;
+            let has_more = page.more && !page.principals.is_empty();
+            combined.principals.extend(page.principals);
+            combined.state_index = page.state_index;
+            if !has_more {
+                return Ok(combined);
             }
         }
     }
@@ -229,8 +233,8 @@ impl Client {
     /// # Errors
     /// As for [`Client::policies`].
     pub async fn issuers(&self) -> Result<v1::IssuersReply, Error> {
-        let ask = |_, min_index| Kind::Issuers(v1::IssuersRequest { min_index });
-        self.inner().ask_quorum("show the platforms", ask).await
+        let build_request = |_, min_index| Kind::Issuers(v1::IssuersRequest { min_index });
+        self.inner().ask_quorum("show the OIDC issuers", build_request).await
     }
 
     /// Adds or changes an OIDC issuer whose jobs may log in.
@@ -239,11 +243,13 @@ impl Client {
     /// As for [`Client::set_policies`].
     pub async fn set_issuer(&self, issuer: v1::SetIssuer) -> Result<Submitted, Error> {
         let operation = format!("add the issuer {}", issuer.name);
-        self.inner().command(&operation, Payload::SetIssuer(issuer)).await
+        self.inner()
+            .sign_and_submit(&operation, Payload::SetIssuer(issuer))
+            .await
     }
 
-    /// Replaces the policies. `previous` is the version of the set that this one follows, or `None` for the active
-    /// version.
+    /// Replaces the policies with `sources`. `previous` is the version of the policy set that is being replaced, or
+    /// `None` for the active version.
     ///
     /// # Errors
     /// The recorded refusal ([`Code::TooFewSignatures`] if the roster requires several operators: build, sign and
@@ -258,7 +264,7 @@ impl Client {
             None => self.policies().await?.version,
         };
         let payload = Payload::Policies(v1::SetPolicies { previous, sources });
-        self.inner().command("set the policies", payload).await
+        self.inner().sign_and_submit("set the policies", payload).await
     }
 
     /// Registers a principal.
@@ -267,7 +273,9 @@ impl Client {
     /// As [`Client::set_policies`].
     pub async fn register(&self, register: v1::RegisterPrincipal) -> Result<Submitted, Error> {
         let operation = format!("register {}", register.name);
-        self.inner().command(&operation, Payload::Register(register)).await
+        self.inner()
+            .sign_and_submit(&operation, Payload::Register(register))
+            .await
     }
 
     /// Removes a principal; its id and keys are never used again.
@@ -278,10 +286,12 @@ impl Client {
         let payload = Payload::Remove(v1::RemovePrincipal {
             id: Bytes::copy_from_slice(id.bytes()),
         });
-        self.inner().command(&format!("remove principal {id}"), payload).await
+        self.inner()
+            .sign_and_submit(&format!("remove principal {id}"), payload)
+            .await
     }
 
-    /// Replaces a principal's keys with these, each a DER SubjectPublicKeyInfo.
+    /// Replaces a principal's keys with `keys`, each a DER SubjectPublicKeyInfo.
     ///
     /// # Errors
     /// As [`Client::set_policies`].
@@ -290,18 +300,20 @@ impl Client {
             id: Bytes::copy_from_slice(id.bytes()),
             keys,
         });
-        self.inner().command(&format!("rekey principal {id}"), payload).await
+        self.inner()
+            .sign_and_submit(&format!("rekey principal {id}"), payload)
+            .await
     }
 
     /// Returns, for each node by ascending index, the versions whose fragment it has lost.
     pub async fn lost_fragments(&self) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
-        self.fragments(false).await
+        self.query_fragments(false).await
     }
 
     /// Returns, for each node by ascending index, the versions for which it has a repaired fragment that no commitment
     /// proves.
     pub async fn unproven_fragments(&self) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
-        let answers = self.fragments(true).await.into_iter();
+        let answers = self.query_fragments(true).await.into_iter();
         // A node of an older build reports its lost fragments, whatever it is asked.
         let only_unproven = |answer: v1::LostFragmentsReply| match answer.unproven {
             true => answer,
@@ -312,10 +324,10 @@ impl Client {
             .collect()
     }
 
-    async fn fragments(&self, unproven: bool) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
+    async fn query_fragments(&self, unproven: bool) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
         let kind = Kind::LostFragments(v1::LostFragmentsRequest { unproven });
-        let within = self.inner().net.options.request_timeout;
-        let mut answers = self.inner().ask_all(kind, within).await;
+        let timeout = self.inner().net.options.request_timeout;
+        let mut answers = self.inner().ask_all(kind, timeout).await;
         answers.sort_by_key(|(node, _)| *node);
         answers
     }
@@ -326,7 +338,7 @@ impl Client {
     }
 }
 
-fn parse(path: &str) -> Result<Path, Error> {
+fn parse_path(path: &str) -> Result<Path, Error> {
     Path::parse(path).map_err(|error: BadPath| Error::new(Code::BadPath, error.to_string()))
 }
 
@@ -336,11 +348,11 @@ pub(crate) fn encode(kind: Kind) -> Bytes {
 
 /// Sends one node a read-only request. If the connection turns out to be dead (the node was restarted), it retries once
 /// over a new one.
-pub(crate) async fn ask<T: FromAnswer>(node: Arc<Node>, bytes: Bytes, within: Duration) -> Result<T, Failure> {
-    let was_connected = node.connected();
-    let response = match node.request(bytes.clone(), within).await {
+pub(crate) async fn ask<T: FromAnswer>(node: Arc<Node>, bytes: Bytes, timeout: Duration) -> Result<T, Failure> {
+    let was_connected = node.is_connected();
+    let response = match node.request(bytes.clone(), timeout).await {
         Err(failure) if was_connected && failure.error().code == Code::Unreachable => {
-            node.request(bytes, within).await?
+            node.request(bytes, timeout).await?
         }
         response => response?,
     };
@@ -370,26 +382,26 @@ impl<T: ReplicatedReply + Clone> ComparableAnswer<T> {
 /// The result of one round of requests: either an agreed answer, or nodes that answered from different states.
 enum RoundResult<T> {
     Agreed(T),
-    Behind { highest: u64, shown: String },
+    Lagging { highest_index: u64, description: String },
 }
 
 impl Inner {
-    /// Asks one node. A failure is that node's own.
+    /// Sends a request to one node, and returns that node's answer or error.
     pub(crate) async fn ask_node<T: FromAnswer>(&self, node: u16, kind: Kind) -> Result<T, Error> {
-        let unknown = || Error::new(Code::Usage, format!("the roster has no node {node}"));
-        let target = self.node(node).ok_or_else(unknown)?;
+        let unknown_node_error = || Error::new(Code::Usage, format!("the roster has no node {node}"));
+        let target = self.node(node).ok_or_else(unknown_node_error)?;
         ask(target, encode(kind), self.net.options.request_timeout)
             .await
             .map_err(Failure::into_error)
     }
 
-    /// Asks all nodes concurrently, each with the time limit `within`. Answers are in the order in which they arrive.
-    pub(crate) async fn ask_all<T: FromAnswer>(&self, kind: Kind, within: Duration) -> Vec<(u16, Result<T, Error>)> {
+    /// Asks all nodes concurrently, each with the time limit `timeout`. Answers are in the order in which they arrive.
+    pub(crate) async fn ask_all<T: FromAnswer>(&self, kind: Kind, timeout: Duration) -> Vec<(u16, Result<T, Error>)> {
         let bytes = encode(kind);
         let mut tasks = JoinSet::new();
         for node in &self.nodes {
             let (node, bytes) = (node.clone(), bytes.clone());
-            tasks.spawn(async move { (node.index, ask::<T>(node, bytes, within).await) });
+            tasks.spawn(async move { (node.index, ask::<T>(node, bytes, timeout).await) });
         }
         let mut answers = Vec::with_capacity(self.nodes.len());
         while let Some(joined) = tasks.join_next().await {
@@ -404,41 +416,48 @@ impl Inner {
 
     /// Returns the status of each node. Also updates the known leader and log time.
     pub(crate) async fn status(self: &Arc<Self>) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
-        self.statuses(None).await
+        self.fetch_statuses(None).await
     }
 
     /// Updates the estimate of log time. It does not wait for silent nodes, because a node that has misled this client
     /// about the time could also delay it.
-    pub(crate) async fn ask_the_time(self: &Arc<Self>) {
-        self.statuses(Some(OTHERS_WITHIN)).await;
+    pub(crate) async fn refresh_log_time(self: &Arc<Self>) {
+        self.fetch_statuses(Some(OTHERS_WITHIN)).await;
     }
 
-    /// Asks all nodes for their status. With `patience`, it waits only that long for the rest once t nodes agree on the
-    /// time.
-    async fn statuses(self: &Arc<Self>, patience: Option<Duration>) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
+    /// Asks all nodes for their status. If `grace_period` is given, it waits only that long for the remaining nodes
+    /// once t nodes agree on the time.
+    async fn fetch_statuses(
+        self: &Arc<Self>,
+        grace_period: Option<Duration>,
+    ) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
         let bytes = encode(Kind::Status(v1::StatusRequest {}));
-        let within = self.net.options.request_timeout;
+        let timeout = self.net.options.request_timeout;
         let mut tasks = JoinSet::new();
         for node in &self.nodes {
             let (node, bytes) = (node.clone(), bytes.clone());
-            tasks.spawn(async move { (node.index, ask::<v1::StatusReply>(node, bytes, within).await) });
+            tasks.spawn(async move { (node.index, ask::<v1::StatusReply>(node, bytes, timeout).await) });
         }
         let mut answers = Vec::with_capacity(self.nodes.len());
-        let mut until: Option<tokio::time::Instant> = None;
+        let mut deadline: Option<tokio::time::Instant> = None;
         loop {
-            let joined = match until {
-                Some(until) => tokio::time::timeout_at(until, tasks.join_next()).await.unwrap_or(None),
+            let joined = match deadline {
+                Some(deadline) => tokio::time::timeout_at(deadline, tasks.join_next())
+                    .await
+                    .unwrap_or(None),
                 None => tasks.join_next().await,
             };
             let Some(joined) = joined else { break };
             answers.extend(joined.ok());
-            if let Some(patience) = patience.filter(|_| until.is_none() && self.have_time_quorum(&answers)) {
-                until = Some(Instant::now() + patience);
+            if let Some(grace_period) = grace_period.filter(|_| deadline.is_none() && self.have_time_quorum(&answers)) {
+                deadline = Some(Instant::now() + grace_period);
             }
         }
-        if patience.is_none() {
-            self.retry_at_moved_addresses(&mut answers, &bytes, within).await;
+        if grace_period.is_none() {
+            self.retry_at_moved_addresses(&mut answers, &bytes, timeout).await;
         }
+
+        // Update the known leader and the estimate of log time.
         answers.sort_by_key(|(node, _)| *node);
         let replies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let leader = agreed_leader(self.threshold(), replies.map(|reply| (reply.term, reply.leader)));
@@ -465,19 +484,20 @@ impl Inner {
         &self,
         answers: &mut [(u16, Result<v1::StatusReply, Failure>)],
         bytes: &Bytes,
-        within: Duration,
+        timeout: Duration,
     ) {
         let replies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-        let moved = replies.flat_map(|reply| &reply.moved);
+        let moved_entries = replies.flat_map(|reply| &reply.moved);
         // Keep one address per node, so that a lying node costs no more than one attempt.
-        let moved: BTreeMap<u32, String> = moved.map(|entry| (entry.node, entry.address.clone())).collect();
-        let silent = answers.iter_mut().filter(|(_, answer)| answer.is_err());
-        let retries = silent.map(async |(index, answer)| {
+        let moved_addresses: BTreeMap<u32, String> =
+            moved_entries.map(|entry| (entry.node, entry.address.clone())).collect();
+        let failed_answers = answers.iter_mut().filter(|(_, answer)| answer.is_err());
+        let retries = failed_answers.map(async |(index, answer)| {
             let node = self.nodes.iter().find(|node| node.index == *index);
-            if let (Some(address), Some(node)) = (moved.get(&u32::from(*index)), node)
+            if let (Some(address), Some(node)) = (moved_addresses.get(&u32::from(*index)), node)
                 && node.add_address(address).await
             {
-                *answer = ask(node.clone(), bytes.clone(), within).await;
+                *answer = ask(node.clone(), bytes.clone(), timeout).await;
             }
         });
         join_all(retries).await;
@@ -485,14 +505,15 @@ impl Inner {
 
     /// Returns whether t nodes report about the same time. The other nodes are then not needed.
     fn have_time_quorum(&self, answers: &[(u16, Result<v1::StatusReply, Failure>)]) -> bool {
-        let close = |times: &[u64]| match times {
+        let are_close = |times: &[u64]| match times {
             [first, .., last] => last - first <= TIMES_APART_MS_MAX,
             _ => true,
         };
-        sorted_log_times(answers).windows(self.threshold()).any(close)
+        sorted_log_times(answers).windows(self.threshold()).any(are_close)
     }
 
-    /// Returns the first usable answer, and the node that gave it. `operation` names the operation in error messages.
+    /// Asks nodes until one gives a usable answer. Returns that node's index and its answer. `operation` names the
+    /// operation in error messages.
     pub(crate) async fn ask_any<T: FromAnswer>(
         self: &Arc<Self>,
         operation: &str,
@@ -508,15 +529,15 @@ impl Inner {
         operation: &str,
         bytes: &Bytes,
     ) -> Result<(u16, T), Error> {
-        let within = self.net.options.request_timeout;
-        let send = |node| ask::<T>(node, bytes.clone(), within);
-        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.questions);
+        let timeout = self.net.options.request_timeout;
+        let send = |node| ask::<T>(node, bytes.clone(), timeout);
+        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.queries);
         round.ask(send);
         let mut failures = Vec::new();
         loop {
             match round.next().await {
-                Event::From(node, Ok(answer)) => return Ok((node, answer)),
-                Event::From(node, Err(failure)) => {
+                Event::Response(node, Ok(answer)) => return Ok((node, answer)),
+                Event::Response(node, Err(failure)) => {
                     failures.push((node, failure));
                     round.ask(send);
                 }
@@ -526,10 +547,10 @@ impl Inner {
                 Event::Idle => {
                     let summary = AttemptSummary {
                         operation_name: operation,
-                        needed: 1,
-                        answered: 0,
+                        required_answers: 1,
+                        answer_count: 0,
                         threshold: self.threshold(),
-                        blocking_refusals: self.blocking_refusals(),
+                        refusal_threshold: self.refusal_threshold(),
                     };
                     return Err(error_from_failures(&summary, failures, Vec::new()));
                 }
@@ -537,36 +558,40 @@ impl Inner {
         }
     }
 
-    /// Returns an answer on which t nodes agree. `kind` builds the request from a nonce and the minimum state index.
+    /// Asks nodes until t of them agree, and returns their answer. `build_request` builds the request from a nonce and
+    /// the minimum state index.
     pub(crate) async fn ask_quorum<T: ReplicatedReply + Clone>(
         self: &Arc<Self>,
         operation: &str,
-        kind: impl Fn(Bytes, u64) -> Kind,
+        build_request: impl Fn(Bytes, u64) -> Kind,
     ) -> Result<T, Error> {
-        let kind = &kind;
-        self.with_retries(|inner| async move { inner.ask_until_agreed(operation, kind).await })
+        let build_request = &build_request;
+        self.with_retries(|inner| async move { inner.ask_until_agreed(operation, build_request).await })
             .await
     }
 
     async fn ask_until_agreed<T: ReplicatedReply + Clone>(
         self: &Arc<Self>,
         operation: &str,
-        kind: impl Fn(Bytes, u64) -> Kind,
+        build_request: impl Fn(Bytes, u64) -> Kind,
     ) -> Result<T, Error> {
         let mut min_index = 0;
-        let mut fresh_by = None;
+        let mut catch_up_deadline = None;
         let mut is_first_round = true;
         loop {
             let nonce: [u8; 32] = random::bytes();
-            let bytes = encode(kind(Bytes::copy_from_slice(&nonce), min_index));
+            let bytes = encode(build_request(Bytes::copy_from_slice(&nonce), min_index));
             match self
                 .agreement_round(operation, bytes, min_index, is_first_round)
                 .await?
             {
                 RoundResult::Agreed(reply) => return Ok(reply),
-                RoundResult::Behind { highest, shown } => {
+                RoundResult::Lagging {
+                    highest_index: highest,
+                    description: shown,
+                } => {
                     let now = Instant::now();
-                    if now >= *fresh_by.get_or_insert(now + FRESH_WITHIN) {
+                    if now >= *catch_up_deadline.get_or_insert(now + FRESH_WITHIN) {
                         return Err(Error::new(
                             Code::NotFresh,
                             format!("cannot {operation}: nodes do not agree in time"),
@@ -591,9 +616,9 @@ impl Inner {
         min_index: u64,
         is_first_round: bool,
     ) -> Result<RoundResult<T>, Error> {
-        let within = self.net.options.request_timeout;
-        let send = |node| ask::<T>(node, bytes.clone(), within);
-        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.questions);
+        let timeout = self.net.options.request_timeout;
+        let send = |node| ask::<T>(node, bytes.clone(), timeout);
+        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.queries);
         for _ in 0..self.threshold() {
             round.ask(send);
         }
@@ -601,8 +626,8 @@ impl Inner {
         let mut failures: Vec<(u16, Failure)> = Vec::new();
         loop {
             match round.next().await {
-                Event::From(node, Ok(reply)) => answers.push(ComparableAnswer::new(node, reply)),
-                Event::From(node, Err(failure)) => failures.push((node, failure)),
+                Event::Response(node, Ok(reply)) => answers.push(ComparableAnswer::new(node, reply)),
+                Event::Response(node, Err(failure)) => failures.push((node, failure)),
                 Event::Slow => {
                     round.ask(send);
                     continue;
@@ -613,17 +638,17 @@ impl Inner {
                 .iter()
                 .map(|answer| (answer.content.as_slice(), answer.state_index))
                 .collect();
-            let refused = failures
+            let refusal_indices = failures
                 .iter()
-                .filter_map(|(_, failure)| refusal(failure))
-                .map(|(_, at)| at);
-            let highest = answers
+                .filter_map(|(_, failure)| as_request_rejection(failure))
+                .map(|(_, state_index)| state_index);
+            let highest_index = answers
                 .iter()
                 .map(|answer| answer.state_index)
-                .chain(refused)
+                .chain(refusal_indices)
                 .max()
                 .unwrap_or_default();
-            match agreement(&keys, self.threshold()) {
+            match find_agreement(&keys, self.threshold()) {
                 Agreement::Agreed(members) => {
                     let position = members.first().copied().unwrap_or_default();
                     if position < answers.len() {
@@ -631,29 +656,33 @@ impl Inner {
                     }
                 }
                 Agreement::Split if round.has_pending() => {}
-                Agreement::Split if is_first_round && highest > min_index => {
-                    return Ok(lagging_result(&answers, highest));
+                Agreement::Split if is_first_round && highest_index > min_index => {
+                    return Ok(lagging_result(&answers, highest_index));
                 }
                 Agreement::Split => {
                     if !round.ask(send) {
-                        return Ok(lagging_result(&answers, highest));
+                        return Ok(lagging_result(&answers, highest_index));
                     }
                 }
-                Agreement::Few => {
-                    let expected = answers.len() + round.pending();
+                Agreement::TooFew => {
+                    let expected = answers.len() + round.pending_count();
                     if expected < self.threshold() && round.ask(send) || round.has_pending() {
                         continue;
                     }
-                    let refusals = failures.iter().filter_map(|(_, failure)| refusal(failure));
-                    if highest > min_index && refusals.map(|(_, at)| at).any(|at| at != 0 && at < highest) {
-                        return Ok(lagging_result(&answers, highest));
+                    let refusals = failures.iter().filter_map(|(_, failure)| as_request_rejection(failure));
+                    if highest_index > min_index
+                        && refusals
+                            .map(|(_, state_index)| state_index)
+                            .any(|state_index| state_index != 0 && state_index < highest_index)
+                    {
+                        return Ok(lagging_result(&answers, highest_index));
                     }
                     let summary = AttemptSummary {
                         operation_name: operation,
-                        needed: self.threshold(),
-                        answered: answers.len(),
+                        required_answers: self.threshold(),
+                        answer_count: answers.len(),
                         threshold: self.threshold(),
-                        blocking_refusals: self.blocking_refusals(),
+                        refusal_threshold: self.refusal_threshold(),
                     };
                     return Err(error_from_failures(&summary, failures, Vec::new()));
                 }
@@ -675,22 +704,23 @@ fn sorted_log_times(answers: &[(u16, Result<v1::StatusReply, Failure>)]) -> Vec<
     times
 }
 
-/// Returns the leader that `threshold` nodes name, in the latest term for which that many do, or 0 if there is none.
+/// Returns the leader that at least `threshold` nodes report for the same term, or 0 if there is none. If several terms
+/// qualify, the latest counts.
 fn agreed_leader(threshold: usize, votes: impl Iterator<Item = (u64, u32)>) -> u32 {
     let mut votes: Vec<_> = votes.collect();
     votes.sort_unstable();
     let groups = votes.chunk_by(|left, right| left == right);
-    let latest = groups.rev().find(|names| names.len() >= threshold);
-    latest.and_then(|names| names.first()).map_or(0, |(_, leader)| *leader)
+    let latest = groups.rev().find(|group| group.len() >= threshold);
+    latest.and_then(|group| group.first()).map_or(0, |(_, leader)| *leader)
 }
 
-fn lagging_result<T>(answers: &[ComparableAnswer<T>], highest: u64) -> RoundResult<T> {
+fn lagging_result<T>(answers: &[ComparableAnswer<T>], highest_index: u64) -> RoundResult<T> {
     let lines = answers
         .iter()
         .map(|answer| format!("node {} answers from log index {}", answer.node, answer.state_index));
-    RoundResult::Behind {
-        highest,
-        shown: lines.collect::<Vec<_>>().join(", "),
+    RoundResult::Lagging {
+        highest_index,
+        description: lines.collect::<Vec<_>>().join(", "),
     }
 }
 

@@ -22,26 +22,28 @@ use symbolon_wire::statements::{ReplyLeaf, Signer};
 use symbolon_wire::v1::response::Result as Answer;
 use symbolon_wire::{Message, v1};
 
-/// Chain values are anchored at multiples of this (docs/specs/release.md).
-const ANCHOR_EVERY: u64 = 256;
+/// The interval between the log indices whose chain values nodes include in replies for comparison
+/// (docs/specs/release.md).
+const ANCHOR_INTERVAL: u64 = 256;
 
-/// A cache of the group roots whose signature has been verified, for one boot.
+/// A cache of the reply groups of one boot whose signature has been verified. A node signs a group of replies once, by
+/// the root of their Merkle tree.
 #[derive(Debug, Default)]
 pub(crate) struct VerifiedGroupCache(Mutex<VecDeque<(Hash, P256Signature)>>);
 
 impl VerifiedGroupCache {
-    /// Checks a group signature once. The lock is held during the check: replies of one group arrive together, and the
-    /// later ones then save the 50 µs.
+    /// Verifies the signature over a group's root, unless it is cached. The lock is held during the verification:
+    /// replies of one group arrive together, and the later ones then save the 50 µs.
     fn check(&self, boot: &Boot, root: Hash, signature: P256Signature) -> Result<(), BadSignature> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.contains(&(root, signature)) {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache.contains(&(root, signature)) {
             return Ok(());
         }
         AwsLc.p256(&boot.signing_key, &boot.signer.replies(&root), &signature)?;
-        if known.len() >= GROUPS_KNOWN_MAX {
-            known.pop_front();
+        if cache.len() >= GROUPS_KNOWN_MAX {
+            cache.pop_front();
         }
-        known.push_back((root, signature));
+        cache.push_back((root, signature));
         Ok(())
     }
 }
@@ -73,35 +75,35 @@ pub(crate) struct Reply {
     pub(crate) fragment: Fragment,
     pub(crate) body: Option<v1::StoredVersion>,
     /// The reply as the node signed it, without its body.
-    pub(crate) signed: v1::ReadReply,
+    pub(crate) signed_reply: v1::ReadReply,
     pub(crate) request: Bytes,
     pub(crate) request_hash: Hash,
     pub(crate) client_key: Hash,
-    /// The encoded statement of the boot that signed it.
+    /// The encoded statement of the boot that signed the reply.
     pub(crate) boot: Bytes,
 }
 
 impl Reply {
-    /// Accepts an answer to a read if everything that the node signed is valid.
+    /// Verifies the form and signature of a node's answer to a read, and converts it into a reply.
     pub(crate) fn verify(response: NodeAnswer, request: SentRequest<'_>) -> Result<Self, Failure> {
-        let boot = &response.live.boot;
+        let boot = &response.connection.boot;
         let node = boot.signer.node;
         let fault = |misdeed| Failure::AtFault(Error::at_fault(node, misdeed));
         let Answer::Read(mut reply) = response.answer else {
             return Err(fault(Misdeed::NotAnAnswer));
         };
         let body = reply.body.take();
-        let released = response.fragment.ok_or_else(|| fault(Misdeed::ReplyForm))?;
+        let released_fragment = response.fragment.ok_or_else(|| fault(Misdeed::ReplyForm))?;
         let fields = ReplyFields::parse(&reply).map_err(|_| fault(Misdeed::ReplyForm))?;
         let is_from_this_boot = reply.node == u32::from(node) && reply.boot_counter == boot.signer.boot_counter;
         // Any anchor is good enough for the comparison; it need not be the latest.
         let has_valid_indices = reply.record_index <= reply.state_index
             && reply.anchor_index <= reply.state_index
-            && reply.anchor_index.is_multiple_of(ANCHOR_EVERY);
+            && reply.anchor_index.is_multiple_of(ANCHOR_INTERVAL);
         if !is_from_this_boot || !has_valid_indices {
             return Err(fault(Misdeed::ReplyForm));
         }
-        if sha256(released.expose()) != fields.fragment_hash {
+        if sha256(released_fragment.expose()) != fields.fragment_hash {
             return Err(fault(Misdeed::FragmentHash));
         }
         let leaf = boot
@@ -114,12 +116,16 @@ impl Reply {
                 if symbolon_sabotage::Bug::ReplyUnsigned.on() {
                     return Some(());
                 }
-                response.live.groups.check(boot, root, fields.signature).ok()
+                response
+                    .connection
+                    .verified_groups
+                    .check(boot, root, fields.signature)
+                    .ok()
             })
             .ok_or_else(|| fault(Misdeed::ReplySignature))?;
         let audit_leaf = receipted_leaf_hash(&boot.signer, request.request_hash, &reply, &fields)
             .map_err(|BadReceipt| fault(Misdeed::ReplySignature))?;
-        let fragment = Fragment::from_slice(released.expose());
+        let fragment = Fragment::from_slice(released_fragment.expose());
         let evidence = Evidence {
             reply: reply.encode_to_vec().into(),
             request: request.request.clone(),
@@ -154,7 +160,7 @@ impl Reply {
             // A node checks its fragment before it releases it, so an invalid scalar is the node's fault.
             fragment: fragment.map_err(|_| fault_with_evidence(Misdeed::WrongFragment))?,
             body,
-            signed: reply,
+            signed_reply: reply,
             request: request.request.clone(),
             request_hash: *request.request_hash,
             client_key: *request.client_key,
@@ -174,10 +180,10 @@ impl Reply {
 
     /// Returns the signed reply, encoded, without its body.
     pub(crate) fn encoded(&self) -> Bytes {
-        self.signed.encode_to_vec().into()
+        self.signed_reply.encode_to_vec().into()
     }
 
-    /// Blames the node, with its signed reply.
+    /// Returns a [`Culprit`] that blames the node for `misdeed`, with its signed reply as evidence.
     pub(crate) fn blame(&self, misdeed: Misdeed) -> Culprit {
         Culprit {
             who: Who::Node(self.node),
@@ -282,13 +288,18 @@ fn first_contradiction(reply: &Reply, other: &Reply) -> Option<u64> {
     if symbolon_sabotage::Bug::HistoriesNotCompared.on() {
         return None;
     }
-    let differs = |(index, chain): &(u64, Hash)| other.chain.iter().any(|(at, value)| at == index && value != chain);
+    let differs = |(index, chain): &(u64, Hash)| {
+        other
+            .chain
+            .iter()
+            .any(|(other_index, value)| other_index == index && value != chain)
+    };
     let differing = reply.chain.iter().filter(|entry| differs(entry));
     differing.map(|(index, _)| *index).min()
 }
 
 /// Finds two replies that show different chain values at one log index, and returns that index with both replies.
-pub(crate) fn divergence(replies: &[Reply]) -> Option<(u64, &Reply, &Reply)> {
+pub(crate) fn find_divergence(replies: &[Reply]) -> Option<(u64, &Reply, &Reply)> {
     replies.iter().enumerate().find_map(|(position, later)| {
         let earlier = replies.iter().take(position);
         earlier
@@ -297,8 +308,8 @@ pub(crate) fn divergence(replies: &[Reply]) -> Option<(u64, &Reply, &Reply)> {
     })
 }
 
-/// Returns a reply that at least `needed` other replies contradict.
-pub(crate) fn outvoted(replies: &[Reply], needed: usize) -> Option<&Reply> {
+/// Finds a reply whose chain values contradict those of at least `needed` other replies.
+pub(crate) fn find_outvoted(replies: &[Reply], needed: usize) -> Option<&Reply> {
     let contradictions = |reply: &Reply| {
         replies
             .iter()

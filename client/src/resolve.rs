@@ -33,8 +33,8 @@ pub(crate) struct ResolvedPath {
 }
 
 impl ResolvedPath {
-    /// Returns whether a write based on `other` would be the same. With `cas` the caller names the version that it
-    /// follows.
+    /// Returns whether a write based on `other` would be identical to one based on `self`. If `cas` (check-and-set) is
+    /// given, the latest version does not matter, because the caller names the version to replace.
     pub(crate) fn gives_same_write(self, other: Self, cas: Option<u64>) -> bool {
         let is_same_secret = match (self.latest, other.latest) {
             (0, 0) => true,
@@ -45,9 +45,9 @@ impl ResolvedPath {
     }
 }
 
-/// The result of a lookup: what a write needs, and what a change of metadata needs in addition.
-pub(crate) struct Resolved {
-    pub(crate) known: ResolvedPath,
+/// The result of looking up a path: the secret's ids and latest version, and the version and settings of its metadata.
+pub(crate) struct ResolvedSecret {
+    pub(crate) path: ResolvedPath,
     /// The version of the metadata, or 0 if none was ever set.
     pub(crate) metadata_version: u64,
     pub(crate) settings: v1::SecretSettings,
@@ -55,7 +55,7 @@ pub(crate) struct Resolved {
 
 impl Inner {
     /// Looks up `path` at t nodes, which must agree.
-    pub(crate) async fn resolve(self: &Arc<Self>, path: &Path, intent: Intent) -> Result<Resolved, Error> {
+    pub(crate) async fn resolve(self: &Arc<Self>, path: &Path, intent: Intent) -> Result<ResolvedSecret, Error> {
         self.resolve_with_purpose(path, intent, "").await
     }
 
@@ -64,7 +64,7 @@ impl Inner {
         path: &Path,
         intent: Intent,
         purpose: &str,
-    ) -> Result<Resolved, Error> {
+    ) -> Result<ResolvedSecret, Error> {
         let build_request = |_, min_index| {
             Kind::Resolve(v1::ResolveRequest {
                 path: path.as_str().to_owned(),
@@ -77,16 +77,17 @@ impl Inner {
         let to_error = |error: symbolon_wire::command::CommandError| Error::new(Code::Internal, error.to_string());
         // The reply's log time is not used: t nodes need not agree on it, so it may come from one lying node.
         let principal = PrincipalId(fixed("principal", &reply.principal).map_err(to_error)?);
-        let own = self.net.identity.principal();
-        if principal != own {
-            let message = format!("this key belongs to principal {principal}, not to {own} as the identity says");
+        let own_principal = self.net.identity.principal();
+        if principal != own_principal {
+            let message =
+                format!("this key belongs to principal {principal}, not to {own_principal} as the identity says");
             return Err(Error::new(Code::UnknownKey, message).next("symbolon agent list"));
         }
         self.parse_resolve_reply(&reply).map_err(to_error)
     }
 
-    /// Looks up `path` for a write at a single node; asks t nodes if that one names another principal. A wrong answer
-    /// costs at most a refused write, because apply checks every part of it.
+    /// Looks up `path` for a write at a single node, and falls back to t nodes if that node names another principal. A
+    /// wrong answer costs at most a rejected write, because nodes check every part of the write when they apply it.
     pub(crate) async fn resolve_at_one_node(self: &Arc<Self>, path: &Path) -> Result<ResolvedPath, Error> {
         let kind = Kind::Resolve(v1::ResolveRequest {
             path: path.as_str().to_owned(),
@@ -96,20 +97,23 @@ impl Inner {
         });
         let (node, reply): (u16, v1::ResolveReply) = self.ask_any(&lookup_operation(path), kind).await?;
         if reply.principal != self.net.identity.principal().bytes().as_slice() {
-            return Ok(self.resolve(path, Intent::Write).await?.known);
+            return Ok(self.resolve(path, Intent::Write).await?.path);
         }
         self.clock.set_if_earlier(reply.log_time_ms);
         let resolved = self.parse_resolve_reply(&reply);
-        Ok(resolved.map_err(|_| Error::at_fault(node, Misdeed::NotAnAnswer))?.known)
+        Ok(resolved.map_err(|_| Error::at_fault(node, Misdeed::NotAnAnswer))?.path)
     }
 
-    fn parse_resolve_reply(&self, reply: &v1::ResolveReply) -> Result<Resolved, symbolon_wire::command::CommandError> {
+    fn parse_resolve_reply(
+        &self,
+        reply: &v1::ResolveReply,
+    ) -> Result<ResolvedSecret, symbolon_wire::command::CommandError> {
         let secret = match reply.secret.len() {
             0 => SecretId(random::bytes()),
             _ => SecretId(fixed("secret", &reply.secret)?),
         };
-        Ok(Resolved {
-            known: ResolvedPath {
+        Ok(ResolvedSecret {
+            path: ResolvedPath {
                 tenant: TenantId(fixed("tenant", &reply.tenant)?),
                 secret,
                 latest: reply.latest,

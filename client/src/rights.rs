@@ -28,8 +28,8 @@ const WAIT_MS: u32 = 20_000;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of requests that one node may get in quick succession before they are paced.
 const BURST: u32 = 20;
-/// Programs act on a notification at a random moment within this time, so that thousands do not read at the same
-/// moment.
+/// The maximum random delay before a program acts on a notification, so that thousands of programs do not read at the
+/// same moment.
 const JITTER_MAX: Duration = Duration::from_millis(200);
 
 /// A subscription that reports when a client's permissions may have changed. Dropping the last clone stops its
@@ -38,13 +38,13 @@ const JITTER_MAX: Duration = Duration::from_millis(200);
 pub struct Rights(watch::Receiver<()>);
 
 impl Rights {
-    /// Waits at most `at_most` for a notification since the last call, or since the subscription began. Nodes of
-    /// earlier builds send none.
+    /// Waits until the client's permissions may have changed since the last call, or since the subscription began, but
+    /// no longer than `at_most`. Nodes of earlier builds send no notifications.
     pub async fn changed(&mut self, at_most: Duration) {
-        let until = Instant::now() + at_most;
+        let deadline = Instant::now() + at_most;
         match timeout(at_most, self.0.changed()).await {
             Ok(Ok(())) => sleep(JITTER_MAX.mul_f64(rand::random())).await,
-            Ok(Err(_)) | Err(_) => sleep_until(until).await,
+            Ok(Err(_)) | Err(_) => sleep_until(deadline).await,
         }
         self.0.mark_unchanged();
     }
@@ -53,35 +53,35 @@ impl Rights {
 impl Client {
     /// Subscribes to changes of this client's permissions: policies, approvals and suspensions, including their expiry.
     pub async fn rights(&self) -> Rights {
-        self.listen(false).await
+        self.subscribe(false).await
     }
 
     /// Subscribes like [`Client::rights`], for approvers and auditors, who are also notified of new attempts, flagged
     /// decisions and signed changes.
     pub async fn news(&self) -> Rights {
-        self.listen(true).await
+        self.subscribe(true).await
     }
 
-    async fn listen(&self, news: bool) -> Rights {
+    async fn subscribe(&self, include_news: bool) -> Rights {
         let positions = 0..self.roster().nodes.len();
-        let first = v1::RightsRequest {
-            news,
+        let initial_request = v1::RightsRequest {
+            news: include_news,
             ..v1::RightsRequest::default()
         };
         let mut requests: FuturesUnordered<_> = positions
             .clone()
-            .map(|position| self.fetch_known(position, first.clone()))
+            .map(|position| self.fetch_change_marker(position, initial_request.clone()))
             .collect();
         // If this request has failed, the first answer of each node counts as a change.
-        let known = requests.next().await.and_then(Result::ok).unwrap_or_default();
+        let initial_marker = requests.next().await.and_then(Result::ok).unwrap_or_default();
         let (notify, receiver) = watch::channel(());
         for position in positions {
             let client = self.clone();
             let notify = notify.clone();
             let request = v1::RightsRequest {
-                known: known.clone(),
+                known: initial_marker.clone(),
                 wait_ms: WAIT_MS,
-                news,
+                news: include_news,
             };
             tokio::spawn(async move {
                 tokio::select! { () = notify.closed() => {}, () = client.poll_for_changes(position, request, &notify) => {} }
@@ -93,16 +93,16 @@ impl Client {
     async fn poll_for_changes(&self, position: usize, mut request: v1::RightsRequest, notify: &watch::Sender<()>) {
         let mut budget_used_until = Instant::now();
         loop {
-            let (known, pause) = match self.fetch_known(position, request.clone()).await {
-                Ok(known) => (known, Duration::ZERO),
+            let (marker, pause) = match self.fetch_change_marker(position, request.clone()).await {
+                Ok(marker) => (marker, Duration::ZERO),
                 Err(error) if error.code == Code::UnknownKey => (Bytes::new(), 2 * POLL_INTERVAL),
                 Err(error) if matches!(error.code, Code::Malformed | Code::UnknownVersion | Code::Overloaded) => {
                     (request.known.clone(), POLL_INTERVAL * BURST)
                 }
                 Err(_) => (request.known.clone(), POLL_INTERVAL),
             };
-            if known != request.known {
-                request.known = known;
+            if marker != request.known {
+                request.known = marker;
                 notify.send_replace(());
             }
             budget_used_until = budget_used_until.max(Instant::now()) + POLL_INTERVAL;
@@ -110,20 +110,21 @@ impl Client {
         }
     }
 
-    /// Asks the node at this position in the newest roster, and returns the `known` value of its reply, which changes
-    /// when the permissions do.
-    async fn fetch_known(&self, position: usize, request: v1::RightsRequest) -> Result<Bytes, Error> {
+    /// Fetches a marker that changes whenever this client's permissions do (the reply's `known` field), from the node
+    /// at `position` in the newest roster.
+    async fn fetch_change_marker(&self, position: usize, request: v1::RightsRequest) -> Result<Bytes, Error> {
         let inner = self.inner();
         let node = inner
             .nodes
             .get(position)
             .ok_or_else(|| Error::new(Code::Unreachable, "the node has left"))?;
-        let within = inner.net.options.request_timeout + Duration::from_millis(request.wait_ms.into());
-        let reply = ask::<v1::RightsReply>(node.clone(), encode(Kind::Rights(request)), within).await;
+        let time_limit = inner.net.options.request_timeout + Duration::from_millis(request.wait_ms.into());
+        let reply = ask::<v1::RightsReply>(node.clone(), encode(Kind::Rights(request)), time_limit).await;
         Ok(reply.map_err(Failure::into_error)?.known)
     }
 
-    /// Asks whether this client may change a secret, and changes nothing. Approvers see the purpose.
+    /// Checks whether this client is allowed to make `change` to the secret at `path`, without making it. Approvers see
+    /// the purpose.
     ///
     /// # Errors
     /// [`Code::ApprovalMissing`], [`Code::Denied`]; node errors as for [`Client::get`].
@@ -145,18 +146,18 @@ impl Client {
         let ask = |node| inner.ask_node::<v1::AttemptsReply>(node, Kind::Attempts(v1::AttemptsRequest {}));
         let mut requests: FuturesUnordered<_> = self.roster().indices().into_iter().map(ask).collect();
         let mut attempts = BTreeMap::new();
-        let mut answered = 0;
+        let mut reply_count = 0;
         let mut first_error = None;
         loop {
             // Any t nodes include one that has refused the attempt.
-            let time_limit = if answered < inner.threshold() {
+            let time_limit = if reply_count < inner.threshold() {
                 2 * inner.net.options.request_timeout
             } else {
                 OTHERS_WITHIN
             };
             match timeout(time_limit, requests.next()).await {
                 Ok(Some(Ok(reply))) => {
-                    answered += 1;
+                    reply_count += 1;
                     for attempt in reply.attempts {
                         attempts
                             .entry((attempt.holder.clone(), attempt.action.clone(), attempt.path.clone()))
@@ -166,26 +167,26 @@ impl Client {
                 Ok(Some(Err(error))) => first_error = first_error.or(Some(error)),
                 Ok(None) | Err(_) => {
                     return first_error
-                        .filter(|_| answered == 0)
+                        .filter(|_| reply_count == 0)
                         .map_or_else(|| Ok(attempts.into_values().collect()), Err);
                 }
             }
         }
     }
 
-    /// Returns the principals with this name, or whose name has it as its last part. If it is empty, returns all
-    /// principals that have approvals.
+    /// Returns the principals whose name is `name` or has `name` as its last part, with their approvals. If `name` is
+    /// empty, returns all principals that have approvals.
     ///
     /// # Errors
     /// [`Code::Denied`] if a program asks about others; node errors as for [`Client::get`].
     pub async fn holders(&self, name: &str) -> Result<Vec<v1::Holder>, Error> {
-        let ask = |_, min_index| {
+        let build_request = |_, min_index| {
             Kind::Holders(v1::HoldersRequest {
                 name: name.to_owned(),
                 min_index,
             })
         };
-        let reply: v1::HoldersReply = self.inner().ask_quorum("show approvals", ask).await?;
+        let reply: v1::HoldersReply = self.inner().ask_quorum("show approvals", build_request).await?;
         Ok(reply.holders)
     }
 
@@ -194,6 +195,8 @@ impl Client {
     /// # Errors
     /// The recorded refusal: [`Code::Conflict`] if `previous` is not the holder's revision any more.
     pub async fn approve(&self, decision: v1::ApproveAccess) -> Result<Submitted, Error> {
-        self.inner().command("approve", Payload::Approve(decision)).await
+        self.inner()
+            .sign_and_submit("approve", Payload::Approve(decision))
+            .await
     }
 }

@@ -17,14 +17,18 @@ use crate::link::UnverifiedLink;
 use crate::query::encode;
 
 /// Fetches the rosters up to the newest one that a node shows, and verifies them from the pinned hash.
-pub(crate) async fn follow(linked: &UnverifiedLink, pinned: &Hash, within: Duration) -> Result<Rosters, String> {
-    let hello = &linked.hello;
-    let genesis = pinned_roster(hello, pinned).map_err(|error| error.to_string())?;
+pub(crate) async fn fetch_roster_chain(
+    connection: &UnverifiedLink,
+    genesis_hash: &Hash,
+    timeout: Duration,
+) -> Result<Rosters, String> {
+    let hello = &connection.hello;
+    let genesis = pinned_roster(hello, genesis_hash).map_err(|error| error.to_string())?;
     let mut rosters = Rosters::since(genesis);
     let newest_hash = hello.rosters.last().map(|roster| roster_hash(&roster.body));
     let fetch_steps = async {
         while rosters.all().all(|roster| Some(roster.hash) != newest_hash) {
-            let steps = steps_after(linked, rosters.newest().version).await?;
+            let steps = steps_after(connection, rosters.newest().version).await?;
             if steps.is_empty() {
                 return Err("it shows a later roster, but not the signed steps that lead to it".to_owned());
             }
@@ -34,15 +38,16 @@ pub(crate) async fn follow(linked: &UnverifiedLink, pinned: &Hash, within: Durat
         }
         Ok(())
     };
-    let followed = tokio::time::timeout(within, fetch_steps).await;
-    followed.map_err(|_| format!("it does not show its rosters within {} ms", within.as_millis()))??;
+    let result = tokio::time::timeout(timeout, fetch_steps).await;
+    result.map_err(|_| format!("it does not show its rosters within {} ms", timeout.as_millis()))??;
     Ok(rosters)
 }
 
-async fn steps_after(linked: &UnverifiedLink, version: u64) -> Result<Vec<v1::RosterStep>, String> {
+async fn steps_after(connection: &UnverifiedLink, version: u64) -> Result<Vec<v1::RosterStep>, String> {
     let request = encode(Kind::Rosters(v1::RostersRequest { after: version }));
-    let frame = linked.link.exchange(request, RESPONSE_BYTES_MAX).await;
-    let (response, _) = decode_response(frame.map_err(|error| error.to_string())?).map_err(|why| why.to_string())?;
+    let frame = connection.link.exchange(request, RESPONSE_BYTES_MAX).await;
+    let (response, _) =
+        decode_response(frame.map_err(|error| error.to_string())?).map_err(|error| error.to_string())?;
     match response.result {
         Some(Answer::Rosters(reply)) => Ok(reply.steps),
         Some(Answer::Error(error)) => Err(error.message),

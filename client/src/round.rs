@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 /// An event in a round of requests.
 pub(crate) enum Event<T> {
-    /// This node answered, or failed to.
-    From(u16, Result<T, Failure>),
+    /// The answer or failure of the node with this index.
+    Response(u16, Result<T, Failure>),
     /// No answer came for a while, or a node is silent: the caller may ask another.
     Slow,
     /// No answers are pending.
@@ -22,7 +22,7 @@ pub(crate) enum Event<T> {
 
 /// One round of requests: the nodes that are still to be asked, and the pending answers.
 pub(crate) struct Round<'a, T> {
-    unasked: VecDeque<Arc<Node>>,
+    remaining_nodes: VecDeque<Arc<Node>>,
     pending: JoinSet<(u16, Result<T, Failure>, Duration)>,
     hedge_delay: &'a HedgeDelay,
     /// The time at which the next additional node may be asked.
@@ -37,7 +37,7 @@ impl<'a, T: Send + 'static> Round<'a, T> {
     /// Creates a round in which no node has been asked yet. `nodes` are in the order in which to ask them.
     pub(crate) fn new(nodes: Vec<Arc<Node>>, hedge_delay: &'a HedgeDelay) -> Self {
         Self {
-            unasked: nodes.into(),
+            remaining_nodes: nodes.into(),
             pending: JoinSet::new(),
             hedge_delay,
             hedge_at: Instant::now() + hedge_delay.delay(),
@@ -46,40 +46,40 @@ impl<'a, T: Send + 'static> Round<'a, T> {
         }
     }
 
-    /// Asks the next node, if one is left.
-    pub(crate) fn ask<F>(&mut self, ask: impl FnOnce(Arc<Node>) -> F) -> bool
+    /// Sends a request to the next node, by calling `send`. Returns `false` if no node is left to ask.
+    pub(crate) fn ask<F>(&mut self, send: impl FnOnce(Arc<Node>) -> F) -> bool
     where
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
-        let Some(node) = self.unasked.pop_front() else {
+        let Some(node) = self.remaining_nodes.pop_front() else {
             return false;
         };
-        self.ask_node(node, ask);
+        self.ask_node(node, send);
         true
     }
 
-    /// Asks this node (again).
-    pub(crate) fn ask_node<F>(&mut self, node: Arc<Node>, ask: impl FnOnce(Arc<Node>) -> F)
+    /// Sends a request to `node`, by calling `send`, even if the node has been asked before.
+    pub(crate) fn ask_node<F>(&mut self, node: Arc<Node>, send: impl FnOnce(Arc<Node>) -> F)
     where
         F: Future<Output = Result<T, Failure>> + Send + 'static,
     {
         let index = node.index;
-        let since = Instant::now();
+        let sent_at = Instant::now();
         let snapshot = node.last_activity();
         self.liveness_checks
-            .push_back((since + snapshot.silence_timeout(), node.clone(), snapshot));
-        let answer = ask(node);
+            .push_back((sent_at + snapshot.silence_timeout(), node.clone(), snapshot));
+        let answer = send(node);
         self.pending
-            .spawn(async move { (index, answer.await, since.elapsed()) });
+            .spawn(async move { (index, answer.await, sent_at.elapsed()) });
     }
 
     /// Returns whether no node is left to ask.
     pub(crate) fn has_asked_all(&self) -> bool {
-        self.unasked.is_empty()
+        self.remaining_nodes.is_empty()
     }
 
     /// Returns the number of pending answers.
-    pub(crate) fn pending(&self) -> usize {
+    pub(crate) fn pending_count(&self) -> usize {
         self.pending.len()
     }
 
@@ -92,30 +92,30 @@ impl<'a, T: Send + 'static> Round<'a, T> {
     pub(crate) async fn next(&mut self) -> Event<T> {
         loop {
             let next_check = self.liveness_checks.front().map(|(at, ..)| *at);
-            let wake = next_check.map_or(self.hedge_at, |at| at.min(self.hedge_at));
-            let waking = async {
-                match self.unasked.is_empty() {
+            let wake_at = next_check.map_or(self.hedge_at, |at| at.min(self.hedge_at));
+            let timer = async {
+                match self.remaining_nodes.is_empty() {
                     true => std::future::pending().await,
-                    false => tokio::time::sleep_until(wake).await,
+                    false => tokio::time::sleep_until(wake_at).await,
                 }
             };
             tokio::select! {
                 biased;
                 joined = self.pending.join_next() => match joined {
-                    Some(Ok((node, answer, took))) => {
+                    Some(Ok((node, answer, elapsed))) => {
                         // A connection that was lost with the answer would count as silent, but the caller already
                         // knows of the failure.
-                        self.liveness_checks.retain(|(_, asked, _)| asked.index != node);
+                        self.liveness_checks.retain(|(_, asked_node, _)| asked_node.index != node);
                         if answer.is_ok() && !std::mem::replace(&mut self.has_first_answer, true) {
-                            self.hedge_delay.answered(took);
+                            self.hedge_delay.record_first_answer(elapsed);
                         }
-                        return Event::From(node, answer);
+                        return Event::Response(node, answer);
                     }
                     // A task that was aborted or panicked gives no answer. The other tasks continue.
                     Some(Err(_)) => {}
                     None => return Event::Idle,
                 },
-                () = waking => {
+                () = timer => {
                     let now = Instant::now();
                     if self.hedge_at <= now {
                         self.hedge_at = now + self.hedge_delay.delay();
@@ -135,49 +135,54 @@ impl<'a, T: Send + 'static> Round<'a, T> {
 /// The result of comparing a set of answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Agreement {
-    /// These t answers (positions in the list, latest state first) agree, and no answer from a later state differs.
+    /// t answers agree, and no answer from a later state differs. Holds their positions in the list, latest state
+    /// first.
     Agreed(Vec<usize>),
-    /// Answers differ, and no t of them outweigh the others.
+    /// The answers differ, and no group of t equal answers is at least as recent as the differing ones.
     Split,
     /// More answers are needed.
-    Few,
+    TooFew,
 }
 
-/// Groups answers, each given as (content, state index). A group of t counts if none of its t latest states is older
-/// than the state of a differing answer: then at least one honest node of the t has seen all that the differing nodes
-/// saw.
-pub(crate) fn agreement<K: PartialEq>(answers: &[(K, u64)], t: usize) -> Agreement {
-    agreement_of(answers, |_| t)
+/// Checks whether t of the answers agree. Each answer is given as (content, state index). A group of equal answers
+/// counts if none of its t latest states is older than the state of a differing answer, because then at least one
+/// honest node of the t has seen all that the differing nodes saw.
+pub(crate) fn find_agreement<K: PartialEq>(answers: &[(K, u64)], t: usize) -> Agreement {
+    find_agreement_with(answers, |_| t)
 }
 
-/// Groups answers like [`agreement`], but `needed` returns how many nodes must give each answer.
-pub(crate) fn agreement_of<K: PartialEq>(answers: &[(K, u64)], needed: impl Fn(&K) -> usize) -> Agreement {
-    let mut differ = false;
-    for (first, _) in answers {
+/// Checks for agreement like [`find_agreement`], but `needed` returns how many nodes must give each answer.
+pub(crate) fn find_agreement_with<K: PartialEq>(answers: &[(K, u64)], needed: impl Fn(&K) -> usize) -> Agreement {
+    let mut answers_differ = false;
+    for (candidate, _) in answers {
         let mut members: Vec<(usize, u64)> = Vec::with_capacity(answers.len());
-        let (mut latest_differing, t) = (None, needed(first));
+        let (mut latest_differing, t) = (None, needed(candidate));
         for (position, (key, state_index)) in answers.iter().enumerate() {
-            if key == first {
+            if key == candidate {
                 members.push((position, *state_index));
             } else {
                 latest_differing = latest_differing.max(Some(*state_index));
             }
         }
-        differ |= latest_differing.is_some();
+        answers_differ |= latest_differing.is_some();
         members.sort_by_key(|(position, state_index)| (std::cmp::Reverse(*state_index), *position));
         members.truncate(t);
-        let lowest = members.last().map(|(_, state_index)| *state_index);
+        let lowest_index = members.last().map(|(_, state_index)| *state_index);
         #[cfg(feature = "sabotage")]
         let latest_differing = if symbolon_sabotage::Bug::LowerVersion.on() {
             None
         } else {
             latest_differing
         };
-        if members.len() == t && latest_differing <= lowest {
+        if members.len() == t && latest_differing <= lowest_index {
             return Agreement::Agreed(members.into_iter().map(|(position, _)| position).collect());
         }
     }
-    if differ { Agreement::Split } else { Agreement::Few }
+    if answers_differ {
+        Agreement::Split
+    } else {
+        Agreement::TooFew
+    }
 }
 
 #[cfg(test)]
@@ -186,28 +191,28 @@ mod tests {
 
     #[test]
     fn fewer_than_t_answers_are_few() {
-        assert_eq!(agreement::<u8>(&[], 2), Agreement::Few);
-        assert_eq!(agreement(&[('a', 7)], 2), Agreement::Few);
+        assert_eq!(find_agreement::<u8>(&[], 2), Agreement::TooFew);
+        assert_eq!(find_agreement(&[('a', 7)], 2), Agreement::TooFew);
     }
 
     #[test]
     fn t_equal_answers_agree_the_latest_states_first() {
-        assert_eq!(agreement(&[('a', 7), ('a', 9)], 2), Agreement::Agreed(vec![1, 0]));
+        assert_eq!(find_agreement(&[('a', 7), ('a', 9)], 2), Agreement::Agreed(vec![1, 0]));
         assert_eq!(
-            agreement(&[('a', 7), ('a', 9), ('a', 8)], 2),
+            find_agreement(&[('a', 7), ('a', 9), ('a', 8)], 2),
             Agreement::Agreed(vec![1, 2])
         );
     }
 
     #[test]
     fn t_equal_answers_do_not_outvote_one_from_a_later_state() {
-        assert_eq!(agreement(&[('a', 7), ('b', 9), ('a', 8)], 2), Agreement::Split);
+        assert_eq!(find_agreement(&[('a', 7), ('b', 9), ('a', 8)], 2), Agreement::Split);
         assert_eq!(
-            agreement(&[('a', 7), ('b', 7), ('a', 8)], 2),
+            find_agreement(&[('a', 7), ('b', 7), ('a', 8)], 2),
             Agreement::Agreed(vec![2, 0])
         );
         assert_eq!(
-            agreement(&[('a', 6), ('b', 7), ('a', 8)], 2),
+            find_agreement(&[('a', 6), ('b', 7), ('a', 8)], 2),
             Agreement::Split,
             "one of the two is older"
         );
@@ -215,7 +220,7 @@ mod tests {
 
     #[test]
     fn two_different_answers_are_split() {
-        assert_eq!(agreement(&[('a', 7), ('b', 7)], 2), Agreement::Split);
+        assert_eq!(find_agreement(&[('a', 7), ('b', 7)], 2), Agreement::Split);
     }
 
     #[test]

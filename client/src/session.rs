@@ -17,25 +17,26 @@ use tokio::time::Instant;
 
 /// The slot that holds the client's current sealing session.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions(Arc<Mutex<Option<ActiveSession>>>);
+pub(crate) struct SessionSlot(Arc<Mutex<Option<ActiveSession>>>);
 
 #[derive(Debug)]
 struct ActiveSession {
     session: Arc<SealingSession>,
     created_at: Instant,
-    dealings: u32,
+    dealing_count: u32,
 }
 
 /// The sealing session that one write uses.
 #[derive(Debug)]
 pub(crate) enum SessionForWrite {
     /// A session that the cluster already knows.
-    Open(Arc<SealingSession>),
+    Existing(Arc<SealingSession>),
     /// A new session, which this write must carry.
-    First(UnopenedSession),
+    New(UnopenedSession),
 }
 
-/// A session that no write has carried yet. Other writes wait while it exists; dropping it discards the session.
+/// A new sealing session that no write has sent to the cluster yet. Other writes wait while it exists; dropping it
+/// discards the session.
 #[derive(Debug)]
 pub(crate) struct UnopenedSession {
     session: Arc<SealingSession>,
@@ -49,7 +50,7 @@ impl UnopenedSession {
         *self.slot = Some(ActiveSession {
             session: self.session.clone(),
             created_at: self.created_at,
-            dealings: 1,
+            dealing_count: 1,
         });
     }
 }
@@ -57,27 +58,27 @@ impl UnopenedSession {
 impl SessionForWrite {
     pub(crate) fn session(&self) -> &Arc<SealingSession> {
         match self {
-            Self::Open(session) => session,
-            Self::First(opening) => &opening.session,
+            Self::Existing(session) => session,
+            Self::New(unopened) => &unopened.session,
         }
     }
 }
 
-impl Sessions {
+impl SessionSlot {
     /// Returns a session with room for one more dealing, and creates one if necessary.
-    pub(crate) async fn lease(&self, client: &Inner) -> Result<SessionForWrite, Error> {
+    pub(crate) async fn acquire(&self, client: &Inner) -> Result<SessionForWrite, Error> {
         let mut slot = self.0.clone().lock_owned().await;
         if let Some(current) = slot.as_mut()
-            && current.dealings < SESSION_DEALINGS_MAX
+            && current.dealing_count < SESSION_DEALINGS_MAX
             && current.created_at.elapsed() < SESSION_USED_WITHIN
         {
-            current.dealings += 1;
-            return Ok(SessionForWrite::Open(current.session.clone()));
+            current.dealing_count += 1;
+            return Ok(SessionForWrite::Existing(current.session.clone()));
         }
         *slot = None;
         let created_at = Instant::now();
-        let session = Arc::new(create(client)?);
-        Ok(SessionForWrite::First(UnopenedSession {
+        let session = Arc::new(create_session(client)?);
+        Ok(SessionForWrite::New(UnopenedSession {
             session,
             created_at,
             slot,
@@ -96,7 +97,7 @@ impl Sessions {
     }
 }
 
-fn create(client: &Inner) -> Result<SealingSession, Error> {
+fn create_session(client: &Inner) -> Result<SealingSession, Error> {
     let roster = &client.net.roster;
     let identity = &client.net.identity;
     let scope = SessionScope {

@@ -25,7 +25,7 @@ pub trait World: 'static {
     /// Returns the simulated time in milliseconds since 1970.
     fn wall_ms(&self) -> u64;
 
-    /// Connects the client with this key to the node at `host`; `None` if nobody answers.
+    /// Connects the client with `client_key` to the node at `host`. Returns `None` if no node answers.
     fn connect(&self, host: &str, client_key: &Hash) -> BoxFuture<'static, Option<(Arc<dyn Line>, v1::Hello)>>;
 }
 
@@ -37,7 +37,7 @@ pub trait Line: Send + Sync + 'static {
     /// Returns whether the connection is open, as far as the client can know.
     fn is_open(&self) -> bool;
 
-    /// Returns a counter that rises with every sign of life.
+    /// Returns a counter that increases whenever anything is received from the node.
     fn received(&self) -> u64;
 
     /// Returns the round-trip time.
@@ -75,7 +75,7 @@ pub fn install(seed: u64, world: impl World) -> Guard {
     }
 }
 
-/// Restores the thread's previous world when dropped.
+/// A guard that restores the thread's previous simulated world when it is dropped.
 pub struct Guard {
     previous: Option<ThreadSimulation>,
 }
@@ -91,7 +91,7 @@ fn installed() -> Option<ThreadSimulation> {
 }
 
 /// Returns whether this thread runs a simulation. Signatures are then deterministic.
-pub(crate) fn is_on() -> bool {
+pub(crate) fn is_active() -> bool {
     INSTALLED.with_borrow(Option::is_some)
 }
 
@@ -99,25 +99,25 @@ pub(crate) fn wall_ms() -> Option<u64> {
     Some(installed()?.world.wall_ms())
 }
 
-/// Connects in this thread's world, if it has one.
+/// Connects to `host` over this thread's simulated network. Returns `None` if the thread runs no simulation.
 pub(crate) fn connect(
     host: &str,
     client_key: &Hash,
-    within: Duration,
+    timeout: Duration,
 ) -> Option<impl Future<Output = Result<UnverifiedLink, DialError>> + Send + 'static> {
     let connecting = installed()?.world.connect(host, client_key);
     let host = host.to_owned();
     Some(async move {
-        let connected = tokio::time::timeout(within, connecting).await;
+        let connected = tokio::time::timeout(timeout, connecting).await;
         let Ok(Some((line, hello))) = connected else {
-            let within_ms = within.as_millis();
-            return Err(DialError::Silent { host, within_ms });
+            let timeout_ms = timeout.as_millis();
+            return Err(DialError::Timeout { host, timeout_ms });
         };
         let boot = hello.boot.as_ref();
         let tls_key = boot.and_then(|boot| VerifyingKey::parse(&boot.tls_key).ok());
         let tls_key = tls_key.ok_or_else(|| DialError::Hello {
             host,
-            why: "shows no TLS key".to_owned(),
+            reason: "shows no TLS key".to_owned(),
         })?;
         Ok(UnverifiedLink {
             link: Link::Simulated(line),

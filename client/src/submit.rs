@@ -6,7 +6,7 @@
 
 use crate::client::{Client, Inner};
 use crate::error::{Error, Misdeed};
-use crate::failure_summary::{AttemptSummary, error_from_failures, is_about_request, refusal};
+use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures, is_request_rejection};
 use crate::hedging::HedgeDelay;
 use crate::limits::{COMMAND_LARGE_FROM, LARGE_WITHIN, RETRY_PAUSE, RETRY_PAUSE_MAX, TOLD_WITHIN};
 use crate::node::{Failure, Node};
@@ -29,7 +29,7 @@ use tokio::time::Instant;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[repr(u32)]
 pub enum Level {
-    /// Committed: every node can get its fragment.
+    /// The write is committed to the replicated log, so every node can get its fragment.
     #[default]
     Committed = 0,
     /// t+1 nodes have opened and checked their fragments.
@@ -45,23 +45,24 @@ pub struct Submitted {
     pub node: u16,
     /// The log index of the command's entry.
     pub index: u64,
-    /// The consensus term of that entry.
+    /// The consensus term of the command's log entry.
     pub term: u64,
-    /// The chain value at that entry.
+    /// The value of the log's hash chain at the command's entry.
     pub chain: Hash,
     /// The version that the command created, or 0 for kinds of command that create none.
     pub version: u64,
     /// The record hash of a write.
     pub record_hash: Option<Hash>,
-    /// Whether the same bytes had been applied before. If so, this is the outcome recorded then.
+    /// Whether the same command had been applied before. If so, the other fields describe the outcome that was recorded
+    /// then.
     pub repeated: bool,
 }
 
-/// The result of submitting a command.
-pub(crate) enum Settled {
+/// The final outcome of a submitted command.
+pub(crate) enum CommandOutcome {
     /// The command was applied.
-    Done(Submitted),
-    /// The command was recorded without effect, for this reason.
+    Applied(Submitted),
+    /// The command was recorded without effect. The error gives the reason.
     Refused(Error),
 }
 
@@ -73,24 +74,29 @@ impl Client {
     /// The recorded refusal; [`Code::OutcomeUnknown`] with the command; node errors as for [`Client::get`].
     pub async fn submit_signed(&self, command: v1::Command, level: Level) -> Result<Submitted, Error> {
         match self.inner().submit("submit the command", &command, level).await? {
-            Settled::Done(submitted) => Ok(submitted),
-            Settled::Refused(error) => Err(error),
+            CommandOutcome::Applied(submitted) => Ok(submitted),
+            CommandOutcome::Refused(error) => Err(error),
         }
     }
 }
 
 impl Inner {
-    /// Signs a command of this principal and submits it. Retries once if the estimate of log time was wrong.
-    pub(crate) async fn command(self: &Arc<Self>, operation: &str, payload: Payload) -> Result<Submitted, Error> {
+    /// Builds a command from `payload`, signs it as this client and submits it. Retries once if the estimate of log
+    /// time was wrong.
+    pub(crate) async fn sign_and_submit(
+        self: &Arc<Self>,
+        operation: &str,
+        payload: Payload,
+    ) -> Result<Submitted, Error> {
         let mut may_retry = true;
         loop {
             let command = self.signed_command(random::bytes(), payload.clone())?;
             match self.submit(operation, &command, Level::Committed).await? {
-                Settled::Done(submitted) => return Ok(submitted),
-                Settled::Refused(error) if error.code == Code::Expired && std::mem::take(&mut may_retry) => {
-                    self.ask_the_time().await;
+                CommandOutcome::Applied(submitted) => return Ok(submitted),
+                CommandOutcome::Refused(error) if error.code == Code::Expired && std::mem::take(&mut may_retry) => {
+                    self.refresh_log_time().await;
                 }
-                Settled::Refused(error) => return Err(error),
+                CommandOutcome::Refused(error) => return Err(error),
             }
         }
     }
@@ -111,57 +117,61 @@ impl Inner {
         Ok(command)
     }
 
-    /// Waits until there is room for a large command among those in flight.
+    /// Waits until a large command of this size fits within the limit on bytes in flight. Returns `None` immediately
+    /// for a small command.
     async fn reserve_capacity(&self, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Error> {
         if bytes <= COMMAND_LARGE_FROM {
             return Ok(None);
         }
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let permit = self.commands.acquire_many(permits).await;
+        let permit = self.command_bytes.acquire_many(permits).await;
         permit
             .map(Some)
-            .map_err(|closed| Error::new(Code::Internal, closed.to_string()))
+            .map_err(|error| Error::new(Code::Internal, error.to_string()))
     }
 
-    /// Submits a command until it is settled or `write_within` has passed.
+    /// Submits a command, and retries until its outcome is confirmed or `write_within` has passed.
     pub(crate) async fn submit(
         self: &Arc<Self>,
         operation: &str,
         command: &v1::Command,
         level: Level,
-    ) -> Result<Settled, Error> {
-        let bytes = command.encoded_len();
-        if bytes > COMMAND_BYTES_MAX {
-            let message = format!("cannot {operation}: {bytes} bytes; at most {COMMAND_BYTES_MAX} are allowed");
+    ) -> Result<CommandOutcome, Error> {
+        let size = command.encoded_len();
+        if size > COMMAND_BYTES_MAX {
+            let message = format!("cannot {operation}: {size} bytes; at most {COMMAND_BYTES_MAX} are allowed");
             return Err(Error::new(Code::TooLarge, message));
         }
         let malformed = |error: CommandError| Error::new(Code::Malformed, format!("cannot {operation}: {error}"));
         let id = CommandId::of(command).map_err(malformed)?;
-        let _room = self.reserve_capacity(bytes).await?;
-        let within = self.net.options.within(self.net.options.write_within);
-        let until = Instant::now() + within;
+        let _permit = self.reserve_capacity(size).await?;
+        let timeout = self.net.options.limit_to_deadline(self.net.options.write_within);
+        let deadline = Instant::now() + timeout;
         // Reserve time to learn whether the write is committed, in case too few nodes confirm the requested level.
-        let confirmed_until = until - TOLD_WITHIN.min(within / 4);
+        let level_deadline = deadline - TOLD_WITHIN.min(timeout / 4);
         let mut may_be_proposed = false;
         let mut pause = RETRY_PAUSE;
         let mut requested_level = level;
         let mut inner = Arc::clone(self);
         loop {
             let bytes = encode_submission(command, requested_level);
-            let offered_until = if requested_level == Level::Committed {
-                until
+            let offer_deadline = if requested_level == Level::Committed {
+                deadline
             } else {
-                confirmed_until
+                level_deadline
             };
-            let mut offered = inner.offer(&bytes, requested_level, offered_until).await;
-            may_be_proposed |= offered.may_be_proposed;
-            if let Some((mut node, mut recorded)) = offered.answer.take() {
-                let confirmed = match recorded.leaves_record() {
-                    true => inner.confirm_outcome(&id, node, &recorded, until).await,
-                    false => match inner.confirm_refusal(&id, &bytes, (node, &mut recorded), until).await {
-                        SecondOpinion::Confirmed => Ok(()),
-                        SecondOpinion::TooFewAnswers(failures) => Err(failures),
-                        SecondOpinion::Overruled(other, answer) => {
+            let mut offer_result = inner.offer(&bytes, requested_level, offer_deadline).await;
+            may_be_proposed |= offer_result.may_be_proposed;
+            if let Some((mut node, mut recorded)) = offer_result.answer.take() {
+                let confirmation = match recorded.leaves_record() {
+                    true => inner.confirm_outcome(&id, node, &recorded, deadline).await,
+                    false => match inner
+                        .confirm_refusal(&id, &bytes, (node, &mut recorded), deadline)
+                        .await
+                    {
+                        RefusalCheck::Confirmed => Ok(()),
+                        RefusalCheck::TooFewAnswers(failures) => Err(failures),
+                        RefusalCheck::Overruled(other, answer) => {
                             may_be_proposed = true;
                             inner.deprioritize_node(node);
                             (node, recorded) = (other, answer);
@@ -169,27 +179,31 @@ impl Inner {
                         }
                     },
                 };
-                let Err(contradictions) = confirmed else {
-                    let reached = if requested_level == level {
+                let Err(contradictions) = confirmation else {
+                    let level_result = if requested_level == level {
                         inner
-                            .confirm_level(requested_level, &bytes, (node, &recorded), offered_until)
+                            .confirm_level(requested_level, &bytes, (node, &recorded), offer_deadline)
                             .await
                     } else {
                         Err(None)
                     };
-                    let settled = settle(operation, command, node, recorded, may_be_proposed)?;
-                    return match reached {
-                        Ok(()) => Ok(settled),
-                        Err(gone) => Err(level_unconfirmed_error(operation, settled, gone)),
+                    let outcome = final_outcome(operation, command, node, recorded, may_be_proposed)?;
+                    return match level_result {
+                        Ok(()) => Ok(outcome),
+                        Err(node_reporting_not_found) => {
+                            Err(level_unconfirmed_error(operation, outcome, node_reporting_not_found))
+                        }
                     };
                 };
                 // The node may have lied and not passed the command on: offer it to the others.
                 may_be_proposed = true;
                 inner.deprioritize_node(node);
-                offered.failures.push((node, unconfirmed_claim(&recorded)));
-                offered.failures.extend(contradictions);
+                offer_result.failures.push((node, unconfirmed_claim(&recorded)));
+                offer_result.failures.extend(contradictions);
             }
-            if requested_level != Level::Committed && offered.failures.iter().any(|(_, failure)| is_timeout(failure)) {
+            if requested_level != Level::Committed
+                && offer_result.failures.iter().any(|(_, failure)| is_timeout(failure))
+            {
                 // The level was not confirmed in time. Sending the same bytes again shows whether the write is
                 // committed.
                 requested_level = Level::Committed;
@@ -200,67 +214,70 @@ impl Inner {
                 inner = next;
                 continue;
             }
-            let refusals = offered
+
+            // Give up if no time is left or too many nodes refuse. Otherwise pause and retry.
+            let refusals = offer_result
                 .failures
                 .iter()
-                .filter(|(_, failure)| refusal(failure).is_some())
+                .filter(|(_, failure)| as_request_rejection(failure).is_some())
                 .count();
-            let is_final = Instant::now() + pause >= until || refusals >= inner.blocking_refusals();
+            let is_final = Instant::now() + pause >= deadline || refusals >= inner.refusal_threshold();
             if is_final && may_be_proposed {
-                return Err(unknown_outcome_error(operation, command, &offered.failures));
+                return Err(unknown_outcome_error(operation, command, &offer_result.failures));
             }
             if is_final {
                 let summary = AttemptSummary {
                     operation_name: operation,
-                    needed: 1,
-                    answered: 0,
+                    required_answers: 1,
+                    answer_count: 0,
                     threshold: inner.threshold(),
-                    blocking_refusals: inner.blocking_refusals(),
+                    refusal_threshold: inner.refusal_threshold(),
                 };
-                return Err(error_from_failures(&summary, offered.failures, Vec::new()));
+                return Err(error_from_failures(&summary, offer_result.failures, Vec::new()));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }
     }
 
-    /// Offers the bytes to one node after the other, the leader first; asks one more whenever an answer takes long.
-    async fn offer(self: &Arc<Self>, bytes: &Bytes, level: Level, until: Instant) -> OfferResult {
-        let (within, spare) = self.timing_for(bytes);
-        let ask = |node: Arc<Node>| {
+    /// Sends an encoded command to one node after the other, the leader first, until one reports an outcome. Asks an
+    /// additional node whenever an answer takes long.
+    async fn offer(self: &Arc<Self>, bytes: &Bytes, level: Level, deadline: Instant) -> OfferResult {
+        let (node_timeout, hedge_delay) = self.timing_for(bytes);
+        let send = |node: Arc<Node>| {
             let bytes = bytes.clone();
             // The time left now: the nodes asked before have used some of it.
-            let left = until.saturating_duration_since(Instant::now());
-            let within = match level {
-                Level::Committed => left.min(within),
-                Level::Verified | Level::Full => left,
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let timeout = match level {
+                Level::Committed => remaining.min(node_timeout),
+                Level::Verified | Level::Full => remaining,
             };
-            async move { submit_to_node(&node, bytes, within).await }
+            async move { submit_to_node(&node, bytes, timeout).await }
         };
-        let mut round = Round::new(self.leader_first(), spare);
-        round.ask(ask);
-        let mut offered = OfferResult {
+        let mut round = Round::new(self.nodes_leader_first(), hedge_delay);
+        round.ask(send);
+        let mut result = OfferResult {
             answer: None,
             failures: Vec::new(),
             may_be_proposed: false,
         };
         loop {
             match round.next().await {
-                Event::From(node, Ok(submitted)) => {
+                Event::Response(node, Ok(submitted)) => {
                     // Other nodes that were offered the command may have proposed it before.
-                    offered.may_be_proposed |= round.pending() > 0;
-                    offered.answer = Some((node, submitted));
-                    return offered;
+                    result.may_be_proposed |= round.pending_count() > 0;
+                    result.answer = Some((node, submitted));
+                    return result;
                 }
-                Event::From(node, Err(failure)) => {
-                    offered.may_be_proposed |= may_have_been_proposed(&failure);
-                    offered.failures.push((node, failure));
-                    round.ask(ask);
+                Event::Response(node, Err(failure)) => {
+                    result.may_be_proposed |= may_have_been_proposed(&failure);
+                    result.failures.push((node, failure));
+                    round.ask(send);
                 }
                 Event::Slow => {
-                    round.ask(ask);
+                    round.ask(send);
                 }
-                Event::Idle => return offered,
+                Event::Idle => return result,
             }
         }
     }
@@ -285,52 +302,52 @@ impl Inner {
         self: &Arc<Self>,
         id: &CommandId,
         bytes: &Bytes,
-        (claimant, refused): (u16, &mut Recorded),
-        until: Instant,
-    ) -> SecondOpinion {
+        (claimant, claimed_refusal): (u16, &mut ReportedOutcome),
+        deadline: Instant,
+    ) -> RefusalCheck {
         let mut needed = self.threshold().saturating_sub(1);
-        let (within, spare) = self.timing_for(bytes);
-        let ask = |node: Arc<Node>| {
+        let (timeout, hedge_delay) = self.timing_for(bytes);
+        let send = |node: Arc<Node>| {
             let bytes = bytes.clone();
-            let left = until.saturating_duration_since(Instant::now());
-            async move { submit_to_node(&node, bytes, left.min(within)).await }
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            async move { submit_to_node(&node, bytes, remaining.min(timeout)).await }
         };
-        let mut round = Round::new(self.ranked_nodes(&[claimant]), spare);
+        let mut round = Round::new(self.ranked_nodes(&[claimant]), hedge_delay);
         for _ in 0..needed {
-            round.ask(ask);
+            round.ask(send);
         }
         let mut failures = Vec::new();
         while needed > 0 {
             match round.next().await {
-                Event::From(_, Ok(answer)) if refused.is_same_refusal(&answer) => {
-                    refused.drop_unconfirmed_advice(&answer);
+                Event::Response(_, Ok(answer)) if claimed_refusal.is_same_refusal(&answer) => {
+                    claimed_refusal.drop_unconfirmed_advice(&answer);
                     needed -= 1;
                 }
-                Event::From(node, Ok(answer)) => {
+                Event::Response(node, Ok(answer)) => {
                     failures.push((node, unconfirmed_claim(&answer)));
                     if answer.leaves_record() {
-                        let Err(contradictions) = self.confirm_outcome(id, node, &answer, until).await else {
-                            return SecondOpinion::Overruled(node, answer);
+                        let Err(contradictions) = self.confirm_outcome(id, node, &answer, deadline).await else {
+                            return RefusalCheck::Overruled(node, answer);
                         };
                         self.deprioritize_node(node);
                         failures.extend(contradictions);
                     }
-                    round.ask(ask);
+                    round.ask(send);
                 }
-                Event::From(node, Err(failure)) => {
+                Event::Response(node, Err(failure)) => {
                     failures.push((node, failure));
-                    round.ask(ask);
+                    round.ask(send);
                 }
                 Event::Slow => {
-                    round.ask(ask);
+                    round.ask(send);
                 }
-                Event::Idle => return SecondOpinion::TooFewAnswers(failures),
+                Event::Idle => return RefusalCheck::TooFewAnswers(failures),
             }
         }
-        SecondOpinion::Confirmed
+        RefusalCheck::Confirmed
     }
 
-    /// Asks a node last for a while, because others do not confirm its answer.
+    /// Moves a node to the end of the order of nodes to ask for a while, because other nodes do not confirm its answer.
     fn deprioritize_node(&self, index: u16) {
         if let Some(node) = self.node(index) {
             node.deprioritize();
@@ -340,7 +357,7 @@ impl Inner {
             .compare_exchange(index, 0, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    fn leader_first(&self) -> Vec<Arc<Node>> {
+    fn nodes_leader_first(&self) -> Vec<Arc<Node>> {
         let leader = self.leader.load(Ordering::Relaxed);
         let mut nodes = self.ranked_nodes(&[]);
         nodes.sort_by_key(|node| (node.rank().0, node.index != leader));
@@ -356,45 +373,46 @@ fn encode_submission(command: &v1::Command, level: Level) -> Bytes {
     crate::query::encode(v1::request::Kind::Submit(submit))
 }
 
-/// Converts the recorded outcome for the caller.
-fn settle(
+/// Converts the outcome that a node recorded into the result for the caller. Returns an error if the outcome is still
+/// unknown, because an earlier copy of the command may have been applied.
+fn final_outcome(
     operation: &str,
     command: &v1::Command,
     node: u16,
-    recorded: Recorded,
+    recorded: ReportedOutcome,
     may_be_proposed: bool,
-) -> Result<Settled, Error> {
+) -> Result<CommandOutcome, Error> {
     match recorded {
-        Recorded::Done(submitted) => Ok(Settled::Done(submitted)),
-        // Apply checks these before it looks up the nonce, so an earlier copy may have been applied all the same.
-        Recorded::Refused { error, index }
+        ReportedOutcome::Applied(submitted) => Ok(CommandOutcome::Applied(submitted)),
+        // Nodes check for these errors before they look up the nonce, so an earlier copy may still have been applied.
+        ReportedOutcome::Refused { error, index }
             if may_be_proposed && matches!(error.code, Code::Expired | Code::UnknownKey | Code::BadSignature) =>
         {
-            let refused = Failure::Refused {
+            let failure = Failure::Refused {
                 error,
                 state_index: index,
             };
-            Err(unknown_outcome_error(operation, command, &[(node, refused)]))
+            Err(unknown_outcome_error(operation, command, &[(node, failure)]))
         }
-        Recorded::Refused { error, .. } => Ok(Settled::Refused(error)),
+        ReportedOutcome::Refused { error, .. } => Ok(CommandOutcome::Refused(error)),
     }
 }
 
-/// Returns the error for a write that is committed, but not confirmed by as many nodes as requested. `gone` is a node
-/// that says that the version does not exist any more.
-fn level_unconfirmed_error(operation: &str, settled: Settled, gone: Option<u16>) -> Error {
-    match settled {
-        Settled::Refused(error) => error,
-        Settled::Done(done) => {
-            let Submitted { version, index, .. } = done;
+/// Returns the error for a write that is committed, but not confirmed by as many nodes as requested.
+/// `node_reporting_not_found` is a node that says that the version no longer exists.
+fn level_unconfirmed_error(operation: &str, outcome: CommandOutcome, node_reporting_not_found: Option<u16>) -> Error {
+    match outcome {
+        CommandOutcome::Refused(error) => error,
+        CommandOutcome::Applied(submitted) => {
+            let Submitted { version, index, .. } = submitted;
             Error::new(
                 Code::Timeout,
                 format!("too few nodes have confirmed in time that they can {operation}"),
             )
-            .because(match gone {
-                None => format!("it stands all the same, as version {version}, at log index {index}"),
+            .because(match node_reporting_not_found {
+                None => format!("it is committed anyway, as version {version}, at log index {index}"),
                 Some(node) => format!(
-                    "it was committed as version {version}, at log index {index}; node {node} says that it is gone since"
+                    "it was committed as version {version}, at log index {index}; node {node} says that it no longer exists"
                 ),
             })
             .next("symbolon status")
@@ -402,35 +420,35 @@ fn level_unconfirmed_error(operation: &str, settled: Settled, gone: Option<u16>)
     }
 }
 
-/// The other nodes' verdict on a command that one node refuses.
-enum SecondOpinion {
+/// The result of asking other nodes about a command that one node has refused.
+enum RefusalCheck {
     /// Enough other nodes refuse the command too.
     Confirmed,
-    /// This node has a record of the command, which t nodes confirm.
-    Overruled(u16, Recorded),
+    /// The refusal was wrong: the node with this index has a record of the command, which t nodes confirm.
+    Overruled(u16, ReportedOutcome),
     /// Too few nodes answer.
     TooFewAnswers(Vec<(u16, Failure)>),
 }
 
 /// The result of offering a command to the nodes.
 struct OfferResult {
-    answer: Option<(u16, Recorded)>,
+    answer: Option<(u16, ReportedOutcome)>,
     failures: Vec<(u16, Failure)>,
     /// Whether a node may have proposed the command without reporting the outcome.
     may_be_proposed: bool,
 }
 
 /// The recorded outcome of a command, as one node reports it.
-pub(crate) enum Recorded {
-    Done(Submitted),
+pub(crate) enum ReportedOutcome {
+    Applied(Submitted),
     Refused { error: Error, index: u64 },
 }
 
-impl Recorded {
+impl ReportedOutcome {
     /// Returns the log index of the record, as the node reports it.
     pub(crate) fn index(&self) -> u64 {
         match self {
-            Self::Done(submitted) => submitted.index,
+            Self::Applied(submitted) => submitted.index,
             Self::Refused { index, .. } => *index,
         }
     }
@@ -438,7 +456,7 @@ impl Recorded {
     /// Returns whether this outcome leaves a record that other nodes have too.
     fn leaves_record(&self) -> bool {
         match self {
-            Self::Done(_) => true,
+            Self::Applied(_) => true,
             Self::Refused { error, .. } => !may_leave_no_record(error.code),
         }
     }
@@ -466,15 +484,17 @@ impl Recorded {
     pub(crate) fn matches_outcome(&self, other: &v1::RecordedOutcome) -> bool {
         let Some(outcome) = &other.outcome else { return false };
         match self {
-            Self::Done(done) => {
-                let hash = done.record_hash.as_ref().map_or(&[][..], |hash| &hash[..]);
+            Self::Applied(submitted) => {
+                let hash = submitted.record_hash.as_ref().map_or(&[][..], |hash| &hash[..]);
                 let is_same_result =
-                    outcome.code == 0 && outcome.version == done.version && outcome.record_hash == hash;
+                    outcome.code == 0 && outcome.version == submitted.version && outcome.record_hash == hash;
                 // A repeated command may be reported at its own index, if the node keeps no chain value for the first
                 // one.
-                let is_same_index = outcome.index == done.index || done.repeated && outcome.index < done.index;
-                let forked = outcome.index == done.index && !other.chain.is_empty() && other.chain != done.chain[..];
-                is_same_result && is_same_index && !forked
+                let is_same_index =
+                    outcome.index == submitted.index || submitted.repeated && outcome.index < submitted.index;
+                let is_forked =
+                    outcome.index == submitted.index && !other.chain.is_empty() && other.chain != submitted.chain[..];
+                is_same_result && is_same_index && !is_forked
             }
             Self::Refused { error, .. } => {
                 let recorded = Error::from_outcome(outcome.clone());
@@ -486,10 +506,10 @@ impl Recorded {
 }
 
 /// Returns the failure for an answer that other nodes do not confirm.
-fn unconfirmed_claim(recorded: &Recorded) -> Failure {
+fn unconfirmed_claim(recorded: &ReportedOutcome) -> Failure {
     let message = match recorded {
-        Recorded::Done(_) => "says that it was applied",
-        Recorded::Refused { .. } => "says that it was refused",
+        ReportedOutcome::Applied(_) => "says that it was applied",
+        ReportedOutcome::Refused { .. } => "says that it was refused",
     };
     let message = format!(
         "{message} at log index {}, which too few others confirm",
@@ -503,16 +523,21 @@ fn is_timeout(failure: &Failure) -> bool {
 }
 
 /// Sends the bytes of a command to one node.
-pub(crate) async fn submit_to_node(node: &Arc<Node>, bytes: Bytes, within: Duration) -> Result<Recorded, Failure> {
+pub(crate) async fn submit_to_node(
+    node: &Arc<Node>,
+    bytes: Bytes,
+    timeout: Duration,
+) -> Result<ReportedOutcome, Failure> {
     let at_fault = || Failure::AtFault(Error::at_fault(node.index, Misdeed::NotAnAnswer));
-    match node.request(bytes, within).await {
+    match node.request(bytes, timeout).await {
         Ok(response) => match response.answer {
             Answer::Submitted(reply) => parse_submitted(node.index, reply).ok_or_else(at_fault),
             _ => Err(at_fault()),
         },
-        // A refusal with a log index is what apply recorded there; other refusals came before anything was proposed.
-        Err(Failure::Refused { error, state_index }) if state_index > 0 && is_about_request(error.code) => {
-            Ok(Recorded::Refused {
+        // A refusal with a log index was recorded when the command was applied. Other refusals came before anything was
+        // proposed.
+        Err(Failure::Refused { error, state_index }) if state_index > 0 && is_request_rejection(error.code) => {
+            Ok(ReportedOutcome::Refused {
                 error,
                 index: state_index,
             })
@@ -522,10 +547,10 @@ pub(crate) async fn submit_to_node(node: &Arc<Node>, bytes: Bytes, within: Durat
 }
 
 /// Parses a node's answer to a command. Returns `None` if it has no outcome, or a hash of the wrong length.
-fn parse_submitted(node: u16, reply: v1::Submitted) -> Option<Recorded> {
+fn parse_submitted(node: u16, reply: v1::Submitted) -> Option<ReportedOutcome> {
     let outcome = reply.outcome?;
     if outcome.code != 0 {
-        return Some(Recorded::Refused {
+        return Some(ReportedOutcome::Refused {
             error: Error::from_outcome(outcome),
             index: reply.index,
         });
@@ -534,7 +559,7 @@ fn parse_submitted(node: u16, reply: v1::Submitted) -> Option<Recorded> {
         0 => None,
         _ => Some(outcome.record_hash.as_ref().try_into().ok()?),
     };
-    Some(Recorded::Done(Submitted {
+    Some(ReportedOutcome::Applied(Submitted {
         node,
         index: reply.index,
         term: reply.term,

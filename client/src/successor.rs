@@ -45,7 +45,7 @@ impl Client {
         });
         let verify = |reply: v1::RostersReply| {
             let next = reply.successor.as_ref()?;
-            // A node cannot forge one, because it lacks the operators' signatures.
+            // A node cannot forge a successor roster, because it lacks the operators' signatures.
             rosters.successor(next, &AwsLc).ok()
         };
         inner
@@ -58,14 +58,14 @@ impl Client {
     /// # Errors
     /// [`Code::Unreachable`] or [`Code::NotTheNode`].
     pub async fn reaches(&self, node: u16, address: &str) -> Result<(), Error> {
-        match self.inner().nodes.iter().find(|known| known.index == node) {
+        match self.inner().nodes.iter().find(|member| member.index == node) {
             Some(member) => member.dial_host(address).await.map(drop),
             None => Err(Error::new(Code::NotTheNode, format!("the cluster has no node {node}"))),
         }
     }
 
-    /// Checks that a node that waits to join answers at the address of its entry, and proves that it has the entry's
-    /// identity key.
+    /// Checks that a new node, which is waiting to join, answers at the address in its roster `entry` and proves that
+    /// it has the entry's identity key.
     ///
     /// # Errors
     /// [`Code::Unreachable`] or [`Code::NotTheNode`]; [`Code::Malformed`] for an invalid entry.
@@ -74,15 +74,15 @@ impl Client {
         let node = u16::try_from(entry.index).map_err(|_| invalid())?;
         let key = VerifyingKey::parse(&entry.identity_key).map_err(|_| invalid())?;
         let net = &self.inner().net;
-        let within = net.options.within(net.options.connect_timeout);
-        match link::connect(&net.dialer, &entry.address, node, &net.identity, Some(key), within).await {
-            // It closes the connection after the handshake.
+        let timeout = net.options.limit_to_deadline(net.options.connect_timeout);
+        match link::connect(&net.dialer, &entry.address, node, &net.identity, Some(key), timeout).await {
+            // A node that waits to join closes the connection after the handshake.
             Ok(_) | Err(DialError::Sealed { .. }) => Ok(()),
             Err(error) => Err(error.into_error(node)),
         }
     }
 
-    /// Drafts the next roster with these nodes, for operators to sign.
+    /// Creates an unsigned draft of the next roster, with `nodes` as its members, for operators to sign.
     ///
     /// # Errors
     /// As [`Client::operators`].
@@ -100,7 +100,7 @@ impl Client {
         })
     }
 
-    /// Passes on the signature of a node that joins.
+    /// Submits a joining node's signature over the next roster to the cluster.
     ///
     /// # Errors
     /// As [`Client::successor`]; the node's own refusal.
@@ -141,32 +141,32 @@ impl Inner {
     where
         R: crate::query::FromAnswer,
     {
-        let (mut failures, mut answered) = (Vec::new(), 0);
+        let (mut failures, mut reply_count) = (Vec::new(), 0);
         for node in self.ranked_nodes(&[]) {
             let index = node.index;
             match ask::<R>(node, encode(request.clone()), self.net.options.request_timeout).await {
                 Ok(reply) => {
-                    answered += 1;
+                    reply_count += 1;
                     if let Some(value) = accept(reply) {
                         return Ok(Some(value));
                     }
                 }
                 // If one node refuses the request itself, the others refuse it too.
-                Err(Failure::Refused { error, .. }) if crate::failure_summary::is_about_request(error.code) => {
+                Err(Failure::Refused { error, .. }) if crate::failure_summary::is_request_rejection(error.code) => {
                     return Err(error);
                 }
                 Err(failure) => failures.push((index, failure)),
             }
         }
-        if answered > 0 {
+        if reply_count > 0 {
             return Ok(None);
         }
         let summary = AttemptSummary {
             operation_name: operation,
-            needed: 1,
-            answered,
+            required_answers: 1,
+            answer_count: reply_count,
             threshold: self.threshold(),
-            blocking_refusals: self.blocking_refusals(),
+            refusal_threshold: self.refusal_threshold(),
         };
         Err(error_from_failures(&summary, failures, Vec::new()))
     }

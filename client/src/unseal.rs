@@ -1,5 +1,6 @@
-//! An operator's side of unsealing (docs/specs/unseal.md). The part for a node is computed from the signed roster
-//! alone, and is sent only to a node that has proved its identity over that very connection.
+//! An operator's side of unsealing (docs/specs/unseal.md). An operator holds a share of the unseal keys, and derives
+//! from it a separate *part* for each node. The part is computed from the signed roster alone, and is sent only to a
+//! node that has proved its identity over the same connection.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,16 +28,16 @@ use crate::error::{Error, Misdeed};
 use crate::identity::Identity;
 use crate::random;
 
-/// An operator who unseals nodes, or takes part in making the keys for it.
+/// A client with which an operator unseals nodes, or takes part in generating the unseal keys.
 pub struct Unsealer {
     roster: Roster,
     identity: Arc<Identity>,
     dialer: Dialer,
     options: Options,
-    /// A share that was kept on paper. It replaces the identity's share.
+    /// A share of the unseal keys from a paper backup. It is used instead of the identity's share.
     paper_share: Option<Secret<32>>,
     /// The nodes that operators declared lost, which are not contacted.
-    lost: BTreeSet<u16>,
+    lost_nodes: BTreeSet<u16>,
     /// The hosts of the cluster's address. A node that has moved is reachable there before the roster says so.
     hosts: Vec<String>,
 }
@@ -57,14 +58,15 @@ pub struct Unsealing {
 pub struct KeysSeen {
     /// The operators' unseal keys.
     pub keys: Keys,
-    /// The positions of the holders whose parts the node has now.
+    /// The positions, in the list of key holders, of the operators whose unseal parts the node has received.
     pub given: Vec<u16>,
-    /// The positions of the holders whose shares the node has seen work.
+    /// The positions, in the list of key holders, of the operators whose shares the node has tested successfully.
     pub confirmed: Vec<u16>,
-    /// Whether these keys unseal the node from now on.
+    /// Whether this generation of keys is the one that unseals the node from now on.
     pub opens: bool,
-    /// The additional point for which a sealed node wants parts, until the keys have been tested.
-    drawn: Option<NodePoint>,
+    /// An additional curve point that the node has drawn to test new keys. A sealed node requests parts for it until
+    /// the keys have been tested.
+    test_point: Option<NodePoint>,
     /// The positions of the holders whose parts the node does not need while it is unsealed.
     already_provided: Vec<u16>,
 }
@@ -73,12 +75,13 @@ impl KeysSeen {
     /// Returns how many more parts are needed to unseal the node with these keys, or `None` if they do not unseal it.
     #[must_use]
     pub fn missing(&self) -> Option<usize> {
-        let opens = self.opens || self.drawn.is_some();
+        let opens = self.opens || self.test_point.is_some();
         opens.then(|| usize::from(self.keys.needed).saturating_sub(self.given.len()))
     }
 }
 
-/// A part that a node wants, given by the keys, the share, and the point that it is for.
+/// An unseal part that a node requests: the keys, the operator's share, and the test point, if the part is not for the
+/// node's own point.
 type RequestedPart<'a> = (&'a Keys, &'a Share, Option<&'a NodePoint>);
 
 impl Unsealer {
@@ -104,12 +107,12 @@ impl Unsealer {
             dialer: Dialer::with_protocol(ALPN_UNSEAL),
             options,
             paper_share: None,
-            lost: BTreeSet::new(),
+            lost_nodes: BTreeSet::new(),
             hosts: endpoint.hosts().to_vec(),
         })
     }
 
-    /// Uses a share that was kept on paper. Sealed nodes accept its parts from any identity.
+    /// Makes the unsealer use a share from a paper backup. Sealed nodes accept its parts from any identity.
     #[must_use]
     pub fn with_paper(self, share: Secret<32>) -> Self {
         Self {
@@ -124,11 +127,14 @@ impl Unsealer {
         self.paper_share.is_some()
     }
 
-    /// Leaves out nodes that operators declared lost.
+    /// Makes the unsealer skip the nodes that operators have declared lost.
     #[must_use]
     pub fn without(self, lost: &BTreeSet<u16>) -> Self {
         let lost = lost.clone();
-        Self { lost, ..self }
+        Self {
+            lost_nodes: lost,
+            ..self
+        }
     }
 
     /// Returns this operator's share of `keys`, or `None` if there is none.
@@ -139,8 +145,8 @@ impl Unsealer {
         if let Some(paper_share) = &self.paper_share {
             return Ok(keys.find_share(paper_share));
         }
-        keys.share(&AwsLc, self.identity.key()).map_err(|wrong| {
-            let dealer = keys.holder(wrong.dealer).map_or("a holder", |holder| &holder.name);
+        keys.share(&AwsLc, self.identity.key()).map_err(|error| {
+            let dealer = keys.holder(error.dealer).map_or("a holder", |holder| &holder.name);
             Error::new(
                 Code::AuthorAtFault,
                 format!("{dealer} gave this operator a wrong share"),
@@ -161,19 +167,19 @@ impl Unsealer {
         self.identity.name()
     }
 
-    /// Proposes new keys for all `operators`; any `needed` of them together unseal a node.
+    /// Proposes new unseal keys for all `operators`, of whom any `needed` can together unseal a node.
     ///
     /// # Errors
     /// [`Code::Usage`] if the counts are impossible.
     pub fn propose(&self, operators: &Operators, generation: u64, needed: u32) -> Result<Keys, Error> {
-        let proposed = Keys::propose(
+        let result = Keys::propose(
             &mut random::rng(),
             self.roster.cluster,
             generation,
             needed,
             &operators.list,
         );
-        proposed.map_err(|error| Error::new(Code::Usage, error.to_string()))
+        result.map_err(|error| Error::new(Code::Usage, error.to_string()))
     }
 
     /// Adds this operator's contribution to new `keys`.
@@ -190,12 +196,16 @@ impl Unsealer {
     /// Sends every node the parts that it needs from this operator, and the `new` keys if there are any. All nodes are
     /// contacted concurrently.
     pub async fn visit_all(&self, new: Option<&Keys>) -> Vec<(u16, Result<Unsealing, Error>)> {
-        let visits = self.roster.nodes.iter().filter(|node| !self.lost.contains(&node.index));
-        join_all(visits.map(async |node| (node.index, self.visit(node, new).await))).await
+        let nodes = self
+            .roster
+            .nodes
+            .iter()
+            .filter(|node| !self.lost_nodes.contains(&node.index));
+        join_all(nodes.map(async |node| (node.index, self.contact_node(node, new).await))).await
     }
 
-    async fn visit(&self, node: &Node, new: Option<&Keys>) -> Result<Unsealing, Error> {
-        self.visit_with(node, node, new).await
+    async fn contact_node(&self, node: &Node, new_keys: Option<&Keys>) -> Result<Unsealing, Error> {
+        self.exchange_with_node(node, node, new_keys).await
     }
 
     /// Sends a node the part that was made for another node, as an attacker who intercepted it would. The demonstration
@@ -209,19 +219,19 @@ impl Unsealer {
             let member = self.roster.node(index);
             member.ok_or_else(|| Error::new(Code::Usage, "no such node"))
         };
-        self.visit_with(node(to)?, node(made_for)?, None).await
+        self.exchange_with_node(node(to)?, node(made_for)?, None).await
     }
 
     /// Connects to a node at the roster's address, or else at another host. The server must prove that it is this node.
     async fn dial(&self, node: &Node) -> Result<UnverifiedConnection, Error> {
-        let within = self.options.within(self.options.connect_timeout);
+        let timeout = self.options.limit_to_deadline(self.options.connect_timeout);
         let name = server_name(node.index);
         let connect = |host| {
-            let expected = Some(node.identity.clone());
-            Box::pin(self.dialer.connect(host, &name, &self.identity, expected, within))
+            let expected_key = Some(node.identity.clone());
+            Box::pin(self.dialer.connect(host, &name, &self.identity, expected_key, timeout))
         };
         let error = match connect(&node.address).await {
-            Ok(dialled) => return Ok(dialled),
+            Ok(connection) => return Ok(connection),
             Err(error) => error.into_error(node.index),
         };
         // If another server answers there, nodes may have swapped their addresses.
@@ -236,21 +246,29 @@ impl Unsealer {
         if others.is_empty() {
             return Err(error);
         }
-        select_ok(others).await.map(|(dialled, _)| dialled).map_err(|_| error)
+        select_ok(others)
+            .await
+            .map(|(connection, _)| connection)
+            .map_err(|_| error)
     }
 
-    async fn visit_with(&self, node: &Node, made_for: &Node, new: Option<&Keys>) -> Result<Unsealing, Error> {
-        let dialled = self.dial(node).await?;
-        let visit = UnsealExchange {
+    async fn exchange_with_node(
+        &self,
+        node: &Node,
+        made_for: &Node,
+        new_keys: Option<&Keys>,
+    ) -> Result<Unsealing, Error> {
+        let unverified = self.dial(node).await?;
+        let unseal_exchange = UnsealExchange {
             operator: self,
             node,
-            made_for,
-            connection: dialled.connection,
+            parts_for: made_for,
+            connection: unverified.connection,
         };
-        let within = self.options.within(self.options.request_timeout);
-        let visited = tokio::time::timeout(within, visit.run(new)).await;
-        visit.connection.close(0_u32.into(), b"done");
-        visited.unwrap_or_else(|_| {
+        let timeout = self.options.limit_to_deadline(self.options.request_timeout);
+        let result = tokio::time::timeout(timeout, unseal_exchange.run(new_keys)).await;
+        unseal_exchange.connection.close(0_u32.into(), b"done");
+        result.unwrap_or_else(|_| {
             let message = format!("node {} does not answer in time", node.index);
             Err(Error::new(Code::Timeout, message))
         })
@@ -262,60 +280,67 @@ struct UnsealExchange<'a> {
     operator: &'a Unsealer,
     node: &'a Node,
     /// The node that the parts are made for.
-    made_for: &'a Node,
+    parts_for: &'a Node,
     connection: Connection,
 }
 
 impl UnsealExchange<'_> {
-    async fn run(&self, new: Option<&Keys>) -> Result<Unsealing, Error> {
-        let keys = new.map(|keys| keys.message().clone());
-        let state = self.ask(keys, &[]).await?;
+    async fn run(&self, new_keys: Option<&Keys>) -> Result<Unsealing, Error> {
+        let keys = new_keys.map(|keys| keys.message().clone());
+        let state = self.send_request(keys, &[]).await?;
         let mut shares = Vec::new();
-        for seen in &state.keys {
+        for key_state in &state.keys {
             // A sealed node needs the part itself. An unsealed node only needs to see once that it works.
             let already_provided = if state.open {
-                &seen.already_provided
+                &key_state.already_provided
             } else {
-                &seen.given
+                &key_state.given
             };
             // Computing a share takes many curve operations, and `symbolon ceremony unseal` asks every few seconds.
-            let place = seen.keys.place(self.operator.identity.verifying_key());
-            if self.operator.paper_share.is_none() && place.is_some_and(|place| already_provided.contains(&place)) {
+            let position = key_state.keys.place(self.operator.identity.verifying_key());
+            if self.operator.paper_share.is_none() && position.is_some_and(|place| already_provided.contains(&place)) {
                 continue;
             }
-            if let Some(share) = self.operator.share(&seen.keys)?
+            if let Some(share) = self.operator.share(&key_state.keys)?
                 && !already_provided.contains(&share.place())
             {
-                shares.push((seen, share));
+                shares.push((key_state, share));
             }
         }
-        let requested = shares.iter().flat_map(|(seen, share)| {
-            let drawn = seen.drawn.as_ref().filter(|_| !state.open);
-            let drawn = drawn.map(|point| (&seen.keys, share, Some(point)));
-            std::iter::once((&seen.keys, share, None)).chain(drawn)
+        let requested = shares.iter().flat_map(|(key_state, share)| {
+            let test_point = key_state.test_point.as_ref().filter(|_| !state.open);
+            let test_part = test_point.map(|point| (&key_state.keys, share, Some(point)));
+            std::iter::once((&key_state.keys, share, None)).chain(test_part)
         });
         match requested.collect::<Vec<RequestedPart<'_>>>().as_slice() {
             [] => Ok(state),
-            requested => self.ask(None, requested).await,
+            requested => self.send_request(None, requested).await,
         }
     }
 
-    /// Sends one request, with this node's part of each share.
-    async fn ask(&self, keys: Option<v1::UnsealKeys>, requested: &[RequestedPart<'_>]) -> Result<Unsealing, Error> {
+    /// Sends the node one unseal request, with any new `keys` and the `requested` parts. Returns the node's unsealing
+    /// state.
+    async fn send_request(
+        &self,
+        keys: Option<v1::UnsealKeys>,
+        requested: &[RequestedPart<'_>],
+    ) -> Result<Unsealing, Error> {
         let nonce: [u8; 32] = random::bytes();
-        let describe = |(keys, share, drawn): &RequestedPart<'_>| v1::UnsealPart {
+        let describe = |(keys, share, test_point): &RequestedPart<'_>| v1::UnsealPart {
             ceremony: Bytes::copy_from_slice(&keys.ceremony),
             place: share.place().into(),
-            drawn: drawn.is_some(),
+            drawn: test_point.is_some(),
         };
         let request = v1::UnsealRequest {
             nonce: Bytes::copy_from_slice(&nonce),
             keys,
             parts: requested.iter().map(describe).collect(),
         };
-        let part = |(keys, share, drawn): &RequestedPart<'_>| {
-            let own = keys.point(self.made_for);
-            share.part(&mut random::rng(), drawn.unwrap_or(&own)).to_bytes()
+        let part = |(keys, share, test_point): &RequestedPart<'_>| {
+            let node_point = keys.point(self.parts_for);
+            share
+                .part(&mut random::rng(), test_point.unwrap_or(&node_point))
+                .to_bytes()
         };
         let parts: Vec<_> = requested.iter().map(part).collect();
         let frame = encode_request(&request, &parts);
@@ -345,13 +370,13 @@ impl UnsealExchange<'_> {
     fn check_channel_binding(&self, reply: &v1::UnsealReply, nonce: &[u8]) -> Result<(), Error> {
         let not_the_node = || Error::at_fault(self.node.index, Misdeed::NotTheNode);
         let mut exported: Hash = [0; 32];
-        let exporting = self
+        let export_result = self
             .connection
             .export_keying_material(&mut exported, EXPORTER_LABEL, b"");
-        exporting.map_err(|_| not_the_node())?;
-        let signed = channel_bytes(self.operator.roster.cluster, self.node.index, nonce, &exported);
+        export_result.map_err(|_| not_the_node())?;
+        let signed_bytes = channel_bytes(self.operator.roster.cluster, self.node.index, nonce, &exported);
         let signature = reply.signature.as_ref().try_into().map_err(|_| not_the_node())?;
-        let is_valid = AwsLc.p256(&self.node.identity, &signed, &signature).is_ok();
+        let is_valid = AwsLc.p256(&self.node.identity, &signed_bytes, &signature).is_ok();
         #[cfg(feature = "sabotage")]
         let is_valid = is_valid || symbolon_sabotage::Bug::ChannelUnsigned.on();
         is_valid.then_some(()).ok_or_else(not_the_node)
@@ -378,7 +403,7 @@ impl UnsealExchange<'_> {
                 confirmed: places(drawn.map_or(&key_state.confirmed, |drawn| &drawn.tested)),
                 already_provided: places(&key_state.confirmed),
                 opens: key_state.opens,
-                drawn: drawn.map(point).transpose()?,
+                test_point: drawn.map(point).transpose()?,
                 keys,
             })
         });

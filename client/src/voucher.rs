@@ -27,12 +27,12 @@ pub const VOUCHER_BYTES_MAX: usize = 64 * 1024;
 /// The pause between two requests for an entry that a node with a buffered audit log has not written yet.
 const ENTRY_POLL_INTERVAL: Duration = Duration::from_millis(15);
 
-/// Appends a program's mark to a purpose, as in `nightly [lease k3v7xw2mqa]`. The user's words are truncated if the
-/// result would be too long.
+/// Appends a program's tag (`mark`) in brackets to the user's description of a purpose (`words`), as in
+/// `nightly [lease k3v7xw2mqa]`. The description is truncated if the result would be too long.
 #[must_use]
 pub fn marked(words: &str, mark: &str) -> String {
-    let room = words.floor_char_boundary(TEXT_BYTES_MAX.saturating_sub(mark.len() + " []".len()));
-    let words = words.get(..room).unwrap_or_default();
+    let kept_len = words.floor_char_boundary(TEXT_BYTES_MAX.saturating_sub(mark.len() + " []".len()));
+    let words = words.get(..kept_len).unwrap_or_default();
     format!("{words} [{mark}]").trim_start().to_owned()
 }
 
@@ -56,7 +56,7 @@ pub struct Vouched {
     pub name: String,
     /// The fingerprint of the reader's key.
     pub key: Bytes,
-    /// The earliest log time of the entries, ms since 1970.
+    /// The earliest log time of the voucher's audit entries, in milliseconds since 1970.
     pub at_ms: u64,
 }
 
@@ -66,10 +66,10 @@ pub enum BadVoucher {
     /// The voucher does not parse.
     #[error("the request has no voucher")]
     Malformed,
-    /// A signature is wrong.
+    /// A receipt is not validly signed by a node of this cluster.
     #[error("a receipt is not signed by a node of this cluster")]
     Unsigned,
-    /// An entry does not have the hash in its receipt.
+    /// An audit entry does not match the hash in its receipt.
     #[error("an entry is not the one that its node signed for")]
     Changed,
     /// Fewer than t of the current nodes have signed.
@@ -78,7 +78,7 @@ pub enum BadVoucher {
     /// The voucher is about another secret.
     #[error("it shows no read of this secret")]
     OtherPath,
-    /// The voucher's purpose has another mark.
+    /// The purpose in the voucher does not end with the expected tag (see [`marked`]).
     #[error("it was made for another purpose")]
     OtherPurpose,
     /// The voucher's entries name different readers.
@@ -90,14 +90,14 @@ impl Voucher {
     /// Encodes the voucher as a single word, for the header of a request.
     #[must_use]
     pub fn expose(&self) -> String {
-        let part = |(receipt, leaf): &(SignedReply, Bytes)| {
+        let encode_part = |(receipt, leaf): &(SignedReply, Bytes)| {
             format!(
                 "{}.{}",
                 BASE64.encode(serde_json::json!(receipt).to_string()),
                 BASE64.encode(leaf)
             )
         };
-        self.0.iter().map(part).collect::<Vec<_>>().join("~")
+        self.0.iter().map(encode_part).collect::<Vec<_>>().join("~")
     }
 
     /// Parses the text that [`Self::expose`] returns.
@@ -105,17 +105,18 @@ impl Voucher {
     /// # Errors
     /// [`BadVoucher::Malformed`].
     pub fn parse(text: &str) -> Result<Self, BadVoucher> {
-        let part = |part: &str| {
-            let (receipt, leaf) = part.split_once('.')?;
+        let decode_part = |decode_part: &str| {
+            let (receipt, leaf) = decode_part.split_once('.')?;
             let receipt = serde_json::from_slice(&BASE64.decode(receipt).ok()?).ok()?;
             Some((receipt, BASE64.decode(leaf).ok()?.into()))
         };
         let text = Some(text).filter(|text| text.len() <= VOUCHER_BYTES_MAX);
-        let parts = text.and_then(|text| text.split('~').map(part).collect());
+        let parts = text.and_then(|text| text.split('~').map(decode_part).collect());
         parts.map(Self).ok_or(BadVoucher::Malformed)
     }
 
-    /// Checks that t nodes let one reader read `path`, with this mark. The caller judges its age.
+    /// Checks that t nodes allowed the same reader to read `path`, for a purpose that ends with the tag `mark`. The
+    /// caller must check the voucher's age.
     ///
     /// # Errors
     /// [`BadVoucher`].
@@ -130,8 +131,8 @@ impl Voucher {
         )?;
         let mut vouched: Option<Vouched> = None;
         for (receipt, leaf) in &self.0 {
-            let (_, signed) = receipt.signed_under(rosters).map_err(|_| BadVoucher::Unsigned)?;
-            require(signed == leaf_hash(leaf), BadVoucher::Changed)?;
+            let (_, signed_hash) = receipt.verify_under(rosters).map_err(|_| BadVoucher::Unsigned)?;
+            require(signed_hash == leaf_hash(leaf), BadVoucher::Changed)?;
             let leaf = audit::decode(leaf.clone()).map_err(|_| BadVoucher::Malformed)?;
             require(
                 leaf.allowed && leaf.action == "read" && leaf.resource == path,
@@ -155,6 +156,7 @@ impl Voucher {
     }
 }
 
+/// Returns `error` unless `condition` holds.
 fn require(condition: bool, error: BadVoucher) -> Result<(), BadVoucher> {
     #[cfg(feature = "sabotage")]
     let condition = condition
@@ -170,7 +172,8 @@ fn require(condition: bool, error: BadVoucher) -> Result<(), BadVoucher> {
 }
 
 impl Client {
-    /// Reads the secret at `path` with the purpose [`marked`], and gets a voucher for this read.
+    /// Reads the secret at `path`, and returns it with a voucher for this read. [`marked`] builds the purpose of the
+    /// read from `words` and `mark`.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -198,15 +201,15 @@ impl Client {
     /// Fetches the audit entry of a receipt, and waits for it if the node has not written it yet.
     async fn fetch_entry(&self, receipt: &Receipt) -> Result<(SignedReply, Bytes), Error> {
         let (node, index) = (receipt.node, receipt.audit_index);
-        let no_receipts =
+        let no_receipts_error =
             || Error::new(Code::UnknownVersion, format!("node {node} gives no receipts")).next("upgrade it");
-        let signed = SignedReply::of(receipt).ok_or_else(no_receipts)?;
-        let until = Instant::now() + DURABLE_WITHIN;
-        while Instant::now() < until {
+        let signed_reply = SignedReply::of(receipt).ok_or_else(no_receipts_error)?;
+        let deadline = Instant::now() + DURABLE_WITHIN;
+        while Instant::now() < deadline {
             let request = Kind::Proof(v1::ProofRequest { index, anchored: 0 });
             let reply: v1::ProofReply = self.inner().ask_node(node, request).await?;
             if !reply.leaf.is_empty() {
-                return Ok((signed, reply.leaf));
+                return Ok((signed_reply, reply.leaf));
             }
             tokio::time::sleep(ENTRY_POLL_INTERVAL).await;
         }

@@ -7,7 +7,7 @@ use crate::limits::{CONFLICT_ATTEMPTS, PATHS_KNOWN_MAX, SESSION_ATTEMPTS};
 use crate::random;
 use crate::resolve::{Intent, ResolvedPath};
 use crate::session::SessionForWrite;
-use crate::submit::{Level, Settled, Submitted};
+use crate::submit::{CommandOutcome, Level, Submitted};
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,12 +26,12 @@ use symbolon_wire::{Code, v1};
 /// The options of a write.
 #[derive(Debug, Clone)]
 pub struct PutOptions {
-    /// The type of the value, for its readers. Public: nodes store it unencrypted.
+    /// The content type of the value, for its readers. It is not secret: nodes store it unencrypted.
     pub content_type: String,
-    /// Time to live, ms of log time; 0: no limit.
+    /// The time to live in milliseconds of log time, or 0 for no limit.
     pub ttl_ms: u64,
-    /// The version that this write follows: written only if that is still the latest (0: only if there is none).
-    /// `None`: the latest version.
+    /// The expected latest version, for check-and-set. The write succeeds only if this is still the latest version; 0
+    /// means that no version may exist. With `None`, the write follows whichever version is the latest.
     pub cas: Option<u64>,
     /// The level of confirmation that the write must reach before it is answered.
     pub level: Level,
@@ -48,7 +48,7 @@ impl Default for PutOptions {
     }
 }
 
-/// A write that was applied.
+/// The result of a successful write of a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Put {
     /// The version that the write created.
@@ -57,11 +57,11 @@ pub struct Put {
     pub secret: SecretId,
     /// The log index of the write's entry.
     pub index: u64,
-    /// The chain value at that entry.
+    /// The value of the log's hash chain at the write's entry.
     pub chain: Hash,
-    /// Hash over value context, sharing context and dealing.
+    /// The hash that identifies the stored version. It covers the value context, the sharing context and the dealing.
     pub record_hash: Hash,
-    /// Whether the same bytes had been applied before.
+    /// Whether this was a retry of an identical command that had already been applied.
     pub repeated: bool,
 }
 
@@ -85,12 +85,12 @@ impl PathCache {
 /// The result of one attempt at a write.
 enum AttemptResult {
     Put(Put),
-    /// A new write may succeed, with a new session or after another lookup of the path.
-    Again {
-        session: bool,
+    /// The attempt failed, but a retry may succeed: with a new session, or after another lookup of the path.
+    Retry {
+        needs_new_session: bool,
         error: Error,
     },
-    /// The client's estimate of log time was wrong.
+    /// The command was rejected as expired, because the client's estimate of log time was wrong.
     Expired(Error),
     Refused(Error),
 }
@@ -109,20 +109,21 @@ impl Client {
         check_size("content type", options.content_type.len(), CONTENT_TYPE_BYTES_MAX)?;
         let state = self.inner().paths.state(&path);
         let mut cached = state.lock().await;
-        let until = tokio::time::Instant::now() + self.inner().net.options.write_within;
+        let deadline = tokio::time::Instant::now() + self.inner().net.options.write_within;
         loop {
             let inner = self.inner();
             match inner.put(&path, value, &options, &mut cached).await {
                 // The write was dealt for nodes that have changed since, and is recorded without effect.
                 Err(error) if error.code == Code::EpochChanged => {
-                    inner.state_for_retry(&error, until).await.ok_or(error)?;
+                    inner.state_for_retry(&error, deadline).await.ok_or(error)?;
                 }
                 result => return result,
             }
         }
     }
 
-    /// Hides versions of the secret at `path`; if none are given, all that exist now. Nothing is destroyed.
+    /// Soft-deletes versions of the secret at `path`: they are hidden, but not destroyed. If `versions` is empty,
+    /// deletes all versions that exist now.
     ///
     /// # Errors
     /// As [`Client::put`]; [`Code::Conflict`] if no versions were given and a new one appeared meanwhile.
@@ -131,7 +132,8 @@ impl Client {
             .await
     }
 
-    /// Shows hidden versions again; if none are given, all that are not destroyed.
+    /// Restores soft-deleted versions of the secret at `path`. If `versions` is empty, restores all that are not
+    /// destroyed.
     ///
     /// # Errors
     /// As [`Client::delete`]; [`Code::NotFound`] for a version that was destroyed.
@@ -140,7 +142,8 @@ impl Client {
             .await
     }
 
-    /// Destroys versions permanently; if none are given, all that exist now, including hidden ones.
+    /// Destroys versions of the secret at `path` permanently. If `versions` is empty, destroys all that exist now,
+    /// including soft-deleted ones.
     ///
     /// # Errors
     /// As [`Client::delete`].
@@ -151,7 +154,7 @@ impl Client {
 
     async fn change_versions(
         &self,
-        (verb, change): (&str, Intent),
+        (verb, intent): (&str, Intent),
         path: &str,
         versions: &[u64],
         payload: impl Fn(v1::SecretVersions) -> Payload,
@@ -162,7 +165,7 @@ impl Client {
         let mut attempt = 0;
         loop {
             attempt += 1;
-            let ResolvedPath { tenant, secret, latest } = self.inner().resolve(&path, change).await?.known;
+            let ResolvedPath { tenant, secret, latest } = self.inner().resolve(&path, intent).await?.path;
             if latest == 0 {
                 return Err(Error::new(Code::NotFound, format!("{path} has no such version")));
             }
@@ -173,10 +176,10 @@ impl Client {
                 versions: versions.to_vec(),
                 latest,
             };
-            match self.inner().command(&operation, payload(selection)).await {
+            match self.inner().sign_and_submit(&operation, payload(selection)).await {
                 // A newer version does not change which versions the caller named: retry.
                 Err(error) if error.code == Code::Conflict && !versions.is_empty() && attempt < CONFLICT_ATTEMPTS => {
-                    pause(attempt).await;
+                    back_off(attempt).await;
                 }
                 result => return result,
             }
@@ -203,9 +206,9 @@ fn may_be_stale_lookup(code: Code) -> bool {
 }
 
 /// Waits for a random time before a retry, longer after each attempt. After a conflict, the writer that won can go ahead.
-pub(crate) async fn pause(attempt: u32) {
-    let most_ms = 4 << attempt.min(6);
-    tokio::time::sleep(Duration::from_millis(random::up_to(most_ms))).await;
+pub(crate) async fn back_off(attempt: u32) {
+    let max_delay_ms = 4 << attempt.min(6);
+    tokio::time::sleep(Duration::from_millis(random::up_to(max_delay_ms))).await;
 }
 
 impl Inner {
@@ -217,20 +220,20 @@ impl Inner {
         cached: &mut Option<ResolvedPath>,
     ) -> Result<Put, Error> {
         let mut conflicts = 0;
-        let mut sessions = 0;
-        let mut expired = 0;
+        let mut session_failures = 0;
+        let mut expirations = 0;
         // Whether only one node has named the latest version. It may lag or lie, so t nodes are asked before its answer leads
         // to an error.
         let mut is_from_one_node = false;
         let mut needs_quorum = false;
-        // That node's answer, and the refusal that followed.
+        // The answer of that single node, and the refusal of the write that was based on it.
         let mut unconfirmed_refusal: Option<(ResolvedPath, Error)> = None;
         loop {
             let resolved = match *cached {
                 Some(resolved) => resolved,
                 None if needs_quorum || conflicts > 0 => {
                     is_from_one_node = false;
-                    self.resolve(path, Intent::Write).await?.known
+                    self.resolve(path, Intent::Write).await?.path
                 }
                 None => {
                     is_from_one_node = true;
@@ -250,13 +253,18 @@ impl Inner {
             {
                 return Err(refusal);
             }
+
             let attempt = match options.cas {
-                Some(cas) if resolved.latest == 0 && cas != 0 => AttemptResult::Refused(conflict(path, cas)),
+                Some(cas) if resolved.latest == 0 && cas != 0 => AttemptResult::Refused(conflict_error(path, cas)),
                 // An error here may be about a write that was committed, so the write is not repeated.
                 _ => self.attempt(path, value, options, resolved).await?,
             };
             if is_from_one_node
-                && let AttemptResult::Again { session: false, error } | AttemptResult::Refused(error) = &attempt
+                && let AttemptResult::Retry {
+                    needs_new_session: false,
+                    error,
+                }
+                | AttemptResult::Refused(error) = &attempt
                 && may_be_stale_lookup(error.code)
             {
                 needs_quorum = true;
@@ -265,6 +273,7 @@ impl Inner {
                 unconfirmed_refusal = is_final.then(|| (resolved, error.clone()));
                 continue;
             }
+
             match attempt {
                 AttemptResult::Put(put) => {
                     *cached = Some(ResolvedPath {
@@ -273,26 +282,32 @@ impl Inner {
                     });
                     return Ok(put);
                 }
-                AttemptResult::Again { session: true, error } => {
-                    sessions += 1;
-                    if sessions >= SESSION_ATTEMPTS {
+                AttemptResult::Retry {
+                    needs_new_session: true,
+                    error,
+                } => {
+                    session_failures += 1;
+                    if session_failures >= SESSION_ATTEMPTS {
                         return Err(error);
                     }
                     *cached = Some(resolved);
                 }
-                AttemptResult::Again { session: false, error } => {
+                AttemptResult::Retry {
+                    needs_new_session: false,
+                    error,
+                } => {
                     conflicts += 1;
                     if options.cas.is_some() || conflicts >= CONFLICT_ATTEMPTS {
                         return Err(error);
                     }
-                    pause(conflicts).await;
+                    back_off(conflicts).await;
                 }
                 AttemptResult::Expired(error) => {
-                    expired += 1;
-                    if expired > 1 {
+                    expirations += 1;
+                    if expirations > 1 {
                         return Err(error);
                     }
-                    self.ask_the_time().await;
+                    self.refresh_log_time().await;
                     *cached = Some(resolved);
                 }
                 AttemptResult::Refused(error) => return Err(error),
@@ -313,7 +328,7 @@ impl Inner {
             let message = format!("no version can follow version {previous}");
             return Ok(AttemptResult::Refused(Error::new(Code::Malformed, message)));
         };
-        let lease = self.sessions.lease(self).await?;
+        let lease = self.session_slot.acquire(self).await?;
         let roster = &self.net.roster;
         let identity = &self.net.identity;
         let author = identity.principal();
@@ -325,6 +340,7 @@ impl Inner {
             author: author.bytes(),
             content_type: &options.content_type,
         };
+
         let session = lease.session().clone();
         let dealt = deal(
             &AwsLc,
@@ -336,20 +352,22 @@ impl Inner {
             &session,
         )
         .map_err(|error| Error::new(Code::Internal, format!("cannot write {path}: {error}")))?;
+
         let write_nonce = dealt.write_nonce;
         let record_hash = dealt.record_hash;
         let mut put = self.put_message(path, resolved, previous, version, dealt, &session);
         put.ttl_ms = options.ttl_ms;
         put.cas = options.cas.is_some();
-        put.open = matches!(lease, SessionForWrite::First(_)).then(|| open_session(&session));
+        put.open = matches!(lease, SessionForWrite::New(_)).then(|| open_session(&session));
         let command = self.signed_command(write_nonce, Payload::Put(put))?;
-        let settled = self.submit(&format!("write {path}"), &command, options.level).await?;
-        match settled {
-            Settled::Done(done) => {
+        let outcome = self.submit(&format!("write {path}"), &command, options.level).await?;
+
+        match outcome {
+            CommandOutcome::Applied(done) => {
                 if done.version != version || done.record_hash != Some(record_hash) {
                     return Err(Error::at_fault(done.node, Misdeed::WrongOutcome));
                 }
-                if let SessionForWrite::First(opening) = lease {
+                if let SessionForWrite::New(opening) = lease {
                     opening.mark_opened();
                 }
                 let Submitted {
@@ -364,14 +382,20 @@ impl Inner {
                     repeated,
                 }))
             }
-            Settled::Refused(error) => {
+            CommandOutcome::Refused(error) => {
                 // Release the lock, which `discard` takes.
                 drop(lease);
                 Ok(match error.code {
-                    Code::Conflict | Code::Exists => AttemptResult::Again { session: false, error },
+                    Code::Conflict | Code::Exists => AttemptResult::Retry {
+                        needs_new_session: false,
+                        error,
+                    },
                     Code::BadSession => {
-                        self.sessions.discard(&session).await;
-                        AttemptResult::Again { session: true, error }
+                        self.session_slot.discard(&session).await;
+                        AttemptResult::Retry {
+                            needs_new_session: true,
+                            error,
+                        }
                     }
                     Code::Expired => AttemptResult::Expired(error),
                     _ => AttemptResult::Refused(error),
@@ -429,7 +453,7 @@ fn open_session(session: &SealingSession) -> v1::OpenSession {
     }
 }
 
-fn conflict(path: &Path, cas: u64) -> Error {
+fn conflict_error(path: &Path, cas: u64) -> Error {
     Error::new(
         Code::Conflict,
         format!("{path} has no version yet; this write follows {cas}"),

@@ -1,7 +1,7 @@
-//! How the client verifies the other end: rosters, certificates, boot statements, key exchange.
+//! Tests how the client verifies a node: rosters, certificates, boot statements and the key exchange.
 
 use crate::common::server::NodeKeys;
-use crate::common::{Cluster, endpoint, impatient, options, signing_key};
+use crate::common::{Cluster, endpoint, options, short_timeouts, signing_key};
 #[allow(dead_code, unreachable_pub, reason = "each test file uses its own part")]
 use bytes::Bytes;
 use std::net::UdpSocket;
@@ -17,7 +17,7 @@ async fn bootstrap(cluster: &Cluster) -> Result<Client, Error> {
 }
 
 /// Connects to a cluster in which `change` alters node 1, and nodes 2 and 3 are down. Returns the error.
-async fn only_node_1(change: impl Fn(&mut NodeKeys)) -> Error {
+async fn connect_error_with_altered_node_1(change: impl Fn(&mut NodeKeys)) -> Error {
     let cluster = Cluster::start_with(3, |index, keys| {
         if index == 1 {
             change(keys);
@@ -27,7 +27,10 @@ async fn only_node_1(change: impl Fn(&mut NodeKeys)) -> Error {
     for node in &cluster.nodes[1..] {
         node.endpoint.close(0u32.into(), b"gone");
     }
-    cluster.client_of(cluster.bot.clone(), impatient()).await.unwrap_err()
+    cluster
+        .client_of(cluster.bot.clone(), short_timeouts())
+        .await
+        .unwrap_err()
 }
 
 #[tokio::test]
@@ -48,7 +51,7 @@ async fn a_client_follows_a_cluster_whose_nodes_have_changed() {
     first.nodes.clear();
     let hosts: Vec<_> = second.roster.nodes.iter().map(|node| node.address.clone()).collect();
     let pinned = endpoint(&hosts, &genesis.roster);
-    for known in [
+    for cached_rosters in [
         None,
         Some(genesis.roster.encoded.clone()),
         Some(first.roster.encoded.clone()),
@@ -57,7 +60,7 @@ async fn a_client_follows_a_cluster_whose_nodes_have_changed() {
             connect_timeout: Duration::from_secs(3),
             ..options()
         };
-        let client = Client::connect(pinned.clone(), known, genesis.bot.clone(), options)
+        let client = Client::connect(pinned.clone(), cached_rosters, genesis.bot.clone(), options)
             .await
             .unwrap();
         assert_eq!((client.roster().version, client.roster().indices()), (2, vec![3, 4, 5]));
@@ -84,16 +87,19 @@ async fn a_client_follows_a_cluster_whose_nodes_have_changed() {
 async fn a_client_that_knows_a_later_roster_does_not_go_back() {
     let genesis = Cluster::start(3).await;
     let next = genesis.with_first_node_replaced(|_| {});
-    let connect = |cluster: &Cluster, known| {
+    let connect = |cluster: &Cluster, cached_rosters| {
         let hosts: Vec<_> = cluster.roster.nodes.iter().map(|node| node.address.clone()).collect();
         let pinned = endpoint(&hosts, &genesis.roster);
-        Client::connect(pinned, known, genesis.bot.clone(), options())
+        Client::connect(pinned, cached_rosters, genesis.bot.clone(), options())
     };
-    let known = connect(&next, None).await.unwrap().rosters();
-    assert_eq!(connect(&next, Some(known.clone())).await.unwrap().rosters(), known);
+    let cached_rosters = connect(&next, None).await.unwrap().rosters();
+    assert_eq!(
+        connect(&next, Some(cached_rosters.clone())).await.unwrap().rosters(),
+        cached_rosters
+    );
     drop(next);
-    let refused = connect(&genesis, Some(known)).await.unwrap_err();
-    assert!(refused.to_string().contains("not the one of this cluster"), "{refused}");
+    let error = connect(&genesis, Some(cached_rosters)).await.unwrap_err();
+    assert!(error.to_string().contains("not the one of this cluster"), "{error}");
 }
 
 #[tokio::test]
@@ -109,7 +115,7 @@ async fn a_connected_client_follows_too() {
     // A node that now belongs to the later roster has restarted.
     genesis.behave(2, |behaviour| behaviour.loses_connection = true);
     for _ in 0..200 {
-        // Until it follows, the other nodes answer.
+        // The other nodes answer until the client switches to the new roster.
         client.list("", "", 10).await.unwrap();
         if client.roster().version == 1 {
             break;
@@ -157,27 +163,27 @@ async fn an_invalid_cached_roster_is_ignored() {
 async fn a_cluster_with_another_genesis_is_refused_and_sees_no_identity() {
     let cluster = Cluster::start(3).await;
     let other = Cluster::start(3).await;
-    // The hosts of one cluster, the hash of the other.
+    // The address combines the hosts of one cluster with the genesis hash of the other.
     let hosts: Vec<_> = other.roster.nodes.iter().map(|node| node.address.clone()).collect();
-    let wrong = endpoint(&hosts, &cluster.roster);
-    let error = Client::connect(wrong, None, cluster.bot.clone(), options())
+    let mismatched_endpoint = endpoint(&hosts, &cluster.roster);
+    let error = Client::connect(mismatched_endpoint, None, cluster.bot.clone(), options())
         .await
         .unwrap_err();
     assert_eq!(error.code, Code::NotTheNode, "{error}");
     assert!(error.because.iter().any(|line| line.contains("pinned")), "{error}");
-    assert!((1..=3).all(|node| other.nodes[node - 1].seen.lock().unwrap().is_empty()));
+    assert!((1..=3).all(|node| other.nodes[node - 1].received_requests.lock().unwrap().is_empty()));
 }
 
 #[tokio::test]
 async fn hosts_of_the_address_serve_when_the_rosters_addresses_do_not() {
     let cluster = Cluster::start(3).await;
-    // An address without a server, and an honest node.
-    let nobody = UdpSocket::bind("127.0.0.1:0")
+    // The first host has no server, and the second is an honest node.
+    let unused_address = UdpSocket::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
         .unwrap()
         .to_string();
-    let hosts = [nobody, cluster.roster.nodes[2].address.clone()];
+    let hosts = [unused_address, cluster.roster.nodes[2].address.clone()];
     let client = Client::connect(endpoint(&hosts, &cluster.roster), None, cluster.bot.clone(), options()).await;
     client.unwrap();
 }
@@ -185,21 +191,21 @@ async fn hosts_of_the_address_serve_when_the_rosters_addresses_do_not() {
 #[tokio::test]
 async fn nobody_there_is_unreachable() {
     let cluster = Cluster::start(3).await;
-    let nobody = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let host = nobody.local_addr().unwrap().to_string();
-    let gone = endpoint(&[host], &cluster.roster);
-    let error = Client::connect(gone, None, cluster.bot.clone(), impatient())
+    let silent_socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let host = silent_socket.local_addr().unwrap().to_string();
+    let dead_endpoint = endpoint(&[host], &cluster.roster);
+    let error = Client::connect(dead_endpoint, None, cluster.bot.clone(), short_timeouts())
         .await
         .unwrap_err();
     assert_eq!(error.code, Code::Unreachable);
-    let host = nobody.local_addr().unwrap().to_string();
+    let host = silent_socket.local_addr().unwrap().to_string();
     assert!(error.because.iter().all(|line| line.contains(&host)), "{error}");
     assert!(error.message.contains("no node can be reached"), "{error}");
 }
 
 #[tokio::test]
 async fn a_look_alike_with_a_certificate_of_its_own_is_refused() {
-    let error = only_node_1(|keys| keys.issuer = signing_key()).await;
+    let error = connect_error_with_altered_node_1(|keys| keys.issuer = signing_key()).await;
     assert_eq!(error.code, Code::NotTheNode, "{error}");
     assert!(error.because.iter().any(|line| line.contains("node 1")), "{error}");
 }
@@ -208,7 +214,7 @@ async fn a_look_alike_with_a_certificate_of_its_own_is_refused() {
 async fn another_node_of_the_same_cluster_in_its_place_is_refused() {
     let cluster = Cluster::start(3).await;
     let keys = cluster.nodes[1].keys.clone();
-    let error = only_node_1(|node_1| {
+    let error = connect_error_with_altered_node_1(|node_1| {
         node_1.issuer = keys.issuer.clone();
         node_1.identity = keys.identity.clone();
     })
@@ -218,13 +224,13 @@ async fn another_node_of_the_same_cluster_in_its_place_is_refused() {
 
 #[tokio::test]
 async fn a_boot_statement_that_does_not_hold_is_refused_by_defect() {
-    type Break = Arc<dyn Fn(&mut v1::Hello) + Send + Sync>;
-    fn boot(change: impl Fn(&mut v1::BootKeys) + Send + Sync + 'static) -> Break {
+    type HelloMutation = Arc<dyn Fn(&mut v1::Hello) + Send + Sync>;
+    fn boot(change: impl Fn(&mut v1::BootKeys) + Send + Sync + 'static) -> HelloMutation {
         Arc::new(move |hello| change(hello.boot.as_mut().unwrap()))
     }
     let key = Bytes::copy_from_slice(signing_key().verifying_key().spki());
     let (tls, signing) = (key.clone(), key);
-    let cases: Vec<(&str, Break, &str)> = vec![
+    let cases: Vec<(&str, HelloMutation, &str)> = vec![
         ("none at all", Arc::new(|hello| hello.boot = None), "missing"),
         ("another node's", boot(|boot| boot.node = 2), "node 2"),
         (
@@ -275,10 +281,10 @@ async fn a_boot_statement_that_does_not_hold_is_refused_by_defect() {
             "not the one of this cluster",
         ),
     ];
-    for (name, change, told) in cases {
-        let error = only_node_1(move |keys| keys.hello = Some(change.clone())).await;
+    for (name, change, expected_message) in cases {
+        let error = connect_error_with_altered_node_1(move |keys| keys.hello = Some(change.clone())).await;
         assert_eq!(error.code, Code::NotTheNode, "{name}: {error}");
-        assert!(error.to_string().contains(told), "{name}: {error}");
+        assert!(error.to_string().contains(expected_message), "{name}: {error}");
         assert!(
             error.culprits.iter().any(|c| c.who == symbolon_client::Who::Node(1)),
             "{name}"
@@ -290,15 +296,15 @@ async fn a_boot_statement_that_does_not_hold_is_refused_by_defect() {
 async fn a_connection_under_a_key_that_the_boot_statement_does_not_name_is_refused() {
     // Certificate and statement are both genuine, but of different boots.
     let cluster = Cluster::start(3).await;
-    let error = only_node_1(|keys| {
+    let error = connect_error_with_altered_node_1(|keys| {
         let mut other = keys.clone();
         other.tls = signing_key();
         let roster = cluster.roster.clone();
         keys.hello = Some(Arc::new(move |hello| {
-            // Signed for the roster that this node shows.
-            let shown = symbolon_wire::statements::roster_hash(&hello.rosters[0].body);
+            // Sign the boot statement for the roster that this node presents.
+            let presented_hash = symbolon_wire::statements::roster_hash(&hello.rosters[0].body);
             let mut roster = (*roster).clone();
-            roster.hash = shown;
+            roster.hash = presented_hash;
             roster.cluster = cluster_of(&hello.rosters[0]);
             hello.boot = Some(other.boot(&roster));
         }));
@@ -310,16 +316,16 @@ async fn a_connection_under_a_key_that_the_boot_statement_does_not_name_is_refus
 
 #[tokio::test]
 async fn an_older_boot_than_was_seen_is_refused() {
-    let met = Arc::new(AtomicUsize::new(0));
+    let hello_count = Arc::new(AtomicUsize::new(0));
     let cluster = Cluster::start_with(3, |index, keys| {
         if index == 1 {
             let older = NodeKeys {
                 boot_counter: keys.boot_counter - 1,
                 ..keys.clone()
             };
-            let met = met.clone();
+            let hello_count = hello_count.clone();
             keys.hello = Some(Arc::new(move |hello| {
-                if met.fetch_add(1, Ordering::SeqCst) > 0 {
+                if hello_count.fetch_add(1, Ordering::SeqCst) > 0 {
                     let roster = symbolon_wire::Message::encode_to_vec(&hello.rosters[0]);
                     let roster = Roster::genesis(roster.into(), None, &AwsLc).unwrap();
                     hello.boot = Some(older.boot(&roster));
@@ -331,7 +337,7 @@ async fn an_older_boot_than_was_seen_is_refused() {
     let client = cluster.client().await;
     for _ in 0..2 {
         let answers = client.status().await;
-        if met.load(Ordering::SeqCst) > 1 {
+        if hello_count.load(Ordering::SeqCst) > 1 {
             let error = answers[0].1.as_ref().unwrap_err();
             assert_eq!(error.code, Code::NotTheNode);
             assert!(error.to_string().contains("boot 2; boot 3 was seen"), "{error}");
@@ -355,7 +361,7 @@ fn cluster_of(roster: &v1::Roster) -> symbolon_wire::ids::ClusterId {
 async fn a_node_that_offers_any_other_key_exchange_is_refused() {
     use rustls::crypto::aws_lc_rs::kx_group::{SECP256R1, X25519};
     for group in [X25519, SECP256R1] {
-        let error = only_node_1(move |keys| {
+        let error = connect_error_with_altered_node_1(move |keys| {
             keys.tls_config = Some(Arc::new(move |config| {
                 let mut provider = (*symbolon_wire::tls::provider()).clone();
                 provider.kx_groups = vec![group];
@@ -377,7 +383,7 @@ async fn a_node_that_offers_any_other_key_exchange_is_refused() {
 
 #[tokio::test]
 async fn a_node_that_speaks_another_protocol_is_told_apart() {
-    let error = only_node_1(|keys| {
+    let error = connect_error_with_altered_node_1(|keys| {
         keys.tls_config = Some(Arc::new(|mut config| {
             config.alpn_protocols = vec![b"symbolon/9".to_vec()];
             config
@@ -390,7 +396,7 @@ async fn a_node_that_speaks_another_protocol_is_told_apart() {
 #[tokio::test]
 async fn a_connection_that_breaks_is_opened_again() {
     let cluster = Cluster::start(3).await;
-    let client = cluster.client_of(cluster.bot.clone(), impatient()).await.unwrap();
+    let client = cluster.client_of(cluster.bot.clone(), short_timeouts()).await.unwrap();
     client.put("a/b", b"one", PutOptions::default()).await.unwrap();
     cluster.all_behave(|node| node.loses_commands = true);
     assert!(

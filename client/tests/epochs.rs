@@ -1,4 +1,5 @@
-//! Versions that an earlier roster's nodes hold, and versions that were shared anew for the nodes of a later one.
+//! Tests reads after a change of nodes, both of versions that were dealt under an earlier roster and of versions that
+//! were reshared for a later one.
 
 use crate::common::log::Version;
 use crate::common::{Cluster, endpoint, options};
@@ -9,15 +10,15 @@ use symbolon_client::{Client, Code, Misdeed, PutOptions, Who, v1};
 use symbolon_crypto::context::{Resharing, ValueContext};
 use symbolon_crypto::dealing::{Dealing, Unchecked};
 
-fn sealed() -> v1::Error {
+fn sealed_error() -> v1::Error {
     v1::Error {
         code: Code::Sealed as u32,
         ..v1::Error::default()
     }
 }
 
-/// A value written to three nodes; then node 4 takes the place of node 1.
-struct Changed {
+/// A cluster before and after node 4 replaces node 1, with one value that was written before the replacement.
+struct NodeReplacement {
     before: Cluster,
     after: Cluster,
     version: Version,
@@ -25,7 +26,7 @@ struct Changed {
     fragments: BTreeMap<u16, [u8; 64]>,
 }
 
-impl Changed {
+impl NodeReplacement {
     async fn new() -> Self {
         let before = Cluster::start(3).await;
         before
@@ -37,10 +38,10 @@ impl Changed {
         let after = before.with_first_node_replaced(|_| {});
         let log = before.log.lock().unwrap();
         let version = log.versions[0].clone();
-        let of_node = |node: &std::sync::Arc<crate::common::server::Shared>| {
+        let fragment_of = |node: &std::sync::Arc<crate::common::server::FakeNode>| {
             (node.index(), *node.fragment(&log, &version).expose())
         };
-        let fragments = before.nodes[1..].iter().map(of_node).collect();
+        let fragments = before.nodes[1..].iter().map(fragment_of).collect();
         drop(log);
         Self {
             before,
@@ -50,8 +51,8 @@ impl Changed {
         }
     }
 
-    /// Gives the later nodes this version, and connects to them.
-    async fn with(&self, version: Version) -> Client {
+    /// Adds `version` to the log of the cluster after the replacement, and returns a client of that cluster.
+    async fn connect_with_version(&self, version: Version) -> Client {
         {
             let mut log = self.after.log.lock().unwrap();
             log.index = version.log_index;
@@ -70,7 +71,8 @@ impl Changed {
             .unwrap()
     }
 
-    /// The version as a resharing leaves it: other fragments of the same key, and no proof of each.
+    /// Returns the version as it is after a resharing: with new fragments of the same key, and without a proof for each
+    /// fragment.
     fn reshared(&self) -> Version {
         let scalar = |fragment: &[u8; 64]| {
             let bytes: [u8; 32] = fragment[..32].try_into().unwrap();
@@ -80,9 +82,9 @@ impl Changed {
         let third = scalar(&self.fragments[&3]);
         // Two fragments lie on a line, so the fourth continues the step from the second to the third.
         let old = [(2_u16, second), (3, third), (4, third + third - second)];
-        let turn = Scalar::from(123_456_789_u64);
+        let slope_change = Scalar::from(123_456_789_u64);
         let new = old.map(|(node, value)| {
-            let value = value + turn * Scalar::from(u64::from(node));
+            let value = value + slope_change * Scalar::from(u64::from(node));
             let mut fragment = [node as u8; 64];
             fragment[..32].copy_from_slice(&value.to_repr());
             (node, fragment)
@@ -120,10 +122,10 @@ impl Changed {
 
 #[tokio::test]
 async fn a_version_from_before_a_change_of_nodes_opens_with_the_fragments_of_those_who_stayed() {
-    let changed = Changed::new().await;
-    let mut version = changed.version.clone();
-    version.fragments = Some(changed.fragments.clone());
-    let client = changed.with(version).await;
+    let replacement = NodeReplacement::new().await;
+    let mut version = replacement.version.clone();
+    version.fragments = Some(replacement.fragments.clone());
+    let client = replacement.connect_with_version(version).await;
     let opened = client.get("a/b", None, "").await.unwrap();
     assert_eq!(opened.value.expose(), b"value");
     let nodes: Vec<u16> = opened.receipts.iter().map(|receipt| receipt.node).collect();
@@ -132,35 +134,37 @@ async fn a_version_from_before_a_change_of_nodes_opens_with_the_fragments_of_tho
 
 #[tokio::test]
 async fn a_version_that_was_shared_anew_opens_with_any_t_fragments() {
-    let changed = Changed::new().await;
-    let client = changed.with(changed.reshared()).await;
-    for away in [2, 3, 4] {
-        changed.after.all_behave(|node| node.refuse = None);
-        changed.after.behave(away, |node| node.refuse = Some(sealed()));
+    let replacement = NodeReplacement::new().await;
+    let client = replacement.connect_with_version(replacement.reshared()).await;
+    for sealed_node in [2, 3, 4] {
+        replacement.after.all_behave(|node| node.refuse = None);
+        replacement
+            .after
+            .behave(sealed_node, |node| node.refuse = Some(sealed_error()));
         let opened = client.get("a/b", None, "").await.unwrap();
-        assert_eq!(opened.value.expose(), b"value", "without node {away}");
+        assert_eq!(opened.value.expose(), b"value", "without node {sealed_node}");
     }
 }
 
 #[tokio::test]
 async fn who_sends_a_wrong_fragment_of_such_a_version_is_named_once_t_others_answer() {
-    let changed = Changed::new().await;
-    let client = changed.with(changed.reshared()).await;
-    changed.after.behave(4, |node| node.wrong_fragment = true);
-    let mut named = 0;
+    let replacement = NodeReplacement::new().await;
+    let client = replacement.connect_with_version(replacement.reshared()).await;
+    replacement.after.behave(4, |node| node.wrong_fragment = true);
+    let mut culprit_count = 0;
     // Which two nodes are asked first depends on how fast they are.
     for _ in 0..20 {
         let opened = client.get("a/b", None, "").await.unwrap();
         assert_eq!(opened.value.expose(), b"value");
         for culprit in &opened.culprits {
             assert_eq!((culprit.who, culprit.what), (Who::Node(4), Misdeed::WrongFragment));
-            named += 1;
+            culprit_count += 1;
         }
     }
-    changed.after.behave(3, |node| node.refuse = Some(sealed()));
+    replacement.after.behave(3, |node| node.refuse = Some(sealed_error()));
     let error = client.get("a/b", None, "").await.unwrap_err();
     assert_eq!(error.code, Code::NodeAtFault, "{error}");
     assert!(error.to_string().contains("too few other nodes answer"), "{error}");
     assert!(error.culprits.is_empty(), "{error}");
-    assert!(named > 0, "node 4 was never asked");
+    assert!(culprit_count > 0, "node 4 was never asked");
 }

@@ -1,4 +1,4 @@
-//! Jobs that log in with their platform's tokens.
+//! Tests jobs that log in with OIDC tokens from their identity provider.
 
 use crate::common::{Cluster, options};
 use futures::future::BoxFuture;
@@ -6,17 +6,17 @@ use std::sync::Arc;
 use symbolon_client::tokens::{PlatformToken, Tokens, Wanted};
 use symbolon_client::{Code, Error, Identity};
 
-/// A platform whose tokens say for whom they were asked.
+/// A fake identity provider whose tokens contain the node and the audience for which they were requested.
 #[derive(Debug)]
-struct Platform {
+struct FakeProvider {
     fails: bool,
 }
 
-impl Tokens for Platform {
-    fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
+impl Tokens for FakeProvider {
+    fn token<'a>(&'a self, request: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         let token = match self.fails {
             true => Err(Error::new(Code::Local, "the platform gives no token")),
-            false => Ok(PlatformToken::new(&format!("{} {}\n", wanted.node, wanted.audience))),
+            false => Ok(PlatformToken::new(&format!("{} {}\n", request.node, request.audience))),
         };
         Box::pin(std::future::ready(token))
     }
@@ -26,22 +26,22 @@ impl Tokens for Platform {
     }
 }
 
-fn job(fails: bool) -> Arc<Identity> {
-    Arc::new(Identity::of_job(Arc::new(Platform { fails }), &mut rand::rng()).unwrap())
+fn job_identity(fails: bool) -> Arc<Identity> {
+    Arc::new(Identity::of_job(Arc::new(FakeProvider { fails }), &mut rand::rng()).unwrap())
 }
 
-/// A node could log in to the others with their tokens.
+/// If a node saw the tokens for other nodes, it could log in to those nodes with them.
 #[tokio::test]
 async fn each_node_sees_its_own_token_alone_and_the_key_of_this_client_in_it() {
     let cluster = Cluster::start(3).await;
-    let identity = job(false);
+    let identity = job_identity(false);
     let client = cluster.client_of(identity.clone(), options()).await.unwrap();
     client.status().await;
     let key = hex::encode(identity.fingerprint());
     for node in 1..=3 {
-        let seen = cluster.node(node).tokens.lock().unwrap().clone();
-        assert!(!seen.is_empty(), "node {node}");
-        for token in seen {
+        let received_tokens = cluster.node(node).tokens.lock().unwrap().clone();
+        assert!(!received_tokens.is_empty(), "node {node}");
+        for token in received_tokens {
             assert!(
                 token.starts_with(&format!("{node} symbolon:")) && token.ends_with(&key),
                 "{token}"
@@ -54,6 +54,6 @@ async fn each_node_sees_its_own_token_alone_and_the_key_of_this_client_in_it() {
 #[tokio::test]
 async fn a_platform_that_gives_no_token_is_named_once() {
     let cluster = Cluster::start(3).await;
-    let error = cluster.client_of(job(true), options()).await.unwrap_err();
+    let error = cluster.client_of(job_identity(true), options()).await.unwrap_err();
     assert_eq!(error.message, "the platform gives no token");
 }

@@ -1,4 +1,5 @@
-//! The tests of this crate as one program, because each program is linked with everything below it.
+//! Builds the tests of this crate as one binary, because each test binary is linked with all of the crate's
+//! dependencies.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,

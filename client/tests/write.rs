@@ -1,7 +1,7 @@
-//! Writes: versions, conflicts, sessions and unknown outcomes.
+//! Tests writes: versions, conflicts, sessions and unknown outcomes.
 
 #[allow(dead_code, unreachable_pub, reason = "each test file uses its own part")]
-use crate::common::{Cluster, impatient, options};
+use crate::common::{Cluster, options, short_timeouts};
 use std::time::{Duration, Instant};
 use symbolon_client::{Client, Code, Level, MetadataChange, Misdeed, Options, PutOptions, Who, v1};
 use symbolon_wire::Message;
@@ -22,7 +22,7 @@ fn cas(previous: u64) -> PutOptions {
     }
 }
 
-/// Writes `count` paths at once.
+/// Writes `count` paths concurrently.
 async fn write_many(client: &Client, count: usize) {
     let mut writes = tokio::task::JoinSet::new();
     for i in 0..count {
@@ -63,9 +63,9 @@ async fn nothing_that_the_cluster_holds_contains_the_value() {
     let client = cluster.client().await;
     let value = b"sk_live_51H8-a-canary-that-must-not-be-seen";
     client.put(PATH, value, PutOptions::default()).await.unwrap();
-    let held = cluster.log.lock().unwrap().everything();
+    let stored_bytes = cluster.log.lock().unwrap().stored_bytes();
     assert!(
-        !held
+        !stored_bytes
             .windows(16)
             .any(|window| value.windows(16).any(|part| part == window))
     );
@@ -169,7 +169,7 @@ async fn an_answer_that_is_lost_is_asked_for_again_with_the_same_bytes() {
 #[tokio::test]
 async fn when_every_answer_is_lost_the_outcome_is_unknown_and_the_same_bytes_settle_it() {
     let cluster = Cluster::start(3).await;
-    let client = cluster.client_of(cluster.bot.clone(), impatient()).await.unwrap();
+    let client = cluster.client_of(cluster.bot.clone(), short_timeouts()).await.unwrap();
     client.put("warm/up", b"value", PutOptions::default()).await.unwrap();
     cluster.all_behave(|node| node.loses_answers = true);
     let error = client.put(PATH, b"value", PutOptions::default()).await.unwrap_err();
@@ -191,8 +191,8 @@ async fn a_write_whose_answer_was_lost_and_that_is_now_refused_as_expired_is_sti
     let client = cluster.client().await;
     client.put("warm/up", b"value", PutOptions::default()).await.unwrap();
     cluster.all_behave(|node| node.loses_answers = true);
-    let writing = client.clone();
-    let write = tokio::spawn(async move { writing.put(PATH, b"value", PutOptions::default()).await });
+    let writer = client.clone();
+    let write = tokio::spawn(async move { writer.put(PATH, b"value", PutOptions::default()).await });
     tokio::time::sleep(Duration::from_millis(500)).await;
     cluster.log.lock().unwrap().now_ms += 3_600_000;
     cluster.all_behave(|node| node.loses_answers = false);
@@ -220,7 +220,7 @@ async fn a_node_that_loses_commands_does_not_keep_a_write_from_the_others() {
 #[tokio::test]
 async fn a_write_that_no_node_takes_is_a_failure_and_not_an_unknown_outcome() {
     let cluster = Cluster::start(3).await;
-    let client = cluster.client_of(cluster.bot.clone(), impatient()).await.unwrap();
+    let client = cluster.client_of(cluster.bot.clone(), short_timeouts()).await.unwrap();
     client.put("warm/up", b"value", PutOptions::default()).await.unwrap();
     let no_leader = v1::Error {
         code: Code::NoQuorum as u32,
@@ -246,8 +246,8 @@ async fn a_write_waits_for_a_leader() {
         ..v1::Error::default()
     };
     cluster.all_behave(|node| node.refuse = Some(no_leader.clone()));
-    let writing = client.clone();
-    let write = tokio::spawn(async move { writing.put(PATH, b"two", PutOptions::default()).await });
+    let writer = client.clone();
+    let write = tokio::spawn(async move { writer.put(PATH, b"two", PutOptions::default()).await });
     tokio::time::sleep(Duration::from_millis(400)).await;
     cluster.all_behave(|node| node.refuse = None);
     assert_eq!(write.await.unwrap().unwrap().version, 2);
@@ -256,35 +256,38 @@ async fn a_write_waits_for_a_leader() {
 #[tokio::test]
 async fn a_silent_node_costs_a_write_one_wait_and_the_bytes_count_once() {
     let cluster = Cluster::start(3).await;
-    let quick = Options {
+    let quick_options = Options {
         write_spare_delay: Duration::from_millis(100),
         ..options()
     };
     for silent in 1..=3 {
         cluster.all_behave(|node| node.silent = false);
-        let client = cluster.client_of(cluster.bot.clone(), quick.clone()).await.unwrap();
+        let client = cluster
+            .client_of(cluster.bot.clone(), quick_options.clone())
+            .await
+            .unwrap();
         cluster.behave(silent, |node| node.silent = true);
-        let since = Instant::now();
+        let started = Instant::now();
         let put = client.put(PATH, b"value", PutOptions::default()).await.unwrap();
         assert_eq!(put.version, u64::from(silent));
-        assert!(since.elapsed() < Duration::from_secs(10), "{:?}", since.elapsed());
+        assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     }
 }
 
 #[tokio::test]
 async fn a_node_that_is_gone_is_not_waited_for_as_long_as_one_that_is_slow() {
-    for gone in 0..3 {
+    for lost_node in 0..3 {
         let cluster = Cluster::start(3).await;
         let client = cluster.client().await;
         client.put(PATH, b"one", PutOptions::default()).await.unwrap();
-        cluster.nodes[gone].vanish();
-        let since = Instant::now();
+        cluster.nodes[lost_node].drop_all_packets();
+        let started = Instant::now();
         let put = client.put(PATH, b"two", PutOptions::default()).await.unwrap();
         assert_eq!(put.version, 2);
         assert!(
-            since.elapsed() < options().write_spare_delay / 2,
+            started.elapsed() < options().write_spare_delay / 2,
             "{:?}",
-            since.elapsed()
+            started.elapsed()
         );
     }
 }
@@ -302,23 +305,24 @@ async fn a_node_that_confirms_another_write_is_named() {
 
 #[tokio::test]
 async fn a_false_success_from_one_node_is_not_believed() {
-    told_without_effect(0).await;
+    assert_false_outcome_ignored(0).await;
 }
 
 #[tokio::test]
 async fn a_false_refusal_from_one_node_is_not_believed() {
-    told_without_effect(Code::Denied as u32).await;
+    assert_false_outcome_ignored(Code::Denied as u32).await;
 }
 
-/// Such a refusal leaves no record, so a node that invents it could still log the command later.
+/// These refusals leave no record, so a node that invents one could still log the command later.
 #[tokio::test]
 async fn an_unrecorded_refusal_needs_more_than_one_node() {
-    told_without_effect(Code::Expired as u32).await;
-    told_without_effect(Code::TooManyCommands as u32).await;
+    assert_false_outcome_ignored(Code::Expired as u32).await;
+    assert_false_outcome_ignored(Code::TooManyCommands as u32).await;
 }
 
-/// Each node lies in turn, so that the liar is sometimes asked first and sometimes asked to confirm.
-async fn told_without_effect(code: u32) {
+/// Checks that writes succeed although one node reports the outcome `code` without applying them. Each node lies in
+/// turn, so that the liar is sometimes asked first and sometimes asked to confirm.
+async fn assert_false_outcome_ignored(code: u32) {
     for liar in 1..=3 {
         let cluster = Cluster::start(3).await;
         let client = cluster.client().await;
@@ -361,12 +365,12 @@ async fn a_false_lookup_from_one_node_does_not_block_writes() {
 async fn a_node_with_a_wrong_time_does_not_delay_writes() {
     for liar in 1..=3 {
         let cluster = Cluster::start(3).await;
-        cluster.behave(liar, |node| node.told_ms = Some(0));
+        cluster.behave(liar, |node| node.lookup_time_ms = Some(0));
         for _ in 0..4 {
             let client = cluster.client().await;
-            let since = Instant::now();
+            let started = Instant::now();
             client.put(PATH, b"value", PutOptions::default()).await.unwrap();
-            assert!(since.elapsed() < options().request_timeout, "{:?}", since.elapsed());
+            assert!(started.elapsed() < options().request_timeout, "{:?}", started.elapsed());
         }
     }
 }
@@ -410,14 +414,14 @@ async fn a_false_success_for_an_expired_command_does_not_block_writes() {
 async fn a_write_destroyed_before_confirmation_is_not_repeated() {
     for cas in [None, Some(0)] {
         let cluster = Cluster::start(3).await;
-        cluster.all_behave(|node| node.gone_unconfirmed = true);
+        cluster.all_behave(|node| node.destroyed_before_confirmation = true);
         let options = PutOptions {
             cas,
             level: Level::Verified,
             ..PutOptions::default()
         };
-        let refused = cluster.client().await.put(PATH, b"value", options).await.unwrap_err();
-        assert_eq!(refused.code, Code::NotFound, "{refused}");
+        let error = cluster.client().await.put(PATH, b"value", options).await.unwrap_err();
+        assert_eq!(error.code, Code::NotFound, "{error}");
         assert_eq!(cluster.log.lock().unwrap().versions.len(), 1);
     }
 }
@@ -433,8 +437,8 @@ async fn a_refusal_that_t_nodes_confirm_is_not_retried() {
         .await
         .unwrap();
     let before = cluster.log.lock().unwrap().index;
-    let refused = cluster.client().await.put(PATH, b"value", cas(7)).await.unwrap_err();
-    assert_eq!(refused.code, Code::Conflict, "{refused}");
+    let error = cluster.client().await.put(PATH, b"value", cas(7)).await.unwrap_err();
+    assert_eq!(error.code, Code::Conflict, "{error}");
     assert_eq!(cluster.log.lock().unwrap().index, before + 1);
 }
 
@@ -466,7 +470,7 @@ async fn settings_that_one_node_makes_up_are_not_written_back() {
 #[tokio::test]
 async fn an_outcome_that_nobody_else_confirms_is_unknown() {
     let cluster = Cluster::start(3).await;
-    let client = cluster.client_of(cluster.bot.clone(), impatient()).await.unwrap();
+    let client = cluster.client_of(cluster.bot.clone(), short_timeouts()).await.unwrap();
     client.put(PATH, b"value", PutOptions::default()).await.unwrap();
     cluster.all_behave(|node| node.lies_about_writes = Some(0));
     cluster.behave(1, |node| node.lies_about_writes = Some(Code::Denied as u32));
@@ -485,11 +489,11 @@ async fn many_writes_at_once_are_confirmed_together() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;
     client.put(PATH, b"value", PutOptions::default()).await.unwrap();
-    let asked = || (1..=3).map(|node| cluster.count(node, "outcomes")).sum::<usize>();
-    assert_eq!(asked(), 1);
+    let outcome_queries = || (1..=3).map(|node| cluster.count(node, "outcomes")).sum::<usize>();
+    assert_eq!(outcome_queries(), 1);
     cluster.all_behave(|node| node.delay = Duration::from_millis(20));
     write_many(&client, 64).await;
-    assert!(asked() < 48, "{} questions", asked());
+    assert!(outcome_queries() < 48, "{} questions", outcome_queries());
 }
 
 #[tokio::test]
@@ -498,41 +502,45 @@ async fn nodes_that_are_all_busy_are_not_all_asked_what_they_recorded() {
     let client = cluster.client().await;
     cluster.all_behave(|node| node.delay = options().spare_delay * 3);
     client.put(PATH, b"value", PutOptions::default()).await.unwrap();
-    let asked = || (1..=3).map(|node| cluster.count(node, "outcomes")).sum::<usize>();
-    let before = asked();
+    let outcome_queries = || (1..=3).map(|node| cluster.count(node, "outcomes")).sum::<usize>();
+    let before = outcome_queries();
     for _ in 0..5 {
         client.put(PATH, b"value", PutOptions::default()).await.unwrap();
     }
-    assert!(asked() - before < 8, "{} questions for 5 writes", asked() - before);
+    assert!(
+        outcome_queries() - before < 8,
+        "{} questions for 5 writes",
+        outcome_queries() - before
+    );
 }
 
 #[tokio::test]
 async fn a_node_that_does_not_say_what_it_recorded_is_soon_asked_last() {
     let cluster = Cluster::start(3).await;
-    let quick = Options {
+    let quick_options = Options {
         write_spare_delay: options().spare_delay,
         ..options()
     };
-    let client = cluster.client_of(cluster.bot.clone(), quick).await.unwrap();
-    let ten = async || {
-        let since = Instant::now();
+    let client = cluster.client_of(cluster.bot.clone(), quick_options).await.unwrap();
+    let time_ten_writes = async || {
+        let started = Instant::now();
         for _ in 0..10 {
             client.put(PATH, b"value", PutOptions::default()).await.unwrap();
         }
-        since.elapsed()
+        started.elapsed()
     };
-    let usual = ten().await;
+    let baseline = time_ten_writes().await;
     for silent in [1, 3] {
         cluster.all_behave(|node| node.silent = false);
         cluster.behave(silent, |node| node.silent = true);
         for _ in 0..2 {
             client.put(PATH, b"value", PutOptions::default()).await.unwrap();
         }
-        let took = ten().await;
-        let waits = options().spare_delay * 5;
+        let elapsed = time_ten_writes().await;
+        let allowance = options().spare_delay * 5;
         assert!(
-            took < usual * 2 + waits,
-            "{took:?} with node {silent} silent, {usual:?} without"
+            elapsed < baseline * 2 + allowance,
+            "{elapsed:?} with node {silent} silent, {baseline:?} without"
         );
     }
 }
@@ -585,7 +593,7 @@ async fn a_confirmation_level_needs_the_word_of_t_nodes() {
             let error = client.put(PATH, b"value", options).await.unwrap_err();
             assert_eq!(error.code, Code::Timeout, "{error}");
             assert!(
-                error.because[0].contains("it stands all the same, as version 1"),
+                error.because[0].contains("it is committed anyway, as version 1"),
                 "{error}"
             );
             assert_eq!(cluster.log.lock().unwrap().versions.len(), 1, "it is written once");
@@ -617,37 +625,37 @@ async fn confirmations_of_another_write_do_not_count() {
 #[tokio::test]
 async fn a_timeout_says_if_a_node_reports_the_version_as_gone() {
     // If the node that is asked first has not confirmed the write, it says itself that the version is gone.
-    let mut told = 0;
+    let mut timeouts = 0;
     for confirming in 1..=3 {
         let cluster = Cluster::start(3).await;
         let client = cluster.client().await;
-        cluster.all_behave(|node| node.gone_unconfirmed = true);
-        cluster.behave(confirming, |node| node.gone_unconfirmed = false);
+        cluster.all_behave(|node| node.destroyed_before_confirmation = true);
+        cluster.behave(confirming, |node| node.destroyed_before_confirmation = false);
         let error = client.put(PATH, b"value", full()).await.unwrap_err();
         if error.code == Code::Timeout {
-            assert!(error.because[0].contains("says that it is gone since"), "{error}");
-            told += 1;
+            assert!(error.because[0].contains("says that it no longer exists"), "{error}");
+            timeouts += 1;
         } else {
             assert_eq!(error.code, Code::NotFound, "{error}");
         }
     }
-    assert!(told > 0, "who has confirmed it was never asked first");
+    assert!(timeouts > 0, "who has confirmed it was never asked first");
 }
 
 /// A node waits for the others longer than the client does.
 #[tokio::test]
 async fn a_missing_confirmation_is_an_error_that_names_the_version() {
     let cluster = Cluster::start(3).await;
-    let patience = Options {
+    let short_timeout = Options {
         write_within: Duration::from_secs(4),
         ..options()
     };
-    let client = cluster.client_of(cluster.bot.clone(), patience).await.unwrap();
-    cluster.all_behave(|node| node.holds_levels_back = true);
+    let client = cluster.client_of(cluster.bot.clone(), short_timeout).await.unwrap();
+    cluster.all_behave(|node| node.withholds_confirmations = true);
     let error = client.put(PATH, b"value", full()).await.unwrap_err();
     assert_eq!(error.code, Code::Timeout, "{error}");
     assert!(
-        error.because[0].contains("it stands all the same, as version 1"),
+        error.because[0].contains("it is committed anyway, as version 1"),
         "{error}"
     );
 }
@@ -710,10 +718,10 @@ async fn one_deadline_bounds_connecting_asking_and_writing_together() {
     let client = cluster.client_of(cluster.bot.clone(), bounded).await.unwrap();
     let error = client.put(PATH, b"value", PutOptions::default()).await.unwrap_err();
     assert_eq!(error.code, Code::OutcomeUnknown, "{error}");
-    let late = client.get(PATH, None, "").await.unwrap_err();
+    let read_error = client.get(PATH, None, "").await.unwrap_err();
     assert!(
-        matches!(late.code, Code::NoQuorum | Code::Unreachable),
-        "nothing was sent that could have an effect: {late}"
+        matches!(read_error.code, Code::NoQuorum | Code::Unreachable),
+        "nothing was sent that could have an effect: {read_error}"
     );
     // Asking or writing alone may take 20 s.
     assert!(started.elapsed() < Duration::from_secs(6), "{:?}", started.elapsed());
@@ -737,14 +745,14 @@ async fn a_batch_keeps_its_order_despite_failures() {
     for (number, put) in put.iter().take(150).enumerate() {
         assert_eq!(put.as_ref().unwrap().version, 1 + number as u64 / 100, "write {number}");
     }
-    let refused = |place: usize| put[place].as_ref().unwrap_err().code;
-    assert_eq!((refused(150), refused(151)), (Code::BadPath, Code::Conflict));
+    let error_code = |index: usize| put[index].as_ref().unwrap_err().code;
+    assert_eq!((error_code(150), error_code(151)), (Code::BadPath, Code::Conflict));
 
     let mut paths: Vec<String> = (0..100).map(|number| format!("prod/{number}")).collect();
     paths.insert(7, "prod/none".to_owned());
-    let mut got = client.get_many(&paths, "batch").await;
-    assert_eq!(got.remove(7).unwrap_err().code, Code::NotFound);
-    for (number, opened) in got.into_iter().enumerate() {
+    let mut results = client.get_many(&paths, "batch").await;
+    assert_eq!(results.remove(7).unwrap_err().code, Code::NotFound);
+    for (number, opened) in results.into_iter().enumerate() {
         let last = if number < 50 { number + 100 } else { number };
         assert_eq!(opened.unwrap().value.expose(), format!("value {last}").as_bytes());
     }
@@ -755,7 +763,7 @@ fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
 }
 
-/// Several writes at once, so that each waits for flow control windows that the others fill.
+/// The test sends several writes concurrently, so that each waits for flow control windows that the others fill.
 #[tokio::test]
 async fn an_early_refusal_of_a_large_write_reaches_the_caller() {
     let cluster = Cluster::start(3).await;
@@ -766,7 +774,7 @@ async fn an_early_refusal_of_a_large_write_reaches_the_caller() {
         message: "the connection's key belongs to no live principal".to_owned(),
         ..v1::Error::default()
     };
-    cluster.all_behave(|node| node.refuses_from = Some((64 * 1024, refusal.clone())));
+    cluster.all_behave(|node| node.refuses_after_bytes = Some((64 * 1024, refusal.clone())));
     let value = vec![7; 512 * 1024];
     let writes = (0..8).map(|number| {
         let client = &client;
@@ -774,8 +782,8 @@ async fn an_early_refusal_of_a_large_write_reaches_the_caller() {
         let path = format!("prod/large/{number}");
         async move { client.put(&path, value, PutOptions::default()).await }
     });
-    for written in futures::future::join_all(writes).await {
-        let error = written.unwrap_err();
+    for result in futures::future::join_all(writes).await {
+        let error = result.unwrap_err();
         assert_eq!(error.code, Code::UnknownKey, "{error}");
     }
 }

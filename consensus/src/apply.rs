@@ -13,53 +13,54 @@ use tokio::task::JoinSet;
 
 use crate::chain::{self, ChainValue};
 use crate::entry::{AppliedState, kind_and_bytes};
-use crate::limits::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX, CHUNK_BYTES_MAX, RECORDS_PER_TURN};
+use crate::limits::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX, CHUNK_BYTES_MAX, RECORDS_PER_YIELD};
 use crate::log::FaultCell;
 use crate::machine::{Committed, Fatal, StateMachine};
 use crate::progress::Progress;
 use crate::record_cache::RecordCache;
 use crate::records::{NameKey, Overlay};
-use crate::snapshot::{SnapshotData, SnapshotMeta, Source, StateRoot, describe};
+use crate::snapshot::{SnapshotData, SnapshotMeta, Source, StateRootHasher, compute_metadata};
 use crate::storage::{Durability, Frozen, LogOp, Slot, Staging, Storage, StoreFault};
 use crate::types::{
-    Applied, Entry, EntryPayload, LogId, RaftSnapshot, RaftSnapshotMeta, StoredMembership, TypeConfig, log_id, term_of,
+    ApplyResponse, Entry, EntryPayload, LogId, RaftSnapshot, RaftSnapshotMeta, StoredMembership, TypeConfig, log_id,
+    term_of,
 };
 
-/// The state machine openraft drives.
+/// The adapter that implements openraft's state machine on top of the application and the store.
 pub(crate) struct StateAdapter {
     shared: Arc<Shared>,
     /// The application. Only one task uses it; the lock is there to make the type `Sync`.
     machine: Mutex<Box<dyn StateMachine>>,
     chain_start: ChainValue,
-    /// How far the log has been applied, or `None` before the first entry.
+    /// The position up to which the log has been applied, or `None` before the first entry.
     applied: Option<AppliedState>,
-    /// Cache of records in the store. Emptied after a failure, and when a snapshot replaces the state.
+    /// The cache of the store's records. It is emptied after a failure, and when a snapshot replaces the state.
     record_cache: RecordCache,
 }
 
-/// The state that is shared with snapshot builders and with the tasks that describe marks.
+/// The state that is shared with snapshot builders and with the tasks that compute snapshot metadata.
 struct Shared {
     store: Arc<dyn Storage>,
     progress: Arc<Progress>,
     fault: Arc<FaultCell>,
     incarnation: u64,
     snapshots: Mutex<Snapshots>,
-    /// The tasks that describe marked states, that is, compute their [`SnapshotMeta`]. Only one mark is described at a
+    /// The background tasks that compute the [`SnapshotMeta`] of states frozen at a snapshot mark. Only one runs at a
     /// time, because each task keeps a state and reads all of it. The tasks stop when the member stops.
-    describing: Mutex<JoinSet<()>>,
+    metadata_tasks: Mutex<JoinSet<()>>,
     marks: watch::Sender<Option<SnapshotMeta>>,
 }
 
-/// The frozen states whose state root is known.
+/// The snapshots that this member retains: frozen states whose metadata has been computed.
 #[derive(Default)]
 struct Snapshots {
-    /// The snapshot that replication sends.
+    /// The snapshot that is sent to members that have fallen behind the log.
     current: Option<RetainedSnapshot>,
-    /// The newest mark, which becomes current when the node asks for it.
-    marked: Option<RetainedSnapshot>,
+    /// The snapshot at the newest snapshot mark. It replaces `current` when the node adopts it.
+    newest_marked: Option<RetainedSnapshot>,
 }
 
-/// A frozen state together with its description.
+/// A read-only copy of the state together with its snapshot metadata.
 #[derive(Clone)]
 struct RetainedSnapshot {
     meta: SnapshotMeta,
@@ -69,7 +70,7 @@ struct RetainedSnapshot {
 impl RetainedSnapshot {
     fn to_raft_snapshot(&self) -> RaftSnapshot {
         RaftSnapshot {
-            meta: self.meta.raft(),
+            meta: self.meta.to_raft_meta(),
             snapshot: SnapshotData {
                 meta: self.meta.clone(),
                 source: Source::Frozen(Arc::clone(&self.frozen)),
@@ -91,7 +92,8 @@ pub(crate) struct OpenArgs {
 }
 
 impl StateAdapter {
-    /// Continues from the state in the store. Also returns a channel that announces newly described marks.
+    /// Opens the state machine on the state in the store. Also returns a channel that announces the metadata of each
+    /// new snapshot mark once it has been computed.
     pub(crate) fn open(args: OpenArgs) -> Result<(Self, watch::Receiver<Option<SnapshotMeta>>), Fatal> {
         let OpenArgs {
             store,
@@ -108,12 +110,12 @@ impl StateAdapter {
             let view = store.view();
             machine.restored(&*view, index)?;
         }
-        progress.accept(index);
-        progress.apply(index);
-        let (marks, watcher) = watch::channel(None);
+        progress.record_accepted(index);
+        progress.record_applied(index);
+        let (marks, marks_receiver) = watch::channel(None);
         let shared = Shared {
             snapshots: Mutex::default(),
-            describing: Mutex::default(),
+            metadata_tasks: Mutex::default(),
             store,
             progress,
             fault,
@@ -128,11 +130,11 @@ impl StateAdapter {
             record_cache: RecordCache::default(),
         };
         adapter.load_snapshots(&log)?;
-        Ok((adapter, watcher))
+        Ok((adapter, marks_receiver))
     }
 
-    /// Loads the states that were frozen before a restart. If one is newer than the last described mark, starts to
-    /// describe it.
+    /// Loads the states that were frozen before a restart. If one is newer than the last snapshot mark with known
+    /// metadata, starts to compute its metadata.
     fn load_snapshots(&self, log: &LogState<TypeConfig>) -> Result<(), StoreFault> {
         let shared = &self.shared;
         let load_meta = |slot| -> Result<Option<SnapshotMeta>, StoreFault> {
@@ -143,15 +145,15 @@ impl StateAdapter {
         // A crash between the installation of a received snapshot and its adoption leaves an older one here. openraft
         // starts only with a snapshot of all that the log lacks; without any, it builds one.
         let applied = self.applied.as_ref().map(|state| state.last);
-        let missing = if log.last_log_id < applied {
+        let last_missing_from_log = if log.last_log_id < applied {
             applied
         } else {
             log.last_purged_log_id
         };
-        let current = current.filter(|meta| Some(log_id(meta.term, meta.index)) >= missing);
+        let current = current.filter(|meta| Some(log_id(meta.term, meta.index)) >= last_missing_from_log);
         let mut retained_indices = Vec::new();
         let mut snapshots = shared.snapshots.lock();
-        for frozen in shared.store.frozen()? {
+        for frozen in shared.store.frozen_states()? {
             let index = frozen.index();
             let if_same_index = |meta: &Option<SnapshotMeta>| meta.clone().filter(|meta| meta.index == index);
             let metas = (if_same_index(&current), if_same_index(&marked));
@@ -163,38 +165,38 @@ impl StateAdapter {
             }
             if let Some(meta) = metas.1.clone() {
                 shared.marks.send_replace(Some(meta.clone()));
-                snapshots.marked = Some(RetainedSnapshot {
+                snapshots.newest_marked = Some(RetainedSnapshot {
                     meta,
                     frozen: Arc::clone(&frozen),
                 });
             }
-            let newer = marked.as_ref().is_none_or(|meta| meta.index < index);
-            if metas == (None, None) && newer {
-                shared.describe_in_background(frozen);
+            let is_newer = marked.as_ref().is_none_or(|meta| meta.index < index);
+            if metas == (None, None) && is_newer {
+                shared.compute_metadata_in_background(frozen);
             } else if metas == (None, None) {
                 continue;
             }
             retained_indices.push(index);
         }
         drop(snapshots);
-        shared.store.forget_frozen(u64::MAX, &retained_indices)
+        shared.store.delete_frozen_states(u64::MAX, &retained_indices)
     }
 
-    /// Returns a weak reference that no longer upgrades once nothing uses the state.
-    pub(crate) fn usage(&self) -> Weak<dyn Send + Sync> {
+    /// Returns a weak reference to the shared state, with which the caller can detect when no task uses it any more.
+    pub(crate) fn weak_shared_state(&self) -> Weak<dyn Send + Sync> {
         let shared: Arc<dyn Send + Sync> = Arc::<Shared>::clone(&self.shared);
         Arc::downgrade(&shared)
     }
 
     fn to_io_error(&self, fatal: Fatal) -> io::Error {
         match fatal {
-            Fatal::Store(fault) => self.shared.fault.note(fault),
+            Fatal::Store(fault) => self.shared.fault.record(fault),
             other @ (Fatal::Inconsistent { .. } | Fatal::TooOld { .. }) => io::Error::other(other),
         }
     }
 
     /// Applies a batch up to and including its first entry that marks a snapshot. Returns a reply for each.
-    fn apply_batch(&mut self, batch: &[Entry]) -> Result<Vec<Applied>, Fatal> {
+    fn apply_batch(&mut self, batch: &[Entry]) -> Result<Vec<ApplyResponse>, Fatal> {
         let shared = Arc::clone(&self.shared);
         let machine = self.machine.get_mut();
         let mut replies = Vec::with_capacity(batch.len());
@@ -203,12 +205,12 @@ impl StateAdapter {
         let mut membership = self
             .applied
             .as_ref()
-            .map_or_else(StoredMembership::default, |s| s.membership.clone());
+            .map_or_else(StoredMembership::default, |state| state.membership.clone());
         let mut last: Option<LogId> = None;
-        let mut mark = false;
+        let mut marks_snapshot = false;
 
         let view = shared.store.view();
-        let mut overlay = Overlay::over(&*view, std::mem::take(&mut self.record_cache));
+        let mut overlay = Overlay::new(&*view, std::mem::take(&mut self.record_cache));
         for entry in batch {
             let (kind, payload) = kind_and_bytes(&entry.payload);
             let term = term_of(&entry.log_id);
@@ -222,20 +224,21 @@ impl StateAdapter {
                 chain,
             };
             let outcome = machine.apply(&mut overlay, committed)?;
-            if let EntryPayload::Membership(new) = &entry.payload {
-                membership = StoredMembership::new(Some(entry.log_id), new.clone());
+            if let EntryPayload::Membership(new_membership) = &entry.payload {
+                membership = StoredMembership::new(Some(entry.log_id), new_membership.clone());
             }
             chain_values.push((index, chain));
-            replies.push(Applied {
+            replies.push(ApplyResponse {
                 reply: outcome.reply,
                 chain,
             });
             last = Some(entry.log_id);
-            mark = outcome.mark_snapshot;
-            if mark {
+            marks_snapshot = outcome.mark_snapshot;
+            if marks_snapshot {
                 break;
             }
         }
+
         let (changes, record_cache) = overlay.into_changes()?;
         drop(view);
         let Some(last) = last else { return Ok(replies) };
@@ -251,31 +254,32 @@ impl StateAdapter {
         // changed permissions. Also publish before freezing the state, which takes a while: until then readers find
         // records that they cannot use yet.
         machine.published(last.index);
-        shared.progress.apply(last.index);
-        let busy = mark && shared.progress.describing();
+        shared.progress.record_applied(last.index);
+
+        let is_busy = marks_snapshot && shared.progress.is_computing_metadata();
         #[cfg(feature = "sabotage")]
-        let busy = busy && !symbolon_sabotage::Bug::EveryMarkKept.on();
-        if busy {
+        let is_busy = is_busy && !symbolon_sabotage::Bug::EveryMarkKept.on();
+        if is_busy {
             // The leader sets marks thousands of entries apart, so one that comes this soon can be skipped.
             tracing::warn!(
                 index = last.index,
-                "a mark came while the one before was being described"
+                "skipping a snapshot mark, because the previous snapshot is still being hashed"
             );
-        } else if mark {
+        } else if marks_snapshot {
             let frozen = shared.store.freeze(last.index)?;
-            shared.describe_in_background(frozen);
+            shared.compute_metadata_in_background(frozen);
         }
         Ok(replies)
     }
 
     /// Copies another node's snapshot into a staging area and checks it. Only openraft's own tests use this path;
     /// between nodes, the receiver stages and checks records as they arrive.
-    async fn stage_copy(&self, meta: &SnapshotMeta, from: &dyn Frozen) -> Result<Box<dyn Staging>, StoreFault> {
+    async fn stage_copy(&self, meta: &SnapshotMeta, source: &dyn Frozen) -> Result<Box<dyn Staging>, StoreFault> {
         let mut staging = self.shared.store.stage()?;
-        let mut root = StateRoot::default();
+        let mut root = StateRootHasher::default();
         let mut after: Option<Vec<u8>> = None;
         loop {
-            let records = from.scan(after.as_deref(), RECORDS_PER_TURN, CHUNK_BYTES_MAX)?;
+            let records = source.scan(after.as_deref(), RECORDS_PER_YIELD, CHUNK_BYTES_MAX)?;
             let Some((last, _)) = records.last() else { break };
             after = Some(last.clone());
             if !root.add(&records) {
@@ -296,11 +300,11 @@ impl StateAdapter {
         Ok(staging)
     }
 
-    /// Adds the names of the staged records to the staging area.
-    async fn stage_names(&mut self, staging: &mut dyn Staging) -> Result<(), StoreFault> {
+    /// Builds the name index for the staged records, and adds it to the staging area.
+    async fn stage_name_index(&mut self, staging: &mut dyn Staging) -> Result<(), StoreFault> {
         let mut after: Option<Vec<u8>> = None;
         loop {
-            let records = staging.scan(after.as_deref(), RECORDS_PER_TURN, CHUNK_BYTES_MAX)?;
+            let records = staging.scan(after.as_deref(), RECORDS_PER_YIELD, CHUNK_BYTES_MAX)?;
             let Some((last, _)) = records.last() else { return Ok(()) };
             after = Some(last.clone());
             let machine = self.machine.get_mut();
@@ -320,8 +324,8 @@ impl StateAdapter {
             Source::Staged(staging) => staging,
             Source::Frozen(frozen) => self.stage_copy(&meta, &*frozen).await?,
         };
-        self.stage_names(&mut *staging).await?;
-        let applied = meta.applied();
+        self.stage_name_index(&mut *staging).await?;
+        let applied = meta.to_applied_state();
         self.record_cache = RecordCache::default();
         staging.install(meta.index, meta.chain, applied.encode())?;
         self.applied = Some(applied);
@@ -338,49 +342,51 @@ impl StateAdapter {
 }
 
 impl Shared {
-    /// Computes the state root of a mark while more entries are applied, then announces it.
-    fn describe_in_background(self: &Arc<Self>, frozen: Arc<dyn Frozen>) {
+    /// Computes the snapshot metadata of a frozen state in a background task while more entries are applied, then
+    /// announces it.
+    fn compute_metadata_in_background(self: &Arc<Self>, frozen: Arc<dyn Frozen>) {
         let shared = Arc::downgrade(self);
         let incarnation = self.incarnation;
-        let guard = self.progress.describe();
-        let mut describing = self.describing.lock();
+        let guard = self.progress.begin_metadata_task();
+        let mut tasks = self.metadata_tasks.lock();
         // Finished tasks take memory until they are joined.
-        while describing.try_join_next().is_some() {}
-        describing.spawn(async move {
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(async move {
             let _guard = guard;
             let index = frozen.index();
-            let described = describe(&*frozen, incarnation).await;
+            let result = compute_metadata(&*frozen, incarnation).await;
             let Some(shared) = shared.upgrade() else { return };
-            let described = match described {
+            let result = match result {
                 Ok(meta) => shared.remember_mark(RetainedSnapshot { meta, frozen }).await,
                 Err(fault) => Err(fault),
             };
-            if let Err(fault) = described {
+            if let Err(fault) = result {
                 // The log is not purged until a later mark succeeds. That is safe, and visible in metrics and here.
-                tracing::warn!(index, %fault, "the state at this mark could not be described");
+                tracing::warn!(index, %fault, "cannot compute or store the metadata of this snapshot mark");
             }
         });
     }
 
+    /// Persists and announces the snapshot at a new mark, unless one at the same or a later index is already known.
     async fn remember_mark(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
         if self
             .snapshots
             .lock()
-            .marked
+            .newest_marked
             .as_ref()
-            .is_some_and(|newer| newer.meta.index >= snapshot.meta.index)
+            .is_some_and(|marked| marked.meta.index >= snapshot.meta.index)
         {
             return Ok(());
         }
         self.write_slot(Slot::Mark, snapshot.meta.encode()).await?;
         let meta = snapshot.meta.clone();
-        self.snapshots.lock().marked = Some(snapshot);
+        self.snapshots.lock().newest_marked = Some(snapshot);
         self.delete_unused_states()?;
         self.marks.send_replace(Some(meta));
         Ok(())
     }
 
-    /// Makes a frozen state the snapshot that replication sends.
+    /// Makes `snapshot` the current snapshot, which is sent to members that have fallen behind the log.
     async fn adopt(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
         self.write_slot(Slot::Snapshot, snapshot.meta.encode()).await?;
         self.snapshots.lock().current = Some(snapshot);
@@ -389,12 +395,16 @@ impl Shared {
 
     fn delete_unused_states(&self) -> Result<(), StoreFault> {
         let snapshots = self.snapshots.lock();
-        let both = [&snapshots.current, &snapshots.marked];
-        let keep: Vec<u64> = both.into_iter().flatten().map(|snapshot| snapshot.meta.index).collect();
+        let retained = [&snapshots.current, &snapshots.newest_marked];
+        let retained_indices: Vec<u64> = retained
+            .into_iter()
+            .flatten()
+            .map(|snapshot| snapshot.meta.index)
+            .collect();
         drop(snapshots);
         // States newer than both stay: one may be a mark that is still being described, or a snapshot just installed.
-        let newest = keep.iter().copied().max().unwrap_or(0);
-        self.store.forget_frozen(newest, &keep)
+        let newest = retained_indices.iter().copied().max().unwrap_or(0);
+        self.store.delete_frozen_states(newest, &retained_indices)
     }
 
     async fn write_slot(&self, slot: Slot, bytes: Bytes) -> Result<(), StoreFault> {
@@ -409,8 +419,9 @@ impl Shared {
     }
 }
 
-/// Builds a snapshot: from the newest mark, or from the current state if openraft requires a snapshot now.
-pub(crate) struct Builder {
+/// openraft's snapshot builder. It uses the state at the newest snapshot mark, or the current state if openraft
+/// requires a snapshot immediately.
+pub(crate) struct SnapshotBuilder {
     shared: Arc<Shared>,
     from: Result<BuildFrom, StoreFault>,
 }
@@ -429,7 +440,7 @@ fn empty_snapshot(frozen: Arc<dyn Frozen>, incarnation: u64) -> RaftSnapshot {
         index: 0,
         term: 0,
         chain: ChainValue::default(),
-        state_root: StateRoot::default().finish(),
+        state_root: StateRootHasher::default().finish(),
         records: 0,
         bytes: 0,
         membership: StoredMembership::default(),
@@ -443,7 +454,7 @@ fn empty_snapshot(frozen: Arc<dyn Frozen>, incarnation: u64) -> RaftSnapshot {
     }
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> Result<RaftSnapshot, io::Error> {
@@ -451,7 +462,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             let snapshot = match self.from.as_ref().map_err(Clone::clone)? {
                 BuildFrom::Mark(snapshot) => snapshot.clone(),
                 BuildFrom::Frozen(frozen) => {
-                    let meta = describe(&**frozen, self.shared.incarnation).await?;
+                    let meta = compute_metadata(&**frozen, self.shared.incarnation).await?;
                     RetainedSnapshot {
                         meta,
                         frozen: Arc::clone(frozen),
@@ -462,7 +473,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             self.shared.adopt(snapshot.clone()).await?;
             Ok(snapshot.to_raft_snapshot())
         };
-        build.await.map_err(|fault| self.shared.fault.note(fault))
+        build.await.map_err(|fault| self.shared.fault.record(fault))
     }
 }
 
@@ -476,7 +487,7 @@ fn payload_bytes(entry: &Entry) -> usize {
 
 impl RaftStateMachine<TypeConfig> for StateAdapter {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         Ok(match &self.applied {
@@ -520,12 +531,12 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
         }
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         if force {
             return Some(self.get_snapshot_builder().await);
         }
         let snapshots = self.shared.snapshots.lock();
-        let marked = snapshots.marked.clone()?;
+        let marked = snapshots.newest_marked.clone()?;
         if snapshots
             .current
             .as_ref()
@@ -533,18 +544,18 @@ impl RaftStateMachine<TypeConfig> for StateAdapter {
         {
             return None;
         }
-        Some(Builder {
+        Some(SnapshotBuilder {
             shared: Arc::clone(&self.shared),
             from: Ok(BuildFrom::Mark(marked)),
         })
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let from = match &self.applied {
             Some(state) => self.shared.store.freeze(state.last.index).map(BuildFrom::Frozen),
             None => self.shared.store.freeze(0).map(BuildFrom::Nothing),
         };
-        Builder {
+        SnapshotBuilder {
             shared: Arc::clone(&self.shared),
             from,
         }

@@ -16,13 +16,13 @@ use symbolon_crypto::enc::{hash_enc, sha256};
 use crate::limits::{CONFIGS_MAX, MEMBERS_MAX};
 use crate::types::Membership;
 
-/// Domain label of each step.
+/// The domain separation label for each step of the hash chain.
 const LABEL_STEP: &[u8] = b"symbolon/v1/chain";
 
-/// Domain label of the first value.
+/// The domain separation label for the first value of the hash chain.
 const LABEL_START: &[u8] = b"symbolon/v1/chain/start";
 
-/// A value of the chain.
+/// A value of the hash chain: a hash that covers all log entries up to one index.
 pub type ChainValue = [u8; 32];
 
 /// Returns the chain value before the first entry.
@@ -33,7 +33,7 @@ pub fn start(cluster: &[u8; 16], genesis_hash: &[u8; 32]) -> ChainValue {
 
 /// Returns the chain value after one more entry.
 #[must_use]
-pub fn step(before: &ChainValue, term: u64, index: u64, kind: u16, payload: &[u8]) -> ChainValue {
+pub fn step(previous: &ChainValue, term: u64, index: u64, kind: u16, payload: &[u8]) -> ChainValue {
     #[cfg(feature = "sabotage")]
     let payload = if symbolon_sabotage::Bug::ChainWithoutPayload.on() {
         &[]
@@ -43,11 +43,12 @@ pub fn step(before: &ChainValue, term: u64, index: u64, kind: u16, payload: &[u8
     let term = term.to_be_bytes();
     let index = index.to_be_bytes();
     let kind = kind.to_be_bytes();
-    hash_enc(&[LABEL_STEP, before, &term, &index, &kind, &sha256(payload)])
+    hash_enc(&[LABEL_STEP, previous, &term, &index, &kind, &sha256(payload)])
 }
 
-/// Feeds one field of `enc` into a hash whose input is too long to buffer. Records are far below 4 GiB (see `limits`).
-pub(crate) fn absorb(hash: &mut Sha256, field: &[u8]) {
+/// Feeds one length-prefixed field into a running hash, for input that is too long to buffer. The length fits 32 bits,
+/// because records are far below 4 GiB (see `limits`).
+pub(crate) fn hash_field(hash: &mut Sha256, field: &[u8]) {
     let length = u32::try_from(field.len()).unwrap_or(u32::MAX);
     hash.update(length.to_be_bytes());
     hash.update(field);
@@ -59,7 +60,7 @@ pub(crate) fn absorb(hash: &mut Sha256, field: &[u8]) {
 /// order, each as u64 big-endian. k is 1, or 2 while the configuration is joint, or 0 before the first.
 pub(crate) fn membership_bytes(membership: &Membership) -> Vec<u8> {
     let mut out = Vec::new();
-    let mut field = |ids: Vec<u64>| {
+    let mut write_field = |ids: Vec<u64>| {
         let length = u32::try_from(ids.len().saturating_mul(8)).unwrap_or(u32::MAX);
         out.extend_from_slice(&length.to_be_bytes());
         for id in ids {
@@ -67,20 +68,20 @@ pub(crate) fn membership_bytes(membership: &Membership) -> Vec<u8> {
         }
     };
     for config in membership.get_joint_config() {
-        field(config.iter().copied().collect());
+        write_field(config.iter().copied().collect());
     }
     // `learner_ids` walks a BTreeMap, so these ascend as well.
-    field(membership.learner_ids().collect());
+    write_field(membership.learner_ids().collect());
     out
 }
 
 /// The reason why bytes do not decode as a membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipMalformed {
-    /// A field ends before its length, or its length is no multiple of 8.
+    /// A field is shorter than its declared length, or its length is not a multiple of 8.
     #[error("a membership field is cut short")]
     Truncated,
-    /// More than two configurations, or more members than a roster can name.
+    /// The membership has more than two configurations, or more members than a roster can name.
     #[error("a membership has too many configurations or members")]
     TooLarge,
     /// Indices repeat or do not ascend, so that the same membership would have two encodings.
@@ -162,26 +163,26 @@ mod tests {
 
     #[test]
     fn the_start_value_is_the_hash_of_its_written_out_encoding() {
-        let mut written = Vec::new();
-        written.extend_from_slice(&[0, 0, 0, 23]);
-        written.extend_from_slice(b"symbolon/v1/chain/start");
-        written.extend_from_slice(&[0, 0, 0, 16]);
-        written.extend_from_slice(&[7; 16]);
-        written.extend_from_slice(&[0, 0, 0, 32]);
-        written.extend_from_slice(&[9; 32]);
-        let expected: [u8; 32] = Sha256::digest(&written).into();
+        let mut encoding = Vec::new();
+        encoding.extend_from_slice(&[0, 0, 0, 23]);
+        encoding.extend_from_slice(b"symbolon/v1/chain/start");
+        encoding.extend_from_slice(&[0, 0, 0, 16]);
+        encoding.extend_from_slice(&[7; 16]);
+        encoding.extend_from_slice(&[0, 0, 0, 32]);
+        encoding.extend_from_slice(&[9; 32]);
+        let expected: [u8; 32] = Sha256::digest(&encoding).into();
         assert_eq!(start(&[7; 16], &[9; 32]), expected);
     }
 
     #[test]
     fn memberships_survive_their_encoding() {
-        for m in [
+        for original in [
             Membership::default(),
             membership(&[&[1, 2, 3]], &[]),
             membership(&[&[1, 2, 3]], &[4, 9]),
             membership(&[&[1, 2, 3], &[2, 3, 4]], &[7]),
         ] {
-            assert_eq!(membership_from_bytes(&membership_bytes(&m)).unwrap(), m);
+            assert_eq!(membership_from_bytes(&membership_bytes(&original)).unwrap(), original);
         }
     }
 

@@ -16,7 +16,7 @@ use crate::types::{
     term_of,
 };
 
-/// Version of the stored forms.
+/// The format version of stored entries and of the stored applied state.
 const VERSION: u8 = 1;
 
 /// Returns the kind and the payload bytes of an entry, in the form that is hashed, stored and sent.
@@ -43,7 +43,7 @@ pub enum EntryMalformed {
 }
 
 /// Decodes a payload from its kind and bytes. This is the inverse of [`kind_and_bytes`].
-pub(crate) fn payload_from(kind: u16, bytes: Bytes) -> Result<EntryPayload, EntryMalformed> {
+pub(crate) fn decode_payload(kind: u16, bytes: Bytes) -> Result<EntryPayload, EntryMalformed> {
     match kind {
         KIND_BLANK if bytes.is_empty() => Ok(EntryPayload::Blank),
         KIND_BLANK => Err(EntryMalformed::BlankWithPayload),
@@ -72,7 +72,7 @@ pub(crate) fn decode_entry(index: u64, bytes: Bytes) -> Result<Entry, StoreFault
     let (Ok(VERSION), Ok(term), Ok(kind)) = (rest.try_get_u8(), rest.try_get_u64(), rest.try_get_u16()) else {
         return Err(corrupt);
     };
-    let payload = payload_from(kind, rest).map_err(|_| corrupt)?;
+    let payload = decode_payload(kind, rest).map_err(|_| corrupt)?;
     Ok(Entry {
         log_id: log_id(term, index),
         payload,

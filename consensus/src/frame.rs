@@ -24,7 +24,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::entry::{EntryMalformed, kind_and_bytes, payload_from, put_log_id};
+use crate::entry::{EntryMalformed, decode_payload, kind_and_bytes, put_log_id};
 use crate::limits::{
     APPEND_ENTRIES_MAX, CHUNK_RECORDS_MAX, EVIDENCE_BYTES_MAX, FRAME_BYTES_MAX, PAYLOAD_BYTES_MAX, RECORD_BYTES_MAX,
     RECORD_KEY_BYTES_MAX,
@@ -54,19 +54,19 @@ pub enum Malformed {
     /// The frame's version is not [`VERSION`].
     #[error("frame version {0} is not supported")]
     Version(u8),
-    /// An unknown type, or a reply in place of a request, or the reverse.
+    /// The frame's type is unknown, or it is a reply where a request is expected, or the reverse.
     #[error("frame type {0} is not known here")]
     Type(u8),
-    /// A flag that is neither 0 nor 1, or another unknown code.
+    /// The frame has a boolean flag that is neither 0 nor 1, or an unknown reply or refusal code.
     #[error("the frame holds an unknown code")]
     Code,
-    /// A count or length beyond its limit.
+    /// A count or length in the frame exceeds its limit.
     #[error("a list or field of the frame exceeds its limit")]
     Limit,
-    /// An entry that no honest member writes.
+    /// The frame contains an invalid log entry, which an honest member never writes.
     #[error(transparent)]
     Entry(#[from] EntryMalformed),
-    /// Snapshot meta that does not decode.
+    /// The snapshot metadata in the frame cannot be decoded.
     #[error("the snapshot's description does not decode")]
     SnapshotMeta,
 }
@@ -113,7 +113,7 @@ pub(crate) enum Reply {
         last: Option<LogId>,
     },
     /// A snapshot offer or chunk was accepted.
-    Taken,
+    Accepted,
     Installed {
         vote: Vote,
     },
@@ -135,7 +135,7 @@ pub enum Refusal {
     /// The frame does not decode.
     #[error("the frame is malformed")]
     Malformed = 1,
-    /// The sender claims what it cannot claim: another member's vote, or entries that do not follow each other.
+    /// The frame is inconsistent: for example, it uses another member's vote, or its entries are not consecutive.
     #[error("the frame contradicts itself or its sender")]
     Inconsistent = 2,
     /// This member's disk is full.
@@ -150,14 +150,14 @@ pub enum Refusal {
     /// This member has stopped.
     #[error("the member has stopped")]
     Stopped = 6,
-    /// This member has booted and does not take part yet.
+    /// This member has just booted and has not yet been admitted to take part in Raft.
     #[error("the member does not take part yet: it has booted and waits to be admitted")]
     NotAdmitted = 7,
     /// The leader's entries differ from the entries that are committed here.
     #[error("the leader contradicts entries that are committed on the member")]
     Contradicts = 8,
     /// The sender has raised this member's term too often recently.
-    #[error("the member was told of later terms too often")]
+    #[error("the sender has raised the member's term too often")]
     TooManyTerms = 9,
 }
 
@@ -190,16 +190,16 @@ impl Request {
         }
     }
 
-    /// Returns the request's vote if it replaces a member's vote `own`. That is the case if its term is later, or if it
-    /// is an elected leader's vote in a term in which the member has voted for another candidate or for itself.
-    /// Pre-votes and snapshots replace nothing.
-    pub(crate) fn superseding_vote(&self, own: &Vote) -> Option<&Vote> {
+    /// Returns the request's vote if it would replace `current_vote`, the receiver's vote. That is the case if its term
+    /// is later, or if it is an elected leader's vote in a term in which the receiver has voted for another candidate
+    /// or for itself. Pre-votes and snapshots never replace a vote.
+    pub(crate) fn superseding_vote(&self, current_vote: &Vote) -> Option<&Vote> {
         let (Self::Append { vote, .. } | Self::Vote(Ballot { vote, .. })) = self else {
             return None;
         };
-        let (theirs, ours) = (&vote.leader_id, &own.leader_id);
-        let elected = vote.is_committed() && !own.is_committed();
-        let other_won_same_term = theirs.term == ours.term && theirs.voted_for != ours.voted_for && elected;
+        let (theirs, ours) = (&vote.leader_id, &current_vote.leader_id);
+        let is_elected = vote.is_committed() && !current_vote.is_committed();
+        let other_won_same_term = theirs.term == ours.term && theirs.voted_for != ours.voted_for && is_elected;
         Some(vote).filter(|_| theirs.term > ours.term || other_won_same_term)
     }
 
@@ -280,7 +280,7 @@ impl Request {
                     let payload = reader.bytes(PAYLOAD_BYTES_MAX)?;
                     entries.push(Entry {
                         log_id: id,
-                        payload: payload_from(kind, payload)?,
+                        payload: decode_payload(kind, payload)?,
                     });
                 }
                 Self::Append {
@@ -323,7 +323,7 @@ impl Request {
             }
             other => return Err(Malformed::Type(other)),
         };
-        reader.end()?;
+        reader.expect_end()?;
         Ok(request)
     }
 }
@@ -350,7 +350,7 @@ impl Reply {
                 out.put_u8(u8::from(*granted));
                 put_optional_log_id(&mut out, last.as_ref());
             }
-            Self::Taken => out.put_u8(132),
+            Self::Accepted => out.put_u8(132),
             Self::Installed { vote } => {
                 out.put_u8(133);
                 put_vote(&mut out, vote);
@@ -377,12 +377,12 @@ impl Reply {
                 granted: reader.flag()?,
                 last: reader.optional_log_id()?,
             },
-            132 => Self::Taken,
+            132 => Self::Accepted,
             133 => Self::Installed { vote: reader.vote()? },
             255 => Self::Refused(Refusal::from_code(reader.u8()?)?),
             other => return Err(Malformed::Type(other)),
         };
-        reader.end()?;
+        reader.expect_end()?;
         Ok(reply)
     }
 }
@@ -421,7 +421,7 @@ fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// Reads a frame without copying payloads.
+/// A decoder for the fields of a frame. It does not copy payloads.
 struct Reader(Bytes);
 
 impl Reader {
@@ -436,7 +436,7 @@ impl Reader {
         }
     }
 
-    fn end(&self) -> Result<(), Malformed> {
+    fn expect_end(&self) -> Result<(), Malformed> {
         if self.0.is_empty() {
             Ok(())
         } else {
@@ -596,7 +596,7 @@ mod tests {
                 granted: true,
                 last: Some(log_id(1, 1)),
             },
-            Reply::Taken,
+            Reply::Accepted,
             Reply::Installed {
                 vote: Vote::new_committed(2, 2),
             },
@@ -656,8 +656,8 @@ mod tests {
         }
         .encode()
         .to_vec();
-        let at = frame.len() - 4;
-        frame[at..].copy_from_slice(&u32::MAX.to_be_bytes());
+        let count_offset = frame.len() - 4;
+        frame[count_offset..].copy_from_slice(&u32::MAX.to_be_bytes());
         assert_eq!(Request::decode(frame.into()), Err(Malformed::Limit));
     }
 
@@ -691,7 +691,7 @@ mod tests {
             vote: Vote::new(term, 2),
             last: None,
         };
-        let supersedes = |request: Request, own: &Vote| request.superseding_vote(own).is_some();
+        let supersedes = |request: Request, current_vote: &Vote| request.superseding_vote(current_vote).is_some();
         let candidate = Vote::new(3, 1);
         let voted = Vote::new(3, 2);
         assert!(supersedes(append(Vote::new_committed(3, 2)), &candidate));

@@ -14,7 +14,7 @@ use crate::types::{LogId, log_id, term_of};
 pub struct TermAndLogEnd {
     /// The highest term.
     pub term: u64,
-    /// Term and index of the last entry of the furthest log; `None` before the first entry.
+    /// The term and index of the last log entry, or `None` if the log is empty.
     pub last: Option<(u64, u64)>,
 }
 
@@ -38,14 +38,14 @@ impl TermAndLogEnd {
     }
 }
 
-/// The admission gate, which is closed until the member is admitted. Then it holds the vote floor: the term and the log
-/// position that limit the member's votes.
+/// The gate that keeps a booted member out of Raft until it is admitted. Once open, it holds the vote floor: the member
+/// grants no vote up to the floor's term, or to a candidate whose log ends before the floor's log position.
 #[derive(Debug, Default)]
-pub(crate) struct Gate(Mutex<Option<TermAndLogEnd>>);
+pub(crate) struct AdmissionGate(Mutex<Option<TermAndLogEnd>>);
 
-impl Gate {
+impl AdmissionGate {
     /// Creates an open gate, for a member that need not wait for admission and knows of no log but its own.
-    pub(crate) fn open_from_the_start() -> Self {
+    pub(crate) fn new_open() -> Self {
         Self(Mutex::new(Some(TermAndLogEnd::default())))
     }
 
@@ -59,8 +59,9 @@ impl Gate {
         *self.0.lock() = None;
     }
 
-    /// Returns the term and the log position that limit the member's votes, or `None` while the gate is closed.
-    pub(crate) fn bars(&self) -> Option<TermAndLogEnd> {
+    /// Returns the vote floor: the term that a candidate must exceed and the log position that it must reach to get
+    /// this member's vote. Returns `None` while the gate is closed.
+    pub(crate) fn vote_floor(&self) -> Option<TermAndLogEnd> {
         *self.0.lock()
     }
 }
@@ -79,21 +80,21 @@ mod tests {
             term: 1,
             last: Some((3, 4)),
         };
-        let further = TermAndLogEnd {
+        let maximum = TermAndLogEnd {
             term: 3,
             last: Some((3, 4)),
         };
-        assert_eq!((a.max(b), b.max(a)), (further, further));
+        assert_eq!((a.max(b), b.max(a)), (maximum, maximum));
         assert_eq!(TermAndLogEnd::default().max(a), a);
     }
 
     #[test]
     fn a_gate_is_closed_until_it_is_opened_and_after_it_was_closed() {
-        let gate = Gate::default();
-        assert_eq!(gate.bars(), None);
+        let gate = AdmissionGate::default();
+        assert_eq!(gate.vote_floor(), None);
         gate.open(TermAndLogEnd { term: 4, last: None });
-        assert_eq!(gate.bars().map(|bars| bars.term), Some(4));
+        assert_eq!(gate.vote_floor().map(|floor| floor.term), Some(4));
         gate.close();
-        assert_eq!(gate.bars(), None);
+        assert_eq!(gate.vote_floor(), None);
     }
 }

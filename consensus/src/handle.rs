@@ -13,7 +13,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::apply::{OpenArgs, StateAdapter};
 use crate::chain::{self, ChainValue};
-use crate::gate::{Gate, TermAndLogEnd};
+use crate::gate::{AdmissionGate, TermAndLogEnd};
 use crate::limits::{PAYLOAD_BYTES_MAX, TERMS_AHEAD_MAX};
 use crate::log::{FaultCell, LogAdapter};
 use crate::network::Network;
@@ -27,12 +27,12 @@ use crate::types::{KIND_APPLICATION, KIND_MEMBERSHIP, Membership, Payload, Raft,
 use crate::{Fatal, Settings, StateMachine};
 
 /// How often a stopping member checks whether its tasks have ended.
-const IDLE_POLL: Duration = Duration::from_millis(1);
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// How long a stopping member waits for its tasks. They finish within one exchange with a peer.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A running member. It is cheap to clone, and [`Consensus::shutdown`] stops it.
+/// A handle to this node's running Raft member. It is cheap to clone, and [`Consensus::shutdown`] stops the member.
 #[derive(Clone)]
 pub struct Consensus {
     inner: Arc<Inner>,
@@ -46,17 +46,17 @@ struct Inner {
     state: Weak<dyn Send + Sync>,
     store: Arc<dyn Storage>,
     progress: Arc<Progress>,
-    gate: Arc<Gate>,
+    gate: Arc<AdmissionGate>,
     fault: Arc<FaultCell>,
     receiver: Receiver,
     marks: watch::Receiver<Option<SnapshotMeta>>,
-    /// Signals that the leader may have changed. Waiters are woken in the order in which they began to wait.
+    /// The notification that the leader may have changed. Waiters are woken in the order in which they began to wait.
     leader_changed: Arc<Notify>,
     settings: Settings,
     /// The permits for proposals in flight, one per proposal.
-    proposals: Semaphore,
+    proposal_count_permits: Semaphore,
     /// The permits for proposals in flight, one per KiB of payload.
-    proposal_kib: Semaphore,
+    proposal_kib_permits: Semaphore,
 }
 
 impl fmt::Debug for Consensus {
@@ -70,15 +70,15 @@ impl fmt::Debug for Consensus {
 /// The reason why a member failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The store failed, or the application on top of it.
+    /// The store or the application's state machine failed.
     #[error(transparent)]
     Application(#[from] Fatal),
-    /// Settings that contradict each other.
+    /// The timing settings contradict each other.
     #[error("the timing settings contradict each other: {0}")]
     Settings(#[from] openraft::ConfigError),
-    /// openraft finds log and state inconsistent.
+    /// openraft found that the log and the applied state are inconsistent.
     #[error(
-        "log and state do not fit together: {detail}; keep this disk, and restore the node from its backup: symbolon-node restore"
+        "the log and the state are inconsistent: {detail}; keep this disk, and restore the node from its backup: symbolon-node restore"
     )]
     Inconsistent {
         /// openraft's error message.
@@ -112,10 +112,10 @@ pub enum AdmitError {
     /// The member has stopped.
     #[error("the node has stopped")]
     Stopped,
-    /// The member could not raise its term to that of the others.
-    #[error("term {term} could not be taken over from the other nodes; start the node again")]
+    /// The member could not raise its term to the term that the other members reported.
+    #[error("cannot adopt term {term} from the other nodes; start the node again")]
     Term {
-        /// The others' term.
+        /// The term that the other members reported.
         term: u64,
     },
 }
@@ -127,7 +127,7 @@ pub struct AppliedProposal {
     pub index: u64,
     /// The entry's term.
     pub term: u64,
-    /// The chain value after this entry.
+    /// The value of the log's hash chain after this entry.
     pub chain: ChainValue,
     /// The state machine's reply.
     pub reply: Bytes,
@@ -136,16 +136,16 @@ pub struct AppliedProposal {
 /// The reason why a proposal has no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Not proposed: another node is the leader.
+    /// The entry was not proposed, because this node is not the leader.
     #[error("this node does not lead")]
     NotLeader {
         /// The leader, if known.
         leader: Option<u64>,
     },
-    /// Not proposed: too many proposals are in flight. Try again after a pause.
+    /// The entry was not proposed, because too many proposals are in flight. Try again after a pause.
     #[error("too many proposals are under way")]
     Overloaded,
-    /// Not proposed: the payload exceeds its limit, or its kind is not the application's.
+    /// The entry was not proposed, because its payload is too large or its kind is reserved for this crate.
     #[error("a payload of kind {kind} with {bytes} bytes cannot be proposed")]
     Unacceptable {
         /// The payload's kind.
@@ -153,10 +153,10 @@ pub enum ProposeError {
         /// The payload's size in bytes.
         bytes: usize,
     },
-    /// Not proposed: the store is full.
+    /// The entry was not proposed, because the store is full.
     #[error(transparent)]
     NoRoom(StoreFault),
-    /// Proposed, but it is unknown whether the entry will be committed. Only an idempotent retry is safe.
+    /// The entry was proposed, but it is unknown whether it will be committed. Only an idempotent retry is safe.
     #[error("the outcome is unknown: the proposal may still be committed")]
     Unknown,
     /// The node has stopped, and the outcome is unknown.
@@ -176,7 +176,7 @@ pub struct Status {
     pub leader: Option<u64>,
     /// The last index in the member's log.
     pub last: u64,
-    /// Last index applied.
+    /// The index of the last applied entry.
     pub applied: u64,
     /// The last index in the member's snapshot.
     pub snapshot: Option<u64>,
@@ -186,9 +186,9 @@ pub struct Status {
     pub voters: BTreeSet<u64>,
     /// Current learners.
     pub learners: BTreeSet<u64>,
-    /// On a leader: the last log index that each member is known to have.
+    /// The last log index that each member is known to have, by member index. Only a leader reports these.
     pub replicated: Vec<(u64, Option<u64>)>,
-    /// Whether the member runs. A stopped member answers no requests.
+    /// Whether the member is running. A stopped member answers no requests.
     pub running: bool,
 }
 
@@ -216,11 +216,12 @@ impl Consensus {
             incarnation: settings.incarnation,
             log: log.state(),
         })?;
-        let usage = state.usage();
+        let weak_state = state.weak_shared_state();
+
         let gate = Arc::new(if settings.awaits_admission {
-            Gate::default()
+            AdmissionGate::default()
         } else {
-            Gate::open_from_the_start()
+            AdmissionGate::new_open()
         });
         let network = Network {
             node: settings.node,
@@ -230,14 +231,16 @@ impl Consensus {
             call_timeout: settings.call_timeout,
             leader_claim_limit: crate::network::leader_claim_limit(),
         };
-        let config = Arc::new(settings.raft()?);
-        let started = Raft::new(settings.node, config, network, log.clone(), state).await;
-        let raft = started.map_err(|error| match fault.get() {
+
+        let config = Arc::new(settings.raft_config()?);
+        let raft_result = Raft::new(settings.node, config, network, log.clone(), state).await;
+        let raft = raft_result.map_err(|error| match fault.get() {
             Some(fault) => fault.into(),
             None => StartError::Inconsistent {
                 detail: error.to_string(),
             },
         })?;
+
         let receiver = Receiver {
             node: settings.node,
             raft: raft.clone(),
@@ -247,7 +250,7 @@ impl Consensus {
             gate: Arc::clone(&gate),
             incarnation: settings.incarnation,
             voters: settings.voters.clone(),
-            vital: settings.vital,
+            vital_kinds: settings.vital_kinds,
             incoming: tokio::sync::Mutex::new(None),
             leader_progress: tokio::sync::Mutex::default(),
             last_refusal: parking_lot::Mutex::new(None),
@@ -255,6 +258,7 @@ impl Consensus {
             reserve_limit: crate::receive::reserve_limit(),
             counted_votes: parking_lot::Mutex::default(),
         };
+
         let leader_changed = Arc::new(Notify::new());
         let mut metrics = raft.server_metrics();
         let signal = Arc::clone(&leader_changed);
@@ -265,12 +269,13 @@ impl Consensus {
                 signal.notify_waiters();
             }
         });
-        let proposals = Semaphore::new(settings.proposals_max);
-        let proposal_kib = Semaphore::new(settings.proposal_bytes_max.div_ceil(1024));
+
+        let proposal_count_permits = Semaphore::new(settings.proposals_max);
+        let proposal_kib_permits = Semaphore::new(settings.proposal_bytes_max.div_ceil(1024));
         let inner = Inner {
             raft,
             log,
-            state: usage,
+            state: weak_state,
             store,
             progress,
             gate,
@@ -279,13 +284,13 @@ impl Consensus {
             marks,
             leader_changed,
             settings,
-            proposals,
-            proposal_kib,
+            proposal_count_permits,
+            proposal_kib_permits,
         };
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Makes `members` the first voters. Every member of a new cluster may call it, with the same members.
+    /// Initializes a new cluster with `members` as its first voters. Every member may call this, with the same members.
     ///
     /// # Errors
     /// [`InitializeError`].
@@ -299,13 +304,13 @@ impl Consensus {
         }
     }
 
-    /// Returns this member's term and the end of its own log, to report to a booted member. Standpoints that others
-    /// reported to this member are left out, because a log position that no member has would block one member after
-    /// another.
+    /// Returns this member's term and the end of its own log, to report to a member that has just booted. Positions
+    /// that others reported to this member are left out, because a log position that no member has would block one
+    /// member after another.
     ///
     /// # Errors
     /// [`AdmitError::Stopped`].
-    pub async fn standpoint(&self) -> Result<TermAndLogEnd, AdmitError> {
+    pub async fn term_and_log_end(&self) -> Result<TermAndLogEnd, AdmitError> {
         let term = self.inner.raft.with_raft_state(|state| state.vote_ref().leader_id.term);
         let term = term.await.map_err(|_| AdmitError::Stopped)?;
         Ok(TermAndLogEnd::of(term, self.inner.log.last()))
@@ -315,9 +320,9 @@ impl Consensus {
     ///
     /// # Errors
     /// [`AdmitError::Stopped`].
-    pub async fn credible_term(&self) -> Result<u64, AdmitError> {
-        let own = self.standpoint().await?.term;
-        Ok(own.saturating_add(TERMS_AHEAD_MAX))
+    pub async fn max_plausible_term(&self) -> Result<u64, AdmitError> {
+        let own_term = self.term_and_log_end().await?.term;
+        Ok(own_term.saturating_add(TERMS_AHEAD_MAX))
     }
 
     /// Lets a booted member take part, after others have reported their terms and log positions; `reported` is the
@@ -328,48 +333,48 @@ impl Consensus {
     /// [`AdmitError`].
     pub async fn admit(&self, reported: TermAndLogEnd) -> Result<(), AdmitError> {
         let inner = &self.inner;
-        if self.standpoint().await?.term < reported.term {
+        if self.term_and_log_end().await?.term < reported.term {
             let entered = enter_term(&inner.raft, reported.term).await;
             entered.map_err(|_| AdmitError::Stopped)?;
         }
-        let own = self.standpoint().await?;
-        if own.term < reported.term {
+        let own_position = self.term_and_log_end().await?;
+        if own_position.term < reported.term {
             return Err(AdmitError::Term { term: reported.term });
         }
-        inner.gate.open(reported.max(own));
+        inner.gate.open(reported.max(own_position));
         inner.raft.runtime_config().elect(true);
         Ok(())
     }
 
-    /// Returns the term and the log position that limit this member's votes, as others reported them when it was
-    /// admitted. Returns `None` before admission.
+    /// Returns the vote floor: the term that a candidate must exceed and the log position that it must reach to get
+    /// this member's vote, as set when the member was admitted. Returns `None` before admission.
     #[must_use]
-    pub fn bars(&self) -> Option<TermAndLogEnd> {
-        self.inner.gate.bars()
+    pub fn vote_floor(&self) -> Option<TermAndLogEnd> {
+        self.inner.gate.vote_floor()
     }
 
     /// Returns whether this member has been admitted and takes part.
     #[must_use]
     pub fn is_admitted(&self) -> bool {
-        self.inner.gate.bars().is_some()
+        self.inner.gate.vote_floor().is_some()
     }
 
-    /// Returns whether this member's report counts for a booted member whose own log ends at `last`. It counts if this
-    /// member takes part, and one of the two logs has reached the furthest position that others reported when this
-    /// member booted. Otherwise both may lack an entry that was committed with their help before their disks were
-    /// restored.
+    /// Returns whether this member's report of its term and log end counts towards admitting a booted member whose own
+    /// log ends at `last`. It counts if this member is admitted, and one of the two logs has reached the furthest
+    /// position that others reported when this member booted. Otherwise both may lack an entry that was committed with
+    /// their help before their disks were restored.
     #[must_use]
-    pub fn vouches(&self, last: Option<(u64, u64)>) -> bool {
-        let own = TermAndLogEnd::of(0, self.inner.log.last()).last;
-        let bars = self.inner.gate.bars();
+    pub fn counts_for_admission(&self, last: Option<(u64, u64)>) -> bool {
+        let own_last = TermAndLogEnd::of(0, self.inner.log.last()).last;
+        let floor = self.inner.gate.vote_floor();
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::VouchesBehindTheBar.on() {
-            return bars.is_some();
+            return floor.is_some();
         }
-        bars.is_some_and(|bars| own.max(last) >= bars.last)
+        floor.is_some_and(|floor| own_last.max(last) >= floor.last)
     }
 
-    /// Stops this process from taking part in the cluster, because a newer boot of this member does.
+    /// Stops this process from taking part in the cluster, because a newer boot of the same member has replaced it.
     pub fn retire(&self) {
         self.inner.gate.close();
         self.inner.raft.runtime_config().elect(false);
@@ -385,19 +390,26 @@ impl Consensus {
         if kind < KIND_APPLICATION || bytes > PAYLOAD_BYTES_MAX {
             return Err(ProposeError::Unacceptable { kind, bytes });
         }
+
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
-        let _count_permit = inner.proposals.try_acquire().map_err(|_| ProposeError::Overloaded)?;
+        let _count_permit = inner
+            .proposal_count_permits
+            .try_acquire()
+            .map_err(|_| ProposeError::Overloaded)?;
         let _size_permit = inner
-            .proposal_kib
+            .proposal_kib_permits
             .try_acquire_many(kib)
             .map_err(|_| ProposeError::Overloaded)?;
-        if !is_vital(inner.settings.vital, &payload) {
-            let writable = inner.store.writable(WriteKind::New);
+        if !is_vital(inner.settings.vital_kinds, &payload) {
+            let writable = inner.store.check_writable(WriteKind::New);
             writable.map_err(|fault| match inner.fault.get() {
-                Some(stopped) => ProposeError::Fatal { fault: Some(stopped) },
+                Some(fatal_fault) => ProposeError::Fatal {
+                    fault: Some(fatal_fault),
+                },
                 None => ProposeError::NoRoom(fault),
             })?;
         }
+
         let write = inner.raft.client_write(payload);
         let Ok(result) = tokio::time::timeout(inner.settings.propose_timeout, write).await else {
             return Err(ProposeError::Unknown);
@@ -420,10 +432,10 @@ impl Consensus {
         }
     }
 
-    /// Answers a frame from member `from`, as authenticated by the channel.
+    /// Handles a frame from member `from`, whom the channel has authenticated, and returns the reply frame.
     pub async fn receive(&self, from: u64, frame: Bytes) -> Bytes {
-        let own = self.inner.log.vote();
-        self.inner.receiver.receive(from, frame, own).await
+        let stored_vote = self.inner.log.vote();
+        self.inner.receiver.receive(from, frame, stored_vote).await
     }
 
     /// Returns this member's index.
@@ -440,7 +452,7 @@ impl Consensus {
 
     /// Returns whether a quorum confirms now that this member is the leader, and the member has applied all that was
     /// committed before.
-    pub async fn leads(&self) -> bool {
+    pub async fn confirm_leadership(&self) -> bool {
         let confirmation = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         let result = tokio::time::timeout(self.inner.settings.call_timeout, confirmation).await;
         matches!(result, Ok(Ok(_)))
@@ -494,7 +506,7 @@ impl Consensus {
     }
 
     /// Waits until this member has stopped: by a shutdown, a fault ([`Consensus::fault`]) or a panic.
-    pub async fn ended(&self) {
+    pub async fn wait_until_stopped(&self) {
         let mut watch = self.watch_status();
         while self.status_changed(&mut watch).await {}
     }
@@ -505,11 +517,11 @@ impl Consensus {
         Arc::clone(&self.inner.progress)
     }
 
-    /// Returns whether `check` holds for every entry of `sample` that is not applied yet, so that waiting for them may
-    /// be skipped (docs/specs/release.md). Also returns `false` if one of them is no longer in memory or a snapshot is
-    /// being installed.
-    pub fn all_unapplied(&self, sample: Sample, check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
-        !self.inner.progress.installing() && self.inner.log.all_unapplied(sample, check)
+    /// Returns whether `check` holds for every entry up to the log position `sample` that is not applied yet, so that
+    /// the caller may skip waiting for them (docs/specs/release.md). Also returns `false` if one of them is no longer
+    /// in memory or a snapshot is being installed.
+    pub fn all_unapplied_satisfy(&self, sample: Sample, check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
+        !self.inner.progress.is_installing_snapshot() && self.inner.log.all_unapplied_satisfy(sample, check)
     }
 
     /// Returns the chain value at `index`, if this member has applied that entry and still keeps the value.
@@ -523,32 +535,32 @@ impl Consensus {
     /// Returns the chain value at index 0. Every log has the initial membership there, so a member that joined later
     /// knows this value too.
     #[must_use]
-    pub fn first_chain(&self) -> ChainValue {
+    pub fn first_chain_value(&self) -> ChainValue {
         let settings = &self.inner.settings;
         let members = Membership::new_with_defaults(vec![settings.voters.clone()], []);
         let start = chain::start(&settings.cluster, &settings.genesis_hash);
         chain::step(&start, 0, 0, KIND_MEMBERSHIP, &chain::membership_bytes(&members))
     }
 
-    /// Returns a channel with the newest mark whose state root is known. The node signs the mark, so that others can
-    /// accept the snapshot.
+    /// Returns a channel with the metadata of the newest snapshot mark (a log entry at which a snapshot is taken) whose
+    /// state root has been computed. The node signs the metadata, so that others can accept the snapshot.
     #[must_use]
-    pub fn marks(&self) -> watch::Receiver<Option<SnapshotMeta>> {
+    pub fn watch_snapshot_marks(&self) -> watch::Receiver<Option<SnapshotMeta>> {
         self.inner.marks.clone()
     }
 
-    /// Makes the newest mark this member's snapshot and purges the log before it. Call it once enough members have
-    /// signed the mark; a member that needs a snapshot earlier has to wait.
+    /// Makes the state at the newest snapshot mark this member's snapshot, and purges the log before it. Call this once
+    /// enough members have signed the mark; a member that needs a snapshot earlier has to wait.
     ///
     /// # Errors
     /// [`StoreFault`] if the member has stopped.
     pub async fn adopt_mark(&self) -> Result<(), StoreFault> {
-        let stopped = |_| self.fault().unwrap_or(StoreFault::Stopped);
+        let stopped_error = |_| self.fault().unwrap_or(StoreFault::Stopped);
         let trigger = self.inner.raft.trigger();
-        trigger.snapshot().await.map_err(stopped)?;
+        trigger.snapshot().await.map_err(stopped_error)?;
         match self.inner.log.index_followed_by(self.inner.settings.log_bytes_kept) {
             // openraft purges no further than its current snapshot; the next mark purges the rest.
-            Some(upto) => trigger.purge_log(upto).await.map_err(stopped),
+            Some(upto) => trigger.purge_log(upto).await.map_err(stopped_error),
             None => Ok(()),
         }
     }
@@ -559,7 +571,7 @@ impl Consensus {
         self.inner.log.bytes_appended()
     }
 
-    /// Asks for an election now, without waiting for a timeout.
+    /// Starts an election immediately, with this member as the candidate, without waiting for the election timeout.
     ///
     /// # Errors
     /// [`StoreFault`] if the member has stopped.
@@ -593,11 +605,11 @@ impl Consensus {
         // openraft does not wait for its replication tasks, which hold the log and so the store open.
         let idle = async {
             while self.inner.log.in_use() || self.inner.state.strong_count() > 0 {
-                tokio::time::sleep(IDLE_POLL).await;
+                tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
             }
         };
-        if tokio::time::timeout(IDLE_TIMEOUT, idle).await.is_err() {
-            tracing::warn!("a task of agreement still holds the store");
+        if tokio::time::timeout(SHUTDOWN_TIMEOUT, idle).await.is_err() {
+            tracing::warn!("a Raft task still holds the store open");
         }
     }
 }

@@ -56,6 +56,8 @@ pub use records::{Changes, NameKey, Record, RecordsMut, View};
 pub use runtime::{Runtime, SeedGuard};
 pub use settings::Settings;
 pub use snapshot::{NoSnapshots, SnapshotGuard, SnapshotMeta, SnapshotRefused};
-pub use storage::{Done, Durability, Frozen, Loaded, LogOp, Slot, Staging, Storage, StoreFault, WriteKind};
+pub use storage::{
+    CompletionCallback, Durability, Frozen, LogOp, Slot, Staging, Storage, StoreFault, StoredLogState, WriteKind,
+};
 pub use transport::{Call, Transport, TransportError};
 pub use types::{KIND_APPLICATION, KIND_BLANK, KIND_MEMBERSHIP, Payload};

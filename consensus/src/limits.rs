@@ -13,14 +13,14 @@ pub const RECORD_KEY_BYTES_MAX: usize = 256;
 /// Maximum size of a name in the name index. The longest path that the grammar allows is shorter.
 pub const NAME_BYTES_MAX: usize = 4 * 1024;
 
-/// Entries are sent and read in groups of about this size, so that a slow follower costs little memory. The entry that
-/// reaches the limit is the last of its group.
+/// The approximate maximum size of a group of log entries that is sent or read at once, so that a slow follower costs
+/// little memory. The entry that reaches the limit is the last of its group.
 pub const APPEND_BYTES_MAX: usize = 1280 * 1024;
 
 /// Maximum number of entries in one AppendEntries frame. It is also openraft's own limit (`max_payload_entries`).
 pub const APPEND_ENTRIES_MAX: usize = 1024;
 
-/// Records are collected into a snapshot chunk up to about this size.
+/// The approximate maximum size of the records in one snapshot chunk.
 pub const CHUNK_BYTES_MAX: usize = 1536 * 1024;
 
 /// Maximum number of records in one snapshot chunk.
@@ -42,20 +42,21 @@ pub const MEMBERS_MAX: usize = 64;
 /// these.
 pub const TAIL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Maximum number of entries that are applied and written as one batch. It limits the overlay, and how long readers
-/// wait for the first entry.
+/// Maximum number of entries that are applied and written as one batch. It limits the batch's buffered writes, and how
+/// long readers wait for the first entry.
 pub const APPLY_ENTRIES_MAX: usize = 256;
 
-/// Maximum total size of the payloads in one applied batch. The entry that reaches it is the batch's last. Apply writes
-/// about as much again.
+/// Maximum total size of the payloads in one applied batch. The entry that reaches it is the batch's last. Applying the
+/// batch writes about the same amount of data again.
 pub const APPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Maximum size of apply's record cache. It holds the records that a few thousand entries touch.
+/// Maximum size of the record cache that is used to apply entries. It holds the records that a few thousand entries
+/// touch.
 pub const RECORD_CACHE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Maximum number of log truncations (cuts) that are remembered for waiting readers. A reader that missed more of them
-/// times out.
-pub const CUTS_MAX: usize = 256;
+/// Maximum number of log truncations that are remembered for readers that wait for entries to be applied. A reader that
+/// missed more truncations times out.
+pub const TRUNCATIONS_MAX: usize = 256;
 
 /// Maximum number of proposals in flight.
 pub const PROPOSALS_MAX: usize = 4096;
@@ -63,45 +64,47 @@ pub const PROPOSALS_MAX: usize = 4096;
 /// Maximum total size of the proposals in flight.
 pub const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Number of most recent chain values that are all kept. Of older ones, every [`CHAIN_STRIDE`]th is kept. They cover
-/// more than two intervals between marks plus the entries that stay in the log, so that others can still compare the
-/// state of a member that lags so far that it needs a snapshot.
+/// The number of most recent log entries whose hash chain values are all kept. Of older values, every
+/// [`CHAIN_STRIDE`]th is kept. The number covers more than two intervals between snapshot marks plus the entries that
+/// stay in the log, so that others can still compare the state of a member that lags so far that it needs a snapshot.
 pub const CHAIN_KEPT: u64 = 262_144;
 
 /// Maximum number of entries between two snapshot marks.
 pub const MARK_ENTRIES_MAX: u64 = 100_000;
 
-/// Chain values at multiples of this index are kept permanently.
+/// The interval, in log entries, between the hash chain values that are kept permanently.
 pub const CHAIN_STRIDE: u64 = 256;
 
-/// Number of entries that stay in the log although a snapshot holds them, so that a node that was briefly away needs no
-/// snapshot.
+/// The number of entries that stay in the log even though a snapshot covers them, so that a node that was briefly
+/// unavailable needs no snapshot.
 pub const LOG_KEPT: u64 = 10_000;
 
 /// The size limit for the entries of [`LOG_KEPT`]: if entries are large, fewer are kept.
 pub const LOG_BYTES_KEPT: u64 = 256 * 1024 * 1024;
 
-/// Maximum size of an entry that may use the store's reserved space, if [`crate::Settings::vital`] names its kind.
+/// Maximum size of an entry that may use the store's reserved space, if [`crate::Settings::vital_kinds`] names its kind.
 pub const VITAL_BYTES_MAX: usize = 4096;
 
-/// The burst of vital entries, in KiB, that a member with a full disk accepts. It covers the entries of a few hours
-/// that the member missed.
+/// The burst, in KiB, of vital entries (small entries that may use the reserved disk space) that a member with a full
+/// disk accepts. It covers the entries of a few hours that the member missed.
 pub const VITAL_KIB_BURST: u32 = 8 * 1024;
 
-/// After the burst, a member with a full disk accepts one more KiB of vital entries in this many milliseconds. An
-/// honest leader's entries take half of that; without the limit, a malicious leader could fill the rest of every disk.
+/// The interval, in milliseconds, at which a member with a full disk accepts one more KiB of vital entries after
+/// [`VITAL_KIB_BURST`] is used up. An honest leader needs half of that rate; without the limit, a malicious leader
+/// could fill the rest of every disk.
 pub const VITAL_KIB_EVERY_MS: u64 = 500;
 
-/// How far another member's term may be ahead of a member's own. An honest member is ahead by the elections that this
-/// one missed; the limit allows one a second for half a year. Without it, a liar could claim the highest possible term
-/// and leave none for an election.
+/// The maximum number of terms by which another member may be ahead of this member. An honest member is ahead by the
+/// elections that this one missed; the limit allows one a second for half a year. Without it, a malicious member could
+/// claim the highest possible term and leave none for an election.
 pub const TERMS_AHEAD_MAX: u64 = 1 << 24;
 
 /// Number of records that are hashed or copied before yielding to other tasks.
-pub const RECORDS_PER_TURN: usize = 256;
+pub const RECORDS_PER_YIELD: usize = 256;
 
-/// The inverse duty cycle for describing a frozen state: with a value of n, the task works for at most 1/n of the time.
-pub const DESCRIBE_DUTY_DIVISOR: u32 = 4;
+/// The inverse duty cycle of the task that hashes a snapshot's records: with a value of n, the task works for at most
+/// 1/n of the time.
+pub const SNAPSHOT_HASH_DUTY_DIVISOR: u32 = 4;
 
 const _: () = assert!(PAYLOAD_BYTES_MAX < APPEND_BYTES_MAX);
 const _: () = assert!(RECORD_BYTES_MAX < CHUNK_BYTES_MAX);

@@ -36,13 +36,13 @@ struct Shared {
     fault: Arc<FaultCell>,
 }
 
-/// The first fault that stopped this node. openraft keeps only its text.
+/// A cell that holds the first store fault that stopped this node, because openraft keeps only the error's text.
 #[derive(Debug, Default)]
 pub(crate) struct FaultCell(Mutex<Option<StoreFault>>);
 
 impl FaultCell {
     /// Records the fault, if it is the first, and converts it for openraft.
-    pub(crate) fn note(&self, fault: StoreFault) -> io::Error {
+    pub(crate) fn record(&self, fault: StoreFault) -> io::Error {
         self.0.lock().get_or_insert_with(|| fault.clone());
         fault.into()
     }
@@ -66,7 +66,7 @@ impl LogAdapter {
             None => None,
         };
         let last = last.max(purged);
-        progress.accept(last.map_or(0, |id| id.index));
+        progress.record_accepted(last.map_or(0, |id| id.index));
         let shared = Shared {
             vote: Mutex::new(loaded.vote.as_deref().map(decode_vote).transpose()?),
             committed: Mutex::new(loaded.committed.as_deref().map(decode_log_id).transpose()?),
@@ -105,7 +105,7 @@ impl LogAdapter {
         self.shared.tail.lock().bytes_appended
     }
 
-    /// Returns the newest known index after which at least `bytes` were added.
+    /// Returns the newest known log index after which at least `bytes` bytes were appended.
     pub(crate) fn index_followed_by(&self, bytes: u64) -> Option<u64> {
         self.shared.tail.lock().index_followed_by(bytes)
     }
@@ -115,13 +115,13 @@ impl LogAdapter {
         self.shared.vote.lock().unwrap_or_else(|| Vote::new(0, NOBODY))
     }
 
-    /// Returns whether `check` holds for every entry of `sample` that is not applied yet. Also returns `false` if some
-    /// of them are no longer in memory.
-    pub(crate) fn all_unapplied(&self, sample: Sample, mut check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
+    /// Returns whether `check` holds for every entry up to the log position `sample` that is not applied yet. Also
+    /// returns `false` if some of them are no longer in memory.
+    pub(crate) fn all_unapplied_satisfy(&self, sample: Sample, mut check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
         let tail = self.shared.tail.lock();
         // Read under the lock: entries applied and evicted in between would otherwise seem to be missing.
         let applied = self.shared.progress.applied();
-        tail.unapplied(applied, &mut |entry| entry.index > sample.accepted || check(&entry))
+        tail.all_unapplied_satisfy(applied, &mut |entry| entry.index > sample.accepted || check(&entry))
     }
 
     /// Submits operations and waits until they are durable.
@@ -135,9 +135,10 @@ impl LogAdapter {
         receiver
             .await
             .unwrap_or(Err(StoreFault::Stopped))
-            .map_err(|fault| self.shared.fault.note(fault))
+            .map_err(|fault| self.shared.fault.record(fault))
     }
 
+    /// Reads about `bytes_max` bytes of the entries in `from..until`, from memory or from the store.
     fn read(&self, from: u64, until: u64, bytes_max: usize) -> Result<Vec<Entry>, StoreFault> {
         if from >= until {
             return Ok(Vec::new());
@@ -145,12 +146,12 @@ impl LogAdapter {
         let (from, stored_until, recent) = {
             let tail = self.shared.tail.lock();
             let from = from.max(tail.purged.map_or(0, |id| id.index.saturating_add(1)));
-            let in_memory = tail.first().unwrap_or(u64::MAX);
-            let recent = tail.range(from.max(in_memory), until, bytes_max);
-            if from >= in_memory {
+            let first_in_memory = tail.first().unwrap_or(u64::MAX);
+            let recent = tail.range(from.max(first_in_memory), until, bytes_max);
+            if from >= first_in_memory {
                 return Ok(recent);
             }
-            (from, until.min(in_memory), recent)
+            (from, until.min(first_in_memory), recent)
         };
         let stored = self.shared.store.read_log(from, stored_until, bytes_max)?;
         if stored.is_empty() {
@@ -170,11 +171,11 @@ impl LogAdapter {
             let next = entries
                 .last()
                 .map_or(from, |entry| entry.log_id.index.saturating_add(1));
-            let more = self.read(next, until, APPEND_BYTES_MAX)?;
-            if more.is_empty() {
+            let group = self.read(next, until, APPEND_BYTES_MAX)?;
+            if group.is_empty() {
                 return Ok(entries);
             }
-            entries.extend(more);
+            entries.extend(group);
         }
     }
 }
@@ -200,12 +201,12 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
     {
         let (from, until) = bounds(&range);
         self.read_all(from, until)
-            .map_err(|fault| self.shared.fault.note(fault))
+            .map_err(|fault| self.shared.fault.record(fault))
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         self.read(start, end, APPEND_BYTES_MAX)
-            .map_err(|fault| self.shared.fault.note(fault))
+            .map_err(|fault| self.shared.fault.record(fault))
     }
 
     async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = Result<Entry, io::Error>> + Send
@@ -221,7 +222,7 @@ impl RaftLogReader<TypeConfig> for LogAdapter {
                     let group: Vec<_> = entries.into_iter().map(Ok).collect();
                     Some((group, (log, next)))
                 }
-                Err(fault) => Some((vec![Err(log.shared.fault.note(fault))], (log, until))),
+                Err(fault) => Some((vec![Err(log.shared.fault.record(fault))], (log, until))),
             }
         });
         Box::pin(futures::StreamExt::flat_map(groups, stream::iter))
@@ -260,7 +261,7 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         // Losing this in a crash costs only time: the leader reports again how far the log is committed.
         let done = Box::new(move |result: Result<(), StoreFault>| {
             if let Err(error) = result {
-                let _ = fault.note(error);
+                let _ = fault.record(error);
             }
         });
         let set = LogOp::Set {
@@ -297,16 +298,17 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
                 last = index;
             }
         }
-        // Before the callback can run: a reader that asks after our acknowledgement must see at least this index.
-        self.shared.progress.accept(last);
+        // Record this before the callback can run: a reader that asks after our acknowledgement must see at least this
+        // index.
+        self.shared.progress.record_accepted(last);
         let shared = Arc::clone(&self.shared);
         let done = Box::new(move |result: Result<(), StoreFault>| {
             let result = match result {
                 Ok(()) => {
-                    shared.tail.lock().durable(last);
+                    shared.tail.lock().mark_durable(last);
                     Ok(())
                 }
-                Err(fault) => Err(shared.fault.note(fault)),
+                Err(fault) => Err(shared.fault.record(fault)),
             };
             callback.io_completed(result);
         });
@@ -323,10 +325,11 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
         if log_last.is_none_or(|last| last.index < from) {
             return Ok(());
         }
-        self.shared.progress.cut(from);
+        self.shared.progress.record_truncation(from);
         self.submit_and_wait(vec![LogOp::CutFrom { index: from }]).await?;
-        // Only now: appends queued before the cut have reported durable, so none can mark a new entry as durable.
-        self.shared.tail.lock().cut(from, last_log_id.max(purged));
+        // Truncate the tail only now: appends queued before the truncation have been reported durable, so none can mark
+        // a new entry as durable.
+        self.shared.tail.lock().truncate(from, last_log_id.max(purged));
         Ok(())
     }
 
@@ -339,7 +342,7 @@ impl RaftLogStorage<TypeConfig> for LogAdapter {
             },
         ];
         self.shared.tail.lock().purge(upto);
-        self.shared.progress.accept(upto.index);
+        self.shared.progress.record_accepted(upto.index);
         self.submit_and_wait(ops).await
     }
 }

@@ -14,9 +14,9 @@ pub struct Committed<'a> {
     pub index: u64,
     /// The entry's kind: [`crate::KIND_BLANK`], [`crate::KIND_MEMBERSHIP`], or one of the application's kinds.
     pub kind: u16,
-    /// The bytes as proposed; for a membership its canonical encoding.
+    /// The payload as it was proposed. For a membership entry, this is the canonical encoding of the membership.
     pub payload: &'a [u8],
-    /// The chain value after this entry.
+    /// The value of the log's hash chain after this entry.
     pub chain: ChainValue,
 }
 
@@ -36,7 +36,7 @@ pub enum Fatal {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreFault),
-    /// State that this program wrote does not decode: it differs from what the log says.
+    /// The applied state that this program wrote cannot be decoded, so it is inconsistent with the log.
     #[error("applied state is inconsistent: {what}")]
     Inconsistent {
         /// The affected record or rule.
@@ -50,7 +50,7 @@ pub enum Fatal {
     },
 }
 
-/// The application. One task calls it, in log order, with the same entries on every node.
+/// The application's replicated state machine. One task calls it, in log order, with the same entries on every node.
 pub trait StateMachine: Send + 'static {
     /// Applies one entry to `records`. Must be deterministic: it may depend only on the records and the entry.
     ///
@@ -58,10 +58,11 @@ pub trait StateMachine: Send + 'static {
     /// [`Fatal`] stops this node; nothing of the batch is kept.
     fn apply(&mut self, records: &mut dyn RecordsMut, entry: Committed<'_>) -> Result<Outcome, Fatal>;
 
-    /// Called when readers can see the batch up to `applied`. Must not block.
+    /// Notifies the application that readers can now see the state up to the log index `applied`. Must not block.
     fn published(&mut self, applied: u64);
 
-    /// Called after a snapshot install and at the node's start. Rebuilds caches from `records`, the state at `index`.
+    /// Rebuilds the application's caches from `records`, the state at `index`. It is called when the node starts and
+    /// after a snapshot is installed.
     ///
     /// # Errors
     /// [`Fatal`] stops this node.

@@ -24,7 +24,7 @@ pub enum Lie {
         /// The member that receives the changed payloads.
         victim: u64,
     },
-    /// Sends blank entries in place of proposals, to all other members: acknowledged writes are gone.
+    /// Sends blank entries in place of proposals to all other members, so that acknowledged writes are lost.
     Drop,
     /// Sends an earlier payload in place of each proposal, to all other members.
     Replay,
@@ -41,17 +41,18 @@ pub enum Lie {
         /// The only member.
         member: u64,
     },
-    /// Claims in snapshots that only one member votes.
+    /// Sends snapshots whose membership has only one voter.
     SnapshotAlone {
         /// The only member.
         member: u64,
     },
-    /// Claims in snapshots a later term for their last entry, in which it leads, and more bytes than there are.
+    /// Sends snapshots that claim a later term for their last entry, with this member as its leader, and an inflated
+    /// size.
     SnapshotTerm {
         /// The lying member.
         member: u64,
     },
-    /// As a follower, answers each frame of its leader with the claim that there is a later leader: itself.
+    /// As a follower, answers each frame of its leader by claiming to be the leader of a later term.
     Depose {
         /// The lying member.
         member: u64,
@@ -82,7 +83,7 @@ pub struct Lies(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    on: AtomicBool,
+    is_active: AtomicBool,
     lie_count: AtomicU64,
     lies: Vec<Lie>,
     /// An application payload that was sent before.
@@ -102,52 +103,52 @@ impl Lies {
 
     /// Starts lying.
     pub fn begin(&self) {
-        self.0.on.store(true, Ordering::Relaxed);
+        self.0.is_active.store(true, Ordering::Relaxed);
     }
 
     /// Stops lying.
     pub fn end(&self) {
-        self.0.on.store(false, Ordering::Relaxed);
+        self.0.is_active.store(false, Ordering::Relaxed);
     }
 
     /// Returns whether the member is currently lying.
     #[must_use]
-    pub fn on(&self) -> bool {
-        self.0.on.load(Ordering::Relaxed)
+    pub fn is_active(&self) -> bool {
+        self.0.is_active.load(Ordering::Relaxed)
     }
 
-    /// Counts a lie that was told outside of the member's frames.
-    pub fn count(&self) {
+    /// Counts a lie that was told outside of the member's Raft frames.
+    pub fn record_lie(&self) {
         self.0.lie_count.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the number of falsified frames and of lies told elsewhere.
     #[must_use]
-    pub fn told(&self) -> u64 {
+    pub fn lie_count(&self) -> u64 {
         self.0.lie_count.load(Ordering::Relaxed)
     }
 
-    /// Wraps `honest` in a transport on which this member lies.
+    /// Wraps `honest_transport` in a transport on which this member lies.
     #[must_use]
-    pub fn over(&self, honest: Arc<dyn Transport>) -> Arc<dyn Transport> {
+    pub fn wrap_transport(&self, honest_transport: Arc<dyn Transport>) -> Arc<dyn Transport> {
         Arc::new(MaliciousTransport {
-            honest,
+            honest: honest_transport,
             lies: self.clone(),
         })
     }
 
     /// Returns the false reply to a frame from the member's leader, or `None` if the member should handle the frame.
     #[must_use]
-    pub fn answer(&self, frame: &Bytes) -> Option<Bytes> {
+    pub fn false_reply(&self, frame: &Bytes) -> Option<Bytes> {
         let is_follower_lie = |lie: &&Lie| matches!(lie, Lie::Hollow | Lie::Depose { .. });
-        let lie = self.0.lies.iter().find(is_follower_lie).filter(|_| self.on())?;
+        let lie = self.0.lies.iter().find(is_follower_lie).filter(|_| self.is_active())?;
         let request = Request::decode(frame.clone()).ok()?;
         if let Lie::Depose { member } = lie {
-            let later = |vote: &Vote| Vote::new(vote.leader_id.term.saturating_add(1), *member);
+            let later_vote = |vote: &Vote| Vote::new(vote.leader_id.term.saturating_add(1), *member);
             let reply = match &request {
-                Request::Append { vote, .. } => Reply::Append(AppendReply::HigherVote(later(vote))),
+                Request::Append { vote, .. } => Reply::Append(AppendReply::HigherVote(later_vote(vote))),
                 Request::Vote(ballot) | Request::PreVote(ballot) => Reply::Vote {
-                    vote: later(&ballot.vote),
+                    vote: later_vote(&ballot.vote),
                     granted: false,
                     last: ballot.last,
                 },
@@ -165,9 +166,9 @@ impl Lies {
         Some(Reply::Append(AppendReply::Done).encode())
     }
 
-    /// Returns the frame to send to `to` in place of `frame`.
+    /// Applies the configured lies to `frame`, and returns the frame to send to member `to` instead.
     fn falsify(&self, to: u64, frame: Bytes) -> Bytes {
-        if !self.on() {
+        if !self.is_active() {
             return frame;
         }
         let Ok(mut request) = Request::decode(frame.clone()) else {

@@ -14,7 +14,7 @@ use openraft::raft::{
 };
 
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
-use crate::gate::Gate;
+use crate::gate::AdmissionGate;
 use crate::limits::{CHUNK_BYTES_MAX, CHUNK_RECORDS_MAX};
 use crate::pipeline::Pipeline;
 use crate::rate_limit::RateLimit;
@@ -38,7 +38,7 @@ pub(crate) struct Network {
     pub(crate) node: u64,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) guard: Arc<dyn SnapshotGuard>,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) gate: Arc<AdmissionGate>,
     /// Timeout of one exchange other than a vote; votes have openraft's shorter timeouts.
     pub(crate) call_timeout: Duration,
     /// The rate limit on each member's claims that there is a later leader.
@@ -67,7 +67,7 @@ pub(crate) struct Peer {
     target: u64,
     transport: Arc<dyn Transport>,
     guard: Arc<dyn SnapshotGuard>,
-    gate: Arc<Gate>,
+    gate: Arc<AdmissionGate>,
     call_timeout: Duration,
     leader_claim_limit: RateLimit,
 }
@@ -75,7 +75,7 @@ pub(crate) struct Peer {
 impl Peer {
     async fn call(&self, kind: RPCTypes, request: &Request, timeout: Duration) -> Result<Reply, RpcFailure> {
         let reply = self.transport.call(self.target, request.encode(), timeout).await;
-        let reply = reply.map_err(|error| self.failure(kind, timeout, &error))?;
+        let reply = reply.map_err(|error| self.to_rpc_failure(kind, timeout, &error))?;
         match Reply::decode(reply) {
             Ok(Reply::Refused(refusal)) => {
                 tracing::debug!(target = self.target, %refusal, "a peer refused");
@@ -86,7 +86,7 @@ impl Peer {
         }
     }
 
-    fn failure(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> RpcFailure {
+    fn to_rpc_failure(&self, action: RPCTypes, timeout: Duration, error: &TransportError) -> RpcFailure {
         match error {
             TransportError::Unreachable { .. } => to_unreachable(error),
             TransportError::Broken { .. } => RPCError::Network(NetworkError::new(error)),
@@ -106,7 +106,10 @@ impl Peer {
         option: &RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         // A member whose log is behind what others have reported does not stand for election.
-        let may_campaign = self.gate.bars().is_some_and(|floor| rpc.last_log_id >= floor.last_id());
+        let may_campaign = self
+            .gate
+            .vote_floor()
+            .is_some_and(|floor| rpc.last_log_id >= floor.last_id());
         if !may_campaign {
             return Err(to_unreachable(&Refusal::NotAdmitted));
         }
@@ -143,10 +146,10 @@ impl Peer {
         }
     }
 
-    /// Returns the vote to follow after the receiver of a snapshot has replied with `theirs`. Fails if that names a
-    /// later leader and the receiver has exceeded its rate limit.
-    fn vote_to_follow(&self, theirs: Vote, vote: Vote) -> Result<Vote, StreamingError<TypeConfig>> {
-        match deposing_vote(theirs, vote, self.target) {
+    /// Returns the vote that this leader should adopt after the receiver of a snapshot has replied with `reply_vote`.
+    /// Fails if the reply names a later leader and the receiver has exceeded its rate limit for such claims.
+    fn vote_to_follow(&self, reply_vote: Vote, vote: Vote) -> Result<Vote, StreamingError<TypeConfig>> {
+        match deposing_vote(reply_vote, vote, self.target) {
             None => Ok(vote),
             Some(later) if self.allow_leader_claim() => Ok(later),
             Some(_) => Err(NetworkError::new(&Refusal::Inconsistent).into()),
@@ -161,26 +164,26 @@ impl Peer {
         self.leader_claim_limit.take(self.target)
     }
 
-    /// Sends a snapshot's records. Needs memory for one chunk.
+    /// Sends a snapshot to the peer, chunk by chunk. Only one chunk is in memory at a time.
     async fn send_snapshot(&self, vote: Vote, data: &SnapshotData) -> Result<Vote, StreamingError<TypeConfig>> {
         let Source::Frozen(frozen) = &data.source else {
             return Err(Unreachable::from_string("a received snapshot is not passed on before it is installed").into());
         };
         let Some(evidence) = self.guard.evidence(&data.meta, self.target) else {
-            return Err(Unreachable::from_string("too few vouch for this snapshot yet").into());
+            return Err(Unreachable::from_string("too few members have signed this snapshot so far").into());
         };
-        // Different for each attempt of this node, so that the receiver never mixes two.
-        let transfer = rand::Rng::next_u64(&mut <crate::Runtime as openraft::AsyncRuntime>::thread_rng());
+        // The id differs for each attempt of this node, so that the receiver never mixes two transfers.
+        let transfer_id = rand::Rng::next_u64(&mut <crate::Runtime as openraft::AsyncRuntime>::thread_rng());
         let offer = Request::Offer {
             vote,
-            transfer,
+            transfer: transfer_id,
             meta: Box::new(data.meta.clone()),
             evidence,
         };
         match self.snapshot_call(&offer).await? {
             // The peer no longer needs the snapshot, or has seen a newer leader.
             Reply::Installed { vote: theirs } => return self.vote_to_follow(theirs, vote),
-            Reply::Taken => {}
+            Reply::Accepted => {}
             _ => return Err(NetworkError::new(&Refusal::Inconsistent).into()),
         }
         let mut after: Option<Vec<u8>> = None;
@@ -191,19 +194,19 @@ impl Peer {
                 .map_err(|fault| {
                     openraft::StorageError::read_snapshot(None, openraft::errors::ErrorSource::from_error(&fault))
                 })?;
-            let last = records.is_empty();
+            let is_last = records.is_empty();
             after = records.last().map(|(key, _)| key.clone());
             match self
                 .snapshot_call(&Request::Chunk {
-                    transfer,
+                    transfer: transfer_id,
                     number,
-                    last,
+                    last: is_last,
                     records,
                 })
                 .await?
             {
-                Reply::Installed { vote: theirs } if last => return self.vote_to_follow(theirs, vote),
-                Reply::Taken if !last => number = number.saturating_add(1),
+                Reply::Installed { vote: theirs } if is_last => return self.vote_to_follow(theirs, vote),
+                Reply::Accepted if !is_last => number = number.saturating_add(1),
                 _ => return Err(NetworkError::new(&Refusal::Inconsistent).into()),
             }
         }
@@ -216,36 +219,36 @@ impl Peer {
     }
 }
 
-/// Returns the part of `theirs`, the vote in a reply, that a member with the vote `own` accepts: a later term, but
-/// never the claim that a leader was elected in it. openraft would believe that claim, even about the member itself.
-fn sanitize_vote(theirs: Vote, own: Vote) -> Vote {
-    let vote = clamp_term(theirs, own.leader_id.term);
+/// Sanitizes the vote in a peer's reply for a member whose vote is `own_vote`. A later term is kept, but never the
+/// claim that a leader was elected in it. openraft would believe that claim, even about the member itself.
+fn sanitize_vote(reply_vote: Vote, own_vote: Vote) -> Vote {
+    let vote = clamp_term(reply_vote, own_vote.leader_id.term);
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::ElectedByAnswer.on() {
         return vote;
     }
     let candidate = match vote.leader_id.voted_for {
-        itself if itself == own.leader_id.voted_for => NOBODY,
+        itself if itself == own_vote.leader_id.voted_for => NOBODY,
         other => other,
     };
     Vote::new(vote.leader_id.term, candidate)
 }
 
-/// Returns the vote that deposes the leader of `vote`, if `target` follows the leader of `higher`. Two leaders in one
-/// term are the work of a malicious member; the target cannot follow another one before the next term.
-fn deposing_vote(higher: Vote, vote: Vote, target: u64) -> Option<Vote> {
-    let (theirs, own) = (higher.leader_id, vote.leader_id);
-    if higher > vote {
-        Some(sanitize_vote(higher, vote))
-    } else if theirs.term == own.term && theirs.voted_for != own.voted_for {
-        Some(Vote::new(own.term.saturating_add(1), target))
+/// Returns the vote with which a leader that holds `vote` steps down after the follower `target` has replied with
+/// `reply_vote`, or `None` if it stays the leader. Two leaders in one term are the work of a malicious member; the
+/// target cannot follow another one before the next term.
+fn deposing_vote(reply_vote: Vote, vote: Vote, target: u64) -> Option<Vote> {
+    let (their_leader, own_leader) = (reply_vote.leader_id, vote.leader_id);
+    if reply_vote > vote {
+        Some(sanitize_vote(reply_vote, vote))
+    } else if their_leader.term == own_leader.term && their_leader.voted_for != own_leader.voted_for {
+        Some(Vote::new(own_leader.term.saturating_add(1), target))
     } else {
         None
     }
 }
 
-/// Converts an error so that a member that replies wrongly is treated as unreachable, with a pause before the next
-/// attempt.
+/// Wraps an error as openraft's `Unreachable`, so that openraft pauses before it retries a member that replied wrongly.
 fn to_unreachable<E: std::error::Error + 'static>(error: &E) -> RpcFailure {
     RPCError::Unreachable(Unreachable::new(error))
 }
@@ -296,7 +299,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        let answers: BoxStream<'s, _> = Box::pin(Pipeline::answers(self, requests));
+        let answers: BoxStream<'s, _> = Box::pin(Pipeline::reply_stream(self, requests));
         Box::pin(std::future::ready(Ok(answers)))
     }
 
@@ -340,7 +343,7 @@ mod tests {
     use crate::snapshot::NoSnapshots;
     use crate::transport::Call;
 
-    const CALL: Duration = Duration::from_secs(1);
+    const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
     /// A transport that gives every call the same reply.
     struct FixedReply(Reply);
@@ -358,8 +361,8 @@ mod tests {
             target: 2,
             transport: Arc::new(FixedReply(reply)),
             guard: Arc::new(NoSnapshots),
-            gate: Arc::new(Gate::open_from_the_start()),
-            call_timeout: CALL,
+            gate: Arc::new(AdmissionGate::new_open()),
+            call_timeout: CALL_TIMEOUT,
             leader_claim_limit: leader_claim_limit(),
         }
     }
@@ -376,7 +379,7 @@ mod tests {
     async fn vote_outcome(peer: &Peer, is_pre_vote: bool) -> (Vote, bool) {
         let rpc = VoteRequest::new(Vote::new(5, 1), None);
         let response = peer
-            .request_vote(is_pre_vote, rpc, &RPCOption::new(CALL))
+            .request_vote(is_pre_vote, rpc, &RPCOption::new(CALL_TIMEOUT))
             .await
             .unwrap();
         (response.vote, response.vote_granted)
@@ -384,13 +387,13 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_to_a_vote_grants_it_or_changes_nothing() {
-        let nothing = (Vote::new(0, NOBODY), false);
+        let ignored = (Vote::new(0, NOBODY), false);
         for (vote, granted, expected) in [
             (Vote::new(5, 1), true, (Vote::new(5, 1), true)),
-            (Vote::new(6, 1), true, nothing),
-            (Vote::new(5, 3), false, nothing),
-            (Vote::new(9, 3), false, nothing),
-            (Vote::new_committed(9, 1), false, nothing),
+            (Vote::new(6, 1), true, ignored),
+            (Vote::new(5, 3), false, ignored),
+            (Vote::new(9, 3), false, ignored),
+            (Vote::new_committed(9, 1), false, ignored),
         ] {
             assert_eq!(
                 vote_outcome(&voting_peer(vote, granted), false).await,
@@ -431,9 +434,9 @@ mod tests {
 
     #[test]
     fn a_leader_is_deposed_by_a_later_one_and_by_another_one_of_its_term() {
-        let own = Vote::new_committed(5, 1);
+        let own_vote = Vote::new_committed(5, 1);
         for (theirs, deposes) in [
-            (own, None),
+            (own_vote, None),
             (Vote::new(5, 1), None),
             (Vote::new_committed(4, 3), None),
             (Vote::new(6, 3), Some(Vote::new(6, 3))),
@@ -441,21 +444,27 @@ mod tests {
             (Vote::new_committed(5, 3), Some(Vote::new(6, 2))),
             (Vote::new(5, 3), Some(Vote::new(6, 2))),
         ] {
-            let later = deposing_vote(theirs, own, 2);
+            let later = deposing_vote(theirs, own_vote, 2);
             assert_eq!(later, deposes, "{theirs}");
             // openraft stops on a "later" vote that is not later.
-            assert!(later.is_none_or(|later| later > own), "{theirs}");
+            assert!(later.is_none_or(|later| later > own_vote), "{theirs}");
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_snapshot_receiver_that_keeps_naming_later_leaders_is_soon_ignored() {
-        let peer = peer(Reply::Taken);
-        let own = Vote::new_committed(5, 1);
+        let peer = peer(Reply::Accepted);
+        let own_vote = Vote::new_committed(5, 1);
         let later = Vote::new_committed(6, 3);
-        assert_eq!(peer.vote_to_follow(own, own).unwrap(), own);
-        let accepted = (0..100).filter(|_| peer.vote_to_follow(later, own).is_ok()).count();
+        assert_eq!(peer.vote_to_follow(own_vote, own_vote).unwrap(), own_vote);
+        let accepted = (0..100)
+            .filter(|_| peer.vote_to_follow(later, own_vote).is_ok())
+            .count();
         assert_eq!(accepted, 10);
-        assert_eq!(peer.vote_to_follow(own, own).unwrap(), own, "which needs no belief");
+        assert_eq!(
+            peer.vote_to_follow(own_vote, own_vote).unwrap(),
+            own_vote,
+            "which needs no belief"
+        );
     }
 }

@@ -14,7 +14,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use crate::network::Peer;
 use crate::types::TypeConfig;
 
-/// How long the next request waits, at most, for the answer to the previous one.
+/// The maximum time for which the next request waits for the reply to the previous one.
 const SEND_DELAY_MAX: Duration = Duration::from_millis(3);
 /// Maximum number of requests in flight. Each may be as large as one frame.
 const IN_FLIGHT_MAX: usize = 16;
@@ -34,7 +34,7 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'a,
 {
     /// Sends the requests and returns their replies in the same order, up to the first error.
-    pub(crate) fn answers(peer: &'a Peer, requests: S) -> impl Stream<Item = Answer> + Send + 'a {
+    pub(crate) fn reply_stream(peer: &'a Peer, requests: S) -> impl Stream<Item = Answer> + Send + 'a {
         let pipeline = Self {
             peer,
             requests: requests.fuse(),
@@ -54,10 +54,10 @@ where
                 let request = self.requests.next().await?;
                 self.send(request);
             }
-            let mut pace = std::pin::pin!(tokio::time::sleep(SEND_DELAY_MAX).fuse());
+            let mut send_delay = std::pin::pin!(tokio::time::sleep(SEND_DELAY_MAX).fuse());
             select_biased! {
                 answer = self.in_flight.next() => return answer,
-                () = pace => {}
+                () = send_delay => {}
             }
             if self.in_flight.len() >= IN_FLIGHT_MAX || self.requests.is_done() {
                 return self.in_flight.next().await;

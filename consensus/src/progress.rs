@@ -13,18 +13,19 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::limits::CUTS_MAX;
+use crate::limits::TRUNCATIONS_MAX;
 
-/// The log position that had been accepted at one moment. A caller waits until it is applied.
+/// The position up to which this node had accepted log entries at one moment. A caller waits until that position is
+/// applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     /// The highest accepted index when the sample was taken.
     pub accepted: u64,
-    /// The number of log truncations (cuts) when the sample was taken.
-    cuts: u64,
+    /// The number of log truncations that had happened when the sample was taken.
+    truncation_count: u64,
 }
 
-/// The wait ended before the target was applied.
+/// The error for a wait that timed out before the target log index was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {target} was not applied in time; applied: {applied}")]
 pub struct ApplyTimeout {
@@ -34,7 +35,7 @@ pub struct ApplyTimeout {
     pub applied: u64,
 }
 
-/// An entry that is accepted but not applied.
+/// A log entry that this node has accepted but not yet applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnappliedEntry {
     /// The entry's index in the log. The entry may still be truncated.
@@ -45,30 +46,29 @@ pub struct UnappliedEntry {
     pub payload: Bytes,
 }
 
-/// Progress of this node's log and state.
+/// A tracker of how far this node has accepted and applied the log.
 #[derive(Debug)]
 pub struct Progress {
     accepted: AtomicU64,
     applied: AtomicU64,
     installing: AtomicBool,
-    /// Number of marked states that are being described.
-    describing: AtomicUsize,
-    /// The number of log truncations (cuts). It is read before and after `accepted`, so that a sample never mixes two
-    /// logs.
-    cut_count: AtomicU64,
-    /// The most recent truncations as (number of the cut, first removed index), newest last.
-    cuts: Mutex<VecDeque<(u64, u64)>>,
-    /// Wakes all waiters, in the order in which they began to wait. A `watch` would wake them in random order, and no
-    /// run of the simulation could be repeated.
+    /// The number of frozen states whose snapshot metadata is being computed.
+    metadata_task_count: AtomicUsize,
+    /// The number of log truncations. It is read before and after `accepted`, so that a sample never mixes two logs.
+    truncation_count: AtomicU64,
+    /// The most recent log truncations as (sequence number, first removed index), newest last.
+    truncations: Mutex<VecDeque<(u64, u64)>>,
+    /// The notification that the progress has changed. It wakes waiters in the order in which they began to wait. A
+    /// `watch` would wake them in random order, and no run of the simulation could be repeated.
     changed: Notify,
 }
 
-/// A guard that counts one marked state as being described, until it is dropped.
-pub(crate) struct DescribeGuard(Arc<Progress>);
+/// A guard that counts one computation of snapshot metadata as running, until it is dropped.
+pub(crate) struct MetadataTaskGuard(Arc<Progress>);
 
-impl Drop for DescribeGuard {
+impl Drop for MetadataTaskGuard {
     fn drop(&mut self) {
-        self.0.describing.fetch_sub(1, Ordering::SeqCst);
+        self.0.metadata_task_count.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -84,9 +84,9 @@ impl Progress {
             accepted: AtomicU64::new(accepted),
             applied: AtomicU64::new(applied),
             installing: AtomicBool::new(false),
-            describing: AtomicUsize::new(0),
-            cut_count: AtomicU64::new(0),
-            cuts: Mutex::new(VecDeque::new()),
+            metadata_task_count: AtomicUsize::new(0),
+            truncation_count: AtomicU64::new(0),
+            truncations: Mutex::new(VecDeque::new()),
             changed: Notify::new(),
         }
     }
@@ -106,49 +106,54 @@ impl Progress {
     /// Returns whether a snapshot is being installed. Meanwhile the state is incomplete, and no request may be
     /// answered.
     #[must_use]
-    pub fn installing(&self) -> bool {
+    pub fn is_installing_snapshot(&self) -> bool {
         self.installing.load(Ordering::SeqCst)
     }
 
-    /// Returns whether the state root of a marked state is being computed. New marks are skipped meanwhile.
+    /// Returns whether the metadata of a snapshot is being computed. New snapshot marks are skipped meanwhile.
     #[must_use]
-    pub fn describing(&self) -> bool {
-        self.describing.load(Ordering::SeqCst) > 0
+    pub fn is_computing_metadata(&self) -> bool {
+        self.metadata_task_count.load(Ordering::SeqCst) > 0
     }
 
-    /// Counts a marked state as being described until the returned guard is dropped.
-    pub(crate) fn describe(self: &Arc<Self>) -> DescribeGuard {
-        self.describing.fetch_add(1, Ordering::SeqCst);
-        DescribeGuard(Arc::clone(self))
+    /// Counts one computation of snapshot metadata as running until the returned guard is dropped.
+    pub(crate) fn begin_metadata_task(self: &Arc<Self>) -> MetadataTaskGuard {
+        self.metadata_task_count.fetch_add(1, Ordering::SeqCst);
+        MetadataTaskGuard(Arc::clone(self))
     }
 
     /// Returns the currently accepted log position, so that the caller can wait until it is applied.
     #[must_use]
     pub fn sample(&self) -> Sample {
         loop {
-            let cuts = self.cut_count.load(Ordering::SeqCst);
+            let truncation_count = self.truncation_count.load(Ordering::SeqCst);
             let accepted = self.accepted();
-            if self.cut_count.load(Ordering::SeqCst) == cuts {
-                return Sample { accepted, cuts };
+            if self.truncation_count.load(Ordering::SeqCst) == truncation_count {
+                return Sample {
+                    accepted,
+                    truncation_count,
+                };
             }
         }
     }
 
     /// Returns the index that must be applied to reach `sample`: its own, or a lower one if the log was truncated after
-    /// it was taken. Returns `None` if more cuts happened than are remembered.
-    fn target(&self, sample: Sample) -> Option<u64> {
-        let current_cuts = self.cut_count.load(Ordering::SeqCst);
-        if current_cuts == sample.cuts {
+    /// it was taken. Returns `None` if more truncations happened than are remembered.
+    fn target_index(&self, sample: Sample) -> Option<u64> {
+        let truncation_count = self.truncation_count.load(Ordering::SeqCst);
+        if truncation_count == sample.truncation_count {
             return Some(sample.accepted);
         }
-        let cuts = self.cuts.lock();
-        let oldest = cuts.front().map_or(u64::MAX, |(number, _)| *number);
-        if oldest > sample.cuts.saturating_add(1) {
+        let truncations = self.truncations.lock();
+        let oldest = truncations.front().map_or(u64::MAX, |(number, _)| *number);
+        if oldest > sample.truncation_count.saturating_add(1) {
             return None;
         }
-        let later_cuts = cuts.iter().filter(|(number, _)| *number > sample.cuts);
+        let later_truncations = truncations
+            .iter()
+            .filter(|(number, _)| *number > sample.truncation_count);
         Some(
-            later_cuts
+            later_truncations
                 .map(|(_, from)| from.saturating_sub(1))
                 .fold(sample.accepted, u64::min),
         )
@@ -156,8 +161,8 @@ impl Progress {
 
     /// Returns whether everything in `sample` is applied, and no snapshot is being installed.
     #[must_use]
-    pub fn reached(&self, sample: Sample) -> bool {
-        !self.installing() && self.target(sample).is_some_and(|target| self.applied() >= target)
+    pub fn has_reached(&self, sample: Sample) -> bool {
+        !self.is_installing_snapshot() && self.target_index(sample).is_some_and(|target| self.applied() >= target)
     }
 
     /// Waits until everything in `sample` is applied and no snapshot is being installed. Returns the applied index.
@@ -169,14 +174,14 @@ impl Progress {
         if symbolon_sabotage::Bug::StaleReads.on() {
             return Ok(self.applied());
         }
-        let waiting = self.wait_until(|| self.reached(sample));
+        let waiting = self.wait_until(|| self.has_reached(sample));
         let result = tokio::time::timeout(timeout, waiting).await;
         let applied = self.applied();
-        if result.is_ok() && self.reached(sample) {
+        if result.is_ok() && self.has_reached(sample) {
             return Ok(applied);
         }
         Err(ApplyTimeout {
-            target: self.target(sample).unwrap_or(sample.accepted),
+            target: self.target_index(sample).unwrap_or(sample.accepted),
             applied,
         })
     }
@@ -186,7 +191,7 @@ impl Progress {
     /// # Errors
     /// [`ApplyTimeout`] after `timeout`.
     pub async fn wait_index(&self, index: u64, timeout: Duration) -> Result<u64, ApplyTimeout> {
-        let waiting = self.wait_until(|| self.applied() >= index && !self.installing());
+        let waiting = self.wait_until(|| self.applied() >= index && !self.is_installing_snapshot());
         let result = tokio::time::timeout(timeout, waiting).await;
         let applied = self.applied();
         if result.is_ok() && applied >= index {
@@ -208,27 +213,28 @@ impl Progress {
     }
 
     /// Records that entries up to `index` are in the log, though perhaps not durable yet.
-    pub(crate) fn accept(&self, index: u64) {
+    pub(crate) fn record_accepted(&self, index: u64) {
         self.accepted.fetch_max(index, Ordering::SeqCst);
     }
 
-    /// Records that the log is about to lose its entries from `from` on.
-    pub(crate) fn cut(&self, from: u64) {
-        let mut cuts = self.cuts.lock();
-        let number = self.cut_count.load(Ordering::SeqCst).saturating_add(1);
-        cuts.push_back((number, from));
-        if cuts.len() > CUTS_MAX {
-            cuts.pop_front();
+    /// Records that the log is about to be truncated, starting at the index `from`.
+    pub(crate) fn record_truncation(&self, from: u64) {
+        let mut truncations = self.truncations.lock();
+        let number = self.truncation_count.load(Ordering::SeqCst).saturating_add(1);
+        truncations.push_back((number, from));
+        if truncations.len() > TRUNCATIONS_MAX {
+            truncations.pop_front();
         }
-        // In this order, a concurrent sample has either the old count, so that this cut lowers it, or both new values.
+        // In this order, a concurrent sample has either the old count, so that this truncation lowers it, or both new
+        // values.
         self.accepted.fetch_min(from.saturating_sub(1), Ordering::SeqCst);
-        self.cut_count.store(number, Ordering::SeqCst);
-        drop(cuts);
+        self.truncation_count.store(number, Ordering::SeqCst);
+        drop(truncations);
         self.changed.notify_waiters();
     }
 
     /// Records that everything up to `index` is applied and visible.
-    pub(crate) fn apply(&self, index: u64) {
+    pub(crate) fn record_applied(&self, index: u64) {
         self.applied.fetch_max(index, Ordering::SeqCst);
         self.changed.notify_waiters();
     }
@@ -236,10 +242,10 @@ impl Progress {
     /// Records that a snapshot at `index` is about to replace the state.
     pub(crate) fn begin_install(&self, index: u64) {
         self.installing.store(true, Ordering::SeqCst);
-        self.accept(index);
+        self.record_accepted(index);
     }
 
-    /// Records that the snapshot is in place.
+    /// Records that the snapshot at `index` has been installed.
     pub(crate) fn end_install(&self, index: u64) {
         self.applied.fetch_max(index, Ordering::SeqCst);
         self.installing.store(false, Ordering::SeqCst);
@@ -251,19 +257,19 @@ impl Progress {
 mod tests {
     use super::*;
 
-    const SOON: Duration = Duration::from_millis(200);
+    const TIMEOUT: Duration = Duration::from_millis(200);
 
     #[tokio::test(start_paused = true)]
     async fn a_wait_ends_when_the_sample_is_applied() {
         let progress = Progress::new(5, 3);
         let sample = progress.sample();
         assert_eq!(sample.accepted, 5);
-        progress.accept(9);
-        let wait = progress.wait_applied(sample, SOON);
+        progress.record_accepted(9);
+        let wait = progress.wait_applied(sample, TIMEOUT);
         let apply = async {
-            progress.apply(4);
+            progress.record_applied(4);
             tokio::time::sleep(Duration::from_millis(1)).await;
-            progress.apply(5);
+            progress.record_applied(5);
         };
         assert_eq!(tokio::join!(wait, apply).0, Ok(5));
     }
@@ -271,7 +277,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_wait_for_what_is_never_applied_ends_in_time() {
         let progress = Progress::new(5, 3);
-        let wait = progress.wait_applied(progress.sample(), SOON).await;
+        let wait = progress.wait_applied(progress.sample(), TIMEOUT).await;
         assert_eq!(wait, Err(ApplyTimeout { target: 5, applied: 3 }));
     }
 
@@ -279,14 +285,14 @@ mod tests {
     async fn truncating_the_log_lowers_targets_of_earlier_samples() {
         let progress = Progress::new(9, 3);
         let before = progress.sample();
-        progress.cut(6);
+        progress.record_truncation(6);
         assert_eq!(progress.accepted(), 5);
-        progress.accept(12);
+        progress.record_accepted(12);
         let after = progress.sample();
-        progress.apply(5);
-        assert!(progress.reached(before), "entries 6 to 9 of the old log are gone");
-        assert!(!progress.reached(after), "entries 6 to 12 of the new log count");
-        assert_eq!(progress.wait_applied(before, SOON).await, Ok(5));
+        progress.record_applied(5);
+        assert!(progress.has_reached(before), "entries 6 to 9 of the old log are gone");
+        assert!(!progress.has_reached(after), "entries 6 to 12 of the new log count");
+        assert_eq!(progress.wait_applied(before, TIMEOUT).await, Ok(5));
     }
 
     #[tokio::test(start_paused = true)]
@@ -294,20 +300,20 @@ mod tests {
         let progress = Progress::new(5, 5);
         let sample = progress.sample();
         progress.begin_install(20);
-        assert!(!progress.reached(sample));
+        assert!(!progress.has_reached(sample));
         assert_eq!(progress.sample().accepted, 20);
-        assert!(progress.wait_applied(sample, SOON).await.is_err());
+        assert!(progress.wait_applied(sample, TIMEOUT).await.is_err());
         progress.end_install(20);
-        assert_eq!(progress.wait_applied(sample, SOON).await, Ok(20));
+        assert_eq!(progress.wait_applied(sample, TIMEOUT).await, Ok(20));
     }
 
     #[test]
     fn a_sample_older_than_the_remembered_cuts_is_never_reached() {
         let progress = Progress::new(5, 5);
         let sample = progress.sample();
-        for _ in 0..=CUTS_MAX {
-            progress.cut(3);
+        for _ in 0..=TRUNCATIONS_MAX {
+            progress.record_truncation(3);
         }
-        assert!(!progress.reached(sample));
+        assert!(!progress.has_reached(sample));
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 pub struct RateLimit {
     burst: u32,
     refill_interval: Duration,
-    /// The time at which each member's allowance is full again.
+    /// The time at which each member's full burst is available again, by member index.
     full_at: Arc<Mutex<BTreeMap<u64, Instant>>>,
 }
 
@@ -28,20 +28,21 @@ impl RateLimit {
         }
     }
 
-    /// Takes one action from the member's allowance. Returns `false` if none is left.
+    /// Counts one action against the member's rate limit. Returns `false` if the limit is exhausted.
     #[must_use]
     pub fn take(&self, member: u64) -> bool {
         self.take_many(member, 1)
     }
 
-    /// Takes `times` actions from the member's allowance. If fewer are left, takes nothing and returns `false`.
+    /// Counts `count` actions against the member's rate limit. If that would exceed the limit, counts nothing and
+    /// returns `false`.
     #[must_use]
-    pub fn take_many(&self, member: u64, times: usize) -> bool {
-        let times = u32::try_from(times).unwrap_or(u32::MAX);
+    pub fn take_many(&self, member: u64, count: usize) -> bool {
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
         let now = Instant::now();
         let mut full_at = self.full_at.lock();
         let new_full_at =
-            full_at.get(&member).map_or(now, |at| (*at).max(now)) + self.refill_interval.saturating_mul(times);
+            full_at.get(&member).map_or(now, |at| (*at).max(now)) + self.refill_interval.saturating_mul(count);
         let allowed = new_full_at.duration_since(now) <= self.refill_interval * self.burst;
         if allowed {
             full_at.insert(member, new_full_at);
@@ -56,19 +57,19 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_member_has_its_burst_and_then_one_at_a_time() {
-        let allowance = RateLimit::new(3, Duration::from_secs(10));
+        let rate_limit = RateLimit::new(3, Duration::from_secs(10));
         for member in [1, 2] {
-            let taken = (0..100).filter(|_| allowance.take(member)).count();
-            assert_eq!(taken, 3, "member {member}");
+            let allowed_count = (0..100).filter(|_| rate_limit.take(member)).count();
+            assert_eq!(allowed_count, 3, "member {member}");
         }
         tokio::time::advance(Duration::from_millis(9_999)).await;
-        assert!(!allowance.take(1));
+        assert!(!rate_limit.take(1));
         tokio::time::advance(Duration::from_millis(1)).await;
-        assert!(allowance.take(1));
-        assert!(!allowance.take(1));
+        assert!(rate_limit.take(1));
+        assert!(!rate_limit.take(1));
         tokio::time::advance(Duration::from_secs(1_000)).await;
-        let taken = (0..100).filter(|_| allowance.take(1)).count();
-        assert_eq!(taken, 3, "what is not used does not add up");
+        let allowed_count = (0..100).filter(|_| rate_limit.take(1)).count();
+        assert_eq!(allowed_count, 3, "what is not used does not add up");
     }
 
     #[tokio::test(start_paused = true)]

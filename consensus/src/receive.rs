@@ -1,4 +1,4 @@
-//! Checks frames from other members against what their sender may claim, then hands them to openraft.
+//! Validates frames from other members, then passes them to openraft.
 //!
 //! openraft assumes honest peers and stops on input that an honest peer cannot produce. Such input is refused here.
 
@@ -14,7 +14,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use parking_lot::Mutex;
 
 use crate::frame::{AppendReply, Ballot, Refusal, Reply, Request};
-use crate::gate::{Gate, TermAndLogEnd};
+use crate::gate::{AdmissionGate, TermAndLogEnd};
 use crate::limits::{TERMS_AHEAD_MAX, VITAL_KIB_BURST, VITAL_KIB_EVERY_MS};
 use crate::progress::Progress;
 use crate::rate_limit::RateLimit;
@@ -32,21 +32,21 @@ pub(crate) struct Receiver {
     pub(crate) store: Arc<dyn Storage>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) guard: Arc<dyn SnapshotGuard>,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) gate: Arc<AdmissionGate>,
     pub(crate) incarnation: u64,
     /// The voters according to the roster; if empty, memberships are not checked.
     pub(crate) voters: BTreeSet<u64>,
-    /// Kinds of entries that may use the store's reserve.
-    pub(crate) vital: &'static [u16],
+    /// The kinds of entries that may use the store's reserved disk space.
+    pub(crate) vital_kinds: &'static [u16],
     /// The snapshot that is being received. There is at most one; a new offer replaces it.
     pub(crate) incoming: tokio::sync::Mutex<Option<IncomingSnapshot>>,
     /// The reason why the last snapshot was rejected.
     pub(crate) last_refusal: Mutex<Option<SnapshotRefused>>,
-    /// Limits how often each member may raise the term.
+    /// The rate limit on how often each other member may raise this member's term.
     pub(crate) term_raise_limit: RateLimit,
     /// The last vote of each member that was counted against `term_raise_limit`.
     pub(crate) counted_votes: Mutex<BTreeMap<u64, Vote>>,
-    /// Limits the KiB of entries that each member may write to the disk's reserved space.
+    /// The rate limit on the KiB of entries that each member may write to the disk's reserved space.
     pub(crate) reserve_limit: RateLimit,
     /// The state derived from leaders' frames. It is locked from the check of a frame until openraft has the frame, so
     /// that nothing is committed in between.
@@ -60,15 +60,15 @@ pub(crate) fn term_raise_limit() -> RateLimit {
     RateLimit::new(10, Duration::from_secs(10))
 }
 
-/// Returns the initial [`Receiver::reserve_limit`].
+/// Returns the rate limit on the KiB of entries that each member may write to the disk's reserved space.
 pub(crate) fn reserve_limit() -> RateLimit {
     RateLimit::new(VITAL_KIB_BURST, Duration::from_millis(VITAL_KIB_EVERY_MS))
 }
 
-/// How many times a frame polls for an earlier frame that it has overtaken. After that, the earlier frame counts as
-/// lost.
+/// The maximum number of times that a frame that arrived out of order polls for the earlier frame. After that, the
+/// earlier frame counts as lost.
 const REORDER_POLLS_MAX: u32 = 50;
-/// The interval between the polls of [`REORDER_POLLS_MAX`].
+/// The interval at which a frame that arrived out of order polls for the earlier frame.
 const REORDER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The state of the log as this member knows it from the frames of leaders.
@@ -87,25 +87,25 @@ pub(crate) struct LeaderProgress {
     /// A counter that changes whenever entries may have been removed, so that the reply to an earlier frame does not
     /// affect `last_durable`.
     generation: u64,
-    /// The furthest entry that a leader has sent, and that leader's vote. A leader that then sends a different entry
-    /// for an earlier index is not honest; openraft would truncate its log, and debug builds would stop.
+    /// The vote of a leader, and the furthest entry that it has sent. A leader that then sends a different entry for an
+    /// earlier index is not honest; openraft would truncate its log, and debug builds would stop.
     furthest_sent: Option<(Vote, LogId)>,
-    /// The last leader that contradicted committed entries, or itself. Its frames are refused: even its heartbeats
-    /// would keep the others from electing an honest leader.
-    contradicted: Option<Vote>,
+    /// The vote of the last leader that contradicted committed entries or its own earlier entries. Its frames are
+    /// refused: even its heartbeats would keep the others from electing an honest leader.
+    faulty_leader: Option<Vote>,
 }
 
 impl LeaderProgress {
-    /// Starts again with another `end`, because frames come from another leader or repeat earlier entries.
-    pub(crate) fn begin(&mut self, end: Option<(Vote, LogId)>) {
+    /// Resets the tracked log end to `end`, because frames come from another leader or repeat earlier entries.
+    pub(crate) fn reset(&mut self, end: Option<(Vote, LogId)>) {
         self.end = end;
         self.last_durable = None;
         self.leader_term_start = u64::MAX;
         self.generation += 1;
     }
 
-    /// Returns whether a frame from the leader of `vote` certainly removes nothing, because it follows the last entry,
-    /// or has no entries and only refers to an existing one.
+    /// Returns whether an append request from the leader of `vote` cannot truncate the log, because it follows the last
+    /// entry, or has no entries and only refers to an existing one.
     fn extends_log(&self, vote: &Vote, previous: Option<LogId>, has_no_entries: bool) -> bool {
         let Some((_, end)) = self.end.filter(|(leader_vote, _)| leader_vote == vote) else {
             return false;
@@ -122,8 +122,9 @@ impl LeaderProgress {
             .map(|(_, id)| id)
     }
 
-    /// Returns the commit position to pass to openraft if the leader claims `claimed`.
-    fn committed(&self, vote: &Vote, claimed: Option<LogId>) -> Option<LogId> {
+    /// Returns the commit position to pass to openraft: the one that the leader claims, limited to the leader's entries
+    /// that are known to be on disk here.
+    fn verified_commit(&self, vote: &Vote, claimed: Option<LogId>) -> Option<LogId> {
         let claimed = claimed?;
         let last_durable = self.last_durable?;
         if claimed.index >= last_durable.index {
@@ -137,10 +138,14 @@ impl LeaderProgress {
 }
 
 impl Receiver {
-    /// Answers one frame of member `from`; `own` is the vote that this member has on its disk.
-    pub(crate) async fn receive(&self, from: u64, frame: Bytes, own: Vote) -> Bytes {
+    /// Handles one frame from member `from` and returns the reply frame. `stored_vote` is the vote on this member's
+    /// disk.
+    pub(crate) async fn receive(&self, from: u64, frame: Bytes, stored_vote: Vote) -> Bytes {
         let reply = match Request::decode(frame) {
-            Ok(request) => self.handle(from, request, own).await.unwrap_or_else(Reply::Refused),
+            Ok(request) => self
+                .handle(from, request, stored_vote)
+                .await
+                .unwrap_or_else(Reply::Refused),
             Err(malformed) => {
                 tracing::warn!(from, %malformed, "a member sent a malformed frame");
                 Reply::Refused(Refusal::Malformed)
@@ -149,16 +154,16 @@ impl Receiver {
         reply.encode()
     }
 
-    async fn handle(&self, from: u64, request: Request, own: Vote) -> Result<Reply, Refusal> {
-        let term = own.leader_id.term;
+    async fn handle(&self, from: u64, request: Request, stored_vote: Vote) -> Result<Reply, Refusal> {
+        let term = stored_vote.leader_id.term;
         if let Some(vote) = request.vote().filter(|vote| clamp_term(**vote, term) != **vote) {
             return Err(self.step_towards_term(from, clamp_term(*vote, term)).await);
         }
-        let floor = self.gate.bars().ok_or(Refusal::NotAdmitted)?;
-        if let Some(vote) = request.superseding_vote(&own)
+        let floor = self.gate.vote_floor().ok_or(Refusal::NotAdmitted)?;
+        if let Some(vote) = request.superseding_vote(&stored_vote)
             && !self.may_replace_vote(from, *vote)
         {
-            tracing::warn!(from, "a member has raised the term too often of late");
+            tracing::warn!(from, "a member has raised the term too often recently");
             return Err(Refusal::TooManyTerms);
         }
         match request {
@@ -177,7 +182,7 @@ impl Receiver {
                     entries,
                     leader_commit: commit,
                 };
-                let response = self.append(append, own);
+                let response = self.append(append, stored_vote);
                 Ok(Reply::Append(match response.await? {
                     AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => AppendReply::Done,
                     AppendEntriesResponse::Conflict => AppendReply::Conflict,
@@ -187,7 +192,7 @@ impl Receiver {
             Request::Vote(ballot) => {
                 let rpc = check_ballot(from, ballot)?;
                 if is_below_floor(&rpc, floor) {
-                    return self.deny(floor).await;
+                    return self.deny_vote(floor).await;
                 }
                 self.check_last_entry(&rpc).await?;
                 let response = self.raft.vote(rpc).await.map_err(|_| Refusal::Stopped)?;
@@ -200,7 +205,7 @@ impl Receiver {
             Request::PreVote(ballot) => {
                 let rpc = check_ballot(from, ballot)?;
                 if is_below_floor(&rpc, floor) {
-                    return self.deny(floor).await;
+                    return self.deny_vote(floor).await;
                 }
                 self.check_last_entry(&rpc).await?;
                 let response = self.raft.pre_vote(rpc).await.map_err(|_| Refusal::Stopped)?;
@@ -215,13 +220,13 @@ impl Receiver {
                 transfer,
                 meta,
                 evidence,
-            } => self.offer(from, vote, transfer, *meta, &evidence).await,
+            } => self.handle_offer(from, vote, transfer, *meta, &evidence).await,
             Request::Chunk {
                 transfer,
                 number,
                 last,
                 records,
-            } => self.chunk(from, transfer, number, last, records).await,
+            } => self.handle_chunk(from, transfer, number, last, records).await,
         }
     }
 
@@ -230,23 +235,24 @@ impl Receiver {
     async fn append(
         &self,
         mut rpc: AppendEntriesRequest<TypeConfig>,
-        own: Vote,
+        stored_vote: Vote,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Refusal> {
         let vote = rpc.vote;
         let last = rpc.entries.last().map(|entry| entry.log_id);
         self.wait_for_earlier_frames(&vote, rpc.prev_log_id).await;
         let mut leader_progress = self.leader_progress.lock().await;
-        if leader_progress.contradicted == Some(vote) {
+        if leader_progress.faulty_leader == Some(vote) {
             return Err(Refusal::Contradicts);
         }
-        let follows = if leader_progress.extends_log(&vote, rpc.prev_log_id, last.is_none()) {
+
+        let has_previous = if leader_progress.extends_log(&vote, rpc.prev_log_id, last.is_none()) {
             leader_progress.end = last.map(|id| (vote, id)).or(leader_progress.end);
             leader_progress.furthest_sent.is_some()
                 && leader_progress.furthest_sent == rpc.prev_log_id.map(|id| (vote, id))
         } else {
-            let mut comparison = self.compare(&rpc, &mut leader_progress).await?;
-            if let Some(held) = blocking_vote(vote, [comparison.vote, own]) {
-                return Ok(AppendEntriesResponse::HigherVote(held));
+            let mut comparison = self.compare_with_log(&rpc, &mut leader_progress).await?;
+            if let Some(higher_vote) = blocking_vote(vote, [comparison.vote, stored_vote]) {
+                return Ok(AppendEntriesResponse::HigherVote(higher_vote));
             }
             if vote > comparison.vote {
                 // This member may lead, and may commit entries until it hears of the later leader.
@@ -257,9 +263,9 @@ impl Receiver {
                     leader_commit: None,
                 });
                 heartbeat.await.map_err(|_| Refusal::Stopped)?;
-                comparison = self.compare(&rpc, &mut leader_progress).await?;
+                comparison = self.compare_with_log(&rpc, &mut leader_progress).await?;
             }
-            let new_end = last.filter(|id| comparison.last.is_none_or(|own| own.index <= id.index));
+            let new_end = last.filter(|id| comparison.last.is_none_or(|own_last| own_last.index <= id.index));
             let unchanged_end = rpc
                 .prev_log_id
                 .filter(|id| last.is_none() && comparison.last == Some(*id));
@@ -267,11 +273,12 @@ impl Receiver {
                 || !comparison.has_previous
                 || leader_progress.end.is_none_or(|(leader_vote, _)| leader_vote != vote)
             {
-                leader_progress.begin(new_end.or(unchanged_end).map(|id| (vote, id)));
+                leader_progress.reset(new_end.or(unchanged_end).map(|id| (vote, id)));
             }
             comparison.has_previous
         };
-        if let Some(reached) = last.or(rpc.prev_log_id).filter(|_| follows) {
+
+        if let Some(reached) = last.or(rpc.prev_log_id).filter(|_| has_previous) {
             leader_progress.furthest_sent = Some((
                 vote,
                 leader_progress
@@ -283,7 +290,8 @@ impl Receiver {
         if let Some(first) = log_ids.find(|id| term_of(id) == vote.leader_id.term) {
             leader_progress.leader_term_start = leader_progress.leader_term_start.min(first.index);
         }
-        rpc.leader_commit = leader_progress.committed(&vote, rpc.leader_commit);
+        rpc.leader_commit = leader_progress.verified_commit(&vote, rpc.leader_commit);
+
         let reached = last.or(rpc.prev_log_id);
         let generation = leader_progress.generation;
         let mut response = pin!(self.raft.append_entries(rpc));
@@ -295,6 +303,7 @@ impl Receiver {
             Poll::Pending => response.await,
         };
         let response = response.map_err(|_| Refusal::Stopped)?;
+
         if matches!(response, AppendEntriesResponse::Success) {
             let mut leader_progress = self.leader_progress.lock().await;
             if leader_progress.generation == generation && leader_progress.end.is_some() {
@@ -308,20 +317,20 @@ impl Receiver {
     /// missing. Frames can overtake each other because a leader sends some before earlier ones are answered.
     async fn wait_for_earlier_frames(&self, vote: &Vote, previous: Option<LogId>) {
         for _ in 0..REORDER_POLLS_MAX {
-            let early = match (self.leader_progress.lock().await.end, previous) {
+            let is_out_of_order = match (self.leader_progress.lock().await.end, previous) {
                 (Some((leader_vote, end)), Some(previous)) => leader_vote == *vote && previous.index > end.index,
                 _ => false,
             };
-            if !early {
+            if !is_out_of_order {
                 return;
             }
             tokio::time::sleep(REORDER_POLL_INTERVAL).await;
         }
     }
 
-    /// Answers a member whose term is too high to come from elections. This member does not adopt that term. But a
-    /// malicious member may have led the sender there in steps, and then the others have to follow: so this member
-    /// moves as far towards it as one step can go.
+    /// Handles a frame whose term is too high to come from elections, and returns the refusal. This member does not
+    /// adopt that term. But a malicious member may have led the sender there in steps, and then the others have to
+    /// follow, so this member raises its term by the largest allowed step.
     async fn step_towards_term(&self, from: u64, clamped: Vote) -> Refusal {
         if !self.may_raise_term(from) {
             return Refusal::TooManyTerms;
@@ -333,9 +342,10 @@ impl Receiver {
         }
     }
 
-    /// If the disk is full, accepts only entries that help to free space, and no more than an honest leader sends.
+    /// Checks that there is disk space for `entries`. If the disk is full, accepts only entries that help to free
+    /// space, and no more than an honest leader sends.
     fn check_disk_space(&self, from: u64, entries: &[Entry]) -> Result<(), Refusal> {
-        if entries.is_empty() || self.store.writable(WriteKind::Replicated).is_ok() {
+        if entries.is_empty() || self.store.check_writable(WriteKind::Replicated).is_ok() {
             return Ok(());
         }
         let bytes: usize = entries.iter().map(memory_size).sum();
@@ -346,7 +356,7 @@ impl Receiver {
 
     fn is_vital(&self, entry: &Entry) -> bool {
         match &entry.payload {
-            EntryPayload::Normal(payload) => is_vital(self.vital, payload),
+            EntryPayload::Normal(payload) => is_vital(self.vital_kinds, payload),
             EntryPayload::Blank | EntryPayload::Membership(_) => true,
         }
     }
@@ -370,9 +380,10 @@ impl Receiver {
         self.term_raise_limit.take(from)
     }
 
-    /// Refuses a frame that contradicts a committed entry here, or an earlier entry of the same leader. Late frames of
-    /// an earlier leader may differ; openraft refuses them by their vote.
-    async fn compare(
+    /// Compares an append request with this member's log. Refuses a request that contradicts a committed entry, or an
+    /// earlier entry of the same leader. Late frames of an earlier leader may differ; openraft refuses them by their
+    /// vote.
+    async fn compare_with_log(
         &self,
         rpc: &AppendEntriesRequest<TypeConfig>,
         leader_progress: &mut LeaderProgress,
@@ -383,8 +394,8 @@ impl Receiver {
         let furthest_sent = leader_progress.furthest_sent(&vote);
         let comparison = self.raft.with_raft_state(move |state| {
             let committed = state.local_committed().copied();
-            let fixed = || committed.into_iter().chain(furthest_sent);
-            let contradicts = || contradicted(&claimed, fixed(), |index| state.log_ids.get(index));
+            let immutable_ends = || committed.into_iter().chain(furthest_sent);
+            let contradicts = || contradicts_log(&claimed, immutable_ends(), |index| state.log_ids.get(index));
             let has_entry = |id: LogId| {
                 committed.is_some_and(|end| id.index <= end.index) || state.log_ids.get(id.index) == Some(id)
             };
@@ -401,19 +412,19 @@ impl Receiver {
                 from = vote.leader_id.voted_for,
                 "a leader contradicts entries that are committed here, or its own"
             );
-            leader_progress.contradicted = Some(vote);
+            leader_progress.faulty_leader = Some(vote);
             return Err(Refusal::Contradicts);
         }
         Ok(comparison)
     }
 
     /// Refuses a candidate whose last entry contradicts committed ones. It may have entries of a later term from a
-    /// false leader, and would win against members that have everything committed.
+    /// malicious leader, and would win against members that have everything committed.
     async fn check_last_entry(&self, ballot: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
         let claimed = Vec::from_iter(ballot.last_log_id);
         let contradicts = self.raft.with_raft_state(move |state| {
             let committed = state.local_committed().copied();
-            contradicted(&claimed, committed, |index| state.log_ids.get(index))
+            contradicts_log(&claimed, committed, |index| state.log_ids.get(index))
         });
         if contradicts.await.map_err(|_| Refusal::Stopped)? {
             return Err(Refusal::Contradicts);
@@ -421,17 +432,17 @@ impl Receiver {
         Ok(())
     }
 
-    /// Denies the vote, and sends what the candidate needs to succeed later: the term, which openraft adopts, and the
-    /// log position to reach.
-    async fn deny(&self, floor: TermAndLogEnd) -> Result<Reply, Refusal> {
+    /// Returns a reply that denies a vote. It contains what the candidate needs to succeed later: the term, which
+    /// openraft adopts, and the log position to reach.
+    async fn deny_vote(&self, floor: TermAndLogEnd) -> Result<Reply, Refusal> {
         Ok(Reply::Vote {
-            vote: self.vote().await?,
+            vote: self.current_vote().await?,
             granted: false,
             last: floor.last_id(),
         })
     }
 
-    pub(crate) async fn vote(&self) -> Result<Vote, Refusal> {
+    pub(crate) async fn current_vote(&self) -> Result<Vote, Refusal> {
         self.raft
             .with_raft_state(|state| *state.vote_ref())
             .await
@@ -455,24 +466,24 @@ struct LogComparison {
     last: Option<LogId>,
 }
 
-/// Returns whether a candidate must be denied because of its term or its log: this member may have made another promise
-/// before it booted.
+/// Returns whether a candidate's term or log is too far behind the vote floor that was set at admission. Such a
+/// candidate is denied, because this member may have voted or acknowledged entries before it booted.
 fn is_below_floor(ballot: &VoteRequest<TypeConfig>, floor: TermAndLogEnd) -> bool {
     ballot.vote.leader_id.term <= floor.term && floor.term > 0 || ballot.last_log_id < floor.last_id()
 }
 
-/// Returns the part of another member's `vote` that a member in `term` accepts: all of it, or the furthest credible
-/// term if the vote's term is too high to come from elections.
+/// Limits the term of another member's `vote` to at most [`TERMS_AHEAD_MAX`] above `term`, this member's term. A higher
+/// term cannot come from elections.
 pub(crate) fn clamp_term(vote: Vote, term: u64) -> Vote {
-    let furthest = term.saturating_add(TERMS_AHEAD_MAX);
+    let max_term = term.saturating_add(TERMS_AHEAD_MAX);
     #[cfg(feature = "sabotage")]
-    if vote.leader_id.term > furthest && symbolon_sabotage::Bug::FarTermsRefused.on() {
+    if vote.leader_id.term > max_term && symbolon_sabotage::Bug::FarTermsRefused.on() {
         return Vote::new(term, NOBODY);
     }
-    if vote.leader_id.term <= furthest {
+    if vote.leader_id.term <= max_term {
         vote
     } else {
-        Vote::new(furthest, vote.leader_id.voted_for)
+        Vote::new(max_term, vote.leader_id.voted_for)
     }
 }
 
@@ -497,29 +508,35 @@ pub(crate) async fn enter_term(raft: &Raft, term: u64) -> Result<bool, Refusal> 
     Ok(response.vote_granted)
 }
 
-/// Returns the vote in `held` that keeps a member from following the leader of `vote`, if any. Such a leader's frames
-/// say nothing about the log. After a restart openraft forgets that its member was the leader; the vote on disk shows
-/// it.
-fn blocking_vote(vote: Vote, held: [Vote; 2]) -> Option<Vote> {
+/// Returns the first of a member's `own_votes` (in openraft and on disk) that keeps it from following the leader of
+/// `vote`, if any. Such a leader's frames say nothing about the log. After a restart openraft forgets that its member
+/// was the leader; the vote on disk shows it.
+fn blocking_vote(vote: Vote, own_votes: [Vote; 2]) -> Option<Vote> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::StaleFramesCount.on() {
         return None;
     }
-    held.into_iter()
-        .find(|held| vote.partial_cmp(held).is_none_or(Ordering::is_lt))
+    own_votes
+        .into_iter()
+        .find(|own_vote| vote.partial_cmp(own_vote).is_none_or(Ordering::is_lt))
 }
 
-/// Returns whether one of the `claimed` entries differs from the member's `own`, up to one of the `fixed` entries.
-fn contradicted(claimed: &[LogId], fixed: impl IntoIterator<Item = LogId>, own: impl Fn(u64) -> Option<LogId>) -> bool {
+/// Returns whether one of the `claimed` log ids contradicts this member's log at or before one of `immutable_ends`, the
+/// positions up to which the log must not change. `own_id_at` looks up this member's log id at an index.
+fn contradicts_log(
+    claimed: &[LogId],
+    immutable_ends: impl IntoIterator<Item = LogId>,
+    own_id_at: impl Fn(u64) -> Option<LogId>,
+) -> bool {
     // Of purged entries only the order is known: terms never decrease.
-    let differs = |id: &LogId, fixed: LogId| *id > fixed || own(id.index).is_some_and(|own| own != *id);
-    fixed.into_iter().any(|fixed| {
-        let mut below = claimed.iter().filter(|id| id.index <= fixed.index);
-        below.any(|id| differs(id, fixed))
+    let differs = |id: &LogId, end: LogId| *id > end || own_id_at(id.index).is_some_and(|own_id| own_id != *id);
+    immutable_ends.into_iter().any(|end| {
+        let mut claimed_up_to_end = claimed.iter().filter(|id| id.index <= end.index);
+        claimed_up_to_end.any(|id| differs(id, end))
     })
 }
 
-/// Checks that a leader uses its own vote, granted by a quorum.
+/// Checks that `vote` names the sender `from` as the leader, and is marked as granted by a quorum.
 pub(crate) fn check_leader(from: u64, vote: &Vote) -> Result<(), Refusal> {
     let is_valid = vote.is_committed() && vote.leader_id.voted_for == from && vote.leader_id.term > 0;
     if is_valid { Ok(()) } else { Err(Refusal::Inconsistent) }
@@ -532,15 +549,15 @@ fn check_append(from: u64, vote: &Vote, previous: Option<LogId>, entries: &[Entr
     if symbolon_sabotage::Bug::AppendUnchecked.on() {
         return Ok(());
     }
-    let mut before = previous;
+    let mut previous_id = previous;
     for entry in entries {
-        let next = before.map_or(0, |id| id.index.saturating_add(1));
+        let next = previous_id.map_or(0, |id| id.index.saturating_add(1));
         let term = term_of(&entry.log_id);
-        let term_before = before.map_or(0, |id| term_of(&id));
-        if entry.log_id.index != next || term < term_before || term > vote.leader_id.term {
+        let previous_term = previous_id.map_or(0, |id| term_of(&id));
+        if entry.log_id.index != next || term < previous_term || term > vote.leader_id.term {
             return Err(Refusal::Inconsistent);
         }
-        before = Some(entry.log_id);
+        previous_id = Some(entry.log_id);
     }
     if previous.is_some_and(|id| term_of(&id) > vote.leader_id.term) {
         return Err(Refusal::Inconsistent);
@@ -551,7 +568,7 @@ fn check_append(from: u64, vote: &Vote, previous: Option<LogId>, entries: &[Entr
 /// Refuses any membership but the roster's. A membership takes effect as soon as it is appended: a malicious leader
 /// could make itself the only voter, and the others could never elect a leader again.
 fn check_members(voters: &BTreeSet<u64>, entries: &[Entry]) -> Result<(), Refusal> {
-    let allowed = |entry: &Entry| match &entry.payload {
+    let is_allowed = |entry: &Entry| match &entry.payload {
         EntryPayload::Membership(membership) => {
             let configs = membership.get_joint_config().as_slice();
             configs == std::slice::from_ref(voters) && membership.learner_ids().next().is_none()
@@ -562,7 +579,7 @@ fn check_members(voters: &BTreeSet<u64>, entries: &[Entry]) -> Result<(), Refusa
     if symbolon_sabotage::Bug::MembershipUnchecked.on() {
         return Ok(());
     }
-    if voters.is_empty() || entries.iter().all(allowed) {
+    if voters.is_empty() || entries.iter().all(is_allowed) {
         Ok(())
     } else {
         Err(Refusal::Inconsistent)
@@ -670,7 +687,7 @@ mod tests {
 
     #[test]
     fn only_entries_that_differ_from_committed_ones_contradict() {
-        let own = |index: u64| match index {
+        let own_id_at = |index: u64| match index {
             0..=2 => None,
             3..=5 => Some(log_id(2, index)),
             6..=8 => Some(log_id(4, index)),
@@ -678,33 +695,36 @@ mod tests {
         };
         let committed = Some(log_id(4, 6));
         let same = [log_id(1, 2), log_id(2, 3), log_id(4, 6)];
-        assert!(!contradicted(&same, committed, own));
+        assert!(!contradicts_log(&same, committed, own_id_at));
         assert!(
-            !contradicted(&[log_id(5, 7), log_id(5, 8)], committed, own),
+            !contradicts_log(&[log_id(5, 7), log_id(5, 8)], committed, own_id_at),
             "not committed"
         );
         for other in [log_id(1, 4), log_id(3, 5), log_id(5, 6), log_id(5, 2)] {
-            assert!(contradicted(&[other], committed, own), "{other}");
+            assert!(contradicts_log(&[other], committed, own_id_at), "{other}");
         }
         let furthest_sent = committed.into_iter().chain([log_id(9, 20)]);
-        let purged = |index| own(index).filter(|id| id.index > 6);
+        let purged = |index| own_id_at(index).filter(|id| id.index > 6);
         assert!(
-            contradicted(&[log_id(6, 3)], furthest_sent, purged),
+            contradicts_log(&[log_id(6, 3)], furthest_sent, purged),
             "an order that is known stays so"
         );
-        assert!(!contradicted(&[log_id(1, 4)], None, own), "nothing is committed");
+        assert!(
+            !contradicts_log(&[log_id(1, 4)], None, own_id_at),
+            "nothing is committed"
+        );
     }
 
     #[test]
     fn a_term_that_elections_can_reach_is_believed() {
-        let reached = |term, own| clamp_term(Vote::new_committed(term, 1), own);
+        let clamp = |term, own_term| clamp_term(Vote::new_committed(term, 1), own_term);
         let furthest = 9 + TERMS_AHEAD_MAX;
-        assert_eq!(reached(3, 9), Vote::new_committed(3, 1));
-        assert_eq!(reached(furthest, 9), Vote::new_committed(furthest, 1));
+        assert_eq!(clamp(3, 9), Vote::new_committed(3, 1));
+        assert_eq!(clamp(furthest, 9), Vote::new_committed(furthest, 1));
         for far in [furthest + 1, u64::MAX] {
-            assert_eq!(reached(far, 9), Vote::new(furthest, 1), "and nobody was elected there");
+            assert_eq!(clamp(far, 9), Vote::new(furthest, 1), "and nobody was elected there");
         }
-        assert_eq!(reached(u64::MAX, u64::MAX - 1), Vote::new_committed(u64::MAX, 1));
+        assert_eq!(clamp(u64::MAX, u64::MAX - 1), Vote::new_committed(u64::MAX, 1));
     }
 
     #[test]

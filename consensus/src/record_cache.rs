@@ -1,5 +1,6 @@
-//! A cache of the records that apply recently read or wrote, or that readers of the store requested. Most entries need
-//! the same few records (their author, the clock) or the records that the previous entry wrote.
+//! A cache of the records that were recently read or written while entries were applied, or that readers of the store
+//! requested. Most entries need the same few records (their author, the clock) or the records that the previous entry
+//! wrote.
 
 use std::collections::HashMap;
 
@@ -8,10 +9,10 @@ use bytes::Bytes;
 use crate::limits::RECORD_CACHE_BYTES_MAX;
 
 /// Bytes counted for each record besides its key and value: the overhead of the maps.
-const OVERHEAD: usize = 128;
+const RECORD_OVERHEAD_BYTES: usize = 128;
 
-/// A bounded cache of current records, in which `None` means that a key has no record. When the newest half is full,
-/// the oldest half is dropped.
+/// A size-bounded cache of the store's current records. It has two generations: when the newer one fills half of the
+/// capacity, the older one is dropped. A cached `None` means that the key has no record.
 #[derive(Debug)]
 pub struct RecordCache {
     bytes_max: usize,
@@ -38,7 +39,8 @@ impl RecordCache {
         }
     }
 
-    /// Returns the record under `key`, if it is cached.
+    /// Looks up `key` in the cache. Returns `None` on a cache miss, and `Some(None)` if the key is known to have no
+    /// record.
     pub fn get(&mut self, key: &[u8]) -> Option<Option<Bytes>> {
         if let Some(cached) = self.newest.get(key) {
             return Some(cached.clone());
@@ -50,7 +52,7 @@ impl RecordCache {
 
     /// Caches the current record under `key`.
     pub fn put(&mut self, key: Vec<u8>, value: Option<Bytes>) {
-        let bytes = key.len() + value.as_ref().map_or(0, Bytes::len) + OVERHEAD;
+        let bytes = key.len() + value.as_ref().map_or(0, Bytes::len) + RECORD_OVERHEAD_BYTES;
         if self.newest_bytes + bytes > self.bytes_max / 2 {
             self.oldest = std::mem::take(&mut self.newest);
             self.newest_bytes = 0;
@@ -61,7 +63,7 @@ impl RecordCache {
     }
 
     /// Removes the record under `key` from the cache.
-    pub fn forget(&mut self, key: &[u8]) {
+    pub fn remove(&mut self, key: &[u8]) {
         // Its bytes stay counted until their half is dropped.
         self.newest.remove(key);
         self.oldest.remove(key);

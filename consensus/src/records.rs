@@ -13,7 +13,7 @@ use crate::record_cache::RecordCache;
 /// A record and its key.
 pub type Record = (Vec<u8>, Bytes);
 
-/// Applied records, as of one index.
+/// A read-only view of the applied records, as of one log index.
 ///
 /// Record keys (kind ‖ parent id ‖ id) are stored in the clear, values encrypted. Names are secret on disk, so they
 /// have an index of their own. It is stored differently on each node but reads the same everywhere.
@@ -31,7 +31,7 @@ pub trait View: Send + Sync {
     /// As [`View::get`].
     fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Record>, StoreFault>;
 
-    /// Returns the value stored under `name` in `parent`.
+    /// Looks up `name` within `parent` in the name index of this `kind`, and returns its value.
     ///
     /// # Errors
     /// As [`View::get`].
@@ -60,10 +60,10 @@ pub trait RecordsMut: View {
     /// Removes a record, if it is there.
     fn delete(&mut self, key: Vec<u8>);
 
-    /// Stores `value` under `name` in `parent`.
+    /// Stores `value` under `name` within `parent` in the name index of this `kind`.
     fn name_put(&mut self, kind: u8, parent: &[u8], name: &[u8], value: Bytes);
 
-    /// Removes a name, if it is there.
+    /// Removes a name from the name index, if it is there.
     fn name_delete(&mut self, kind: u8, parent: &[u8], name: &[u8]);
 }
 
@@ -106,7 +106,7 @@ impl std::fmt::Debug for Overlay<'_> {
 
 impl<'a> Overlay<'a> {
     /// Creates an overlay without changes. `cache` holds cached records of `base`.
-    pub(crate) fn over(base: &'a dyn View, cache: RecordCache) -> Self {
+    pub(crate) fn new(base: &'a dyn View, cache: RecordCache) -> Self {
         Self {
             base,
             cache: Mutex::new(cache),
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn a_batch_sees_its_own_writes_and_removals() {
         let base = base();
-        let mut overlay = Overlay::over(&base, RecordCache::default());
+        let mut overlay = Overlay::new(&base, RecordCache::default());
         overlay.put(b"a2".to_vec(), Bytes::from_static(b"new"));
         overlay.delete(b"a1".to_vec());
         assert_eq!(overlay.get(b"a1").unwrap(), None);
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn a_scan_merges_and_still_fills_its_limit_when_changes_hide_records() {
         let base = base();
-        let mut overlay = Overlay::over(&base, RecordCache::default());
+        let mut overlay = Overlay::new(&base, RecordCache::default());
         overlay.delete(b"a1".to_vec());
         overlay.put(b"a25".to_vec(), Bytes::new());
         assert_eq!(keys(overlay.scan(b"a", None, 3).unwrap()), ["a2", "a25", "a3"]);
@@ -362,7 +362,7 @@ mod tests {
     #[test]
     fn names_merge_within_their_parent_only() {
         let base = base();
-        let mut overlay = Overlay::over(&base, RecordCache::default());
+        let mut overlay = Overlay::new(&base, RecordCache::default());
         overlay.name_put(1, b"p", b"a0", Bytes::new());
         overlay.name_put(1, b"q", b"zz", Bytes::new());
         overlay.name_delete(1, b"p", b"b1");
@@ -380,7 +380,7 @@ mod tests {
     #[test]
     fn an_oversized_record_is_refused_when_the_batch_ends() {
         let base = base();
-        let mut overlay = Overlay::over(&base, RecordCache::default());
+        let mut overlay = Overlay::new(&base, RecordCache::default());
         overlay.put(b"k".to_vec(), Bytes::from(vec![0; RECORD_BYTES_MAX + 1]));
         assert!(matches!(
             overlay.into_changes(),
@@ -391,7 +391,7 @@ mod tests {
     #[test]
     fn a_batch_uses_the_records_cached_by_earlier_batches() {
         let mut base = base();
-        let mut overlay = Overlay::over(&base, RecordCache::default());
+        let mut overlay = Overlay::new(&base, RecordCache::default());
         overlay.get(b"a1").unwrap();
         overlay.put(b"a2".to_vec(), Bytes::from_static(b"new"));
         overlay.get(b"a3").unwrap();
@@ -399,7 +399,7 @@ mod tests {
         let (changes, cache) = overlay.into_changes().unwrap();
         base.0.records.extend(changes.records);
         base.1.store(0, Ordering::Relaxed);
-        let overlay = Overlay::over(&base, cache);
+        let overlay = Overlay::new(&base, cache);
         for key in ["a1", "a2", "a3"] {
             assert_eq!(overlay.get(key.as_bytes()).unwrap(), base.0.records[key.as_bytes()]);
         }
@@ -409,7 +409,7 @@ mod tests {
     #[test]
     fn a_record_is_read_from_the_store_once_and_changes_hide_what_was_read() {
         let base = base();
-        let mut overlay = Overlay::over(&base, RecordCache::default());
+        let mut overlay = Overlay::new(&base, RecordCache::default());
         for _ in 0..3 {
             assert_eq!(overlay.get(b"a1").unwrap().unwrap(), "old");
             assert_eq!(overlay.get(b"absent").unwrap(), None);

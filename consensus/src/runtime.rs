@@ -33,7 +33,7 @@ impl Runtime {
     }
 }
 
-/// Restores the thread's previous random source when dropped.
+/// A guard that restores the thread's previous random source when it is dropped.
 #[derive(Debug)]
 pub struct SeedGuard {
     previous_rng: Option<ChaCha8Rng>,

@@ -13,11 +13,11 @@ use crate::types::Payload;
 pub struct Settings {
     /// This member's index in the roster.
     pub node: u64,
-    /// The cluster's id, for the chain's start.
+    /// The cluster's id, from which the first value of the log's hash chain is derived.
     pub cluster: [u8; 16],
-    /// Hash of roster 0, for the chain's start.
+    /// The hash of the genesis roster, from which the first value of the log's hash chain is derived.
     pub genesis_hash: [u8; 32],
-    /// The incarnation of the cluster; 0 until it is restored from a backup.
+    /// The incarnation number of the cluster. It is 0 until the cluster is restored from a backup.
     pub incarnation: u64,
     /// The voters according to the roster. A leader cannot log any other membership. If empty, this is not checked.
     pub voters: BTreeSet<u64>,
@@ -27,19 +27,19 @@ pub struct Settings {
     /// for a random time between both, stands for election. With the defaults, a lost leader is replaced in 0.8 s to
     /// 1.4 s.
     pub election: (Duration, Duration),
-    /// After this time, the outcome of a proposal that is not applied is unknown.
+    /// The time to wait for a proposal to be applied. After that, its outcome is reported as unknown.
     pub propose_timeout: Duration,
     /// Timeout of one exchange with a peer.
     pub call_timeout: Duration,
     /// Whether this member waits for [`crate::Consensus::admit`] to take part, because it does not trust its disk.
     pub awaits_admission: bool,
-    /// The number of entries that stay in the log although a snapshot holds them.
+    /// The number of entries that stay in the log even though a snapshot covers them.
     pub log_kept: u64,
     /// The approximate size limit for the entries of `log_kept`: if entries are large, fewer are kept.
     pub log_bytes_kept: u64,
-    /// The kinds of entries that may use the store's reserved space if they are small. Without them no space is ever
-    /// freed.
-    pub vital: &'static [u16],
+    /// The kinds of entries that may use the store's reserved disk space if they are small. Without these entries, a
+    /// full disk could never be freed.
+    pub vital_kinds: &'static [u16],
     /// The maximum number of proposals in flight.
     pub proposals_max: usize,
     /// The maximum total size of the proposals in flight.
@@ -63,16 +63,16 @@ impl Settings {
             awaits_admission: false,
             log_kept: LOG_KEPT,
             log_bytes_kept: LOG_BYTES_KEPT,
-            vital: &[],
+            vital_kinds: &[],
             proposals_max: PROPOSALS_MAX,
             proposal_bytes_max: PROPOSAL_BYTES_MAX,
         }
     }
 
-    /// Adapts the timeouts to members that are a `round_trip` apart: heartbeats and votes are answered before the next
-    /// are due, and an election ends before others begin theirs. Up to 75 ms, nothing changes.
+    /// Adapts the timeouts to the round-trip time between members, so that heartbeats and votes are answered before the
+    /// next are due, and an election finishes before others begin theirs. Up to 75 ms, nothing changes.
     #[must_use]
-    pub fn apart(mut self, round_trip: Duration) -> Self {
+    pub fn with_round_trip(mut self, round_trip: Duration) -> Self {
         self.heartbeat = self.heartbeat.max(round_trip * 5 / 4);
         self.election = (self.election.0.max(round_trip * 3), self.election.1.max(round_trip * 6));
         self.call_timeout = self.call_timeout.max(round_trip * 4);
@@ -80,7 +80,7 @@ impl Settings {
     }
 
     /// Returns the configuration for openraft.
-    pub(crate) fn raft(&self) -> Result<Config, openraft::ConfigError> {
+    pub(crate) fn raft_config(&self) -> Result<Config, openraft::ConfigError> {
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
             cluster_name: "symbolon".to_owned(),
@@ -120,18 +120,18 @@ mod tests {
 
     #[test]
     fn members_on_two_continents_have_time_to_vote() {
-        let near = Settings::new(1, [0; 16], [0; 32]).apart(Duration::from_millis(75));
+        let near = Settings::new(1, [0; 16], [0; 32]).with_round_trip(Duration::from_millis(75));
         assert_eq!(near.heartbeat, Duration::from_millis(100));
         for round_trip in [75, 210, 1000] {
-            let apart = Settings::new(1, [0; 16], [0; 32]).apart(Duration::from_millis(round_trip));
-            apart.raft().unwrap();
-            assert!(apart.election.0 > 2 * Duration::from_millis(round_trip));
+            let settings = Settings::new(1, [0; 16], [0; 32]).with_round_trip(Duration::from_millis(round_trip));
+            settings.raft_config().unwrap();
+            assert!(settings.election.0 > 2 * Duration::from_millis(round_trip));
         }
     }
 
     #[test]
     fn the_default_settings_are_valid_for_openraft() {
-        let config = Settings::new(1, [0; 16], [0; 32]).raft().unwrap();
+        let config = Settings::new(1, [0; 16], [0; 32]).raft_config().unwrap();
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.snapshot_policy, SnapshotPolicy::Never);
     }

@@ -1,4 +1,5 @@
-//! Snapshots: the records as of one marked entry, vouched for by other members than the sender.
+//! Snapshots: the records as of one marked log entry, which members other than the sender confirm with their
+//! signatures.
 //!
 //! State root = SHA-256 over `enc(record key, plaintext record)` of all replicated records in ascending key order
 //! (docs/contributing/design/consensus.md). It excludes a node's private data and the name index.
@@ -9,9 +10,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use crate::chain::{ChainValue, absorb, membership_bytes, membership_from_bytes};
+use crate::chain::{ChainValue, hash_field, membership_bytes, membership_from_bytes};
 use crate::entry::{AppliedState, put_log_id};
-use crate::limits::{CHUNK_BYTES_MAX, DESCRIBE_DUTY_DIVISOR, RECORDS_PER_TURN};
+use crate::limits::{CHUNK_BYTES_MAX, RECORDS_PER_YIELD, SNAPSHOT_HASH_DUTY_DIVISOR};
 use crate::records::Record;
 use crate::storage::{Frozen, Staging, StoreFault};
 use crate::types::{RaftSnapshotMeta, StoredMembership, log_id, term_of};
@@ -19,7 +20,7 @@ use crate::types::{RaftSnapshotMeta, StoredMembership, log_id, term_of};
 /// Version of the stored and sent form of [`SnapshotMeta`].
 const VERSION: u8 = 1;
 
-/// The description of a snapshot. Members that vouch for the snapshot sign it.
+/// The metadata of a snapshot. Members sign it to confirm that they have the same state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
     /// The incarnation of the cluster: restoring from a backup begins a new one.
@@ -28,9 +29,9 @@ pub struct SnapshotMeta {
     pub index: u64,
     /// The Raft term of the marking entry.
     pub term: u64,
-    /// The chain value at the marking entry.
+    /// The value of the log's hash chain at the entry that marks the snapshot.
     pub chain: ChainValue,
-    /// SHA-256 over all records.
+    /// The SHA-256 hash over all records of the snapshot.
     pub state_root: [u8; 32],
     /// Number of records.
     pub records: u64,
@@ -50,19 +51,19 @@ impl SnapshotMeta {
             return self.state_root;
         }
         let mut hash = Sha256::new();
-        absorb(&mut hash, b"symbolon/v1/snapshot/meta");
-        absorb(&mut hash, &self.encode());
+        hash_field(&mut hash, b"symbolon/v1/snapshot/meta");
+        hash_field(&mut hash, &self.encode());
         hash.finalize().into()
     }
 
-    pub(crate) fn raft(&self) -> RaftSnapshotMeta {
+    pub(crate) fn to_raft_meta(&self) -> RaftSnapshotMeta {
         RaftSnapshotMeta {
             last_log_id: Some(log_id(self.term, self.index)),
             last_membership: self.membership.clone(),
         }
     }
 
-    pub(crate) fn applied(&self) -> AppliedState {
+    pub(crate) fn to_applied_state(&self) -> AppliedState {
         AppliedState {
             last: log_id(self.term, self.index),
             chain: self.chain,
@@ -125,12 +126,12 @@ impl SnapshotMeta {
 /// The reason why a snapshot was rejected. The state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotRefused {
-    /// The evidence does not prove what the snapshot claims.
+    /// The signatures that came with the snapshot do not prove its metadata.
     #[error("the snapshot at {index} is not vouched for: {reason}")]
     NotVouchedFor {
         /// The snapshot's index.
         index: u64,
-        /// What is missing, as the [`SnapshotGuard`] reports it.
+        /// The reason why the evidence is insufficient, as the [`SnapshotGuard`] reports it.
         reason: &'static str,
     },
     /// The snapshot belongs to another incarnation of the cluster.
@@ -141,7 +142,7 @@ pub enum SnapshotRefused {
         /// This node's incarnation.
         ours: u64,
     },
-    /// The received records do not have the state root that was vouched for.
+    /// The received records do not hash to the state root in the signed metadata.
     #[error("the snapshot at {index} does not have the state root that was vouched for")]
     StateRoot {
         /// The snapshot's index.
@@ -155,8 +156,8 @@ pub enum SnapshotRefused {
         /// The index that this node has applied or received.
         applied: u64,
     },
-    /// The state that the snapshot would replace may differ from the other nodes', and that could not be detected
-    /// afterwards.
+    /// The other nodes have not confirmed that their logs agree with this node's. Once the snapshot has replaced the
+    /// state, a divergence could no longer be detected.
     #[error(
         "the other nodes' logs are not known to agree with this node's up to {applied}, which the snapshot at {index} would replace"
     )]
@@ -168,9 +169,10 @@ pub enum SnapshotRefused {
     },
 }
 
-/// Provides and checks the evidence for snapshots. The node implements it, because it knows the roster and the keys.
+/// The interface that provides and checks the evidence for snapshots, which is the signatures of other members. The
+/// node implements it, because it knows the roster and the keys.
 pub trait SnapshotGuard: Send + Sync + 'static {
-    /// Checks that `evidence` vouches for `meta`. Called before any record is accepted.
+    /// Checks that `evidence` proves the snapshot metadata `meta`. It is called before any record is accepted.
     ///
     /// # Errors
     /// [`SnapshotRefused`] with the reason if it does not.
@@ -183,10 +185,10 @@ pub trait SnapshotGuard: Send + Sync + 'static {
 
     /// Returns whether the other nodes' logs agree with this node's up to `applied`, so that a snapshot may replace its
     /// state. If that is not known yet, this asks them, and the caller calls it again.
-    fn replaceable(&self, applied: u64) -> bool;
+    fn may_replace_state(&self, applied: u64) -> bool;
 }
 
-/// A guard that accepts no snapshot and vouches for none, for a cluster that never purges its log.
+/// A [`SnapshotGuard`] that accepts no snapshots and provides no evidence, for a cluster that never purges its log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoSnapshots;
 
@@ -194,7 +196,7 @@ impl SnapshotGuard for NoSnapshots {
     fn accept(&self, meta: &SnapshotMeta, _evidence: &[u8]) -> Result<(), SnapshotRefused> {
         Err(SnapshotRefused::NotVouchedFor {
             index: meta.index,
-            reason: "this node takes over no snapshots",
+            reason: "this node does not accept snapshots",
         })
     }
 
@@ -202,12 +204,12 @@ impl SnapshotGuard for NoSnapshots {
         None
     }
 
-    fn replaceable(&self, _applied: u64) -> bool {
+    fn may_replace_state(&self, _applied: u64) -> bool {
         false
     }
 }
 
-/// A snapshot in the form that openraft passes around: its description and the source of its records.
+/// A snapshot in the form that openraft passes around: its metadata and the source of its records.
 pub(crate) struct SnapshotData {
     pub(crate) meta: SnapshotMeta,
     pub(crate) source: Source,
@@ -215,9 +217,9 @@ pub(crate) struct SnapshotData {
 
 /// The location of a snapshot's records.
 pub(crate) enum Source {
-    /// Kept by this node's store.
+    /// The records are a frozen state in this node's store.
     Frozen(Arc<dyn Frozen>),
-    /// Received from a peer, checked against the state root.
+    /// The records were received from a peer into a staging area, and checked against the state root.
     Staged(Box<dyn Staging>),
 }
 
@@ -227,23 +229,23 @@ impl std::fmt::Debug for SnapshotData {
     }
 }
 
-/// Computes the state root, record by record.
+/// An incremental hasher for the state root, which is the hash over all records of a snapshot.
 #[derive(Clone, Default)]
-pub(crate) struct StateRoot {
+pub(crate) struct StateRootHasher {
     hash: Sha256,
     pub(crate) records: u64,
     pub(crate) bytes: u64,
-    last: Option<Vec<u8>>,
+    last_key: Option<Vec<u8>>,
 }
 
-impl StateRoot {
+impl StateRootHasher {
     /// Adds records. Returns `false` if a key does not come after the one before it.
     pub(crate) fn add(&mut self, records: &[Record]) -> bool {
         for (key, value) in records {
-            if self.last.as_ref().is_some_and(|last| last >= key) {
+            if self.last_key.as_ref().is_some_and(|last| last >= key) {
                 return false;
             }
-            absorb(&mut self.hash, key);
+            hash_field(&mut self.hash, key);
             let hashed: &[u8] = value;
             #[cfg(feature = "sabotage")]
             let hashed = if symbolon_sabotage::Bug::StateRootWithoutValues.on() {
@@ -251,11 +253,11 @@ impl StateRoot {
             } else {
                 hashed
             };
-            absorb(&mut self.hash, hashed);
+            hash_field(&mut self.hash, hashed);
             self.records = self.records.saturating_add(1);
             let size = u64::try_from(key.len().saturating_add(value.len())).unwrap_or(u64::MAX);
             self.bytes = self.bytes.saturating_add(size);
-            self.last = Some(key.clone());
+            self.last_key = Some(key.clone());
         }
         true
     }
@@ -266,15 +268,15 @@ impl StateRoot {
 }
 
 /// Computes the [`SnapshotMeta`] of a frozen state, which means reading all its records. That may take minutes, and
-/// other work needs the processors more, so this works for at most a [`DESCRIBE_DUTY_DIVISOR`]th of the time and pauses for
-/// the rest.
-pub(crate) async fn describe(frozen: &dyn Frozen, incarnation: u64) -> Result<SnapshotMeta, StoreFault> {
+/// other work needs the processors more, so this works for at most 1/[`SNAPSHOT_HASH_DUTY_DIVISOR`] of the time and
+/// pauses for the rest.
+pub(crate) async fn compute_metadata(frozen: &dyn Frozen, incarnation: u64) -> Result<SnapshotMeta, StoreFault> {
     let applied = AppliedState::decode(&frozen.applied()?)?;
-    let mut root = StateRoot::default();
+    let mut root = StateRootHasher::default();
     let mut after: Option<Vec<u8>> = None;
     loop {
         let started_at = Instant::now();
-        let records = frozen.scan(after.as_deref(), RECORDS_PER_TURN, CHUNK_BYTES_MAX)?;
+        let records = frozen.scan(after.as_deref(), RECORDS_PER_YIELD, CHUNK_BYTES_MAX)?;
         let Some((last, _)) = records.last() else { break };
         after = Some(last.clone());
         if !root.add(&records) {
@@ -284,7 +286,7 @@ pub(crate) async fn describe(frozen: &dyn Frozen, incarnation: u64) -> Result<Sn
             });
         }
         // On a busy machine the work takes longer, and so does the pause. In virtual time, neither takes any.
-        let pause = started_at.elapsed().saturating_mul(DESCRIBE_DUTY_DIVISOR - 1);
+        let pause = started_at.elapsed().saturating_mul(SNAPSHOT_HASH_DUTY_DIVISOR - 1);
         match pause.is_zero() {
             true => tokio::task::yield_now().await,
             false => tokio::time::sleep(pause).await,
@@ -370,10 +372,10 @@ mod tests {
             (b"a".to_vec(), Bytes::from_static(b"xy")),
             (b"b".to_vec(), Bytes::new()),
         ];
-        let mut root = StateRoot::default();
+        let mut root = StateRootHasher::default();
         assert!(root.add(&records));
-        let written: &[u8] = &[0, 0, 0, 1, b'a', 0, 0, 0, 2, b'x', b'y', 0, 0, 0, 1, b'b', 0, 0, 0, 0];
-        let expected: [u8; 32] = Sha256::digest(written).into();
+        let encoding: &[u8] = &[0, 0, 0, 1, b'a', 0, 0, 0, 2, b'x', b'y', 0, 0, 0, 1, b'b', 0, 0, 0, 0];
+        let expected: [u8; 32] = Sha256::digest(encoding).into();
         assert_eq!((root.records, root.bytes), (2, 4));
         assert_eq!(root.finish(), expected);
     }
@@ -381,14 +383,14 @@ mod tests {
     #[test]
     fn records_out_of_order_or_twice_have_no_state_root() {
         let record = |key: &[u8]| (key.to_vec(), Bytes::new());
-        assert!(!StateRoot::default().add(&[record(b"b"), record(b"a")]));
-        assert!(!StateRoot::default().add(&[record(b"a"), record(b"a")]));
+        assert!(!StateRootHasher::default().add(&[record(b"b"), record(b"a")]));
+        assert!(!StateRootHasher::default().add(&[record(b"a"), record(b"a")]));
     }
 
     /// A state that returns its records one at a time, each after some work.
     struct SlowState {
         records: u8,
-        worked: Mutex<Duration>,
+        busy_time: Mutex<Duration>,
     }
 
     impl Frozen for SlowState {
@@ -412,7 +414,7 @@ mod tests {
             }
             let started_at = Instant::now();
             std::thread::sleep(Duration::from_millis(4));
-            *self.worked.lock().unwrap() += started_at.elapsed();
+            *self.busy_time.lock().unwrap() += started_at.elapsed();
             Ok(vec![(vec![next], Bytes::new())])
         }
     }
@@ -422,15 +424,15 @@ mod tests {
     async fn describing_a_state_pauses_for_most_of_the_time() {
         let slow = SlowState {
             records: 20,
-            worked: Mutex::default(),
+            busy_time: Mutex::default(),
         };
         let started_at = Instant::now();
-        let meta = describe(&slow, 1).await.unwrap();
-        let (took, worked) = (started_at.elapsed(), *slow.worked.lock().unwrap());
+        let meta = compute_metadata(&slow, 1).await.unwrap();
+        let (elapsed, busy_time) = (started_at.elapsed(), *slow.busy_time.lock().unwrap());
         assert_eq!(meta.records, 20);
         assert!(
-            took >= worked * DESCRIBE_DUTY_DIVISOR,
-            "{took:?}, of it {worked:?} at work"
+            elapsed >= busy_time * SNAPSHOT_HASH_DUTY_DIVISOR,
+            "{elapsed:?}, of it {busy_time:?} at work"
         );
     }
 

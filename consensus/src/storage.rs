@@ -1,4 +1,5 @@
-//! The interface to a store. `symbolon-store` has two: RocksDB, and one in memory that loses what was not synced.
+//! The interface to a store. `symbolon-store` has two implementations: RocksDB, and one in memory that loses unsynced
+//! writes.
 
 use std::sync::Arc;
 
@@ -38,7 +39,7 @@ pub enum StoreFault {
         /// The first byte of the item's key, which identifies its kind.
         kind: u8,
     },
-    /// The store was sealed under another state key.
+    /// The store was encrypted with a different state key.
     #[error("the state key does not open this store: it belongs to another node, or was replaced")]
     WrongStateKey,
     /// The store is in use by another process.
@@ -58,7 +59,7 @@ pub enum StoreFault {
     #[error("the store has stopped")]
     Stopped,
     /// Another snapshot is being received or installed.
-    #[error("another snapshot is being taken over")]
+    #[error("another snapshot is being received or installed")]
     Staging,
 }
 
@@ -69,16 +70,17 @@ impl From<StoreFault> for std::io::Error {
 }
 
 /// A callback that is called once, from any thread, when a submission is durable or has failed. It must not block.
-pub type Done = Box<dyn FnOnce(Result<(), StoreFault>) + Send>;
+pub type CompletionCallback = Box<dyn FnOnce(Result<(), StoreFault>) + Send>;
 
-/// The point at which a submission counts as done.
+/// The durability that a write to the log must reach before the store reports it as complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
-    /// After a sync.
+    /// The write is complete after it has been synced to disk.
     Synced,
-    /// After a sync, which the store may delay for a few milliseconds so that a later submission shares it.
+    /// The write is complete after a sync to disk, which the store may delay for a few milliseconds so that a later
+    /// write shares it.
     SyncedSoon,
-    /// Once written; it becomes durable with the next sync at the latest.
+    /// The write is complete without a sync. It becomes durable with the next sync at the latest.
     Lazy,
 }
 
@@ -86,19 +88,20 @@ pub enum Durability {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Slot {
-    /// The vote.
+    /// The member's current Raft vote.
     Vote = 1,
-    /// How far the log is known to be committed.
+    /// The id of the last entry that is known to be committed.
     Committed = 2,
     /// The id of the last entry that was purged from the log.
     Purged = 3,
-    /// The newest mark whose state root is known.
+    /// The metadata of the newest snapshot mark whose state root has been computed.
     Mark = 4,
-    /// The snapshot that replication uses.
+    /// The metadata of the current snapshot, which is sent to members that have fallen behind the log.
     Snapshot = 5,
 }
 
-/// One step of a log submission. A submission is atomic, and submissions take effect in order.
+/// One operation in a call of [`Storage::submit`]. The operations of one call are atomic, and calls take effect in
+/// order.
 #[derive(Debug, Clone)]
 pub enum LogOp {
     /// Appends an entry, and overwrites any entry under the same index.
@@ -118,7 +121,7 @@ pub enum LogOp {
         /// The last removed index.
         index: u64,
     },
-    /// Replaces a value.
+    /// Replaces the value in a [`Slot`].
     Set {
         /// The slot to write.
         slot: Slot,
@@ -129,24 +132,25 @@ pub enum LogOp {
 
 /// The persistent state of the log when it is opened.
 #[derive(Debug, Clone, Default)]
-pub struct Loaded {
+pub struct StoredLogState {
     /// The value of [`Slot::Vote`].
     pub vote: Option<Bytes>,
     /// The value of [`Slot::Committed`].
     pub committed: Option<Bytes>,
     /// The value of [`Slot::Purged`].
     pub purged: Option<Bytes>,
-    /// The last entry.
+    /// The index and the encoded bytes of the last log entry.
     pub last: Option<(u64, Bytes)>,
 }
 
-/// A store: log, state, snapshots. All calls but [`Storage::submit`] may block for a short read or an unsynced write.
+/// The storage for a member's log, applied state and snapshots. All calls but [`Storage::submit`] may block for a short
+/// read or an unsynced write.
 pub trait Storage: Send + Sync + 'static {
     /// Loads the persistent state of the log.
     ///
     /// # Errors
     /// [`StoreFault`].
-    fn load(&self) -> Result<Loaded, StoreFault>;
+    fn load(&self) -> Result<StoredLogState, StoreFault>;
 
     /// Returns the value of a slot.
     ///
@@ -154,8 +158,8 @@ pub trait Storage: Send + Sync + 'static {
     /// [`StoreFault`].
     fn slot(&self, slot: Slot) -> Result<Option<Bytes>, StoreFault>;
 
-    /// Queues log operations; `done` is called when they are as durable as asked.
-    fn submit(&self, ops: Vec<LogOp>, durability: Durability, done: Done);
+    /// Queues log operations. `done` is called when they have reached the requested durability, or have failed.
+    fn submit(&self, ops: Vec<LogOp>, durability: Durability, done: CompletionCallback);
 
     /// Returns the entries of `from..until` that the log holds, ascending without gaps: about `bytes_max` bytes of
     /// them, but at least one. Sees what [`Storage::submit`] has reported done.
@@ -164,7 +168,7 @@ pub trait Storage: Send + Sync + 'static {
     /// [`StoreFault`].
     fn read_log(&self, from: u64, until: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, StoreFault>;
 
-    /// Returns the `applied` value of the last [`Storage::commit`].
+    /// Returns the encoded position up to which the log is applied, as passed to the last [`Storage::commit`].
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -173,8 +177,8 @@ pub trait Storage: Send + Sync + 'static {
     /// Returns a view of the applied records, which is consistent while it lives.
     fn view(&self) -> Box<dyn View + '_>;
 
-    /// Writes a batch, its chain values and the new `applied`, atomically and without a sync: after a crash, the log is
-    /// applied again from the state that the disk has.
+    /// Writes the changes of an applied batch, its hash chain values and the new applied position. The write is atomic
+    /// but not synced: after a crash, the log is applied again from the state on disk.
     ///
     /// # Errors
     /// [`StoreFault`]; nothing was written.
@@ -196,33 +200,33 @@ pub trait Storage: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`StoreFault`].
-    fn frozen(&self) -> Result<Vec<Arc<dyn Frozen>>, StoreFault>;
+    fn frozen_states(&self) -> Result<Vec<Arc<dyn Frozen>>, StoreFault>;
 
     /// Deletes every frozen state up to `upto` whose index is not in `except`, once its last reader is done. Newer ones
     /// stay, because a state may be frozen at any moment.
     ///
     /// # Errors
     /// [`StoreFault`].
-    fn forget_frozen(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault>;
+    fn delete_frozen_states(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault>;
 
-    /// Starts to receive records that may replace all others. There is one staging area at a time, until it is
-    /// installed or dropped: a sender that could write into one that is already checked would decide the new state.
+    /// Opens a staging area for the records of a received snapshot. There is only one at a time, until it is installed
+    /// or dropped, because a sender that could write into one that is already checked would decide the new state.
     ///
     /// # Errors
     /// [`StoreFault::Staging`] while there is another staging area, or the fault.
     fn stage(&self) -> Result<Box<dyn Staging>, StoreFault>;
 
-    /// Checks that there is space for more data.
+    /// Checks that there is disk space for more data of the given kind.
     ///
     /// # Errors
     /// [`StoreFault::DiskFull`] if not, or the fault that stopped the store.
-    fn writable(&self, what: WriteKind) -> Result<(), StoreFault>;
+    fn check_writable(&self, kind: WriteKind) -> Result<(), StoreFault>;
 }
 
 /// The kind of data to store, which decides how much of its reserved space a store may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteKind {
-    /// New data, which may use none of the reserve.
+    /// Newly proposed data, which may not use the reserved disk space.
     New,
     /// Data that a leader with enough space has accepted, which may use half of the reserve. Otherwise members whose
     /// disks fill up a little earlier would keep the entries that free space from being committed.
@@ -234,7 +238,7 @@ pub trait Frozen: Send + Sync {
     /// Returns the index at which the state was frozen.
     fn index(&self) -> u64;
 
-    /// Returns the `applied` value at that index.
+    /// Returns the encoded applied position (see [`Storage::commit`]) at which the state was frozen.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -257,7 +261,7 @@ pub trait Staging: Send + Sync {
     /// [`StoreFault`].
     fn put(&mut self, records: &[Record]) -> Result<(), StoreFault>;
 
-    /// Adds names.
+    /// Adds entries to the name index of the staged state.
     ///
     /// # Errors
     /// [`StoreFault`].

@@ -13,8 +13,9 @@ use crate::types::{Entry, EntryPayload, LogId};
 /// Memory that an entry takes besides its payload.
 const ENTRY_OVERHEAD_BYTES: usize = 128;
 
-/// Resolution of [`Tail::index_followed_by`], in bytes.
-const GROWTH_STEP: u64 = 64 * 1024;
+/// The number of appended bytes between two samples of the log's growth. It is the resolution of
+/// [`Tail::index_followed_by`].
+const GROWTH_SAMPLE_BYTES: u64 = 64 * 1024;
 
 /// The newest entries of the log, held in memory.
 #[derive(Debug, Default)]
@@ -23,12 +24,12 @@ pub(crate) struct Tail {
     entries: VecDeque<Entry>,
     bytes: usize,
     /// The highest index that can be read from the store.
-    durable: u64,
+    durable_index: u64,
     pub(crate) last: Option<LogId>,
     pub(crate) purged: Option<LogId>,
     /// The number of bytes added since this process started, including entries that are not durable or were truncated.
     pub(crate) bytes_appended: u64,
-    /// Samples of the index and [`Tail::bytes_appended`] at each [`GROWTH_STEP`], for entries that are not purged.
+    /// Samples of the index and [`Tail::bytes_appended`] at each [`GROWTH_SAMPLE_BYTES`], for entries that are not purged.
     growth_samples: VecDeque<(u64, u64)>,
 }
 
@@ -38,7 +39,7 @@ impl Tail {
         Self {
             entries: VecDeque::new(),
             bytes: 0,
-            durable,
+            durable_index: durable,
             last,
             purged,
             bytes_appended: 0,
@@ -46,7 +47,7 @@ impl Tail {
         }
     }
 
-    /// Returns the newest known index after which at least `bytes` were added.
+    /// Returns the newest known log index after which at least `bytes` bytes were appended.
     pub(crate) fn index_followed_by(&self, bytes: u64) -> Option<u64> {
         let samples = self.growth_samples.iter().rev();
         let mut samples = samples.skip_while(|(_, bytes_appended)| self.bytes_appended - bytes_appended < bytes);
@@ -69,7 +70,7 @@ impl Tail {
         if self
             .growth_samples
             .back()
-            .is_none_or(|(_, bytes_appended)| self.bytes_appended - bytes_appended >= GROWTH_STEP)
+            .is_none_or(|(_, bytes_appended)| self.bytes_appended - bytes_appended >= GROWTH_SAMPLE_BYTES)
         {
             self.growth_samples.push_back((id.index, self.bytes_appended));
         }
@@ -80,13 +81,13 @@ impl Tail {
     }
 
     /// Records that entries up to `index` are in the store.
-    pub(crate) fn durable(&mut self, index: u64) {
-        self.durable = self.durable.max(index);
+    pub(crate) fn mark_durable(&mut self, index: u64) {
+        self.durable_index = self.durable_index.max(index);
         self.evict();
     }
 
-    /// Drops the entries from `from` on; `last` becomes the log's last.
-    pub(crate) fn cut(&mut self, from: u64, last: Option<LogId>) {
+    /// Drops the entries from the index `from` on, and records `last` as the id of the log's last entry.
+    pub(crate) fn truncate(&mut self, from: u64, last: Option<LogId>) {
         while self.entries.back().is_some_and(|entry| entry.log_id.index >= from) {
             if let Some(entry) = self.entries.pop_back() {
                 self.bytes = self.bytes.saturating_sub(memory_size(&entry));
@@ -95,7 +96,7 @@ impl Tail {
         while self.growth_samples.back().is_some_and(|(index, _)| *index >= from) {
             self.growth_samples.pop_back();
         }
-        self.durable = self.durable.min(from.saturating_sub(1));
+        self.durable_index = self.durable_index.min(from.saturating_sub(1));
         self.last = last;
     }
 
@@ -116,7 +117,8 @@ impl Tail {
             self.growth_samples.pop_front();
         }
         self.purged = self.purged.max(Some(upto));
-        // By index: a snapshot of an earlier term may reach further than uncommitted entries of a later one.
+        // Compare by index, because a snapshot of an earlier term may reach further than uncommitted entries of a later
+        // one.
         self.last = self.last.filter(|last| last.index > upto.index).or(Some(upto));
     }
 
@@ -126,12 +128,13 @@ impl Tail {
         }
     }
 
+    /// Drops the oldest durable entries from memory while the tail exceeds its size limit.
     fn evict(&mut self) {
         while self.bytes > TAIL_BYTES_MAX
             && self
                 .entries
                 .front()
-                .is_some_and(|entry| entry.log_id.index <= self.durable)
+                .is_some_and(|entry| entry.log_id.index <= self.durable_index)
         {
             self.pop_front();
         }
@@ -156,7 +159,7 @@ impl Tail {
 
     /// Returns whether `visit` returns `true` for all entries after `applied`. Also returns `false` if one is no longer
     /// in memory.
-    pub(crate) fn unapplied(&self, applied: u64, visit: &mut dyn FnMut(UnappliedEntry) -> bool) -> bool {
+    pub(crate) fn all_unapplied_satisfy(&self, applied: u64, visit: &mut dyn FnMut(UnappliedEntry) -> bool) -> bool {
         let Some(last) = self.last else { return true };
         if last.index <= applied {
             return true;
@@ -223,7 +226,7 @@ mod tests {
             tail.push(entry(index, TAIL_BYTES_MAX / 2));
         }
         assert_eq!(tail.first(), Some(1), "nothing is durable, so everything stays");
-        tail.durable(2);
+        tail.mark_durable(2);
         assert_eq!(tail.first(), Some(3));
     }
 
@@ -241,24 +244,27 @@ mod tests {
     #[test]
     fn the_tail_finds_the_entry_followed_by_enough_bytes() {
         let mut tail = Tail::default();
-        let (entries, bytes) = (4 * 16, GROWTH_STEP / 16);
+        let (entries, bytes) = (4 * 16, GROWTH_SAMPLE_BYTES / 16);
         for index in 1..=entries {
             tail.push(entry(index, bytes as usize));
         }
         assert_eq!(
-            tail.index_followed_by(5 * GROWTH_STEP),
+            tail.index_followed_by(5 * GROWTH_SAMPLE_BYTES),
             None,
             "so many were not added after any"
         );
-        let found = tail.index_followed_by(2 * GROWTH_STEP).unwrap();
-        let after = (entries - found) * bytes;
+        let found_index = tail.index_followed_by(2 * GROWTH_SAMPLE_BYTES).unwrap();
+        let bytes_after = (entries - found_index) * bytes;
         assert!(
-            (GROWTH_STEP..=3 * GROWTH_STEP).contains(&after),
-            "{after} bytes after {found}"
+            (GROWTH_SAMPLE_BYTES..=3 * GROWTH_SAMPLE_BYTES).contains(&bytes_after),
+            "{bytes_after} bytes after {found_index}"
         );
-        tail.cut(found, Some(log_id(1, found - 1)));
-        assert!(tail.index_followed_by(GROWTH_STEP).is_some_and(|index| index < found));
-        tail.purge(log_id(1, found));
+        tail.truncate(found_index, Some(log_id(1, found_index - 1)));
+        assert!(
+            tail.index_followed_by(GROWTH_SAMPLE_BYTES)
+                .is_some_and(|index| index < found_index)
+        );
+        tail.purge(log_id(1, found_index));
         assert_eq!(tail.index_followed_by(0), None);
     }
 
@@ -268,15 +274,15 @@ mod tests {
         for index in 1..=4 {
             tail.push(entry(index, TAIL_BYTES_MAX / 2));
         }
-        let mut seen = Vec::new();
-        assert!(tail.unapplied(2, &mut |entry| {
-            seen.push(entry.index);
+        let mut visited_indices = Vec::new();
+        assert!(tail.all_unapplied_satisfy(2, &mut |entry| {
+            visited_indices.push(entry.index);
             true
         }));
-        assert_eq!(seen, [3, 4]);
-        tail.durable(3);
-        assert!(!tail.unapplied(1, &mut |_| true), "entry 2 was dropped");
-        assert!(tail.unapplied(4, &mut |_| panic!("nothing is unapplied")));
+        assert_eq!(visited_indices, [3, 4]);
+        tail.mark_durable(3);
+        assert!(!tail.all_unapplied_satisfy(1, &mut |_| true), "entry 2 was dropped");
+        assert!(tail.all_unapplied_satisfy(4, &mut |_| panic!("nothing is unapplied")));
     }
 
     #[test]
@@ -285,7 +291,7 @@ mod tests {
         for index in 1..=5 {
             tail.push(entry(index, 1));
         }
-        tail.cut(4, Some(log_id(1, 3)));
+        tail.truncate(4, Some(log_id(1, 3)));
         assert_eq!(indices(&tail.range(0, 9, usize::MAX)), [1, 2, 3]);
         tail.purge(log_id(1, 2));
         assert_eq!(indices(&tail.range(0, 9, usize::MAX)), [3]);

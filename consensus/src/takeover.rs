@@ -8,7 +8,7 @@ use tokio::sync::MutexGuard;
 use crate::frame::{Refusal, Reply};
 use crate::receive::{LeaderProgress, Receiver, check_leader};
 use crate::records::Record;
-use crate::snapshot::{SnapshotData, SnapshotMeta, SnapshotRefused, Source, StateRoot};
+use crate::snapshot::{SnapshotData, SnapshotMeta, SnapshotRefused, Source, StateRootHasher};
 use crate::storage::{Staging, StoreFault, WriteKind};
 use crate::types::{LogId, RaftSnapshot, Vote, log_id, term_of};
 
@@ -24,13 +24,14 @@ pub(crate) struct IncomingSnapshot {
     vote: Vote,
     meta: SnapshotMeta,
     /// The number of the next expected chunk.
-    next: u32,
-    root: StateRoot,
+    next_chunk: u32,
+    root: StateRootHasher,
     staging: Box<dyn Staging>,
 }
 
 impl Receiver {
-    pub(crate) async fn offer(
+    /// Handles a leader's offer of a snapshot: checks it, and opens a staging area for its records.
+    pub(crate) async fn handle_offer(
         &self,
         from: u64,
         vote: Vote,
@@ -43,32 +44,35 @@ impl Receiver {
         if meta.term > vote.leader_id.term {
             return Err(Refusal::Inconsistent);
         }
-        let ours = self.vote().await?;
-        if ours > vote {
-            return Ok(Reply::Installed { vote: ours });
+        let own_vote = self.current_vote().await?;
+        if own_vote > vote {
+            return Ok(Reply::Installed { vote: own_vote });
         }
         // A leader sends heartbeats first. An offer under another vote would only end the current leader's transfer.
-        if ours != vote {
+        if own_vote != vote {
             return Err(Refusal::Inconsistent);
         }
+
         if meta.incarnation == self.incarnation && meta.index <= self.progress.applied() {
             // The leader does not know yet that this member has the snapshot or its entries, and sends nothing else
             // until it does.
             let own_chain = self.store.chain_at(meta.index).map_err(|_| Refusal::Stopped)?;
             return match own_chain {
                 Some(own_chain) if own_chain != meta.chain => Err(Refusal::Contradicts),
-                _ => Ok(Reply::Installed { vote: ours }),
+                _ => Ok(Reply::Installed { vote: own_vote }),
             };
         }
-        if let Err(refused) = self.check_offer(&meta, evidence) {
-            tracing::warn!(from, %refused, "an offered snapshot was refused");
-            *self.last_refusal.lock() = Some(refused);
+
+        if let Err(refusal) = self.check_offer(&meta, evidence) {
+            tracing::warn!(from, refused = %refusal, "an offered snapshot was refused");
+            *self.last_refusal.lock() = Some(refusal);
             return Err(Refusal::Snapshot);
         }
-        let writable = self.store.writable(WriteKind::Replicated);
+        let writable = self.store.check_writable(WriteKind::Replicated);
         writable.map_err(|_| Refusal::NoRoom)?;
         // Ask the other members now whether the state may be replaced; they answer while the records arrive.
         let _replaceable = self.is_replaceable(self.progress.applied());
+
         let mut incoming = self.incoming.lock().await;
         // Drop the old staging area first: the store has room for one.
         *incoming = None;
@@ -81,11 +85,11 @@ impl Receiver {
             transfer,
             vote,
             meta,
-            next: 0,
-            root: StateRoot::default(),
+            next_chunk: 0,
+            root: StateRootHasher::default(),
             staging,
         });
-        Ok(Reply::Taken)
+        Ok(Reply::Accepted)
     }
 
     fn check_offer(&self, meta: &SnapshotMeta, evidence: &[u8]) -> Result<(), SnapshotRefused> {
@@ -98,32 +102,35 @@ impl Receiver {
         self.guard.accept(meta, evidence)
     }
 
-    pub(crate) async fn chunk(
+    /// Handles one chunk of a snapshot: stages its records, and after the last chunk verifies and installs the
+    /// snapshot.
+    pub(crate) async fn handle_chunk(
         &self,
         from: u64,
         transfer: u64,
         number: u32,
-        last: bool,
+        is_last: bool,
         records: Vec<Record>,
     ) -> Result<Reply, Refusal> {
         let mut slot = self.incoming.lock().await;
-        let expected = slot
-            .as_ref()
-            .is_some_and(|incoming| incoming.from == from && incoming.transfer == transfer && incoming.next == number);
-        let Some(mut incoming) = slot.take_if(|_| expected) else {
+        let is_expected = slot.as_ref().is_some_and(|incoming| {
+            incoming.from == from && incoming.transfer == transfer && incoming.next_chunk == number
+        });
+        let Some(mut incoming) = slot.take_if(|_| is_expected) else {
             return Err(Refusal::NoTransfer);
         };
         if !incoming.root.add(&records) || incoming.root.bytes > incoming.meta.bytes {
-            return Err(self.refuse(SnapshotRefused::StateRoot {
+            return Err(self.reject_snapshot(SnapshotRefused::StateRoot {
                 index: incoming.meta.index,
             }));
         }
         incoming.staging.put(&records).map_err(|_| Refusal::NoRoom)?;
-        if !last {
-            incoming.next = incoming.next.saturating_add(1);
+        if !is_last {
+            incoming.next_chunk = incoming.next_chunk.saturating_add(1);
             *slot = Some(incoming);
-            return Ok(Reply::Taken);
+            return Ok(Reply::Accepted);
         }
+
         drop(slot);
         let IncomingSnapshot {
             vote,
@@ -133,17 +140,18 @@ impl Receiver {
             ..
         } = incoming;
         if root.finish() != meta.state_root {
-            return Err(self.refuse(SnapshotRefused::StateRoot { index: meta.index }));
+            return Err(self.reject_snapshot(SnapshotRefused::StateRoot { index: meta.index }));
         }
+
         let snapshot = RaftSnapshot {
-            meta: meta.raft(),
+            meta: meta.to_raft_meta(),
             snapshot: SnapshotData {
                 meta: meta.clone(),
                 source: Source::Staged(staging),
             },
         };
         let mut leader_progress = self.wait_for_agreement(&vote, &meta).await?;
-        leader_progress.begin(None);
+        leader_progress.reset(None);
         self.truncate_before_snapshot(vote, log_id(meta.term, meta.index))
             .await?;
         let response = self
@@ -173,7 +181,7 @@ impl Receiver {
             if committed.is_some_and(|committed| committed.index >= id.index || committed >= id) {
                 // Entries have overtaken the snapshot. The state is or will be ahead, and an older one would
                 // stop openraft.
-                return Err(self.refuse(SnapshotRefused::Stale {
+                return Err(self.reject_snapshot(SnapshotRefused::Stale {
                     index: id.index,
                     applied: committed_index,
                 }));
@@ -184,7 +192,7 @@ impl Receiver {
             {
                 // openraft assumes that a leader never goes back behind an entry that it has sent: entries after the
                 // snapshot would count as durable before they are.
-                return Err(self.refuse(SnapshotRefused::Stale {
+                return Err(self.reject_snapshot(SnapshotRefused::Stale {
                     index: id.index,
                     applied: furthest_sent.index,
                 }));
@@ -195,7 +203,7 @@ impl Receiver {
             }
             drop(leader_progress);
             if tokio::time::Instant::now() >= deadline {
-                return Err(self.refuse(SnapshotRefused::Unsettled {
+                return Err(self.reject_snapshot(SnapshotRefused::Unsettled {
                     index: id.index,
                     applied,
                 }));
@@ -209,7 +217,7 @@ impl Receiver {
         if symbolon_sabotage::Bug::ReplacedUncompared.on() {
             return true;
         }
-        applied == 0 || self.guard.replaceable(applied)
+        applied == 0 || self.guard.may_replace_state(applied)
     }
 
     /// Truncates uncommitted entries that end before the snapshot `id` but have a later term. openraft and the log
@@ -240,9 +248,9 @@ impl Receiver {
         Ok(())
     }
 
-    fn refuse(&self, refused: SnapshotRefused) -> Refusal {
-        tracing::warn!(%refused, "a received snapshot was refused");
-        *self.last_refusal.lock() = Some(refused);
+    fn reject_snapshot(&self, reason: SnapshotRefused) -> Refusal {
+        tracing::warn!(refused = %reason, "a received snapshot was refused");
+        *self.last_refusal.lock() = Some(reason);
         Refusal::Snapshot
     }
 }

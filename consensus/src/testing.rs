@@ -12,7 +12,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use crate::apply::{OpenArgs, StateAdapter};
 use crate::frame::{AppendReply, Ballot, Malformed, Refusal, Reply, Request};
 use crate::log::{FaultCell, LogAdapter};
-use crate::snapshot::StateRoot;
+use crate::snapshot::StateRootHasher;
 use crate::types::{
     Entry, EntryPayload, KIND_APPLICATION, LogId, Membership, Payload, StoredMembership, TypeConfig, Vote, log_id,
 };
@@ -47,7 +47,7 @@ where
 {
     fn build(&self) -> impl Future<Output = Result<(G, LogAdapter, StateAdapter), StorageError<TypeConfig>>> + Send {
         let (guard, store) = (self.0)();
-        let built = || {
+        let open_adapters = || {
             let progress = Arc::new(Progress::default());
             let fault = Arc::new(FaultCell::default());
             let log = LogAdapter::open(Arc::clone(&store), Arc::clone(&progress), Arc::clone(&fault))?;
@@ -62,8 +62,9 @@ where
             })?;
             Ok::<_, Fatal>((log, state))
         };
-        let built = built().map_err(|fatal| StorageError::read(openraft::errors::ErrorSource::from_error(&fatal)));
-        async move { built.map(|(log, state)| (guard, log, state)) }
+        let adapters =
+            open_adapters().map_err(|fatal| StorageError::read(openraft::errors::ErrorSource::from_error(&fatal)));
+        async move { adapters.map(|(log, state)| (guard, log, state)) }
     }
 }
 
@@ -95,7 +96,7 @@ pub fn reencoded_reply(frame: Bytes) -> Result<Bytes, Malformed> {
     Reply::decode(frame).map(|reply| reply.encode())
 }
 
-/// Decodes a snapshot's description as a member does, and encodes it again: for fuzzing.
+/// Decodes snapshot metadata as a member does, and encodes it again, for fuzzing.
 pub fn reencoded_meta(bytes: &[u8]) -> Option<Bytes> {
     SnapshotMeta::decode(bytes).map(|meta| meta.encode())
 }
@@ -159,7 +160,7 @@ pub fn offer_empty(term: u64, leader: u64, last: (u64, u64), evidence: &'static 
             incarnation: 0,
             term: last.0,
             index: last.1,
-            state_root: StateRoot::default().finish(),
+            state_root: StateRootHasher::default().finish(),
             records: 0,
             bytes: 0,
             ..example_meta()
@@ -169,7 +170,7 @@ pub fn offer_empty(term: u64, leader: u64, last: (u64, u64), evidence: &'static 
     offer.encode()
 }
 
-/// Returns the only chunk of [`offer_empty`].
+/// Returns the frame with the only chunk of the empty snapshot that [`offer_empty`] offers.
 pub fn last_chunk() -> Bytes {
     let chunk = Request::Chunk {
         transfer: 1,
@@ -184,7 +185,7 @@ pub fn last_chunk() -> Bytes {
 ///
 /// # Errors
 /// [`Malformed`].
-pub fn denial(request: Bytes, other: u64) -> Result<Bytes, Malformed> {
+pub fn vote_denial(request: Bytes, other: u64) -> Result<Bytes, Malformed> {
     let reply = match Request::decode(request)? {
         Request::Vote(ballot) | Request::PreVote(ballot) => Reply::Vote {
             vote: Vote::new(ballot.vote.leader_id.term, other),
@@ -196,7 +197,7 @@ pub fn denial(request: Bytes, other: u64) -> Result<Bytes, Malformed> {
     Ok(reply.encode())
 }
 
-/// Returns the term and the node of the other leader that a reply names.
+/// Decodes a reply to an append request. Returns the term and the index of the later leader that it names, if any.
 ///
 /// # Errors
 /// [`Malformed`].
@@ -223,7 +224,7 @@ pub fn refusal(reply: Bytes) -> Result<Option<Refusal>, Malformed> {
     })
 }
 
-/// Returns the encoded description of a snapshot of three members.
+/// Returns the encoded metadata of an example snapshot of a cluster with three members.
 pub fn meta() -> Bytes {
     example_meta().encode()
 }
@@ -285,7 +286,7 @@ pub fn frames() -> Vec<Bytes> {
             granted: true,
             last: Some(log_id(1, 1)),
         },
-        Reply::Taken,
+        Reply::Accepted,
         Reply::Installed { vote },
         Reply::Refused(Refusal::NoRoom),
     ];

@@ -21,7 +21,7 @@ pub enum TransportError {
         /// The called member.
         to: u64,
     },
-    /// No reply in time.
+    /// No reply arrived before the timeout.
     #[error("node {to} did not answer in {timeout_ms} ms")]
     Timeout {
         /// The called member.
@@ -31,11 +31,11 @@ pub enum TransportError {
     },
 }
 
-/// A pending call.
+/// The future of a call to another member, which resolves to the reply frame.
 pub type Call<'a> = Pin<Box<dyn Future<Output = Result<Bytes, TransportError>> + Send + 'a>>;
 
-/// Carries frames to other members and brings back their replies. Channels are authenticated: the receiving side hands
-/// each frame to [`crate::Consensus::receive`] with the index of the member at the other end.
+/// The transport that carries frames to other members and returns their replies. Channels are authenticated: the
+/// receiving side passes each frame to [`crate::Consensus::receive`] with the index of the member at the other end.
 pub trait Transport: Send + Sync + 'static {
     /// Sends `frame` to member `to`. The reply is what its [`crate::Consensus::receive`] returned.
     fn call(&self, to: u64, frame: Bytes, timeout: Duration) -> Call<'_>;

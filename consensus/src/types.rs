@@ -37,9 +37,9 @@ impl fmt::Display for Payload {
     }
 }
 
-/// The reply of apply to the proposer.
+/// The result of applying an entry, which is returned to the caller that proposed it.
 #[derive(Clone, Debug)]
-pub(crate) struct Applied {
+pub(crate) struct ApplyResponse {
     pub(crate) reply: Bytes,
     pub(crate) chain: [u8; 32],
 }
@@ -48,7 +48,7 @@ openraft::declare_raft_types!(
     /// openraft with standard Raft terms (one leader per term), so that term and index name an entry.
     pub(crate) TypeConfig:
         D = Payload,
-        R = Applied,
+        R = ApplyResponse,
         NodeId = u64,
         Node = (),
         Term = u64,

@@ -28,15 +28,15 @@ use crate::{
 /// The algorithm byte of Ed25519 in key ids and verifier keys (C2SP signed-note).
 const ED25519: u8 = 0x01;
 
-/// The start of a signature line.
-pub(crate) const SIGNATURE_MARK: &str = "— ";
+/// The prefix of a signature line in a signed note.
+pub(crate) const SIGNATURE_PREFIX: &str = "— ";
 
 const KEY_ID_BYTES: usize = 4;
 
 /// The id of a key in a signature line.
 pub type KeyId = [u8; KEY_ID_BYTES];
 
-/// The state of a log: its first `size` leaves have this `root`.
+/// A checkpoint of an audit log: the statement that the log's first `size` leaves have the Merkle root `root`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
     origin: String,
@@ -45,7 +45,7 @@ pub struct Checkpoint {
     extensions: Vec<String>,
 }
 
-/// The checkpoint or its note is invalid.
+/// The reason why a checkpoint or its signed note is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadCheckpoint {
     /// The note is longer than allowed.
@@ -61,7 +61,7 @@ pub enum BadCheckpoint {
     #[error("the note is not a text, a blank line and signatures")]
     NotANote,
     /// A signature line is malformed.
-    #[error("a signature line of the note does not have its form")]
+    #[error("a signature line of the note is malformed")]
     SignatureLine,
     /// The origin is not a valid key name: it is empty, or has white space or `+`.
     #[error("the origin is empty, or holds white space or a plus sign")]
@@ -81,7 +81,7 @@ pub enum BadCheckpoint {
     /// The note has no signature by the requested key.
     #[error("the note has no signature by this log's key")]
     NotSigned,
-    /// The signature by that key is invalid.
+    /// The note's signature by the requested key is invalid.
     #[error("the signature of this log's key is not valid")]
     BadSignature,
 }
@@ -163,7 +163,11 @@ impl Checkpoint {
         let text = self.text();
         let mut signature = key_id(&self.origin, &key.verifying_key()).to_vec();
         signature.extend_from_slice(&key.sign(text.as_bytes()));
-        format!("{text}\n{SIGNATURE_MARK}{} {}\n", self.origin, BASE64.encode(signature))
+        format!(
+            "{text}\n{SIGNATURE_PREFIX}{} {}\n",
+            self.origin,
+            BASE64.encode(signature)
+        )
     }
 
     /// Reads a note and checks the signature of the log `origin` under its key. Other signatures are ignored, but their
@@ -179,7 +183,7 @@ impl Checkpoint {
     ) -> Result<Self, BadCheckpoint> {
         let (text, signatures) = split_note(note)?;
         let expected_id = key_id(origin, key);
-        let mut signed = false;
+        let mut is_signed = false;
         for line in signatures.lines() {
             let (name, id, signature) = parse_signature(line)?;
             if name != origin || id != expected_id {
@@ -192,9 +196,9 @@ impl Checkpoint {
             verify
                 .ed25519(key, text.as_bytes(), signature)
                 .map_err(|_| BadCheckpoint::BadSignature)?;
-            signed = true;
+            is_signed = true;
         }
-        if !signed {
+        if !is_signed {
             return Err(BadCheckpoint::NotSigned);
         }
         let checkpoint = Self::parse(text)?;
@@ -224,7 +228,7 @@ impl Checkpoint {
         }
     }
 
-    /// Reads the text of a checkpoint.
+    /// Parses the text of a checkpoint, without its signature lines.
     fn parse(text: &str) -> Result<Self, BadCheckpoint> {
         let mut lines = text.lines();
         let origin = lines.next().ok_or(BadCheckpoint::Origin)?;
@@ -291,7 +295,9 @@ pub(crate) fn split_note(note: &[u8]) -> Result<(&str, &str), BadCheckpoint> {
 
 /// Parses a signature line into key name, key id and signature.
 pub(crate) fn parse_signature(line: &str) -> Result<(&str, KeyId, Vec<u8>), BadCheckpoint> {
-    let line = line.strip_prefix(SIGNATURE_MARK).ok_or(BadCheckpoint::SignatureLine)?;
+    let line = line
+        .strip_prefix(SIGNATURE_PREFIX)
+        .ok_or(BadCheckpoint::SignatureLine)?;
     let (name, encoded) = line.split_once(' ').ok_or(BadCheckpoint::SignatureLine)?;
     if !is_key_name(name) {
         return Err(BadCheckpoint::SignatureLine);
@@ -383,17 +389,17 @@ mod tests {
     #[test]
     fn every_changed_character_of_the_text_is_refused() {
         let note = checkpoint().sign(&key(1));
-        for place in 0..checkpoint().text().len() {
+        for position in 0..checkpoint().text().len() {
             let mut changed = note.clone().into_bytes();
-            changed[place] ^= 1;
+            changed[position] ^= 1;
             let verified = Checkpoint::verify(&changed, ORIGIN, &key(1).verifying_key(), &Portable);
-            assert!(verified.is_err(), "character {place}");
+            assert!(verified.is_err(), "character {position}");
         }
     }
 
     #[test]
     fn malformed_notes_are_refused_by_defect() {
-        let signed = |text: &str| {
+        let sign_text = |text: &str| {
             let mut signature = key_id(ORIGIN, &key(1).verifying_key()).to_vec();
             signature.extend_from_slice(&key(1).sign(text.as_bytes()));
             format!("{text}\n— {ORIGIN} {}\n", BASE64.encode(signature))
@@ -404,54 +410,58 @@ mod tests {
             ("no signatures", text.clone(), BadCheckpoint::NotANote),
             (
                 "no newline at the end",
-                signed(&text).trim_end().to_owned(),
+                sign_text(&text).trim_end().to_owned(),
                 BadCheckpoint::NotANote,
             ),
             (
                 "carriage return",
-                signed(&text).replace('\n', "\r\n"),
+                sign_text(&text).replace('\n', "\r\n"),
                 BadCheckpoint::NotText,
             ),
             (
                 "hyphen for a dash",
-                signed(&text).replace('—', "-"),
+                sign_text(&text).replace('—', "-"),
                 BadCheckpoint::SignatureLine,
             ),
             (
                 "signature not base64",
-                signed(&text).replace("/1 ", "/1 !"),
+                sign_text(&text).replace("/1 ", "/1 !"),
                 BadCheckpoint::SignatureLine,
             ),
             (
                 "leading zero",
-                signed(&format!("{ORIGIN}\n01\n{root}\n")),
+                sign_text(&format!("{ORIGIN}\n01\n{root}\n")),
                 BadCheckpoint::Size,
             ),
             (
                 "plus sign",
-                signed(&format!("{ORIGIN}\n+1\n{root}\n")),
+                sign_text(&format!("{ORIGIN}\n+1\n{root}\n")),
                 BadCheckpoint::Size,
             ),
             (
                 "negative",
-                signed(&format!("{ORIGIN}\n-1\n{root}\n")),
+                sign_text(&format!("{ORIGIN}\n-1\n{root}\n")),
                 BadCheckpoint::Size,
             ),
             (
                 "size beyond u64",
-                signed(&format!("{ORIGIN}\n18446744073709551616\n{root}\n")),
+                sign_text(&format!("{ORIGIN}\n18446744073709551616\n{root}\n")),
                 BadCheckpoint::Size,
             ),
-            ("no root", signed(&format!("{ORIGIN}\n1\n")), BadCheckpoint::Root),
+            ("no root", sign_text(&format!("{ORIGIN}\n1\n")), BadCheckpoint::Root),
             (
                 "short root",
-                signed(&format!("{ORIGIN}\n1\nAAAA\n")),
+                sign_text(&format!("{ORIGIN}\n1\nAAAA\n")),
                 BadCheckpoint::Root,
             ),
-            ("empty origin", signed(&format!("\n1\n{root}\n")), BadCheckpoint::Origin),
+            (
+                "empty origin",
+                sign_text(&format!("\n1\n{root}\n")),
+                BadCheckpoint::Origin,
+            ),
             (
                 "empty extension",
-                signed(&format!("{ORIGIN}\n1\n{root}\n\nx\n")),
+                sign_text(&format!("{ORIGIN}\n1\n{root}\n\nx\n")),
                 BadCheckpoint::Extension,
             ),
             (

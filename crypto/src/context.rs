@@ -23,16 +23,16 @@ const RECORD_LABEL: &[u8] = b"symbolon/v1/record";
 const ORIGIN_DEALER: u8 = 0x00;
 const ORIGIN_RESHARING: u8 = 0x01;
 
-/// The context of a value; it never changes.
+/// The identifiers to which an encrypted value is cryptographically bound. They never change after the write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ValueContext<'a> {
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: &'a Id,
-    /// The tenant.
+    /// The id of the tenant that owns the secret.
     pub tenant: &'a Id,
-    /// The secret.
+    /// The id of the secret.
     pub secret: &'a Id,
-    /// The version that this write creates, from 1.
+    /// The version of the secret that this write creates. Versions start at 1.
     pub version: u64,
     /// The principal that wrote the value.
     pub author: &'a Id,
@@ -60,13 +60,13 @@ impl ValueContext<'_> {
 /// The way in which the fragments of one epoch were created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin<'a> {
-    /// This principal dealt the fragments together with the value.
+    /// The writer, whose principal id is given, dealt the fragments together with the value.
     Dealer(&'a Id),
     /// The nodes of an earlier epoch derived the fragments from their own, in one batch for many values.
     Resharing(Resharing),
 }
 
-/// One batch of a resharing.
+/// The identifier of one batch of a resharing, in which nodes derive the fragments of a new epoch from their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Resharing {
     /// The log index at which the batch was formed.
@@ -86,18 +86,18 @@ impl Origin<'_> {
     }
 }
 
-/// The context of one sharing of a value's key.
+/// The parameters to which one set of fragments of a value's data key is cryptographically bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharingContext<'a> {
-    /// The value's context.
+    /// The hash of the value's [`ValueContext`].
     pub vctx: &'a Hash,
     /// The epoch whose nodes hold the fragments.
     pub epoch: u64,
-    /// The hash of that epoch's roster.
+    /// The hash of the roster of `epoch`.
     pub roster_hash: &'a Hash,
     /// The number of fragments.
     pub n: u16,
-    /// The number of fragments that open the value.
+    /// The threshold: the number of fragments that are needed to decrypt the value.
     pub t: u16,
     /// The way in which the fragments were created.
     pub origin: Origin<'a>,
@@ -132,7 +132,7 @@ pub fn header(content_type: &str) -> Vec<u8> {
     ])
 }
 
-/// The header is invalid.
+/// The reason why the header of an encrypted value is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadHeader {
     /// The header is longer than allowed.
@@ -142,12 +142,12 @@ pub enum BadHeader {
         found: usize,
     },
     /// The header is not a sequence of encoded fields.
-    #[error("the header is no encoding of its fields: {0}")]
+    #[error("the header's fields cannot be decoded: {0}")]
     Encoding(#[from] BadEncoding),
-    /// The label is not that of a header.
+    /// The header does not begin with the domain separation label for headers.
     #[error("the header does not begin with its label")]
     Label,
-    /// The suite is unknown: a later version wrote the header, or it is damaged.
+    /// The cipher suite is unknown: a later version wrote the header, or it is damaged.
     #[error("suite {0} is not known here; a newer version may be needed")]
     UnknownSuite(u16),
     /// The padding rule is unknown: a later version wrote the header, or it is damaged.
@@ -215,7 +215,8 @@ pub fn dealing_digest(
     ])
 }
 
-/// Returns the record hash, which nodes sign when they release a fragment.
+/// Returns the hash that identifies a stored version: it covers the value context, the sharing context and the dealing
+/// digest. Nodes sign it when they release a fragment.
 #[must_use]
 pub fn record_hash(vctx: &Hash, sctx: &Hash, dd: &Hash) -> Hash {
     hash_enc(&[RECORD_LABEL, vctx, sctx, dd])
@@ -236,8 +237,13 @@ mod tests {
 
     #[test]
     fn bad_headers_are_refused_by_defect() {
-        let suite = |suite: u16, rule: u16, content_type: &[u8]| {
-            enc(&[HEADER_LABEL, &suite.to_be_bytes(), &rule.to_be_bytes(), content_type])
+        let encode_header = |encode_header: u16, rule: u16, content_type: &[u8]| {
+            enc(&[
+                HEADER_LABEL,
+                &encode_header.to_be_bytes(),
+                &rule.to_be_bytes(),
+                content_type,
+            ])
         };
         let too_long = header(&"x".repeat(CONTENT_TYPE_BYTES_MAX + 1));
         let mut trailing = header("text/plain");
@@ -257,9 +263,13 @@ mod tests {
                 BadHeader::Encoding(BadEncoding::TrailingBytes { count: 1 }),
             ),
             ("other label", enc(&[b"symbolon/v1/value"]), BadHeader::Label),
-            ("suite 2", suite(2, 1, b""), BadHeader::UnknownSuite(2)),
-            ("padding rule 0", suite(1, 0, b""), BadHeader::UnknownPaddingRule(0)),
-            ("not UTF-8", suite(1, 1, b"\xff"), BadHeader::ContentTypeNotUtf8),
+            ("suite 2", encode_header(2, 1, b""), BadHeader::UnknownSuite(2)),
+            (
+                "padding rule 0",
+                encode_header(1, 0, b""),
+                BadHeader::UnknownPaddingRule(0),
+            ),
+            ("not UTF-8", encode_header(1, 1, b"\xff"), BadHeader::ContentTypeNotUtf8),
             (
                 "wide suite",
                 enc(&[HEADER_LABEL, &1u32.to_be_bytes()]),

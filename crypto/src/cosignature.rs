@@ -12,7 +12,7 @@
 use base64::{Engine, engine::general_purpose::STANDARD as BASE64};
 
 use crate::{
-    checkpoint::{BadCheckpoint, KeyId, SIGNATURE_MARK, is_key_name, key_id_of, parse_signature, split_note},
+    checkpoint::{BadCheckpoint, KeyId, SIGNATURE_PREFIX, is_key_name, key_id_of, parse_signature, split_note},
     limits::NOTE_BYTES_MAX,
     provider::Verify,
     sign::{Ed25519SigningKey, Ed25519VerifyingKey},
@@ -24,7 +24,7 @@ const COSIGNATURE_V1: u8 = 0x04;
 /// The size of the timestamp in front of the signature, in bytes.
 const TIME_BYTES: usize = 8;
 
-/// A valid cosignature.
+/// The result of verifying a witness's cosignature of a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cosigned {
     /// The time at which the witness signed, by its own clock, in seconds since 1970.
@@ -54,7 +54,7 @@ pub fn cosign(note: &[u8], name: &str, time_s: u64, key: &Ed25519SigningKey) -> 
     let mut bytes = cosigner_id(name, &key.verifying_key()).to_vec();
     bytes.extend_from_slice(&time_s.to_be_bytes());
     bytes.extend_from_slice(&key.sign(signed_message(text, time_s).as_bytes()));
-    Ok(format!("{SIGNATURE_MARK}{name} {}\n", BASE64.encode(bytes)))
+    Ok(format!("{SIGNATURE_PREFIX}{name} {}\n", BASE64.encode(bytes)))
 }
 
 /// Checks the cosignature in `note` of the witness `name`, whose key is `key`.
@@ -134,14 +134,14 @@ mod tests {
         attach(&note(), &line).unwrap()
     }
 
-    fn verified(note: &str) -> Result<Cosigned, BadCheckpoint> {
+    fn verify_note(note: &str) -> Result<Cosigned, BadCheckpoint> {
         verify_cosignature(note.as_bytes(), WITNESS, &key(2).verifying_key(), &Portable)
     }
 
     #[test]
     fn a_cosignature_comes_back_with_its_time_and_the_logs_signature_still_holds() {
         let time_s = 1_679_315_147;
-        assert_eq!(verified(&cosigned()), Ok(Cosigned { time_s }));
+        assert_eq!(verify_note(&cosigned()), Ok(Cosigned { time_s }));
         let checkpoint = Checkpoint::verify(cosigned().as_bytes(), LOG, &key(1).verifying_key(), &Portable);
         assert_eq!(checkpoint.unwrap().size(), 7);
     }
@@ -169,7 +169,7 @@ mod tests {
         let other = Checkpoint::new(LOG, 8, [7; 32]).unwrap().sign(&key(1));
         let line = cosign(other.as_bytes(), WITNESS, 5, &key(2)).unwrap();
         assert_eq!(
-            verified(&attach(&note(), &line).unwrap()),
+            verify_note(&attach(&note(), &line).unwrap()),
             Err(BadCheckpoint::BadSignature)
         );
 
@@ -179,16 +179,16 @@ mod tests {
         bytes[11] ^= 1;
         let moved = format!("{name} {}\n", BASE64.encode(&bytes));
         assert_eq!(
-            verified(&attach(&note(), &moved).unwrap()),
+            verify_note(&attach(&note(), &moved).unwrap()),
             Err(BadCheckpoint::BadSignature)
         );
 
         let line = cosign(note().as_bytes(), WITNESS, 5, &key(3)).unwrap();
         assert_eq!(
-            verified(&attach(&note(), &line).unwrap()),
+            verify_note(&attach(&note(), &line).unwrap()),
             Err(BadCheckpoint::NotSigned)
         );
-        assert_eq!(verified(&note()), Err(BadCheckpoint::NotSigned));
+        assert_eq!(verify_note(&note()), Err(BadCheckpoint::NotSigned));
     }
 
     /// A plain signature under the witness's name and key: its algorithm byte differs, so its key id differs.
@@ -198,7 +198,7 @@ mod tests {
         bytes.extend_from_slice(&key(2).sign(b"x"));
         let line = format!("— {WITNESS} {}\n", BASE64.encode(bytes));
         assert_eq!(
-            verified(&attach(&note(), &line).unwrap()),
+            verify_note(&attach(&note(), &line).unwrap()),
             Err(BadCheckpoint::NotSigned)
         );
     }

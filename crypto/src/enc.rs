@@ -13,11 +13,11 @@ use crate::Hash;
 
 const LENGTH_BYTES: usize = 4;
 
-/// Encodes `fields`.
+/// Encodes `fields` by prefixing each with its length as a big-endian u32.
 #[must_use]
 pub fn enc(fields: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::with_capacity(fields.iter().map(|field| LENGTH_BYTES + field.len()).sum());
-    each_part(fields, |part| out.extend_from_slice(part));
+    encode_into(fields, |part| out.extend_from_slice(part));
     out
 }
 
@@ -25,7 +25,7 @@ pub fn enc(fields: &[&[u8]]) -> Vec<u8> {
 #[must_use]
 pub fn hash_enc(fields: &[&[u8]]) -> Hash {
     let mut hasher = Sha256::new();
-    each_part(fields, |part| hasher.update(part));
+    encode_into(fields, |part| hasher.update(part));
     hasher.finalize().into()
 }
 
@@ -35,8 +35,8 @@ pub fn sha256(bytes: &[u8]) -> Hash {
     Sha256::digest(bytes).into()
 }
 
-/// Passes the encoding to `sink` piece by piece, so that secrets are not copied into a buffer.
-pub(crate) fn each_part(fields: &[&[u8]], mut sink: impl FnMut(&[u8])) {
+/// Passes the encoding of `fields` to `sink` piece by piece, so that secrets are not copied into a buffer.
+pub(crate) fn encode_into(fields: &[&[u8]], mut sink: impl FnMut(&[u8])) {
     for field in fields {
         #[expect(
             clippy::expect_used,
@@ -48,7 +48,7 @@ pub(crate) fn each_part(fields: &[&[u8]], mut sink: impl FnMut(&[u8])) {
     }
 }
 
-/// Public bytes in hexadecimal, for `Debug`.
+/// A wrapper whose `Debug` output shows bytes in hexadecimal. The bytes must not be secret.
 pub(crate) struct Hex<'a>(pub(crate) &'a [u8]);
 
 impl fmt::Debug for Hex<'_> {
@@ -86,7 +86,7 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Starts at the first field of `bytes`.
+    /// Creates a reader that starts at the first field of `bytes`.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
@@ -167,11 +167,11 @@ mod tests {
 
     #[test]
     fn a_cut_encoding_is_refused_at_every_place() {
-        let whole = enc(&[b"ab", b"cde"]);
-        for cut in 0..whole.len() {
-            let mut reader = Reader::new(&whole[..cut]);
-            let both = reader.field().and_then(|_| reader.field());
-            assert_eq!(both, Err(BadEncoding::Truncated), "cut at {cut}");
+        let encoded = enc(&[b"ab", b"cde"]);
+        for cut in 0..encoded.len() {
+            let mut reader = Reader::new(&encoded[..cut]);
+            let result = reader.field().and_then(|_| reader.field());
+            assert_eq!(result, Err(BadEncoding::Truncated), "cut at {cut}");
         }
     }
 

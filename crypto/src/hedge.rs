@@ -54,7 +54,7 @@ impl Hedge {
         self.counter.fetch_add(1, Ordering::Relaxed).to_be_bytes()
     }
 
-    /// Returns the seed of one write.
+    /// Derives the seed for all random values of one write of a secret.
     pub(crate) fn value_seed(
         &self,
         rng: &mut (impl CryptoRng + ?Sized),
@@ -80,7 +80,7 @@ impl Hedge {
         ))
     }
 
-    /// Returns the seed of one sealing session.
+    /// Derives the seed for all random values of one sealing session.
     pub(crate) fn session_seed(&self, rng: &mut (impl CryptoRng + ?Sized), scope: &SessionScope) -> Seed {
         let random = Secret::<32>::random(rng);
         let counter = self.next_counter();
@@ -99,7 +99,7 @@ impl Hedge {
     }
 }
 
-/// The seed of one write or one sealing session.
+/// The hedged seed from which all random values of one write or one sealing session are derived.
 pub(crate) struct Seed(Prk);
 
 impl Seed {
@@ -112,7 +112,7 @@ impl Seed {
         self.scalar(&[SECRET_LABEL, vctx, header_hash])
     }
 
-    /// Returns the k-th coefficient of f, k ≥ 1.
+    /// Derives the k-th coefficient of the sharing polynomial f, for k ≥ 1.
     pub(crate) fn coefficient(&self, sctx: &Hash, header_hash: &Hash, k: u16) -> Zeroizing<Scalar> {
         self.scalar(&[COEFFICIENT_LABEL, sctx, header_hash, &k.to_be_bytes()])
     }
@@ -133,7 +133,8 @@ impl Seed {
             .expand_enc(&[ENCAPSULATION_LABEL, &index.to_be_bytes(), &sha256(public_key)])
     }
 
-    /// Derives a scalar from 48 bytes reduced mod q. It is within 2^-128 of uniform, zero included.
+    /// Derives a scalar by expanding the seed to 48 bytes and reducing them modulo q. Its distribution is within 2^-128
+    /// of uniform, and includes zero.
     fn scalar(&self, info: &[&[u8]]) -> Zeroizing<Scalar> {
         scalar::reduce_wide(&self.0.expand_enc(info))
     }
@@ -168,12 +169,12 @@ mod tests {
     #[test]
     fn every_input_of_the_seed_changes_it_though_the_generator_repeats() {
         let other_secret = Hedge::new(Secret::fill(|b| b.fill(2)));
-        let counted = hedge();
-        counted.next_counter();
+        let advanced_hedge = hedge();
+        advanced_hedge.next_counter();
         let seeds = [
             hedge().value_seed(&mut rng(), b"value", &[1; 16], &[2; 16], 3),
             other_secret.value_seed(&mut rng(), b"value", &[1; 16], &[2; 16], 3),
-            counted.value_seed(&mut rng(), b"value", &[1; 16], &[2; 16], 3),
+            advanced_hedge.value_seed(&mut rng(), b"value", &[1; 16], &[2; 16], 3),
             hedge().value_seed(&mut rng(), b"other", &[1; 16], &[2; 16], 3),
             hedge().value_seed(&mut rng(), b"value", &[9; 16], &[2; 16], 3),
             hedge().value_seed(&mut rng(), b"value", &[1; 16], &[9; 16], 3),

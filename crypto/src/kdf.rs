@@ -6,7 +6,8 @@ use zeroize::Zeroize;
 
 use crate::{enc, secret::Secret};
 
-/// A pseudorandom key, ready to expand. Its state is wiped on drop (feature `zeroize` of `hmac` and `sha2`).
+/// An HKDF pseudorandom key (PRK), from which other keys are expanded. Its state is wiped on drop, through the feature
+/// `zeroize` of `hmac` and `sha2`.
 pub(crate) struct Prk(Hkdf<Sha256>);
 
 impl Prk {
@@ -22,7 +23,7 @@ impl Prk {
     /// Runs HKDF-Extract on `salt` and `enc(ikm)`, without building the encoding in a buffer.
     pub(crate) fn extract_enc(salt: &[u8], ikm: &[&[u8]]) -> Self {
         let mut extract = HkdfExtract::<Sha256>::new(Some(salt));
-        enc::each_part(ikm, |part| extract.input_ikm(part));
+        enc::encode_into(ikm, |part| extract.input_ikm(part));
         Self::finish(extract)
     }
 
@@ -32,7 +33,8 @@ impl Prk {
         Self(prk)
     }
 
-    /// Uses a key that is already uniform and needs no extraction.
+    /// Uses `key` directly as the pseudorandom key. The key must already be uniformly random, so that it needs no
+    /// extraction.
     pub(crate) fn from_key(key: &Secret<32>) -> Self {
         #[expect(
             clippy::expect_used,
@@ -107,8 +109,8 @@ mod tests {
 
     #[test]
     fn encoded_input_is_that_of_enc() {
-        let whole = Prk::extract(b"salt", &[&enc::enc(&[b"a", b"bc"])]).expand::<32>(&[&enc::enc(&[b"d"])]);
-        let parts = Prk::extract_enc(b"salt", &[b"a", b"bc"]).expand_enc::<32>(&[b"d"]);
-        assert!(whole.ct_eq(&parts));
+        let from_buffer = Prk::extract(b"salt", &[&enc::enc(&[b"a", b"bc"])]).expand::<32>(&[&enc::enc(&[b"d"])]);
+        let from_fields = Prk::extract_enc(b"salt", &[b"a", b"bc"]).expand_enc::<32>(&[b"d"]);
+        assert!(from_buffer.ct_eq(&from_fields));
     }
 }

@@ -6,7 +6,7 @@ use crate::padme;
 /// suite is refused.
 pub const SUITE: u16 = 1;
 
-/// The only padding rule: Padmé with a floor of [`PADDED_BYTES_MIN`].
+/// The id of the only padding rule: Padmé, with a minimum size of [`PADDED_BYTES_MIN`].
 pub const PADDING_RULE: u16 = 1;
 
 /// The longest value, in bytes. It is dealt, signed, logged and applied as one command, and each of these steps
@@ -31,18 +31,18 @@ pub const CONTENT_TYPE_BYTES_MAX: usize = 1024;
 /// The longest header, in bytes: its label, suite, padding rule and content type, each with a length.
 pub const HEADER_BYTES_MAX: usize = 4 * 4 + 18 + 2 + 2 + CONTENT_TYPE_BYTES_MAX;
 
-/// The size of a plaintext fragment, in bytes: the scalar s_i and the blinding γ_i.
+/// The size of a plaintext fragment, in bytes. It consists of the Shamir share s_i and the blinding factor γ_i.
 pub const FRAGMENT_BYTES: usize = 64;
 
 /// The size of a sealed fragment, in bytes: the fragment and a tag.
 pub const SEALED_FRAGMENT_BYTES: usize = FRAGMENT_BYTES + TAG_BYTES;
 
-/// The allowed numbers of fragment holders in a roster. They are odd, so that t = ⌊n/2⌋+1 is also the smallest
-/// majority.
+/// The allowed numbers n of nodes that hold fragments in a roster. They are odd, so that the threshold t = ⌊n/2⌋+1 is
+/// also the smallest majority.
 pub const HOLDERS: [u16; 3] = [3, 5, 7];
 
 /// The maximum number of dealings under one sealing session. It limits how many fragments a leaked session exposes, and
-/// how much `state` stores for a session.
+/// how much the replicated state stores for a session.
 pub const SESSION_DEALINGS_MAX: u32 = 4_096;
 
 /// The longest Merkle proof that is checked, in hashes: a tree has fewer than 2^63 leaves, and a consistency proof may

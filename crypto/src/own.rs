@@ -1,4 +1,4 @@
-//! A node's own keys and fragments at rest (docs/specs/sealing.md).
+//! Encrypts a node's own keys and fragments for storage on its disk (docs/specs/sealing.md).
 //!
 //! ```text
 //! KEK        = HKDF(salt "symbolon/v1/kek", ikm K_token ‖ Y, info enc(cluster, node, generation), 32)
@@ -27,8 +27,8 @@ const STATE_LABEL: &[u8] = b"symbolon/v1/state-key";
 /// A key of 32 bytes wrapped by another (RFC 3394).
 pub type WrappedKey = [u8; 40];
 
-/// Returns the key of one own fragment, derived from the epoch storage key E_e. It encrypts only that fragment, as dd
-/// determines the plaintext.
+/// Derives the key that encrypts one of the node's own fragments on disk from the epoch storage key E_e. The key
+/// encrypts only that fragment, because the dealing digest `dd` determines the plaintext.
 fn own_fragment_key(epoch_storage_key: &Secret<32>, sctx: &Hash, dd: &Hash) -> Secret<32> {
     #[cfg(feature = "sabotage")]
     let sctx = if symbolon_sabotage::Bug::OwnFragmentWithoutContext.on() {
@@ -53,7 +53,7 @@ pub fn seal_own_fragment(
     seal_fragment(aead, &own_fragment_key(epoch_storage_key, sctx, dd), dd, fragment)
 }
 
-/// Opens a node's own fragment from its disk.
+/// Decrypts a node's own fragment that was read from its disk.
 ///
 /// # Errors
 /// [`OpenFragmentError`]: the record belongs to another epoch or dealing, or is damaged.
@@ -67,14 +67,14 @@ pub fn open_own_fragment(
     open_fragment(aead, &own_fragment_key(epoch_storage_key, sctx, dd), dd, sealed)
 }
 
-/// Derives the key of a repaired fragment that no commitment proves. Another repair may give another fragment, so each
-/// session has its own key.
+/// Derives the storage key for a repaired fragment that cannot be verified against a commitment. Another repair may
+/// yield another fragment, so each repair session has its own key.
 fn unproven_fragment_key(epoch_storage_key: &Secret<32>, sctx: &Hash, dd: &Hash, session: &Hash) -> Secret<32> {
     Prk::from_key(epoch_storage_key).expand_enc(&[UNPROVEN_FRAGMENT_LABEL, sctx, dd, session])
 }
 
-/// Seals a repaired fragment that no commitment proves. `session` is the id of the repair session, which yields only
-/// one fragment.
+/// Encrypts, for storage on disk, a repaired fragment that cannot be verified against a commitment. `session` is the id
+/// of the repair session, which yields only one fragment.
 ///
 /// # Errors
 /// [`SealError`] if the library fails.
@@ -104,8 +104,8 @@ pub fn open_unproven_fragment(
     open_fragment(aead, &key, dd, sealed)
 }
 
-/// Derives the key encryption key (KEK) from the HSM token's part and the operators' part. In mode `token`, `y` is
-/// `None` and the generation is 0.
+/// Derives a node's key encryption key (KEK) from `k_token`, which the HSM token protects, and `y`, which the operators
+/// provide by unsealing. In the unseal mode `token`, `y` is `None` and the generation is 0.
 #[must_use]
 pub fn kek(k_token: &Secret<32>, y: Option<&Secret<32>>, cluster: &Id, node: u16, generation: u64) -> Secret<32> {
     let y: &[u8] = y.map_or(&[], |y| y.expose());
@@ -116,7 +116,8 @@ pub fn kek(k_token: &Secret<32>, y: Option<&Secret<32>>, cluster: &Id, node: u16
     ])
 }
 
-/// Derives a key from the state key, one per label and fields (the barrier's segment keys, K_name).
+/// Derives a subkey from the node's state key. Each `label` and list of `fields` gives a different key. Examples are
+/// the segment keys of encrypted storage, and K_name.
 #[must_use]
 pub fn sub_key(state_key: &Secret<32>, label: &str, fields: &[&[u8]]) -> Secret<32> {
     let info: Vec<&[u8]> = std::iter::once(label.as_bytes())
@@ -125,7 +126,7 @@ pub fn sub_key(state_key: &Secret<32>, label: &str, fields: &[&[u8]]) -> Secret<
     Prk::extract(STATE_LABEL, &[state_key.expose()]).expand_enc(&info)
 }
 
-/// The wrapped key does not unwrap: another key wrapped it, or it is damaged.
+/// The key cannot be unwrapped, because another key wrapped it or it is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the wrapped key does not unwrap under this key")]
 pub struct UnwrapError;
@@ -225,10 +226,10 @@ mod tests {
     #[test]
     fn a_wrapped_key_with_any_changed_byte_or_under_another_key_is_refused() {
         let wrapped = wrap(&key(1), &key(2)).unwrap();
-        for place in 0..wrapped.len() {
+        for position in 0..wrapped.len() {
             let mut changed = wrapped;
-            changed[place] ^= 1;
-            assert_eq!(unwrap(&key(1), &changed).unwrap_err(), UnwrapError, "byte {place}");
+            changed[position] ^= 1;
+            assert_eq!(unwrap(&key(1), &changed).unwrap_err(), UnwrapError, "byte {position}");
         }
         assert_eq!(unwrap(&key(3), &wrapped).unwrap_err(), UnwrapError);
     }

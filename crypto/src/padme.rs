@@ -25,14 +25,15 @@ pub struct ValueTooLong {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadPadding {
     /// The size does not match the length prefix.
-    #[error("the padded value has another size than its length asks for")]
+    #[error("the padded value has a size that does not match its length prefix")]
     Size,
     /// A byte after the value is not zero.
     #[error("the padding holds bytes other than zero")]
     NotZero,
 }
 
-/// Returns the padded size of a body of `len` bytes (the value and [`LENGTH_BYTES`]).
+/// Returns the size to which `len` bytes are padded. `len` includes the value and its length prefix of
+/// [`LENGTH_BYTES`].
 #[must_use]
 pub const fn padded_len(len: usize) -> usize {
     let size = if len < PADDED_BYTES_MIN { PADDED_BYTES_MIN } else { len };
@@ -82,7 +83,7 @@ pub fn unpad(padded: &[u8]) -> Result<SecretBytes, BadPadding> {
     if padded_len(LENGTH_BYTES + length) != padded.len() {
         return Err(BadPadding::Size);
     }
-    if zeros.iter().fold(0, |all, byte| all | byte) != 0 {
+    if zeros.iter().fold(0, |set_bits, byte| set_bits | byte) != 0 {
         return Err(BadPadding::NotZero);
     }
     Ok(SecretBytes::copy_from(value))
@@ -142,10 +143,10 @@ mod tests {
     #[test]
     fn a_byte_other_than_zero_after_the_value_is_refused() {
         let body = pad(b"abc", 8).unwrap().into_vec();
-        for place in 7..body.len() {
+        for position in 7..body.len() {
             let mut changed = body.clone();
-            changed[place] = 1;
-            assert_eq!(unpad(&changed).unwrap_err(), BadPadding::NotZero, "at {place}");
+            changed[position] = 1;
+            assert_eq!(unpad(&changed).unwrap_err(), BadPadding::NotZero, "at {position}");
         }
     }
 

@@ -40,12 +40,12 @@ const _: () = assert!(SEALING_PUBLIC_KEY_BYTES == 1216 && SEALING_CIPHERTEXT_BYT
 #[error("the sealing key is not an X-Wing public key of {SEALING_PUBLIC_KEY_BYTES} bytes")]
 pub struct BadSealingKey;
 
-/// A node's public sealing key.
+/// A node's X-Wing public key, to which dealers encrypt that node's fragments.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SealingPublicKey(Box<EncapsulationKey>);
 
 impl SealingPublicKey {
-    /// Parses the 1,216 bytes from a roster.
+    /// Parses a public key from the 1,216 bytes that a roster stores.
     ///
     /// # Errors
     /// [`BadSealingKey`].
@@ -76,7 +76,8 @@ impl fmt::Debug for SealingPublicKey {
     }
 }
 
-/// A node's sealing key of one epoch. It is stored as its 32-byte seed, wrapped by the token.
+/// A node's X-Wing key pair for one epoch, with which it decrypts its fragments. It is stored as its 32-byte seed,
+/// wrapped by the HSM token.
 pub struct SealingKeyPair {
     key: Box<DecapsulationKey>,
 }
@@ -96,8 +97,9 @@ impl SealingKeyPair {
         SealingPublicKey(Box::new(self.key.encapsulation_key().clone()))
     }
 
-    /// Returns the shared secret of a session with this node. This never fails: for a ciphertext that was made for
-    /// another key it returns a secret that nobody else has (FIPS 203, 6.3), and the fragment's tag then fails.
+    /// Recovers the secret that the dealer of a session shares with this node. This never fails: for a ciphertext that
+    /// was made for another key, it returns a secret that nobody else has (FIPS 203, 6.3), and the fragment then fails
+    /// authentication.
     #[must_use]
     pub fn decapsulate(&self, ciphertext: &SealingCiphertext) -> Secret<32> {
         let mut shared = self.key.decapsulate(ciphertext.into());
@@ -113,16 +115,16 @@ impl fmt::Debug for SealingKeyPair {
     }
 }
 
-/// The scope of a sealing session: who deals to which nodes.
+/// The cluster, dealer and roster to which a sealing session is bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionScope {
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: Id,
-    /// The principal that deals.
+    /// The id of the principal that creates the dealings.
     pub dealer: Id,
     /// The epoch whose nodes receive fragments.
     pub epoch: u64,
-    /// The hash of that epoch's roster.
+    /// The hash of the roster of `epoch`.
     pub roster_hash: Hash,
 }
 
@@ -150,7 +152,7 @@ pub fn fragment_key(shared: &Secret<32>, session: &Hash, dd: &Hash, index: u16) 
 /// The session cannot be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum SessionError {
-    /// Node indices must ascend and start at 1 or above.
+    /// A node index is zero, repeated or out of order. Indices must ascend and start at 1 or above.
     #[error("node index {index} is zero, repeated or out of order")]
     IndexOrder {
         /// The invalid index.
@@ -158,18 +160,20 @@ pub enum SessionError {
     },
 }
 
-/// The dealer's side of a session. The dealer keeps the shared secrets only here, in memory.
+/// The dealer's side of a sealing session, with one shared secret for each node. The dealer keeps these secrets only
+/// here, in memory.
 #[derive(Debug)]
 pub struct SealingSession {
     scope: SessionScope,
     id: Hash,
     indices: Vec<u16>,
     ciphertexts: Vec<SealingCiphertext>,
-    shared: Vec<Secret<32>>,
+    shared_secrets: Vec<Secret<32>>,
 }
 
 impl SealingSession {
-    /// Encapsulates to each of `nodes`: pairs of index and sealing key, in ascending order of index.
+    /// Creates a session by encapsulating a new shared secret to each of `nodes`, which are pairs of index and sealing
+    /// key in ascending order of index.
     ///
     /// # Errors
     /// [`SessionError`].
@@ -179,12 +183,12 @@ impl SealingSession {
         scope: SessionScope,
         nodes: &[(u16, &SealingPublicKey)],
     ) -> Result<Self, SessionError> {
-        let mut last = 0;
+        let mut previous_index = 0;
         for &(index, _) in nodes {
-            if index <= last {
+            if index <= previous_index {
                 return Err(SessionError::IndexOrder { index });
             }
-            last = index;
+            previous_index = index;
         }
         let seed = hedge.session_seed(rng, &scope);
         let (ciphertexts, shared): (Vec<_>, Vec<_>) = nodes
@@ -196,7 +200,7 @@ impl SealingSession {
             indices: nodes.iter().map(|(index, _)| *index).collect(),
             scope,
             ciphertexts,
-            shared,
+            shared_secrets: shared,
         })
     }
 
@@ -224,8 +228,8 @@ impl SealingSession {
         &self.ciphertexts
     }
 
-    pub(crate) fn shared(&self) -> &[Secret<32>] {
-        &self.shared
+    pub(crate) fn shared_secrets(&self) -> &[Secret<32>] {
+        &self.shared_secrets
     }
 }
 
@@ -275,15 +279,15 @@ mod tests {
     }
 
     fn session(scope: SessionScope) -> SealingSession {
-        let one = pair(1).public_key();
-        let two = pair(2).public_key();
-        let three = pair(3).public_key();
+        let first_key = pair(1).public_key();
+        let second_key = pair(2).public_key();
+        let third_key = pair(3).public_key();
         let hedge = Hedge::new(Secret::fill(|b| b.fill(1)));
         SealingSession::create(
             &mut ChaCha20Rng::seed_from_u64(1),
             &hedge,
             scope,
-            &[(1, &one), (2, &two), (7, &three)],
+            &[(1, &first_key), (2, &second_key), (7, &third_key)],
         )
         .unwrap()
     }
@@ -291,18 +295,18 @@ mod tests {
     #[test]
     fn every_node_shares_its_own_secret_with_the_dealer() {
         let session = session(scope());
-        for (place, byte) in [(0, 1), (1, 2), (2, 3)] {
+        for (position, byte) in [(0, 1), (1, 2), (2, 3)] {
             assert!(
                 pair(byte)
-                    .decapsulate(&session.ciphertexts()[place])
-                    .ct_eq(&session.shared()[place])
+                    .decapsulate(&session.ciphertexts()[position])
+                    .ct_eq(&session.shared_secrets()[position])
             );
         }
-        assert!(!session.shared()[0].ct_eq(&session.shared()[1]));
+        assert!(!session.shared_secrets()[0].ct_eq(&session.shared_secrets()[1]));
         assert!(
             !pair(2)
                 .decapsulate(&session.ciphertexts()[0])
-                .ct_eq(&session.shared()[0])
+                .ct_eq(&session.shared_secrets()[0])
         );
     }
 
@@ -373,12 +377,12 @@ mod tests {
 
     #[test]
     fn every_input_of_a_fragment_key_changes_it() {
-        let one = Secret::fill(|b| b.fill(1));
-        let two = Secret::fill(|b| b.fill(2));
-        let key = fragment_key(&one, &[1; 32], &[2; 32], 1);
-        assert!(!key.ct_eq(&fragment_key(&two, &[1; 32], &[2; 32], 1)));
-        assert!(!key.ct_eq(&fragment_key(&one, &[9; 32], &[2; 32], 1)));
-        assert!(!key.ct_eq(&fragment_key(&one, &[1; 32], &[9; 32], 1)));
-        assert!(!key.ct_eq(&fragment_key(&one, &[1; 32], &[2; 32], 2)));
+        let shared_secret = Secret::fill(|b| b.fill(1));
+        let other_secret = Secret::fill(|b| b.fill(2));
+        let key = fragment_key(&shared_secret, &[1; 32], &[2; 32], 1);
+        assert!(!key.ct_eq(&fragment_key(&other_secret, &[1; 32], &[2; 32], 1)));
+        assert!(!key.ct_eq(&fragment_key(&shared_secret, &[9; 32], &[2; 32], 1)));
+        assert!(!key.ct_eq(&fragment_key(&shared_secret, &[1; 32], &[9; 32], 1)));
+        assert!(!key.ct_eq(&fragment_key(&shared_secret, &[1; 32], &[2; 32], 2)));
     }
 }

@@ -267,9 +267,9 @@ mod tests {
 
     #[test]
     fn one_changed_bit_makes_secrets_differ() {
-        let one = Secret::<4>::fill(|b| b.copy_from_slice(&[1, 2, 3, 4]));
+        let secret = Secret::<4>::fill(|b| b.copy_from_slice(&[1, 2, 3, 4]));
         let other = Secret::<4>::fill(|b| b.copy_from_slice(&[1, 2, 3, 5]));
-        assert!(one.ct_eq(&one) && !one.ct_eq(&other));
+        assert!(secret.ct_eq(&secret) && !secret.ct_eq(&other));
         assert!(!SecretBytes::copy_from(b"ab").ct_eq(&SecretBytes::copy_from(b"abc")));
     }
 }

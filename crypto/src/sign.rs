@@ -29,7 +29,7 @@ pub type Ed25519Signature = [u8; 64];
 #[error("the signature is not valid")]
 pub struct BadSignature;
 
-/// The signer (a library or a token) could not sign.
+/// The signer, which is a library or an HSM token, failed to create a signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the signing key could not sign")]
 pub struct SignError;
@@ -43,7 +43,7 @@ pub enum BadKey {
     /// The coordinates are not those of a point of the curve.
     #[error("the key is not a point of its curve")]
     NotOnCurve,
-    /// A point of small order, under which one signature is valid for many messages.
+    /// The key is a point of small order, under which one signature is valid for many messages.
     #[error("the key is a point of small order")]
     SmallOrder,
     /// The private key is not PKCS#8 of this algorithm.
@@ -84,7 +84,8 @@ pub fn is_low_s(signature: &P256Signature) -> bool {
     s <= HALF_ORDER.as_slice()
 }
 
-/// Makes s low, for signers that may return a high s (tokens, aws-lc).
+/// Converts an ECDSA signature to its form with a low s. This is for signers that may return a high s, such as HSM
+/// tokens and aws-lc.
 ///
 /// # Errors
 /// [`BadSignature`] if r or s is zero or not below the order.
@@ -137,7 +138,8 @@ impl VerifyingKey {
         sec1
     }
 
-    /// Returns SHA-256 of the SubjectPublicKeyInfo; for a client's certificate this is the "client key".
+    /// Returns the SHA-256 hash of the SubjectPublicKeyInfo. For the key in a client's certificate, this hash is called
+    /// the "client key".
     #[must_use]
     pub fn fingerprint(&self) -> Hash {
         sha256(&self.spki)
@@ -262,7 +264,7 @@ impl SigningKey {
         signature.normalize_s().to_bytes().into()
     }
 
-    /// Returns the private scalar, to open numbers that were sealed to this key (`unseal`).
+    /// Returns the private scalar, with which the `unseal` module decrypts the shares that were encrypted to this key.
     pub(crate) fn private_scalar(&self) -> zeroize::Zeroizing<p256::Scalar> {
         zeroize::Zeroizing::new(*self.key.as_nonzero_scalar().as_ref())
     }
@@ -313,7 +315,7 @@ pub struct Ed25519VerifyingKey {
 }
 
 impl Ed25519VerifyingKey {
-    /// Parses the 32 bytes of RFC 8032.
+    /// Parses a public key from its 32-byte encoding (RFC 8032).
     ///
     /// # Errors
     /// [`BadKey::NotOnCurve`], [`BadKey::NotCanonical`] or [`BadKey::SmallOrder`].
@@ -337,7 +339,7 @@ impl Ed25519VerifyingKey {
         Self::from_bytes(key.try_into().map_err(|_| BadKey::NotCanonical)?)
     }
 
-    /// Returns the 32 bytes of RFC 8032.
+    /// Returns the key's 32-byte encoding (RFC 8032).
     #[must_use]
     pub fn as_bytes(&self) -> &[u8; 32] {
         self.key.as_bytes()
@@ -435,10 +437,14 @@ mod tests {
     #[test]
     fn every_changed_byte_of_the_spki_prefix_is_refused() {
         let spki = *key(1).verifying_key().spki();
-        for place in 0..=P256_SPKI_PREFIX.len() {
+        for position in 0..=P256_SPKI_PREFIX.len() {
             let mut changed = spki;
-            changed[place] ^= 1;
-            assert_eq!(VerifyingKey::parse(&changed), Err(BadKey::NotCanonical), "byte {place}");
+            changed[position] ^= 1;
+            assert_eq!(
+                VerifyingKey::parse(&changed),
+                Err(BadKey::NotCanonical),
+                "byte {position}"
+            );
         }
     }
 

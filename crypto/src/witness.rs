@@ -1,5 +1,6 @@
-//! How a witness judges a new tree head of a log against the one that it remembers (C2SP tlog-witness,
-//! "add-checkpoint"): it follows a log forward only. The code is pure; nodes, the replicated log and auditors share it.
+//! How a witness checks a log's new tree head against the last one that it stored (C2SP tlog-witness,
+//! "add-checkpoint"). A witness accepts only heads that extend the stored one. The code does no IO, and nodes, the
+//! replicated log and auditors share it.
 
 use crate::{Hash, merkle::verify_consistency};
 
@@ -12,32 +13,32 @@ pub struct TreeHead {
     pub root: Hash,
 }
 
-/// How an offered tree head relates to the remembered one.
+/// The result of comparing a log's new tree head with the one that the witness has stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judged {
-    /// The offered tree extends the remembered tree.
+    /// The new tree extends the stored tree, or no head was stored yet.
     Extends,
-    /// The offered head is the remembered head.
+    /// The new head equals the stored head.
     Same,
-    /// The offered tree is smaller: the head is old, or the log was truncated.
+    /// The new tree is smaller than the stored one: the head is old, or the log was truncated.
     Behind,
-    /// The proof does not start at the remembered head: the log must send one that does.
+    /// The consistency proof does not start at the stored head. The log must send a proof that does.
     OtherStart,
-    /// The proof does not show that the offered tree extends the remembered one.
+    /// The consistency proof does not show that the new tree extends the stored one.
     Unproved,
-    /// The log gives another root for the remembered size. If it signed both, this is evidence.
+    /// The log reports a different root for the stored size. If it signed both roots, they are evidence of a fork.
     Forked,
 }
 
-/// Compares `offered` with the remembered head `known`. `start` is the tree head at which `proof` begins, as the log
-/// states it.
+/// Checks whether a log's new tree head `offered` extends the stored head `known`. `start` is the head at which the log
+/// says that the consistency proof `proof` begins.
 #[must_use]
 pub fn judge(known: Option<TreeHead>, start: Option<TreeHead>, offered: TreeHead, proof: &[Hash]) -> Judged {
     let Some(known) = known else {
         return Judged::Extends;
     };
-    let forked = |claimed: TreeHead| claimed.size == known.size && claimed.root != known.root;
-    if forked(offered) || start.is_some_and(forked) {
+    let is_fork = |head: TreeHead| head.size == known.size && head.root != known.root;
+    if is_fork(offered) || start.is_some_and(is_fork) {
         return Judged::Forked;
     }
     if offered == known {
@@ -64,19 +65,19 @@ mod tests {
     use super::*;
     use crate::merkle::{Frontier, Tree, consistency_proof, leaf_hash};
 
-    /// Returns a log of `size` leaves; leaves from index `other` on differ from the honest log.
-    fn tree(size: u8, other: u8) -> Tree {
+    /// Returns a log of `size` leaves. The leaves from index `fork_at` on differ from those of the honest log.
+    fn tree(size: u8, fork_at: u8) -> Tree {
         let mut tree = Tree::new();
         for leaf in 0..size {
-            tree.append(leaf_hash(&[leaf, u8::from(leaf >= other)]));
+            tree.append(leaf_hash(&[leaf, u8::from(leaf >= fork_at)]));
         }
         tree
     }
 
-    fn head(size: u8, other: u8) -> TreeHead {
+    fn head(size: u8, fork_at: u8) -> TreeHead {
         let mut frontier = Frontier::new();
         for leaf in 0..size {
-            frontier.append(leaf_hash(&[leaf, u8::from(leaf >= other)]), |_, _, _| {});
+            frontier.append(leaf_hash(&[leaf, u8::from(leaf >= fork_at)]), |_, _, _| {});
         }
         TreeHead {
             size: size.into(),
@@ -86,8 +87,8 @@ mod tests {
 
     const HONEST: u8 = u8::MAX;
 
-    fn proof(old: u8, new: u8, other: u8) -> Vec<Hash> {
-        consistency_proof(&tree(new, other), old.into(), new.into()).unwrap()
+    fn proof(old: u8, new: u8, fork_at: u8) -> Vec<Hash> {
+        consistency_proof(&tree(new, fork_at), old.into(), new.into()).unwrap()
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! A fragment is valid only at the place for which it was dealt. The tests change every field of both contexts, the
-//! session and the node.
+//! Tests that a fragment is valid only in the context for which it was dealt. The tests change every field of the value
+//! context and the sharing context, the session, and the node.
 
-use crate::common::{self, Bound, World, copy, dealing, hedge, pairs, rng, scope, session, sharing, write};
+use crate::common::{self, Binding, Fixture, copy, dealing, hedge, key_pairs, rng, scope, session, sharing, write};
 use std::collections::HashSet;
 use symbolon_crypto::{
     Hash,
@@ -14,53 +14,53 @@ use symbolon_crypto::{
     secret::Secret,
 };
 
-fn world() -> World {
-    World::new(&[1, 2, 3], b"value")
+fn fixture() -> Fixture {
+    Fixture::new(&[1, 2, 3], b"value")
 }
 
-/// Moves a dealing to another place, and checks that the sealed fragments do not open there and that opened fragments
-/// do not match their commitments there.
-fn assert_refused_when_moved(change: impl Fn(&mut Bound)) {
-    let world = world();
-    let mut elsewhere = world.bound.clone();
-    change(&mut elsewhere);
-    assert_ne!(elsewhere, world.bound, "the change must be one");
+/// Moves a dealing to the context that `change` produces. Checks that the sealed fragments do not open there, and that
+/// opened fragments do not match their commitments there.
+fn assert_refused_when_moved(change: impl Fn(&mut Binding)) {
+    let fixture = fixture();
+    let mut other_context = fixture.bound.clone();
+    change(&mut other_context);
+    assert_ne!(other_context, fixture.bound, "the change must be one");
 
     for place in 0..3 {
-        let opened = world.open_as(place, &elsewhere, &scope(&world.bound));
+        let opened = fixture.open_as(place, &other_context, &scope(&fixture.bound));
         assert!(
             matches!(opened, Err(OpenFragmentError::Tag(_))),
             "the session of the old place"
         );
-        let opened = world.open_as(place, &elsewhere, &scope(&elsewhere));
+        let opened = fixture.open_as(place, &other_context, &scope(&other_context));
         assert!(
             matches!(opened, Err(OpenFragmentError::Tag(_))),
             "a session said to be of the new place"
         );
     }
 
-    let sharing = sharing(&elsewhere);
-    let moved = dealing(&elsewhere, &sharing, &world.dealt);
-    assert_ne!(moved.dd(), &world.dealt.dd);
-    assert_ne!(moved.record_hash(), &world.dealt.record_hash);
-    for (place, &index) in elsewhere.indices.iter().enumerate() {
-        let refused = moved.verify_fragment(index, &world.fragment(place));
-        assert_eq!(refused, Err(WrongFragment::Commitment { index }));
+    let sharing = sharing(&other_context);
+    let moved = dealing(&other_context, &sharing, &fixture.dealt);
+    assert_ne!(moved.dd(), &fixture.dealt.dd);
+    assert_ne!(moved.record_hash(), &fixture.dealt.record_hash);
+    for (place, &index) in other_context.indices.iter().enumerate() {
+        let result = moved.verify_fragment(index, &fixture.fragment(place));
+        assert_eq!(result, Err(WrongFragment::Commitment { index }));
     }
 }
 
-/// As [`assert_refused_when_moved`], and checks that t fragments do not match the key commitment there, as it depends
-/// on the value's context.
-fn assert_key_refused_when_moved(change: impl Fn(&mut Bound)) {
+/// Runs [`assert_refused_when_moved`], and also checks that t fragments do not match the key commitment in the other
+/// context, because the commitment depends on the value's context.
+fn assert_key_refused_when_moved(change: impl Fn(&mut Binding)) {
     assert_refused_when_moved(&change);
-    let world = world();
-    let mut elsewhere = world.bound.clone();
-    change(&mut elsewhere);
-    let sharing = sharing(&elsewhere);
-    let moved = dealing(&elsewhere, &sharing, &world.dealt);
+    let fixture = fixture();
+    let mut other_context = fixture.bound.clone();
+    change(&mut other_context);
+    let sharing = sharing(&other_context);
+    let moved = dealing(&other_context, &sharing, &fixture.dealt);
     let unlocked = moved.unlock(
         &LagrangeTable::new(&sharing),
-        &[(1, &world.fragment(0)), (2, &world.fragment(1))],
+        &[(1, &fixture.fragment(0)), (2, &fixture.fragment(1))],
     );
     assert_eq!(
         unlocked.unwrap_err(),
@@ -116,63 +116,63 @@ fn a_fragment_moved_to_another_dealer_is_refused() {
 #[test]
 fn a_fragment_moved_to_another_number_of_nodes_and_threshold_is_refused() {
     use symbolon_crypto::context::{Origin, SharingContext};
-    let world = world();
+    let fixture = fixture();
     let sctx = |n, t| {
         SharingContext {
-            vctx: &world.dealt.vctx,
-            epoch: world.bound.epoch,
-            roster_hash: &world.bound.roster_hash,
+            vctx: &fixture.dealt.vctx,
+            epoch: fixture.bound.epoch,
+            roster_hash: &fixture.bound.roster_hash,
             n,
             t,
-            origin: Origin::Dealer(&world.bound.dealer),
+            origin: Origin::Dealer(&fixture.bound.dealer),
         }
         .hash()
     };
-    assert_eq!(sctx(3, 2), world.dealt.sctx);
-    assert_ne!(sctx(5, 2), world.dealt.sctx);
-    assert_ne!(sctx(3, 3), world.dealt.sctx);
+    assert_eq!(sctx(3, 2), fixture.dealt.sctx);
+    assert_ne!(sctx(5, 2), fixture.dealt.sctx);
+    assert_ne!(sctx(3, 3), fixture.dealt.sctx);
 }
 
 #[test]
 fn a_fragment_moved_to_another_node_is_refused() {
-    let mut world = world();
-    world.dealt.sealed.swap(0, 1);
+    let mut fixture = fixture();
+    fixture.dealt.sealed.swap(0, 1);
     for place in 0..2 {
-        let opened = world.open_as(place, &world.bound, &scope(&world.bound));
+        let opened = fixture.open_as(place, &fixture.bound, &scope(&fixture.bound));
         assert!(matches!(opened, Err(OpenFragmentError::Tag(_))));
     }
-    world.dealt.sealed.swap(0, 1);
-    let sharing = sharing(&world.bound);
-    let dealing = dealing(&world.bound, &sharing, &world.dealt);
-    let refused = dealing.verify_fragment(2, &world.fragment(0));
+    fixture.dealt.sealed.swap(0, 1);
+    let sharing = sharing(&fixture.bound);
+    let dealing = dealing(&fixture.bound, &sharing, &fixture.dealt);
+    let result = dealing.verify_fragment(2, &fixture.fragment(0));
     assert_eq!(
-        refused,
+        result,
         Err(WrongFragment::Commitment { index: 2 }),
         "opened by node 1, shown as node 2's"
     );
     assert_eq!(
-        dealing.verify_fragment(4, &world.fragment(0)),
+        dealing.verify_fragment(4, &fixture.fragment(0)),
         Err(WrongFragment::UnknownNode { index: 4 })
     );
 }
 
 #[test]
 fn a_fragment_at_rest_moved_to_another_secret_version_or_epoch_is_refused() {
-    let world = world();
+    let fixture = fixture();
     let epoch_key = Secret::fill(|b| b.fill(8));
-    let Dealt { sctx, dd, .. } = &world.dealt;
-    let sealed = seal_own_fragment(&Portable, &epoch_key, sctx, dd, &world.fragment(0)).unwrap();
+    let Dealt { sctx, dd, .. } = &fixture.dealt;
+    let sealed = seal_own_fragment(&Portable, &epoch_key, sctx, dd, &fixture.fragment(0)).unwrap();
     assert!(open_own_fragment(&Portable, &epoch_key, sctx, dd, &sealed).is_ok());
-    let changes: [fn(&mut Bound); 3] = [
+    let changes: [fn(&mut Binding); 3] = [
         |bound| bound.secret = [9; 16],
         |bound| bound.version += 1,
         |bound| bound.epoch += 1,
     ];
     for change in changes {
-        let mut elsewhere = world.bound.clone();
-        change(&mut elsewhere);
-        let sharing = sharing(&elsewhere);
-        let moved = dealing(&elsewhere, &sharing, &world.dealt);
+        let mut other_context = fixture.bound.clone();
+        change(&mut other_context);
+        let sharing = sharing(&other_context);
+        let moved = dealing(&other_context, &sharing, &fixture.dealt);
         let opened = open_own_fragment(&Portable, &epoch_key, moved.sctx(), moved.dd(), &sealed);
         assert!(matches!(opened, Err(OpenFragmentError::Tag(_))));
     }
@@ -180,36 +180,36 @@ fn a_fragment_at_rest_moved_to_another_secret_version_or_epoch_is_refused() {
 
 #[test]
 fn a_value_under_another_header_is_refused() {
-    let mut world = world();
-    let fragments: Vec<_> = (0..2).map(|place| world.fragment(place)).collect();
-    world.dealt.header = symbolon_crypto::context::header("text/html");
-    let sharing = sharing(&world.bound);
-    let moved = dealing(&world.bound, &sharing, &world.dealt);
+    let mut fixture = fixture();
+    let fragments: Vec<_> = (0..2).map(|place| fixture.fragment(place)).collect();
+    fixture.dealt.header = symbolon_crypto::context::header("text/html");
+    let sharing = sharing(&fixture.bound);
+    let moved = dealing(&fixture.bound, &sharing, &fixture.dealt);
     let table = LagrangeTable::new(&sharing);
     let key = moved.unlock(&table, &[(1, &fragments[0]), (2, &fragments[1])]).unwrap();
     assert!(matches!(key.open(&Portable), Err(OpenValueError::Tag(_))));
     assert_ne!(
         moved.dd(),
-        &world.dealt.dd,
+        &fixture.dealt.dd,
         "and no node would release it: the dealing digest differs"
     );
 }
 
 #[test]
 fn a_session_of_another_dealer_cluster_epoch_roster_or_of_other_nodes_is_refused() {
-    let world = world();
-    let deal_under = |change: fn(&mut Bound)| {
-        let mut other = world.bound.clone();
+    let fixture = fixture();
+    let deal_under = |change: fn(&mut Binding)| {
+        let mut other = fixture.bound.clone();
         change(&mut other);
-        let session = session(&other, &world.pairs, 1);
-        let write = write(&world.bound, "text/plain");
+        let session = session(&other, &fixture.key_pairs, 1);
+        let write = write(&fixture.bound, "text/plain");
         deal(
             &Portable,
             &mut rng(2),
             &hedge(),
             &write,
             b"value",
-            &sharing(&world.bound),
+            &sharing(&fixture.bound),
             &session,
         )
         .map(|_| ())
@@ -235,49 +235,54 @@ fn a_session_of_another_dealer_cluster_epoch_roster_or_of_other_nodes_is_refused
 
 #[test]
 fn a_session_with_a_false_scope_opens_nothing() {
-    let world = world();
-    let of = |change: fn(&mut SessionScope)| {
-        let mut scope = scope(&world.bound);
+    let fixture = fixture();
+    let open_with_scope = |change: fn(&mut SessionScope)| {
+        let mut scope = scope(&fixture.bound);
         change(&mut scope);
-        world.open_as(0, &world.bound, &scope).map(|_| ())
+        fixture.open_as(0, &fixture.bound, &scope).map(|_| ())
     };
-    assert!(of(|_| {}).is_ok());
+    assert!(open_with_scope(|_| {}).is_ok());
     assert!(matches!(
-        of(|scope| scope.dealer = [9; 16]),
+        open_with_scope(|scope| scope.dealer = [9; 16]),
         Err(OpenFragmentError::Tag(_))
     ));
     assert!(matches!(
-        of(|scope| scope.cluster = [9; 16]),
+        open_with_scope(|scope| scope.cluster = [9; 16]),
         Err(OpenFragmentError::Tag(_))
     ));
-    assert!(matches!(of(|scope| scope.epoch += 1), Err(OpenFragmentError::Tag(_))));
     assert!(matches!(
-        of(|scope| scope.roster_hash = [9; 32]),
+        open_with_scope(|scope| scope.epoch += 1),
+        Err(OpenFragmentError::Tag(_))
+    ));
+    assert!(matches!(
+        open_with_scope(|scope| scope.roster_hash = [9; 32]),
         Err(OpenFragmentError::Tag(_))
     ));
 }
 
-/// The fragment keys, the data key and the opened fragments of a dealing.
-fn keys(bound: &Bound, dealt: &Dealt) -> (Vec<[u8; 32]>, [u8; 32], Vec<[u8; 64]>) {
-    let world = World {
-        bound: Bound {
+/// Returns the fragment keys, the data key and the opened fragments of a dealing.
+fn keys(bound: &Binding, dealt: &Dealt) -> (Vec<[u8; 32]>, [u8; 32], Vec<[u8; 64]>) {
+    let fixture = Fixture {
+        bound: Binding {
             write_nonce: dealt.write_nonce,
             ..bound.clone()
         },
-        pairs: pairs(3),
-        session: session(bound, &pairs(3), 1),
+        key_pairs: key_pairs(3),
+        session: session(bound, &key_pairs(3), 1),
         dealt: dealt.clone(),
     };
-    let fragment_keys = world
+    let fragment_keys = fixture
         .session
         .ciphertexts()
         .iter()
-        .zip(&world.pairs)
+        .zip(&fixture.key_pairs)
         .zip(1..)
-        .map(|((ct, pair), index)| *fragment_key(&pair.decapsulate(ct), world.session.id(), &dealt.dd, index).expose());
-    let fragments: Vec<_> = (0..3).map(|place| world.fragment(place)).collect();
-    let sharing = sharing(&world.bound);
-    let dealing = dealing(&world.bound, &sharing, dealt);
+        .map(|((ct, pair), index)| {
+            *fragment_key(&pair.decapsulate(ct), fixture.session.id(), &dealt.dd, index).expose()
+        });
+    let fragments: Vec<_> = (0..3).map(|place| fixture.fragment(place)).collect();
+    let sharing = sharing(&fixture.bound);
+    let dealing = dealing(&fixture.bound, &sharing, dealt);
     let table = LagrangeTable::new(&sharing);
     let data_key: DataKey<'_, '_> = dealing
         .unlock(&table, &[(1, &fragments[0]), (3, &fragments[2])])
@@ -294,8 +299,8 @@ fn keys(bound: &Bound, dealt: &Dealt) -> (Vec<[u8; 32]>, [u8; 32], Vec<[u8; 64]>
 #[test]
 fn a_retry_with_changed_bytes_never_reuses_a_key() {
     let base = common::bound(&[1, 2, 3]);
-    let deal_as = |bound: &Bound, value: &[u8], content_type: &str| {
-        let session = session(bound, &pairs(3), 1);
+    let deal_as = |bound: &Binding, value: &[u8], content_type: &str| {
+        let session = session(bound, &key_pairs(3), 1);
         let write = write(bound, content_type);
         deal(
             &Portable,
@@ -316,7 +321,7 @@ fn a_retry_with_changed_bytes_never_reuses_a_key() {
     );
 
     let (first_fragment_keys, first_data_key, first_fragments) = keys(&base, &first);
-    let changed = |change: fn(&mut Bound)| {
+    let changed = |change: fn(&mut Binding)| {
         let mut bound = base.clone();
         change(&mut bound);
         bound
@@ -340,16 +345,16 @@ fn a_retry_with_changed_bytes_never_reuses_a_key() {
     for (name, bound, value, content_type) in retries {
         let retry = deal_as(&bound, value, content_type);
         let (fragment_keys, data_key, fragments) = keys(&bound, &retry);
-        for (one, other) in first_fragment_keys.iter().zip(&fragment_keys) {
-            assert_ne!(one, other, "fragment key after another {name}");
+        for (original, retried) in first_fragment_keys.iter().zip(&fragment_keys) {
+            assert_ne!(original, retried, "fragment key after another {name}");
         }
-        for (one, other) in first_fragments.iter().zip(&fragments) {
+        for (original, retried) in first_fragments.iter().zip(&fragments) {
             assert_ne!(
-                one[..32],
-                other[..32],
+                original[..32],
+                retried[..32],
                 "the same polynomial would be masked twice after another {name}"
             );
-            assert_ne!(one[32..], other[32..], "γ after another {name}");
+            assert_ne!(original[32..], retried[32..], "γ after another {name}");
         }
         if data_key == first_data_key {
             assert_eq!(
@@ -363,7 +368,7 @@ fn a_retry_with_changed_bytes_never_reuses_a_key() {
 #[test]
 fn two_writes_of_one_process_share_nothing_though_the_generator_repeats() {
     let bound = common::bound(&[1, 2, 3]);
-    let session = session(&bound, &pairs(3), 1);
+    let session = session(&bound, &key_pairs(3), 1);
     let hedge = hedge();
     let write = write(&bound, "text/plain");
     let dealt: Vec<Dealt> = (0..4)
@@ -380,7 +385,7 @@ fn two_writes_of_one_process_share_nothing_though_the_generator_repeats() {
             .unwrap()
         })
         .collect();
-    let distinct = |of: fn(&Dealt) -> Hash| dealt.iter().map(of).collect::<HashSet<_>>().len();
+    let distinct = |field: fn(&Dealt) -> Hash| dealt.iter().map(field).collect::<HashSet<_>>().len();
     assert_eq!(distinct(|dealt| dealt.write_nonce), 4);
     assert_eq!(distinct(|dealt| dealt.key_commitment), 4);
     assert_eq!(distinct(|dealt| dealt.dd), 4);
@@ -389,10 +394,10 @@ fn two_writes_of_one_process_share_nothing_though_the_generator_repeats() {
 #[test]
 fn fragments_of_two_dealings_of_one_value_do_not_mix() {
     let bound = common::bound(&[1, 2, 3]);
-    let session = session(&bound, &pairs(3), 1);
+    let session = session(&bound, &key_pairs(3), 1);
     let hedge = hedge();
     let write = write(&bound, "text/plain");
-    let worlds: Vec<World> = (0..2)
+    let fixtures: Vec<Fixture> = (0..2)
         .map(|_| {
             let dealt = deal(
                 &Portable,
@@ -404,23 +409,23 @@ fn fragments_of_two_dealings_of_one_value_do_not_mix() {
                 &session,
             )
             .unwrap();
-            let bound = Bound {
+            let bound = Binding {
                 write_nonce: dealt.write_nonce,
                 ..bound.clone()
             };
-            World {
+            Fixture {
                 bound: bound.clone(),
-                pairs: pairs(3),
-                session: common::session(&bound, &pairs(3), 1),
+                key_pairs: key_pairs(3),
+                session: common::session(&bound, &key_pairs(3), 1),
                 dealt,
             }
         })
         .collect();
-    let sharing = sharing(&worlds[0].bound);
-    let first = dealing(&worlds[0].bound, &sharing, &worlds[0].dealt);
-    let own = worlds[0].fragment(0);
-    let foreign = copy(&worlds[1].fragment(1));
-    let mixed = [(1, &own), (2, &foreign)];
+    let sharing = sharing(&fixtures[0].bound);
+    let first = dealing(&fixtures[0].bound, &sharing, &fixtures[0].dealt);
+    let own_fragment = fixtures[0].fragment(0);
+    let foreign = copy(&fixtures[1].fragment(1));
+    let mixed = [(1, &own_fragment), (2, &foreign)];
     let table = LagrangeTable::new(&sharing);
     let unlocked = first.unlock(&table, &mixed);
     assert_eq!(

@@ -18,13 +18,13 @@ fn aead_agrees_with_the_portable_one(provider: &dyn Provider) {
     for length in [0, 1, 15, 16, 17, 64, 1000, 67_584] {
         let plain: Vec<u8> = (0..length).map(|i: u32| i as u8).collect();
         for aad in [&b""[..], &[1; 13], &[2; 100]] {
-            let mut ours = plain.clone();
+            let mut buffer = plain.clone();
             let mut reference = plain.clone();
-            provider.seal_in_place(&key(1), &NONCE, aad, &mut ours).unwrap();
+            provider.seal_in_place(&key(1), &NONCE, aad, &mut buffer).unwrap();
             symbolon_crypto::provider::Aead::seal_in_place(&Portable, &key(1), &NONCE, aad, &mut reference).unwrap();
-            assert_eq!(ours, reference, "{length} bytes");
-            provider.open_in_place(&key(1), &NONCE, aad, &mut ours).unwrap();
-            assert_eq!(ours, plain, "{length} bytes");
+            assert_eq!(buffer, reference, "{length} bytes");
+            provider.open_in_place(&key(1), &NONCE, aad, &mut buffer).unwrap();
+            assert_eq!(buffer, plain, "{length} bytes");
         }
     }
 }
@@ -43,16 +43,16 @@ fn every_changed_bit_is_refused_and_the_buffer_wiped(provider: &dyn Provider) {
         );
         assert_eq!(data, [0; 9], "bit {bit}: nothing is left of the plaintext");
     }
-    let refuse = |key: &Secret<32>, nonce: &Nonce, aad: &[u8], mut buf: Vec<u8>| {
+    let assert_rejected = |key: &Secret<32>, nonce: &Nonce, aad: &[u8], mut buf: Vec<u8>| {
         assert_eq!(provider.open_in_place(key, nonce, aad, &mut buf), Err(OpenError));
         assert!(buf.is_empty());
     };
-    refuse(&key(2), &NONCE, b"aad", sealed.clone());
-    refuse(&key(1), &[8; 12], b"aad", sealed.clone());
-    refuse(&key(1), &NONCE, b"add", sealed.clone());
-    refuse(&key(1), &NONCE, b"aad", sealed[..sealed.len() - 1].to_vec());
-    refuse(&key(1), &NONCE, b"aad", vec![0; 15]);
-    refuse(&key(1), &NONCE, b"aad", vec![]);
+    assert_rejected(&key(2), &NONCE, b"aad", sealed.clone());
+    assert_rejected(&key(1), &[8; 12], b"aad", sealed.clone());
+    assert_rejected(&key(1), &NONCE, b"add", sealed.clone());
+    assert_rejected(&key(1), &NONCE, b"aad", sealed[..sealed.len() - 1].to_vec());
+    assert_rejected(&key(1), &NONCE, b"aad", vec![0; 15]);
+    assert_rejected(&key(1), &NONCE, b"aad", vec![]);
 }
 
 fn p256_accepts_good_and_refuses_bad_signatures(provider: &dyn Provider) {
@@ -86,7 +86,7 @@ fn p256_accepts_good_and_refuses_bad_signatures(provider: &dyn Provider) {
     }
 }
 
-/// For a valid signature (r, s), (r, q − s) is valid ECDSA too, but providers must refuse it.
+/// Checks that `provider` rejects (r, q − s) for a valid signature (r, s), although that is valid ECDSA too.
 fn high_s_is_refused(provider: &dyn Provider) {
     let order = hex::decode("ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551").unwrap();
     let key = SigningKey::generate(&mut rng(1));

@@ -1,9 +1,9 @@
-//! Properties of dealing and opening: every t-subset of fragments opens the value, fewer never do, and exactly the
-//! nodes with wrong fragments are named.
+//! Tests the properties of dealing and opening: every t-subset of fragments opens the value, fewer never do, and
+//! exactly the nodes with wrong fragments are named.
 
 use std::sync::LazyLock;
 
-use crate::common::{self, World, copy, dealing, hedge, pairs, rng, session, sharing, unchecked, write};
+use crate::common::{self, Fixture, copy, dealing, hedge, key_pairs, rng, session, sharing, unchecked, write};
 use proptest::prelude::*;
 use symbolon_crypto::{
     context::{BadHeader, ValueContext, header},
@@ -32,7 +32,7 @@ static ROSTERS: LazyLock<Vec<Roster>> = LazyLock::new(|| {
     ]
     .into_iter()
     .map(|indices| {
-        let pairs = pairs(indices.len());
+        let pairs = key_pairs(indices.len());
         let session = session(&common::bound(&indices), &pairs, 1);
         (indices, pairs, session)
     })
@@ -43,13 +43,13 @@ fn order() -> [u8; 32] {
     hex::decode(ORDER).unwrap().try_into().unwrap()
 }
 
-struct Read {
-    bound: common::Bound,
+struct OpenedDealing {
+    bound: common::Binding,
     dealt: Dealt,
     fragments: Vec<(u16, Fragment)>,
 }
 
-fn read(roster: usize, seed: u64, value: &[u8]) -> Read {
+fn deal_and_open(roster: usize, seed: u64, value: &[u8]) -> OpenedDealing {
     let (indices, pairs, session) = &ROSTERS[roster];
     let mut bound = common::bound(indices);
     let write = write(&bound, "application/octet-stream");
@@ -74,7 +74,7 @@ fn read(roster: usize, seed: u64, value: &[u8]) -> Read {
         )
     };
     let fragments = indices.iter().enumerate().map(open).collect();
-    Read {
+    OpenedDealing {
         bound,
         dealt,
         fragments,
@@ -102,7 +102,7 @@ proptest! {
         value in proptest::collection::vec(any::<u8>(), 0..600),
         random in any::<[u8; 64]>(),
     ) {
-        let Read { bound, dealt, fragments } = read(roster, seed, &value);
+        let OpenedDealing { bound, dealt, fragments } = deal_and_open(roster, seed, &value);
         let sharing = sharing(&bound);
         let dealing = dealing(&bound, &sharing, &dealt);
         let table = LagrangeTable::new(&sharing);
@@ -137,7 +137,7 @@ proptest! {
         wrong in proptest::collection::vec(any::<bool>(), 7),
         bit in 0usize..512,
     ) {
-        let Read { bound, dealt, mut fragments } = read(roster, seed, b"value");
+        let OpenedDealing { bound, dealt, mut fragments } = deal_and_open(roster, seed, b"value");
         let mut culprits = vec![];
         for ((index, fragment), wrong) in fragments.iter_mut().zip(wrong) {
             if wrong {
@@ -178,7 +178,7 @@ proptest! {
         place in any::<prop::sample::Index>(),
         bit in 0u8..8,
     ) {
-        let Read { bound, mut dealt, fragments } = read(0, seed, b"value");
+        let OpenedDealing { bound, mut dealt, fragments } = deal_and_open(0, seed, b"value");
         let record_hash = dealt.record_hash;
         let (ciphertext, kc) = (dealt.ciphertext.len(), 32);
         let place = place.index(ciphertext + kc + 3 * 32 + 2 * 32);
@@ -227,11 +227,11 @@ fn values_of_every_length_around_the_steps_come_back() {
         VALUE_BYTES_MAX,
     ] {
         let value = vec![0xa5; length];
-        let Read {
+        let OpenedDealing {
             bound,
             dealt,
             fragments,
-        } = read(0, 1, &value);
+        } = deal_and_open(0, 1, &value);
         let sharing = sharing(&bound);
         let dealing = dealing(&bound, &sharing, &dealt);
         let key = dealing
@@ -245,7 +245,7 @@ fn values_of_every_length_around_the_steps_come_back() {
 fn a_value_or_content_type_past_its_limit_is_not_dealt() {
     let (indices, _, session) = &ROSTERS[0];
     let bound = common::bound(indices);
-    let deal_it = |value: &[u8], content_type: &str| {
+    let deal_value = |value: &[u8], content_type: &str| {
         deal(
             &Portable,
             &mut rng(1),
@@ -256,19 +256,19 @@ fn a_value_or_content_type_past_its_limit_is_not_dealt() {
             session,
         )
     };
-    let too_long = deal_it(&vec![0; VALUE_BYTES_MAX + 1], "text/plain").unwrap_err();
+    let too_long = deal_value(&vec![0; VALUE_BYTES_MAX + 1], "text/plain").unwrap_err();
     assert!(matches!(too_long, DealError::ValueTooLong(_)));
     let content_type = "x".repeat(CONTENT_TYPE_BYTES_MAX + 1);
     let found = content_type.len();
     assert_eq!(
-        deal_it(b"", &content_type).unwrap_err(),
+        deal_value(b"", &content_type).unwrap_err(),
         DealError::ContentTypeTooLong { found }
     );
 }
 
 #[test]
 fn deal_returns_the_hashes_that_readers_compute() {
-    let Read { bound, dealt, .. } = read(3, 1, b"value");
+    let OpenedDealing { bound, dealt, .. } = deal_and_open(3, 1, b"value");
     let sharing = sharing(&bound);
     let dealing = dealing(&bound, &sharing, &dealt);
     assert_eq!(
@@ -304,9 +304,9 @@ fn sharings_are_refused_by_defect() {
 }
 
 /// Parses a dealing after `change` has put a defect into its public half.
-fn parse_with(change: impl Fn(&mut Raw)) -> Result<(), BadDealing> {
-    let Read { bound, dealt, .. } = read(1, 1, b"value");
-    let mut raw = Raw {
+fn parse_with(change: impl Fn(&mut RawDealing)) -> Result<(), BadDealing> {
+    let OpenedDealing { bound, dealt, .. } = deal_and_open(1, 1, b"value");
+    let mut raw = RawDealing {
         header: dealt.header.clone(),
         ciphertext: dealt.ciphertext.clone(),
         key_commitment: dealt.key_commitment.to_vec(),
@@ -336,7 +336,7 @@ fn parse_with(change: impl Fn(&mut Raw)) -> Result<(), BadDealing> {
     Ok(())
 }
 
-struct Raw {
+struct RawDealing {
     header: Vec<u8>,
     ciphertext: Vec<u8>,
     key_commitment: Vec<u8>,
@@ -347,7 +347,7 @@ struct Raw {
 
 #[test]
 fn dealings_are_refused_by_defect() {
-    type Case = (&'static str, fn(&mut Raw), BadDealing);
+    type Case = (&'static str, fn(&mut RawDealing), BadDealing);
     assert_eq!(parse_with(|_| {}), Ok(()));
     let cases: [Case; 16] = [
         (
@@ -472,46 +472,46 @@ fn fragments_are_refused_by_defect() {
 
 #[test]
 fn repeated_unknown_or_too_many_nodes_are_not_combined() {
-    let Read {
+    let OpenedDealing {
         bound,
         dealt,
         fragments,
-    } = read(0, 1, b"value");
+    } = deal_and_open(0, 1, b"value");
     let sharing = sharing(&bound);
     let dealing = dealing(&bound, &sharing, &dealt);
     let table = LagrangeTable::new(&sharing);
-    let one = &fragments[0].1;
-    let two = &fragments[1].1;
-    let three = &fragments[2].1;
+    let first = &fragments[0].1;
+    let second = &fragments[1].1;
+    let third = &fragments[2].1;
     let unlock = |fragments: &[(u16, &Fragment)]| dealing.unlock(&table, fragments).map(|_| ()).unwrap_err();
     assert_eq!(
-        unlock(&[(1, one), (1, one)]),
+        unlock(&[(1, first), (1, first)]),
         UnlockError::Nodes { indices: vec![1, 1] }
     );
     assert_eq!(
-        unlock(&[(1, one), (4, two)]),
+        unlock(&[(1, first), (4, second)]),
         UnlockError::Nodes { indices: vec![1, 4] }
     );
     assert_eq!(
-        unlock(&[(0, one), (1, two)]),
+        unlock(&[(0, first), (1, second)]),
         UnlockError::Nodes { indices: vec![0, 1] }
     );
     assert_eq!(
-        unlock(&[(1, one), (2, two), (3, three)]),
+        unlock(&[(1, first), (2, second), (3, third)]),
         UnlockError::Count { needed: 2, found: 3 }
     );
     assert_eq!(unlock(&[]), UnlockError::Count { needed: 2, found: 0 });
-    let swapped = unlock(&[(1, two), (2, one)]);
+    let swapped = unlock(&[(1, second), (2, first)]);
     assert_eq!(swapped, UnlockError::KeyCommitment { indices: vec![1, 2] });
 }
 
 #[test]
 fn a_table_of_another_roster_is_not_used() {
-    let Read {
+    let OpenedDealing {
         bound,
         dealt,
         fragments,
-    } = read(0, 1, b"value");
+    } = deal_and_open(0, 1, b"value");
     let sharing = sharing(&bound);
     let dealing = dealing(&bound, &sharing, &dealt);
     let other = LagrangeTable::new(&Sharing::new(0, [0; 32], 3, 2, vec![2, 3, 9]).unwrap());
@@ -522,28 +522,28 @@ fn a_table_of_another_roster_is_not_used() {
 
 #[test]
 fn a_complaint_blames_only_the_party_at_fault() {
-    let world = World::new(&[1, 2, 3], b"value");
-    let sharing = sharing(&world.bound);
-    let dealing = dealing(&world.bound, &sharing, &world.dealt);
+    let fixture = Fixture::new(&[1, 2, 3], b"value");
+    let sharing = sharing(&fixture.bound);
+    let dealing = dealing(&fixture.bound, &sharing, &fixture.dealt);
     let key = fragment_key(
-        &world.pairs[0].decapsulate(&world.session.ciphertexts()[0]),
-        world.session.id(),
+        &fixture.key_pairs[0].decapsulate(&fixture.session.ciphertexts()[0]),
+        fixture.session.id(),
         dealing.dd(),
         1,
     );
     let judge = |index, sealed: &[u8; 80], key: &Secret<32>| judge_complaint(&Portable, &dealing, index, sealed, key);
-    assert_eq!(judge(1, &world.dealt.sealed[0], &key), Verdict::Unfounded);
-    assert_eq!(judge(9, &world.dealt.sealed[0], &key), Verdict::NoSuchNode);
-    assert_eq!(judge(1, &world.dealt.sealed[1], &key), Verdict::NobodyToBlame);
+    assert_eq!(judge(1, &fixture.dealt.sealed[0], &key), Verdict::Unfounded);
+    assert_eq!(judge(9, &fixture.dealt.sealed[0], &key), Verdict::NoSuchNode);
+    assert_eq!(judge(1, &fixture.dealt.sealed[1], &key), Verdict::NobodyToBlame);
     assert_eq!(
-        judge(1, &world.dealt.sealed[0], &Secret::fill(|b| b.fill(9))),
+        judge(1, &fixture.dealt.sealed[0], &Secret::fill(|b| b.fill(9))),
         Verdict::NobodyToBlame
     );
 
     let other = Fragment::from_slice(&[7; 64]).unwrap();
-    let off = seal_fragment(&Portable, &key, dealing.dd(), &other).unwrap();
-    assert_eq!(judge(1, &off, &key), Verdict::AuthorAtFault);
-    let foreign = seal_fragment(&Portable, &key, dealing.dd(), &copy(&world.fragment(1))).unwrap();
+    let wrong_sealed = seal_fragment(&Portable, &key, dealing.dd(), &other).unwrap();
+    assert_eq!(judge(1, &wrong_sealed, &key), Verdict::AuthorAtFault);
+    let foreign = seal_fragment(&Portable, &key, dealing.dd(), &copy(&fixture.fragment(1))).unwrap();
     assert_eq!(
         judge(1, &foreign, &key),
         Verdict::AuthorAtFault,
@@ -554,9 +554,9 @@ fn a_complaint_blames_only_the_party_at_fault() {
 #[test]
 fn an_invalid_scalar_is_the_authors_fault() {
     use symbolon_crypto::provider::{Aead, NONCE_0};
-    let world = World::new(&[1, 2, 3], b"value");
-    let sharing = sharing(&world.bound);
-    let dealing = dealing(&world.bound, &sharing, &world.dealt);
+    let fixture = Fixture::new(&[1, 2, 3], b"value");
+    let sharing = sharing(&fixture.bound);
+    let dealing = dealing(&fixture.bound, &sharing, &fixture.dealt);
     let key = Secret::fill(|b| b.fill(9));
     let mut bytes = [0xff; 64].to_vec();
     Portable

@@ -27,7 +27,7 @@ fn largest_power_of_two_below(n: usize) -> usize {
     k
 }
 
-/// MTH of RFC 9162, 2.1.1, implemented literally, over leaf hashes.
+/// Computes the Merkle tree hash of leaf hashes, literally as MTH in RFC 9162, 2.1.1.
 fn mth(leaves: &[Hash]) -> Hash {
     match leaves {
         [] => empty_root(),
@@ -39,7 +39,7 @@ fn mth(leaves: &[Hash]) -> Hash {
     }
 }
 
-/// PATH of RFC 9162, 2.1.3.1.
+/// Computes the inclusion proof of leaf `m`, as PATH in RFC 9162, 2.1.3.1.
 fn path(m: usize, leaves: &[Hash]) -> Vec<Hash> {
     if leaves.len() == 1 {
         return vec![];
@@ -55,7 +55,7 @@ fn path(m: usize, leaves: &[Hash]) -> Vec<Hash> {
     inner
 }
 
-/// SUBPROOF of RFC 9162, 2.1.4.1.
+/// Computes the consistency proof for the first `m` leaves, as SUBPROOF in RFC 9162, 2.1.4.1.
 fn subproof(m: usize, leaves: &[Hash], complete: bool) -> Vec<Hash> {
     if m == leaves.len() {
         return if complete { vec![] } else { vec![mth(leaves)] };
@@ -108,26 +108,26 @@ fn roots_are_those_of_certificate_transparency() {
 #[test]
 fn every_root_path_and_consistency_proof_is_that_of_the_definition() {
     let leaves = leaves(SIZES);
-    let whole = tree(SIZES);
+    let full_tree = tree(SIZES);
     for new in 0..=SIZES {
-        let upto = &leaves[..usize::try_from(new).unwrap()];
-        assert_eq!(root_at(&whole, new), Ok(mth(upto)), "root of {new}");
-        assert_eq!(tree(new).root(), mth(upto), "appended root of {new}");
+        let prefix = &leaves[..usize::try_from(new).unwrap()];
+        assert_eq!(root_at(&full_tree, new), Ok(mth(prefix)), "root of {new}");
+        assert_eq!(tree(new).root(), mth(prefix), "appended root of {new}");
         for old in 0..=new {
             let m = usize::try_from(old).unwrap();
-            let proof = consistency_proof(&whole, old, new).unwrap();
+            let proof = consistency_proof(&full_tree, old, new).unwrap();
             if old > 0 {
-                assert_eq!(proof, subproof(m, upto, true), "consistency of {old} and {new}");
+                assert_eq!(proof, subproof(m, prefix, true), "consistency of {old} and {new}");
             }
-            let (old_root, new_root) = (mth(&leaves[..m]), mth(upto));
+            let (old_root, new_root) = (mth(&leaves[..m]), mth(prefix));
             assert_eq!(
                 verify_consistency(old, new, &old_root, &new_root, &proof),
                 Ok(()),
                 "{old} and {new}"
             );
             if old < new {
-                let proof = inclusion_proof(&whole, old, new).unwrap();
-                assert_eq!(proof, path(m, upto), "path of {old} in {new}");
+                let proof = inclusion_proof(&full_tree, old, new).unwrap();
+                assert_eq!(proof, path(m, prefix), "path of {old} in {new}");
                 assert_eq!(
                     verify_inclusion(&leaves[m], old, new, &proof, &new_root),
                     Ok(()),
@@ -146,40 +146,40 @@ fn a_changed_cut_extended_or_misplaced_inclusion_proof_is_refused() {
         let root = tree.root();
         for index in 0..size {
             let leaf = &leaves[usize::try_from(index).unwrap()];
-            let good = tree.path(index).unwrap();
-            for place in 0..good.len() {
-                let mut changed = good.clone();
+            let proof = tree.path(index).unwrap();
+            for place in 0..proof.len() {
+                let mut changed = proof.clone();
                 changed[place][0] ^= 1;
                 assert_eq!(
                     verify_inclusion(leaf, index, size, &changed, &root),
                     Err(BadProof::Root)
                 );
             }
-            if !good.is_empty() {
-                assert!(verify_inclusion(leaf, index, size, &good[1..], &root).is_err());
-                assert!(verify_inclusion(leaf, index, size, &good[..good.len() - 1], &root).is_err());
+            if !proof.is_empty() {
+                assert!(verify_inclusion(leaf, index, size, &proof[1..], &root).is_err());
+                assert!(verify_inclusion(leaf, index, size, &proof[..proof.len() - 1], &root).is_err());
             }
-            let longer = [good.as_slice(), &[[0; 32]]].concat();
+            let longer = [proof.as_slice(), &[[0; 32]]].concat();
             assert_eq!(
                 verify_inclusion(leaf, index, size, &longer, &root),
                 Err(BadProof::Length)
             );
             assert!(
-                verify_inclusion(&[9; 32], index, size, &good, &root).is_err(),
+                verify_inclusion(&[9; 32], index, size, &proof, &root).is_err(),
                 "another leaf"
             );
             assert!(
-                verify_inclusion(leaf, index, size, &good, &[9; 32]).is_err(),
+                verify_inclusion(leaf, index, size, &proof, &[9; 32]).is_err(),
                 "another root"
             );
             assert_eq!(
-                verify_inclusion(leaf, size, size, &good, &root),
+                verify_inclusion(leaf, size, size, &proof, &root),
                 Err(BadProof::OutOfRange)
             );
             if size > 1 {
                 let elsewhere = (index + 1) % size;
                 assert!(
-                    verify_inclusion(leaf, elsewhere, size, &good, &root).is_err(),
+                    verify_inclusion(leaf, elsewhere, size, &proof, &root).is_err(),
                     "{index} as {elsewhere}"
                 );
             }
@@ -189,36 +189,36 @@ fn a_changed_cut_extended_or_misplaced_inclusion_proof_is_refused() {
 
 #[test]
 fn a_changed_cut_extended_or_misplaced_consistency_proof_is_refused() {
-    let whole = tree(SIZES);
-    let root = |size| root_at(&whole, size).unwrap();
+    let full_tree = tree(SIZES);
+    let root = |size| root_at(&full_tree, size).unwrap();
     for new in 1..=SIZES {
         for old in 1..new {
-            let good = consistency_proof(&whole, old, new).unwrap();
-            for place in 0..good.len() {
-                let mut changed = good.clone();
+            let proof = consistency_proof(&full_tree, old, new).unwrap();
+            for place in 0..proof.len() {
+                let mut changed = proof.clone();
                 changed[place][31] ^= 1;
                 assert_eq!(
                     verify_consistency(old, new, &root(old), &root(new), &changed),
                     Err(BadProof::Root)
                 );
             }
-            assert!(verify_consistency(old, new, &root(old), &root(new), &good[..good.len() - 1]).is_err());
-            assert!(verify_consistency(old, new, &root(old), &root(new), &good[1..]).is_err());
-            let longer = [good.as_slice(), &[[0; 32]]].concat();
+            assert!(verify_consistency(old, new, &root(old), &root(new), &proof[..proof.len() - 1]).is_err());
+            assert!(verify_consistency(old, new, &root(old), &root(new), &proof[1..]).is_err());
+            let longer = [proof.as_slice(), &[[0; 32]]].concat();
             assert_eq!(
                 verify_consistency(old, new, &root(old), &root(new), &longer),
                 Err(BadProof::Length)
             );
             assert!(
-                verify_consistency(old, new, &[9; 32], &root(new), &good).is_err(),
+                verify_consistency(old, new, &[9; 32], &root(new), &proof).is_err(),
                 "another old root"
             );
             assert!(
-                verify_consistency(old, new, &root(old), &[9; 32], &good).is_err(),
+                verify_consistency(old, new, &root(old), &[9; 32], &proof).is_err(),
                 "another new root"
             );
             assert!(
-                verify_consistency(new, old, &root(new), &root(old), &good).is_err(),
+                verify_consistency(new, old, &root(new), &root(old), &proof).is_err(),
                 "backwards"
             );
         }
@@ -275,20 +275,20 @@ fn no_proof_exists_outside_the_tree() {
 #[test]
 fn a_frontier_can_be_restored_at_every_size() {
     let leaves = leaves(SIZES);
-    let whole = tree(SIZES);
+    let full_tree = tree(SIZES);
     for size in 0..=SIZES {
-        let mut frontier = Frontier::load(size, &whole).unwrap();
-        assert_eq!(frontier.root(), root_at(&whole, size).unwrap());
+        let mut frontier = Frontier::load(size, &full_tree).unwrap();
+        assert_eq!(frontier.root(), root_at(&full_tree, size).unwrap());
         let restored = Frontier::restore(size, frontier.subtrees().to_vec());
         assert_eq!(restored.as_ref(), Ok(&frontier));
         for leaf in &leaves[usize::try_from(size).unwrap()..] {
             frontier.append(*leaf, |_, _, _| {});
         }
-        assert_eq!(frontier.root(), whole.root(), "from {size}");
+        assert_eq!(frontier.root(), full_tree.root(), "from {size}");
     }
-    let wrong = Frontier::restore(5, vec![[0; 32]]);
+    let result = Frontier::restore(5, vec![[0; 32]]);
     assert_eq!(
-        wrong,
+        result,
         Err(BadFrontier {
             size: 5,
             expected: 2,

@@ -1,8 +1,9 @@
-//! Lost fragments come back from t helpers, equal to those that were dealt, and no single part shows one.
+//! Tests that t helpers restore a lost fragment exactly as it was dealt, and that no single helper's part reveals a
+//! fragment.
 
 use std::collections::BTreeMap;
 
-use crate::common::{World, dealing, sharing};
+use crate::common::{Fixture, dealing, sharing};
 use serde::Deserialize;
 use symbolon_crypto::{
     dealing::{BadRepair, Fragment, Helper, MaskSeed, Repair, RepairPart, Sharing, check_fragment},
@@ -16,12 +17,12 @@ struct Case {
     session: String,
     dealing_digest: String,
     receiver: u16,
-    helpers: Vec<Helping>,
+    helpers: Vec<HelperVector>,
     repaired: String,
 }
 
 #[derive(Deserialize)]
-struct Helping {
+struct HelperVector {
     node: u16,
     boot: u64,
     mask_seed: String,
@@ -37,8 +38,9 @@ fn seed(bytes: [u8; 32]) -> MaskSeed {
     MaskSeed::new(Secret::fill(|to| *to = bytes))
 }
 
-/// The mask keys of one helper: its own for those above it, and theirs from those below.
-fn keys(repair: &Repair, seeds: &BTreeMap<u16, MaskSeed>, node: u16) -> BTreeMap<u16, Secret<32>> {
+/// Returns the mask keys that the helper `node` shares with each other helper. The key of a pair is derived from the
+/// seed of the node with the lower index.
+fn mask_keys(repair: &Repair, seeds: &BTreeMap<u16, MaskSeed>, node: u16) -> BTreeMap<u16, Secret<32>> {
     let others = seeds.keys().copied().filter(|other| *other != node);
     let key = |other: u16| seeds[&node.min(other)].key(repair, node.max(other));
     others.map(|other| (other, key(other))).collect()
@@ -65,8 +67,8 @@ fn repairs_of_an_independent_implementation_are_reproduced() {
         let mut parts = Vec::new();
         for helper in &case.helpers {
             let fragment = Fragment::from_slice(&hex::decode(&helper.fragment).unwrap()).unwrap();
-            let helping = repair.helping(&sharing, Some, helper.node, &keys(&repair, &seeds, helper.node));
-            let part = helping.unwrap().part(&dd, &fragment);
+            let helper_state = repair.helping(&sharing, Some, helper.node, &mask_keys(&repair, &seeds, helper.node));
+            let part = helper_state.unwrap().part(&dd, &fragment);
             assert_eq!(hex::encode(part.expose()), helper.part, "{}", case.name);
             parts.push(RepairPart::from_slice(part.expose()).unwrap());
         }
@@ -79,11 +81,11 @@ fn repairs_of_an_independent_implementation_are_reproduced() {
     }
 }
 
-/// Repairs the fragment of `receiver` in `world` with these helpers.
-fn repair(world: &World, receiver: u16, helpers: &[u16]) -> Fragment {
-    let sharing = sharing(&world.bound);
-    let helping = |node: &u16| Helper { node: *node, boot: 7 };
-    let repair = Repair::new([9; 32], receiver, helpers.iter().map(helping).collect()).unwrap();
+/// Repairs the fragment of `receiver` in `fixture` with the nodes in `helpers`.
+fn repair(fixture: &Fixture, receiver: u16, helpers: &[u16]) -> Fragment {
+    let sharing = sharing(&fixture.bound);
+    let to_helper = |node: &u16| Helper { node: *node, boot: 7 };
+    let repair = Repair::new([9; 32], receiver, helpers.iter().map(to_helper).collect()).unwrap();
     let seeds = helpers
         .iter()
         .map(|node| (*node, seed([u8::try_from(*node).unwrap(); 32])))
@@ -91,11 +93,11 @@ fn repair(world: &World, receiver: u16, helpers: &[u16]) -> Fragment {
     let parts: Vec<RepairPart> = helpers
         .iter()
         .map(|node| {
-            let place = world.bound.indices.iter().position(|index| index == node).unwrap();
-            let helping = repair
-                .helping(&sharing, Some, *node, &keys(&repair, &seeds, *node))
+            let place = fixture.bound.indices.iter().position(|index| index == node).unwrap();
+            let helper_state = repair
+                .helping(&sharing, Some, *node, &mask_keys(&repair, &seeds, *node))
                 .unwrap();
-            helping.part(&world.dealt.dd, &world.fragment(place))
+            helper_state.part(&fixture.dealt.dd, &fixture.fragment(place))
         })
         .collect();
     RepairPart::sum(&parts)
@@ -108,13 +110,13 @@ fn every_t_helpers_give_each_node_the_fragment_that_it_was_dealt() {
         (vec![1, 2, 3, 4, 5], vec![vec![1, 2, 3], vec![2, 4, 5], vec![1, 3, 5]]),
         (vec![1, 2, 3, 4, 5, 6, 7], vec![vec![1, 2, 3, 4], vec![2, 4, 6, 7]]),
     ] {
-        let world = World::new(&indices, b"value");
-        let sharing = sharing(&world.bound);
-        let dealing = dealing(&world.bound, &sharing, &world.dealt);
+        let fixture = Fixture::new(&indices, b"value");
+        let sharing = sharing(&fixture.bound);
+        let dealing = dealing(&fixture.bound, &sharing, &fixture.dealt);
         for helpers in sets {
             for (place, &receiver) in indices.iter().enumerate().filter(|(_, node)| !helpers.contains(node)) {
-                let repaired = repair(&world, receiver, &helpers);
-                assert_eq!(repaired.expose(), world.fragment(place).expose());
+                let repaired = repair(&fixture, receiver, &helpers);
+                assert_eq!(repaired.expose(), fixture.fragment(place).expose());
                 check_fragment(&dealing, receiver, repaired).unwrap();
             }
         }
@@ -123,38 +125,46 @@ fn every_t_helpers_give_each_node_the_fragment_that_it_was_dealt() {
 
 #[test]
 fn who_may_not_repair_together_is_told_why() {
-    let sharing = sharing(&World::new(&[1, 2, 3, 4, 5], b"value").bound);
-    let of = |receiver, nodes: &[u16]| {
+    let sharing = sharing(&Fixture::new(&[1, 2, 3, 4, 5], b"value").bound);
+    let try_repair = |receiver, nodes: &[u16]| {
         let helpers = nodes.iter().map(|&node| Helper { node, boot: 1 }).collect();
         let repair = Repair::new([0; 32], receiver, helpers)?;
         let keys = nodes.iter().map(|node| (*node, Secret::fill(|_| ()))).collect();
         repair.helping(&sharing, Some, nodes[0], &keys).map(|_| ())
     };
-    assert_eq!(of(1, &[2, 3, 4]), Ok(()));
-    assert_eq!(of(2, &[2, 3, 4]), Err(BadRepair::HelpsItself(2)));
-    assert_eq!(of(1, &[2, 4, 3]), Err(BadRepair::Order));
-    assert_eq!(of(1, &[2, 3, 3]), Err(BadRepair::Order));
-    assert_eq!(of(1, &[2, 3]), Err(BadRepair::Count { needed: 3, found: 2 }));
-    assert_eq!(of(1, &[2, 3, 4, 5]), Err(BadRepair::Count { needed: 3, found: 4 }));
-    assert_eq!(of(1, &[2, 3, 6]), Err(BadRepair::NoHolder(6)));
-    assert_eq!(of(6, &[2, 3, 4]), Err(BadRepair::NoHolder(6)));
+    assert_eq!(try_repair(1, &[2, 3, 4]), Ok(()));
+    assert_eq!(try_repair(2, &[2, 3, 4]), Err(BadRepair::HelpsItself(2)));
+    assert_eq!(try_repair(1, &[2, 4, 3]), Err(BadRepair::Order));
+    assert_eq!(try_repair(1, &[2, 3, 3]), Err(BadRepair::Order));
+    assert_eq!(try_repair(1, &[2, 3]), Err(BadRepair::Count { needed: 3, found: 2 }));
+    assert_eq!(
+        try_repair(1, &[2, 3, 4, 5]),
+        Err(BadRepair::Count { needed: 3, found: 4 })
+    );
+    assert_eq!(try_repair(1, &[2, 3, 6]), Err(BadRepair::NoHolder(6)));
+    assert_eq!(try_repair(6, &[2, 3, 4]), Err(BadRepair::NoHolder(6)));
     let repair = Repair::new([0; 32], 1, [2, 3, 4].map(|node| Helper { node, boot: 1 }).to_vec()).unwrap();
-    let refused = repair.helping(&sharing, Some, 3, &BTreeMap::from([(2, Secret::fill(|_| ()))]));
-    assert_eq!(refused.unwrap_err(), BadRepair::NoKey(3, 4));
+    let result = repair.helping(&sharing, Some, 3, &BTreeMap::from([(2, Secret::fill(|_| ()))]));
+    assert_eq!(result.unwrap_err(), BadRepair::NoKey(3, 4));
 }
 
 /// If two helpers shared a key with a third, each could take the other's masks off its part.
 #[test]
 fn each_pair_of_helpers_has_a_key_of_its_own_for_each_repair() {
-    let of = |session, receiver, boot| {
+    let new_repair = |session, receiver, boot| {
         let helpers = [1, 2, 3].map(|node| Helper { node, boot });
         Repair::new([session; 32], receiver, helpers.to_vec()).unwrap()
     };
-    let repairs = [of(1, 4, 1), of(2, 4, 1), of(1, 5, 1), of(1, 4, 2)];
-    let mine = seed([7; 32]);
+    let repairs = [
+        new_repair(1, 4, 1),
+        new_repair(2, 4, 1),
+        new_repair(1, 5, 1),
+        new_repair(1, 4, 2),
+    ];
+    let own_seed = seed([7; 32]);
     let keys = repairs
         .iter()
-        .flat_map(|repair| [2, 3].map(|other| *mine.key(repair, other).expose()));
+        .flat_map(|repair| [2, 3].map(|other| *own_seed.key(repair, other).expose()));
     let distinct: std::collections::BTreeSet<[u8; 32]> = keys.collect();
     assert_eq!(distinct.len(), 8);
 }

@@ -1,5 +1,5 @@
-//! RFC 9380: `expand_message_xmd` with SHA-256 (appendix K.1) and hashing to P-256 (J.1.1), and hashing into the scalar
-//! field (RFC 9497, A.3), which also computes a dealing's challenge.
+//! Checks the test vectors of RFC 9380 for `expand_message_xmd` with SHA-256 (appendix K.1) and for hashing to P-256
+//! (J.1.1). Also checks those for hashing into the scalar field (RFC 9497, A.3), which computes a dealing's challenge.
 
 use std::num::NonZero;
 

@@ -34,9 +34,9 @@ const FRAGMENT: &str = include_str!("../../docs/specs/fragment.md");
 const SEALING: &str = include_str!("../../docs/specs/sealing.md");
 
 /// A random number generator that returns the given bytes once.
-struct Fixed(Vec<u8>);
+struct FixedRng(Vec<u8>);
 
-impl TryRng for Fixed {
+impl TryRng for FixedRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -54,13 +54,13 @@ impl TryRng for Fixed {
     }
 }
 
-impl TryCryptoRng for Fixed {}
+impl TryCryptoRng for FixedRng {}
 
 fn secret<const N: usize>(bytes: [u8; N]) -> Secret<N> {
     Secret::fill(|to| *to = bytes)
 }
 
-/// HKDF-Extract(salt, enc(fields)).
+/// Derives a pseudorandom key as HKDF-Extract(salt, enc(fields)).
 fn seed(salt: &str, fields: &[&[u8]]) -> Hkdf<Sha256> {
     Hkdf::new(Some(salt.as_bytes()), &enc(fields))
 }
@@ -81,8 +81,8 @@ fn bytes(scalar: &Scalar) -> [u8; 32] {
     scalar.to_bytes().into()
 }
 
-/// The value at `x` of the polynomial with these coefficients, lowest first.
-fn at(coefficients: &[Scalar], x: u16) -> Scalar {
+/// Evaluates the polynomial with the given coefficients, lowest first, at `x`.
+fn evaluate(coefficients: &[Scalar], x: u16) -> Scalar {
     let mut power = Scalar::ONE;
     let x = Scalar::from(u64::from(x));
     let mut sum = Scalar::ZERO;
@@ -93,8 +93,8 @@ fn at(coefficients: &[Scalar], x: u16) -> Scalar {
     sum
 }
 
-/// The write and its session that both documents describe.
-struct Story {
+/// The example write and its sealing session, which both specifications describe.
+struct ExampleWrite {
     scope: SessionScope,
     indices: Vec<u16>,
     pairs: Vec<SealingKeyPair>,
@@ -106,8 +106,8 @@ struct Story {
     dealt: Dealt,
 }
 
-impl Story {
-    fn tell(fragment: &Example, sealing: &Example) -> Self {
+impl ExampleWrite {
+    fn from_examples(fragment: &Example, sealing: &Example) -> Self {
         let scope = SessionScope {
             cluster: sealing.array("cluster"),
             dealer: sealing.array("dealer"),
@@ -122,7 +122,7 @@ impl Story {
         let nodes: Vec<_> = indices.iter().copied().zip(&keys).collect();
         // The process draws the session's seed first (counter 0), then the value's (counter 1).
         let hedge = Hedge::new(secret(sealing.array("client secret")));
-        let mut rng = Fixed(sealing.array::<32>("RNG bytes").to_vec());
+        let mut rng = FixedRng(sealing.array::<32>("RNG bytes").to_vec());
         let session = SealingSession::create(&mut rng, &hedge, scope, &nodes).unwrap();
         let t = fragment.number("t");
         let sharing = Sharing::new(scope.epoch, scope.roster_hash, n, t, indices.clone()).unwrap();
@@ -137,7 +137,7 @@ impl Story {
             author: &scope.dealer,
             content_type: fragment.text("content type"),
         };
-        let mut rng = Fixed(fragment.array::<32>("RNG bytes").to_vec());
+        let mut rng = FixedRng(fragment.array::<32>("RNG bytes").to_vec());
         let value = fragment.text("value").as_bytes();
         let dealt = deal(&Portable, &mut rng, &hedge, &write, value, &sharing, &session).unwrap();
         Self {
@@ -194,12 +194,12 @@ impl Story {
 fn the_example_of_the_fragment_specification_is_true() {
     let example = Example::of(FRAGMENT);
     let sealing = Example::of(SEALING);
-    let story = Story::tell(&example, &sealing);
+    let write = ExampleWrite::from_examples(&example, &sealing);
     for shared in ["cluster", "epoch", "roster hash", "client secret"] {
         example.agrees(&sealing, shared);
     }
-    example.shows("author", story.scope.dealer);
-    let dealt = &story.dealt;
+    example.shows("author", write.scope.dealer);
+    let dealt = &write.dealt;
 
     let value = example.text("value").as_bytes();
     let prk = seed(
@@ -208,24 +208,24 @@ fn the_example_of_the_fragment_specification_is_true() {
             &example.array::<32>("RNG bytes"),
             &example.array::<32>("client secret"),
             &sha256(value),
-            &story.tenant,
-            &story.secret,
-            &story.version.to_be_bytes(),
+            &write.tenant,
+            &write.secret,
+            &write.version.to_be_bytes(),
             &example.number::<u64>("counter").to_be_bytes(),
         ],
     );
     let write_nonce = expand::<32>(&prk, b"symbolon/v1/hedge/write-nonce");
     assert_eq!(write_nonce, dealt.write_nonce);
     example.shows("write nonce", write_nonce);
-    let vctx = story.value_context().hash();
+    let vctx = write.value_context().hash();
     example.shows("vctx", vctx);
     let sctx = SharingContext {
         vctx: &vctx,
-        epoch: story.scope.epoch,
-        roster_hash: &story.scope.roster_hash,
-        n: story.sharing.n(),
-        t: story.sharing.t(),
-        origin: Origin::Dealer(&story.scope.dealer),
+        epoch: write.scope.epoch,
+        roster_hash: &write.scope.roster_hash,
+        n: write.sharing.n(),
+        t: write.sharing.t(),
+        origin: Origin::Dealer(&write.scope.dealer),
     }
     .hash();
     example.shows("sctx", sctx);
@@ -235,24 +235,24 @@ fn the_example_of_the_fragment_specification_is_true() {
     let header_hash = sha256(&header);
     let number = |k: u16| k.to_be_bytes();
     let mut f = vec![scalar(&prk, &[b"symbolon/v1/hedge/secret", &vctx, &header_hash])];
-    f.extend((1..story.sharing.t()).map(|k| {
+    f.extend((1..write.sharing.t()).map(|k| {
         let label = b"symbolon/v1/hedge/coefficient";
         scalar(&prk, &[label, &sctx, &header_hash, &number(k)])
     }));
     let mask = |k| scalar(&prk, &[b"symbolon/v1/hedge/mask", &sctx, &header_hash, &number(k)]);
-    let b: Vec<Scalar> = (0..story.sharing.t()).map(mask).collect();
+    let b: Vec<Scalar> = (0..write.sharing.t()).map(mask).collect();
     for (k, (f, b)) in f.iter().zip(&b).enumerate() {
         example.shows(&format!("f_{k}"), bytes(f));
         example.shows(&format!("b_{k}"), bytes(b));
     }
     let blinding = |k| scalar(&prk, &[b"symbolon/v1/hedge/blinding", &sctx, &header_hash, &number(k)]);
-    let g: Vec<Scalar> = (0..story.sharing.t()).map(blinding).collect();
+    let g: Vec<Scalar> = (0..write.sharing.t()).map(blinding).collect();
     for (k, g) in g.iter().enumerate() {
         example.shows(&format!("g_{k}"), bytes(g));
     }
-    for (index, fragment, _) in story.fragments() {
-        let gamma = bytes(&at(&g, index));
-        let s_i = bytes(&at(&f, index));
+    for (index, fragment, _) in write.fragments() {
+        let gamma = bytes(&evaluate(&g, index));
+        let s_i = bytes(&evaluate(&f, index));
         assert_eq!(fragment.expose().as_slice(), [s_i, gamma].concat());
         example.shows(&format!("s_{index}"), s_i);
         example.shows(&format!("gamma_{index}"), gamma);
@@ -267,14 +267,14 @@ fn the_example_of_the_fragment_specification_is_true() {
         example.shows(&format!("z_{k}"), z);
     }
 
-    let dealing = story.dealing();
-    let fragments = story.fragments();
-    let two: Vec<_> = fragments[1..]
+    let dealing = write.dealing();
+    let fragments = write.fragments();
+    let two_fragments: Vec<_> = fragments[1..]
         .iter()
         .map(|(index, fragment, _)| (*index, fragment))
         .collect();
-    let table = LagrangeTable::new(&story.sharing);
-    let key = dealing.unlock(&table, &two).unwrap();
+    let table = LagrangeTable::new(&write.sharing);
+    let key = dealing.unlock(&table, &two_fragments).unwrap();
     assert_eq!(key.open(&Portable).unwrap().expose(), value);
     example.shows("DEK", key.expose().expose());
     example.shows("KC", dealt.key_commitment);
@@ -293,8 +293,8 @@ fn the_example_of_the_fragment_specification_is_true() {
 fn the_example_of_the_sealing_specification_is_true() {
     let example = Example::of(SEALING);
     let fragment = Example::of(FRAGMENT);
-    let story = Story::tell(&fragment, &example);
-    let scope = &story.scope;
+    let write = ExampleWrite::from_examples(&fragment, &example);
+    let scope = &write.scope;
     let prk = seed(
         "symbolon/v1/hedge",
         &[
@@ -307,10 +307,10 @@ fn the_example_of_the_sealing_specification_is_true() {
             &example.number::<u64>("counter").to_be_bytes(),
         ],
     );
-    for (pair, (&index, ciphertext)) in story
+    for (pair, (&index, ciphertext)) in write
         .pairs
         .iter()
-        .zip(story.indices.iter().zip(story.session.ciphertexts()))
+        .zip(write.indices.iter().zip(write.session.ciphertexts()))
     {
         let public = pair.public_key().to_bytes();
         example.shows(&format!("SHA-256(public {index})"), sha256(&public));
@@ -329,13 +329,13 @@ fn the_example_of_the_sealing_specification_is_true() {
         example.shows(&format!("ss {index}"), pair.decapsulate(ciphertext).expose());
         assert_eq!(shared.as_slice(), pair.decapsulate(ciphertext).expose());
     }
-    example.shows("session", story.session.id());
+    example.shows("session", write.session.id());
 
     example.agrees(&fragment, "sctx");
     example.agrees(&fragment, "dd");
-    for (place, (index, _, key)) in story.fragments().iter().enumerate() {
+    for (place, (index, _, key)) in write.fragments().iter().enumerate() {
         example.shows(&format!("K_{index}"), key.expose());
-        example.shows(&format!("sealed_{index}"), story.dealt.sealed[place]);
+        example.shows(&format!("sealed_{index}"), write.dealt.sealed[place]);
     }
 
     let node: u16 = example.number("node");
@@ -345,13 +345,13 @@ fn the_example_of_the_sealing_specification_is_true() {
     example.shows("KEK", kek.expose());
     example.shows("wrapped state key", own::wrap(&kek, &state_key).unwrap());
     let e_0 = secret(example.array("E_0"));
-    let dealing = story.dealing();
+    let dealing = write.dealing();
     let at_rest = own::seal_own_fragment(
         &Portable,
         &e_0,
         dealing.sctx(),
         dealing.dd(),
-        &story.fragments()[usize::from(node) - 1].1,
+        &write.fragments()[usize::from(node) - 1].1,
     );
     example.shows("at rest", at_rest.unwrap());
     example.finish();

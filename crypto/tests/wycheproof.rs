@@ -24,7 +24,7 @@ fn providers() -> Vec<(&'static str, Box<dyn Provider>)> {
 #[test]
 fn aes_256_gcm() {
     for (name, provider) in providers() {
-        let mut run = 0;
+        let mut cases_run = 0;
         let set = aead::TestSet::load(aead::TestName::AesGcm).unwrap();
         let groups = set
             .test_groups
@@ -43,33 +43,33 @@ fn aes_256_gcm() {
                     "{name} {}",
                     test.tc_id
                 );
-                let mut ours = test.pt.to_vec();
-                provider.seal_in_place(&key, nonce, &test.aad, &mut ours).unwrap();
-                assert_eq!(ours, sealed, "{name} {}", test.tc_id);
+                let mut ciphertext = test.pt.to_vec();
+                provider.seal_in_place(&key, nonce, &test.aad, &mut ciphertext).unwrap();
+                assert_eq!(ciphertext, sealed, "{name} {}", test.tc_id);
             } else {
                 assert!(result.is_err(), "{name} {}: {}", test.tc_id, test.comment);
             }
-            run += 1;
+            cases_run += 1;
         }
-        assert_eq!(run, 66, "{name}");
+        assert_eq!(cases_run, 66, "{name}");
     }
 }
 
 #[test]
 fn ecdsa_p256_sha256() {
     for (name, provider) in providers() {
-        let (mut run, mut high) = (0, 0);
+        let (mut cases_run, mut high_s_cases) = (0, 0);
         let set = ecdsa::TestSet::load(ecdsa::TestName::EcdsaSecp256r1Sha256P1363).unwrap();
         for group in &set.test_groups {
             let key = VerifyingKey::parse(&group.der).unwrap();
             for test in &group.tests {
-                run += 1;
+                cases_run += 1;
                 let Ok(mut signature) = <[u8; 64]>::try_from(test.sig.as_slice()) else {
                     assert!(test.result.must_fail(), "{name} {}", test.tc_id);
                     continue;
                 };
                 if test.result == TestResult::Valid && !is_low_s(&signature) {
-                    high += 1;
+                    high_s_cases += 1;
                     assert!(
                         provider.p256(&key, &test.msg, &signature).is_err(),
                         "{name} {}: high s",
@@ -87,14 +87,17 @@ fn ecdsa_p256_sha256() {
                 );
             }
         }
-        assert!(run == 262 && high > 0, "{name}: {run} run, {high} of them with high s");
+        assert!(
+            cases_run == 262 && high_s_cases > 0,
+            "{name}: {cases_run} run, {high_s_cases} of them with high s"
+        );
     }
 }
 
 #[test]
 fn ed25519() {
     for (name, provider) in providers() {
-        let mut run = 0;
+        let mut cases_run = 0;
         let set = eddsa::TestSet::load(eddsa::TestName::Ed25519).unwrap();
         for group in &set.test_groups {
             let key = Ed25519VerifyingKey::parse(&group.der).unwrap();
@@ -108,16 +111,16 @@ fn ed25519() {
                     test.tc_id,
                     test.comment
                 );
-                run += 1;
+                cases_run += 1;
             }
         }
-        assert_eq!(run, 151, "{name}");
+        assert_eq!(cases_run, 151, "{name}");
     }
 }
 
 #[test]
 fn hkdf_sha256() {
-    let mut run = 0;
+    let mut cases_run = 0;
     let set = hkdf::TestSet::load(hkdf::TestName::HkdfSha256).unwrap();
     for test in set.test_groups.iter().flat_map(|group| &group.tests) {
         let mut okm = vec![0; test.size];
@@ -132,14 +135,14 @@ fn hkdf_sha256() {
         } else {
             assert!(expanded.is_err(), "{}: {}", test.tc_id, test.comment);
         }
-        run += 1;
+        cases_run += 1;
     }
-    assert_eq!(run, 86);
+    assert_eq!(cases_run, 86);
 }
 
 #[test]
 fn aes_256_key_wrap() {
-    let (mut run, mut ours) = (0, 0);
+    let (mut cases_run, mut wrapper_cases) = (0, 0);
     let set = keywrap::TestSet::load(keywrap::TestName::AesKeyWrap).unwrap();
     for test in set
         .test_groups
@@ -147,7 +150,7 @@ fn aes_256_key_wrap() {
         .filter(|group| group.key_size == 256)
         .flat_map(|group| &group.tests)
     {
-        run += 1;
+        cases_run += 1;
         let kek = KwAes256::new_from_slice(&test.key).unwrap();
         let mut key = vec![0; test.ct.len()];
         let unwrapped = kek.unwrap_key(&test.ct, &mut key).map(<[u8]>::to_vec).ok();
@@ -160,7 +163,7 @@ fn aes_256_key_wrap() {
         let Ok(wrapped) = test.ct.as_slice().try_into() else {
             continue;
         };
-        ours += 1;
+        wrapper_cases += 1;
         let unwrapped = own::unwrap(&kek, wrapped);
         assert_eq!(
             unwrapped.is_ok(),
@@ -174,13 +177,13 @@ fn aes_256_key_wrap() {
             assert_eq!(own::wrap(&kek, &key).unwrap().as_slice(), test.ct.as_slice());
         }
     }
-    assert_eq!((run, ours), (68, 16));
+    assert_eq!((cases_run, wrapper_cases), (68, 16));
 }
 
-/// The classical half of X-Wing.
+/// Tests X25519, the classical half of X-Wing.
 #[test]
 fn x25519() {
-    let mut run = 0;
+    let mut cases_run = 0;
     let set = xdh::TestSet::load(xdh::TestName::X25519).unwrap();
     for test in set.test_groups.iter().flat_map(|group| &group.tests) {
         let array = |bytes: &[u8]| -> [u8; 32] { bytes.try_into().unwrap() };
@@ -192,18 +195,18 @@ fn x25519() {
             test.tc_id,
             test.comment
         );
-        run += 1;
+        cases_run += 1;
     }
-    assert_eq!(run, 518);
+    assert_eq!(cases_run, 518);
 }
 
-/// The post-quantum half of X-Wing.
+/// Tests ML-KEM-768, the post-quantum half of X-Wing.
 #[test]
 fn ml_kem_768() {
-    let (mut run, mut refused) = (0, 0);
+    let (mut cases_run, mut rejected_cases) = (0, 0);
     let set = mlkem::TestSet::load(mlkem::TestName::MlKem768).unwrap();
     for test in set.test_groups.iter().flat_map(|group| &group.tests) {
-        run += 1;
+        cases_run += 1;
         let seed = test
             .seed
             .as_ref()
@@ -214,7 +217,7 @@ fn ml_kem_768() {
             .and_then(|ct| ml_kem::ml_kem_768::Ciphertext::try_from(ct.as_slice()).ok());
         let (Some(seed), Some(ct)) = (seed, ct) else {
             assert!(test.result.must_fail(), "{}: {}", test.tc_id, test.comment);
-            refused += 1;
+            rejected_cases += 1;
             continue;
         };
         assert_eq!(test.result, TestResult::Valid, "{}: {}", test.tc_id, test.comment);
@@ -227,13 +230,13 @@ fn ml_kem_768() {
             test.tc_id
         );
     }
-    assert_eq!((run, refused), (201, 40));
+    assert_eq!((cases_run, rejected_cases), (201, 40));
 }
 
 /// An ML-KEM key that is not reduced, or has the wrong length, is refused as part of a sealing key.
 #[test]
 fn ml_kem_768_public_keys() {
-    let mut run = 0;
+    let mut cases_run = 0;
     let set = mlkem::TestSet::load(mlkem::TestName::MlKem768Encaps).unwrap();
     for test in set.test_groups.iter().flat_map(|group| &group.tests) {
         let key = test.encaps_key.as_ref().unwrap();
@@ -246,7 +249,7 @@ fn ml_kem_768_public_keys() {
             test.tc_id,
             test.comment
         );
-        run += 1;
+        cases_run += 1;
     }
-    assert_eq!(run, 265);
+    assert_eq!(cases_run, 265);
 }

@@ -17,7 +17,7 @@ const ESCAPED_IN_FILE_NAMES: &AsciiSet = &ESCAPED.remove(b'/');
 const INLINE_CA_BYTES_MAX: usize = 32 * 1024;
 
 impl Role {
-    /// Returns the TLS mode that programs get, in the words of libpq, or `None` if the database has no TLS.
+    /// Returns the libpq `sslmode` with which programs connect, or `None` if the database has no TLS.
     #[must_use]
     pub fn ssl_mode(&self) -> Option<&'static str> {
         match (&self.verification, self.address.tls) {
@@ -27,7 +27,8 @@ impl Role {
         }
     }
 
-    /// Returns the URL with these credentials. `ca_file` holds the certificates that the program should trust.
+    /// Builds the database's connection URL with these credentials. `ca_file` holds the certificates that the program
+    /// should trust.
     pub(crate) fn url(&self, user: &str, password: &Password, ca_file: Option<&Path>) -> SecretBytes {
         let address = Address {
             name: utf8_percent_encode(&self.address.name, ESCAPED).to_string(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use symbolon_accounts::program::Programs;
-use symbolon_accounts::records::{DATABASES, Database, ROTATIONS, find, rotation_path};
+use symbolon_accounts::records::{DATABASES_FOLDER, Database, ROTATIONS_FOLDER, find, rotation_path};
 use symbolon_client::{ChangeKind, Client, Code, Error, Identity, v1};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
@@ -15,11 +15,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::database::ServedDatabase;
-use crate::limits::{HOURLY, REFRESH_EVERY, RETRY_EVERY, SWEEP_EVERY};
-use crate::records::{Cluster, failed};
-use crate::roles::{Contact, LEASES, RoleName, enter, path_of};
+use crate::limits::{HOURLY, REFRESH_INTERVAL, RETRY_INTERVAL, SWEEP_INTERVAL};
+use crate::records::{ClusterRecords, failed};
+use crate::roles::{GatewayContact, LEASES, RoleName, database_leases_path, register_gateway};
 use crate::sweep::sweep;
-use crate::{Tell, http, is_refusal, line, metrics, overdue, rotations};
+use crate::{LogFn, error_line, http, is_refusal, metrics, overdue, rotations};
 
 /// How long before its registration expires a gateway starts to warn, in milliseconds.
 const EXPIRY_WARNING_MS: u64 = 30 * 86_400_000;
@@ -31,9 +31,9 @@ type DatabaseWithSweeper = (Arc<ServedDatabase>, JoinSet<Infallible>);
 
 /// The state that all tasks of a gateway share.
 pub(crate) struct Gateway {
-    pub(crate) cluster: Cluster,
-    pub(crate) contact: Contact,
-    pub(crate) tell: Tell,
+    pub(crate) cluster: ClusterRecords,
+    pub(crate) contact: GatewayContact,
+    pub(crate) log: LogFn,
     pub(crate) databases: Mutex<BTreeMap<String, DatabaseWithSweeper>>,
     /// The TTL of each role in seconds, as last read. Renewals use it while the cluster does not answer.
     pub(crate) role_ttls: Mutex<BTreeMap<RoleName, u64>>,
@@ -42,13 +42,13 @@ pub(crate) struct Gateway {
     /// The log time in milliseconds, and when it was received. This machine's own date is never used.
     clock: Mutex<(u64, Instant)>,
     /// The last warning that was published to `symbolon status` for each topic, and when it was published.
-    reported: Mutex<BTreeMap<String, (Option<String>, Instant)>>,
+    published_warnings: Mutex<BTreeMap<String, (Option<String>, Instant)>>,
 }
 
-impl Contact {
+impl GatewayContact {
     /// Returns the contact details of the gateway that has this identity and is reachable at `HOST:PORT`.
     #[must_use]
-    pub fn of(identity: &Identity, address: &str) -> Self {
+    pub fn for_identity(identity: &Identity, address: &str) -> Self {
         Self {
             name: identity.name().rsplit('/').next().unwrap_or_default().to_owned(),
             url: format!("https://{address}"),
@@ -57,7 +57,8 @@ impl Contact {
     }
 }
 
-/// Serves the databases that this client may read. Programs reach the listener at `address`, which is `HOST:PORT`.
+/// Runs the gateway daemon for all databases whose records `client` may read. Programs reach the listener at `address`,
+/// which is `HOST:PORT`.
 ///
 /// # Errors
 /// Fails only at startup, if the cluster does not answer or rejects this identity.
@@ -66,30 +67,32 @@ pub async fn serve(
     listener: TcpListener,
     address: &str,
     programs: &Programs,
-    tell: Tell,
+    log: LogFn,
 ) -> Result<Infallible, Error> {
     let tls = http::acceptor(client.identity())?;
     let gateway = Arc::new(Gateway {
-        contact: Contact::of(client.identity(), address),
+        contact: GatewayContact::for_identity(client.identity(), address),
         clock: Mutex::new((client.ask_the_time().await, Instant::now())),
-        cluster: Cluster::new(client),
-        tell,
+        cluster: ClusterRecords::new(client),
+        log,
         databases: Mutex::default(),
         role_ttls: Mutex::default(),
         rotation_metrics: Mutex::default(),
-        reported: Mutex::default(),
+        published_warnings: Mutex::default(),
     });
+
     gateway.refresh(&mut BTreeSet::new()).await?;
     if gateway.databases.lock().is_empty() {
-        tell(&format!(
+        log(&format!(
             "{0} has no database yet: symbolon database add … --gateway {0}",
             gateway.contact.name
         ));
     }
+
     let records_changed = Notify::new();
     let rotation_added = Notify::new();
     let known_rotations = Mutex::new(BTreeSet::new());
-    let changed = |path: &str| match path.starts_with(ROTATIONS) {
+    let on_change = |path: &str| match path.starts_with(ROTATIONS_FOLDER) {
         // Only a new rotation matters, because the gateway's own work changes the existing records.
         true if known_rotations.lock().insert(path.to_owned()) => rotation_added.notify_one(),
         true => {}
@@ -97,10 +100,10 @@ pub async fn serve(
     };
     tokio::select! {
         never = http::serve(&gateway, listener, tls) => match never {},
-        never = gateway.watch(LEASES, &changed) => match never {},
-        never = gateway.watch("rotation", &changed) => match never {},
+        never = gateway.watch(LEASES, &on_change) => match never {},
+        never = gateway.watch("rotation", &on_change) => match never {},
         never = gateway.refresh_continuously(&records_changed) => match never {},
-        never = gateway.rotate(programs, &rotation_added, &known_rotations) => match never {},
+        never = gateway.rotate_continuously(programs, &rotation_added, &known_rotations) => match never {},
     }
 }
 
@@ -114,14 +117,14 @@ impl Gateway {
     /// Synchronizes the clock with log time, unless that was done recently. Call this only after the cluster has
     /// answered, because log time stops without a quorum.
     pub(crate) async fn sync_clock(&self) {
-        if self.clock.lock().1.elapsed() > SWEEP_EVERY {
+        if self.clock.lock().1.elapsed() > SWEEP_INTERVAL {
             let log_time_ms = self.cluster.client.ask_the_time().await;
             *self.clock.lock() = (log_time_ms, Instant::now());
         }
     }
 
     /// Returns the principals that are neither suspended nor expired.
-    pub(crate) async fn live_principals(&self) -> Result<Vec<v1::Principal>, Error> {
+    pub(crate) async fn active_principals(&self) -> Result<Vec<v1::Principal>, Error> {
         let mut active = self.cluster.client.principals().await?.principals;
         self.sync_clock().await;
         let now_ms = self.now_ms();
@@ -130,17 +133,17 @@ impl Gateway {
     }
 
     /// Reports a warning in the log and in `symbolon status`. `None` clears the topic's warning.
-    pub(crate) async fn report(&self, topic: &str, warning: Option<String>) {
+    pub(crate) async fn report_warning(&self, topic: &str, warning: Option<String>) {
         let name = &self.contact.name;
         let warning = warning.map(|warning| format!("the gateway {name} {warning}"));
-        let before = self.reported.lock().get(topic).cloned();
-        match (&before, &warning) {
-            (Some((previous, at)), _) if *previous == warning && at.elapsed() < HOURLY => return,
-            (_, Some(warning)) => (self.tell)(&format!("warning: {warning}")),
-            (Some((Some(_), _)), None) => (self.tell)(&format!("{topic} is healthy again")),
+        let last_published = self.published_warnings.lock().get(topic).cloned();
+        match (&last_published, &warning) {
+            (Some((previous, published_at)), _) if *previous == warning && published_at.elapsed() < HOURLY => return,
+            (_, Some(warning)) => (self.log)(&format!("warning: {warning}")),
+            (Some((Some(_), _)), None) => (self.log)(&format!("{topic} is healthy again")),
             _ => {}
         }
-        let result = overdue::note(
+        let result = overdue::publish_warning(
             &self.cluster.client,
             &format!("{topic}:{name}"),
             warning.as_deref(),
@@ -151,41 +154,44 @@ impl Gateway {
             self.warn("symbolon status cannot be updated", error);
         }
         if result.err().is_none_or(|error| is_refusal(&error)) {
-            self.reported.lock().insert(topic.to_owned(), (warning, Instant::now()));
+            self.published_warnings
+                .lock()
+                .insert(topic.to_owned(), (warning, Instant::now()));
         }
     }
 
     fn warn(&self, context: &str, error: &Error) {
-        (self.tell)(&format!("warning: {context}: {}", line(error)));
+        (self.log)(&format!("warning: {context}: {}", error_line(error)));
     }
 
-    /// Calls `changed` with the path of each changed record, and with the folder if changes may have been missed.
-    async fn watch(&self, folder: &str, changed: &impl Fn(&str)) -> Infallible {
+    /// Watches `folder` forever, and calls `on_change` with the path of each changed record. If changes may have been
+    /// missed, it calls `on_change` with the folder itself.
+    async fn watch(&self, folder: &str, on_change: &impl Fn(&str)) -> Infallible {
         loop {
             // If the nodes deny the request or do not answer, `refresh_continuously` reports it.
             let watch = self.cluster.client.watch(&format!("{folder}/"), None).await;
-            changed(folder);
+            on_change(folder);
             if let Ok(mut watch) = watch {
                 while let Ok(change) = watch.next().await {
                     if change.kind != ChangeKind::Metadata {
-                        changed(&change.path);
+                        on_change(&change.path);
                     }
                 }
-                changed(folder);
+                on_change(folder);
             }
-            sleep(SWEEP_EVERY).await;
+            sleep(SWEEP_INTERVAL).await;
         }
     }
 
-    async fn refresh_continuously(self: &Arc<Self>, changed: &Notify) -> Infallible {
-        let mut entered = BTreeSet::new();
+    async fn refresh_continuously(self: &Arc<Self>, records_changed: &Notify) -> Infallible {
+        let mut registered_paths = BTreeSet::new();
         let mut last_error_code = None;
         loop {
             tokio::select! {
-                () = changed.notified() => sleep(DEBOUNCE_DELAY).await,
-                () = sleep(if last_error_code.is_some() { SWEEP_EVERY } else { REFRESH_EVERY }) => entered.clear(),
+                () = records_changed.notified() => sleep(DEBOUNCE_DELAY).await,
+                () = sleep(if last_error_code.is_some() { SWEEP_INTERVAL } else { REFRESH_INTERVAL }) => registered_paths.clear(),
             }
-            let failure = self.refresh(&mut entered).await.err();
+            let failure = self.refresh(&mut registered_paths).await.err();
             if let Some(error) = failure.as_ref().filter(|error| last_error_code != Some(error.code)) {
                 self.warn("the gateway cannot read its records", error);
             }
@@ -196,52 +202,62 @@ impl Gateway {
         }
     }
 
-    /// Rereads all records. An invalid record does not block the others.
-    async fn refresh(self: &Arc<Self>, entered: &mut BTreeSet<String>) -> Result<(), Error> {
+    /// Rereads the records of databases and roles, updates the set of served databases, and adds this gateway to their
+    /// role records. An invalid record does not block the others.
+    async fn refresh(self: &Arc<Self>, registered_paths: &mut BTreeSet<String>) -> Result<(), Error> {
         let client = &self.cluster.client;
-        let live = self.live_principals().await?;
-        let mut names = BTreeSet::new();
-        for path in client.secrets_below(DATABASES).await? {
-            let (DATABASES, name) = path.split() else { continue };
+        let principals = self.active_principals().await?;
+        let mut database_names = BTreeSet::new();
+        for path in client.secrets_below(DATABASES_FOLDER).await? {
+            let (DATABASES_FOLDER, name) = path.split() else {
+                continue;
+            };
             match find(&self.cluster, path.as_str()).await.map_err(failed) {
                 Ok(Some((version, record))) => self.serve_database(name, version, record),
                 Ok(None) => continue,
                 Err(error) => self.warn(path.as_str(), &error),
             }
-            names.insert(name.to_owned());
+            database_names.insert(name.to_owned());
         }
-        self.databases.lock().retain(|name, _| names.contains(name));
-        let keys: BTreeSet<String> = live
+        self.databases.lock().retain(|name, _| database_names.contains(name));
+
+        // Add this gateway to the role records of its databases.
+        let active_keys: BTreeSet<String> = principals
             .iter()
             .flat_map(|principal| &principal.keys)
             .map(hex::encode)
             .collect();
         for path in client.secrets_below(LEASES).await? {
             let path = path.as_str();
-            if !names
+            if !database_names
                 .iter()
-                .any(|name| format!("{path}/").starts_with(&format!("{}/", path_of(name))))
+                .any(|name| format!("{path}/").starts_with(&format!("{}/", database_leases_path(name))))
             {
                 continue;
             }
-            match enter(&self.cluster, path, &self.contact, &keys, entered).await {
-                Ok(Some(for_s)) => self
+            match register_gateway(&self.cluster, path, &self.contact, &active_keys, registered_paths).await {
+                Ok(Some(ttl_s)) => self
                     .role_ttls
                     .lock()
-                    .extend(path.parse().ok().map(|role| (role, for_s))),
+                    .extend(path.parse().ok().map(|role| (role, ttl_s))),
                 Ok(None) => {}
                 Err(error) => self.warn(&format!("programs do not find this gateway through {path}"), &error),
             }
         }
-        let own = live.iter().find(|principal| principal.name == client.identity().name());
-        let expiring = own.filter(|own| own.expires_ms != 0 && own.expires_ms < self.now_ms() + EXPIRY_WARNING_MS);
-        let warning = expiring.map(|own| {
+
+        // Warn if this gateway's registration expires soon.
+        let own_principal = principals
+            .iter()
+            .find(|principal| principal.name == client.identity().name());
+        let expiring = own_principal
+            .filter(|principal| principal.expires_ms != 0 && principal.expires_ms < self.now_ms() + EXPIRY_WARNING_MS);
+        let warning = expiring.map(|principal| {
             format!(
                 "stops within 30 days, when its registration ends (symbolon agent change {} --expires 365d)",
-                own.name
+                principal.name
             )
         });
-        self.report("Registration", warning).await;
+        self.report_warning("Registration", warning).await;
         Ok(())
     }
 
@@ -254,40 +270,46 @@ impl Gateway {
         let mut sweeper = JoinSet::new();
         sweeper.spawn(sweep(Arc::clone(self), Arc::clone(&served)));
         databases.insert(name.to_owned(), (served, sweeper));
-        (self.tell)(&format!("{} serves {name} at {}", self.contact.name, self.contact.url));
+        (self.log)(&format!("{} serves {name} at {}", self.contact.name, self.contact.url));
     }
 
     /// Runs the rotations that are due: at startup, every hour, and when a rotation is added.
-    async fn rotate(
+    async fn rotate_continuously(
         &self,
         programs: &Programs,
         rotation_added: &Notify,
         known_rotations: &Mutex<BTreeSet<String>>,
     ) -> Infallible {
-        let tell = |progress: Result<String, Error>| match progress {
-            Ok(progress) => (self.tell)(&progress),
+        let on_progress = |progress: Result<String, Error>| match progress {
+            Ok(progress) => (self.log)(&progress),
             Err(error) => self.warn("rotation", &error),
         };
         loop {
-            let pause =
-                match rotations::run_due(&self.cluster.client, programs, overdue::RotationScope::Some, &tell).await {
-                    Ok(all) => {
-                        *known_rotations.lock() = all.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
-                        *self.rotation_metrics.lock() = metrics::of_rotations(&all, self.now_ms());
-                        HOURLY.mul_f64(rand::random_range(0.9..1.0))
-                    }
-                    Err(error) => {
-                        self.warn("no password can be rotated", &error);
-                        RETRY_EVERY
-                    }
-                };
+            let pause = match rotations::run_due(
+                &self.cluster.client,
+                programs,
+                overdue::RotationScope::OneGateway,
+                &on_progress,
+            )
+            .await
+            {
+                Ok(records) => {
+                    *known_rotations.lock() = records.iter().map(|(path, _)| rotation_path(path.as_str())).collect();
+                    *self.rotation_metrics.lock() = metrics::format_rotation_metrics(&records, self.now_ms());
+                    HOURLY.mul_f64(rand::random_range(0.9..1.0))
+                }
+                Err(error) => {
+                    self.warn("no password can be rotated", &error);
+                    RETRY_INTERVAL
+                }
+            };
             // A run reads all records. With this pause, one run handles many new rotations when a script adds hundreds.
             let min_pause = Duration::from_millis(500 * known_rotations.lock().len() as u64);
-            let news = async {
+            let new_rotation = async {
                 sleep(min_pause).await;
                 rotation_added.notified().await;
             };
-            tokio::select! { () = news => {}, () = sleep(pause) => {} }
+            tokio::select! { () = new_rotation => {}, () = sleep(pause) => {} }
         }
     }
 }

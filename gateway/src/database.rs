@@ -13,18 +13,19 @@ use symbolon_client::{Code, Error};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-use crate::limits::{IDLE_MAX, RETRY_EVERY, ROLE_PROBLEM_REPORTED_FOR, SESSIONS_MAX};
-use crate::line;
-use crate::messages::{Listed, Listing};
-use crate::records::told;
+use crate::error_line;
+use crate::limits::{RETRY_INTERVAL, ROLE_WARNING_DURATION, SESSION_IDLE_MAX, SESSIONS_MAX};
+use crate::messages::{LeaseListing, LeaseSummary};
+use crate::records::from_account_error;
 
+/// A database that this gateway serves, with its pool of sessions.
 pub(crate) struct ServedDatabase {
     pub(crate) name: String,
-    login: Mutex<CurrentRecord>,
+    current: Mutex<CurrentRecord>,
     /// The idle sessions, each with the time of its last use.
-    idle: Mutex<Vec<(Instant, LeaseSession)>>,
+    idle_sessions: Mutex<Vec<(Instant, LeaseSession)>>,
     session_permits: Semaphore,
-    pub(crate) last_seen: Mutex<DatabaseReport>,
+    pub(crate) report: Mutex<DatabaseReport>,
 }
 
 /// The current version of the database's record, which holds the managing account's credentials.
@@ -40,56 +41,61 @@ impl ServedDatabase {
     pub(crate) fn new(name: &str, version: u64, record: Database) -> Self {
         Self {
             name: name.to_owned(),
-            login: Mutex::new(CurrentRecord {
+            current: Mutex::new(CurrentRecord {
                 version,
                 record: Arc::new(record),
                 login_failure: None,
             }),
-            idle: Mutex::default(),
+            idle_sessions: Mutex::default(),
             session_permits: Semaphore::new(SESSIONS_MAX),
-            last_seen: Mutex::default(),
+            report: Mutex::default(),
         }
     }
 
-    /// Switches to another version of the record. Idle sessions are closed, because only new sessions have the
-    /// privileges that came with it.
+    /// Switches to another version of the database's record. Idle sessions are closed, because only new sessions have
+    /// the privileges that were granted with that version.
     pub(crate) fn update(&self, version: u64, record: Database) {
-        let mut login = self.login.lock();
-        if login.version != version {
-            *login = CurrentRecord {
+        let mut current = self.current.lock();
+        if current.version != version {
+            *current = CurrentRecord {
                 version,
                 record: Arc::new(record),
                 login_failure: None,
             };
-            self.idle.lock().clear();
+            self.idle_sessions.lock().clear();
             // `database add` has run again, which is the remedy for missing privileges.
-            self.last_seen.lock().role_problems.clear();
+            self.report.lock().role_problems.clear();
         }
     }
 
     pub(crate) fn record(&self) -> Arc<Database> {
-        Arc::clone(&self.login.lock().record)
+        Arc::clone(&self.current.lock().record)
     }
 
-    /// Waits for a free session and runs `call` in it. Fails when the deadline `until` passes.
+    /// Waits for a free database session and runs `call` in it. Fails when `deadline` passes.
     pub(crate) async fn run_queued<A: Sync, T>(
         &self,
-        until: Instant,
+        deadline: Instant,
         arguments: &A,
         call: impl for<'a> Fn(&'a mut LeaseSession, &'a A) -> BoxFuture<'a, Result<T, AccountError>>,
     ) -> Result<T, Error> {
-        let overloaded =
-            |_| Error::new(Code::Overloaded, format!("too many programs wait for {}", self.name)).next("try again");
-        let _permit = timeout_at(until, self.session_permits.acquire())
+        let overloaded = |_| {
+            Error::new(
+                Code::Overloaded,
+                format!("too many programs are waiting for {}", self.name),
+            )
+            .next("try again")
+        };
+        let _permit = timeout_at(deadline, self.session_permits.acquire())
             .await
             .map_err(overloaded)?;
-        self.run_unqueued(until, arguments, call).await
+        self.run_unqueued(deadline, arguments, call).await
     }
 
-    /// Runs `call` in a session without waiting behind requests. The sweeper calls this directly.
+    /// Runs `call` in a database session without waiting in the queue of requests. The sweeper calls this directly.
     pub(crate) async fn run_unqueued<A: Sync, T>(
         &self,
-        until: Instant,
+        deadline: Instant,
         arguments: &A,
         call: impl for<'a> Fn(&'a mut LeaseSession, &'a A) -> BoxFuture<'a, Result<T, AccountError>>,
     ) -> Result<T, Error> {
@@ -100,55 +106,55 @@ impl ServedDatabase {
             )
             .next("check that server")
         };
-        let version = self.login.lock().version;
+        let version = self.current.lock().version;
         let mut pooled = self.take_idle();
         loop {
             let is_new = pooled.is_none();
-            let mut lender = match pooled.take() {
-                Some(lender) => lender,
-                None => timeout_at(until, self.log_in())
+            let mut session = match pooled.take() {
+                Some(session) => session,
+                None => timeout_at(deadline, self.log_in())
                     .await
                     .map_err(|_| timed_out())?
-                    .map_err(told)?,
+                    .map_err(from_account_error)?,
             };
             // This process may have been stopped since it checked the voucher.
-            if Instant::now() >= until {
+            if Instant::now() >= deadline {
                 return Err(timed_out());
             }
-            match timeout_at(until, call(&mut lender, arguments))
+            match timeout_at(deadline, call(&mut session, arguments))
                 .await
                 .map_err(|_| timed_out())?
             {
                 // The server may have restarted since the session's last use.
                 Err(error) if !error.is_final() && !is_new => {}
                 result => {
-                    if self.login.lock().version == version {
-                        self.idle.lock().push((Instant::now(), lender));
+                    if self.current.lock().version == version {
+                        self.idle_sessions.lock().push((Instant::now(), session));
                     }
-                    return result.map_err(told);
+                    return result.map_err(from_account_error);
                 }
             }
         }
     }
 
     fn take_idle(&self) -> Option<LeaseSession> {
-        let mut idle = self.idle.lock();
-        idle.retain(|(since, _)| since.elapsed() < IDLE_MAX);
-        idle.pop().map(|(_, lender)| lender)
+        let mut idle = self.idle_sessions.lock();
+        idle.retain(|(last_used, _)| last_used.elapsed() < SESSION_IDLE_MAX);
+        idle.pop().map(|(_, session)| session)
     }
 
     async fn log_in(&self) -> Result<LeaseSession, AccountError> {
-        let login_failure = self.login.lock().login_failure.clone();
-        if let Some((_, trouble)) = login_failure.filter(|(since, _)| since.elapsed() < RETRY_EVERY) {
-            return Err(trouble);
+        let login_failure = self.current.lock().login_failure.clone();
+        if let Some((_, error)) = login_failure.filter(|(failed_at, _)| failed_at.elapsed() < RETRY_INTERVAL) {
+            return Err(error);
         }
         let record = self.record();
         LeaseSession::log_in(&self.name, &record, &record.address)
             .await
             .inspect_err(|error| {
-                let mut login = self.login.lock();
-                if error.is_manager_login_rejected() && Arc::ptr_eq(&login.record, &record) {
-                    login.login_failure = Some((Instant::now(), error.clone()));
+                let mut current = self.current.lock();
+                if error.is_manager_login_rejected() && Arc::ptr_eq(&current.record, &record) {
+                    current.login_failure = Some((Instant::now(), error.clone()));
                 }
             })
     }
@@ -158,31 +164,31 @@ impl ServedDatabase {
 #[derive(Default)]
 pub(crate) struct DatabaseReport {
     pub(crate) accounts: Vec<Account>,
-    at: Option<Instant>,
+    listed_at: Option<Instant>,
     /// The reason why the accounts cannot be listed now.
     pub(crate) list_error: Option<String>,
     /// The reason why sessions on a replica cannot be terminated.
-    pub(crate) replicas: Option<String>,
+    pub(crate) replica_error: Option<String>,
     /// The accounts that could not be locked or dropped, each with the time of the last attempt and the error.
-    pub(crate) stuck: BTreeMap<Id, (Instant, String)>,
+    pub(crate) stuck_accounts: BTreeMap<Id, (Instant, String)>,
     /// For each role, when its latest lease failed or lacked privileges, and why.
     role_problems: BTreeMap<String, (Instant, String)>,
     /// The number of leases that this process has created.
-    pub(crate) begun: u64,
+    pub(crate) leases_created: u64,
 }
 
 impl DatabaseReport {
-    pub(crate) fn note(&mut self, listing: Result<Vec<Account>, Error>) {
-        self.list_error = listing.as_ref().err().map(line);
+    pub(crate) fn record_listing(&mut self, listing: Result<Vec<Account>, Error>) {
+        self.list_error = listing.as_ref().err().map(error_line);
         if let Ok(accounts) = listing {
             let existing: BTreeSet<&Id> = accounts.iter().map(|account| &account.id).collect();
-            self.stuck.retain(|id, _| existing.contains(id));
-            (self.accounts, self.at) = (accounts, Some(Instant::now()));
+            self.stuck_accounts.retain(|id, _| existing.contains(id));
+            (self.accounts, self.listed_at) = (accounts, Some(Instant::now()));
         }
     }
 
     /// Records the problem with the latest lease of a role, or clears it.
-    pub(crate) fn note_role(&mut self, role: &str, problem: Option<String>) {
+    pub(crate) fn record_role_problem(&mut self, role: &str, problem: Option<String>) {
         match problem {
             Some(problem) => self.role_problems.insert(role.to_owned(), (Instant::now(), problem)),
             None => self.role_problems.remove(role),
@@ -192,21 +198,23 @@ impl DatabaseReport {
     /// Records whether locking or dropping an account succeeded.
     pub(crate) fn record_outcome(&mut self, id: &Id, result: &Result<(), Error>) {
         match result {
-            Ok(()) => self.stuck.remove(id),
-            Err(error) => self.stuck.insert(id.clone(), (Instant::now(), line(error))),
+            Ok(()) => self.stuck_accounts.remove(id),
+            Err(error) => self
+                .stuck_accounts
+                .insert(id.clone(), (Instant::now(), error_line(error))),
         };
     }
 
-    pub(crate) fn listing(&self) -> Listing {
-        let since_s = self.at.map_or(0, |at| at.elapsed().as_secs());
-        let listed = |account: &Account| {
-            let left_s = account.left_s().saturating_sub(since_s);
+    pub(crate) fn listing(&self) -> LeaseListing {
+        let age_s = self.listed_at.map_or(0, |listed_at| listed_at.elapsed().as_secs());
+        let summarize = |account: &Account| {
+            let left_s = account.remaining_s().saturating_sub(age_s);
             let (role, holder) = account.holder().map_or_else(
                 || ("unknown".to_owned(), String::new()),
                 |holder| (holder.role, holder.name),
             );
-            let stuck = self.stuck.get(&account.id).map(|(_, reason)| reason);
-            Listed {
+            let stuck = self.stuck_accounts.get(&account.id).map(|(_, reason)| reason);
+            LeaseSummary {
                 id: account.id.to_string(),
                 role,
                 holder,
@@ -216,8 +224,8 @@ impl DatabaseReport {
                 stuck: self.list_error.as_ref().filter(|_| left_s == 0).or(stuck).cloned(),
             }
         };
-        Listing {
-            leases: self.accounts.iter().map(listed).collect(),
+        LeaseListing {
+            leases: self.accounts.iter().map(summarize).collect(),
             trouble: self.list_error.clone(),
         }
     }
@@ -228,16 +236,20 @@ impl DatabaseReport {
             .list_error
             .as_ref()
             .map(|reason| format!("cannot make or drop accounts of leases on {database}: {reason}"));
-        let stuck = self.stuck.first_key_value().map(|(id, (_, reason))| {
-            let others = if self.stuck.len() > 1 { " and others" } else { "" };
+        let stuck = self.stuck_accounts.first_key_value().map(|(id, (_, reason))| {
+            let others = if self.stuck_accounts.len() > 1 {
+                " and others"
+            } else {
+                ""
+            };
             format!("cannot drop the account of lease {id}{others} on {database}: {reason}")
         });
         let replicas = self
-            .replicas
+            .replica_error
             .as_ref()
             .map(|reason| format!("cannot end leases on a replica of {database}: {reason}"));
         let mut role_problems = self.role_problems.values();
-        let role = role_problems.find(|(since, _)| since.elapsed() < ROLE_PROBLEM_REPORTED_FOR);
+        let role = role_problems.find(|(recorded_at, _)| recorded_at.elapsed() < ROLE_WARNING_DURATION);
         list_error
             .or(stuck)
             .or(replicas)

@@ -4,8 +4,8 @@ use symbolon_accounts::password::Password;
 
 use crate::messages::{LeaseId, LeaseRequest};
 
-/// Checks that an accepted lease id has one spelling, and gives an account name that SQL and Redis accept without
-/// quoting.
+/// Parses `body` as a lease request, and checks that an accepted lease id has only one spelling and gives an account
+/// name that SQL and Redis accept without quoting.
 pub fn request(body: &[u8]) {
     let Ok(LeaseRequest { lease_id, .. }) = serde_json::from_slice::<LeaseRequest<Password>>(body) else {
         return;

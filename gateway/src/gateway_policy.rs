@@ -5,19 +5,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use symbolon_accounts::records::{DATABASES, ROTATIONS, rotation_path};
+use symbolon_accounts::records::{DATABASES_FOLDER, ROTATIONS_FOLDER, rotation_path};
 use symbolon_client::v1::PolicySource;
 
 use crate::overdue;
-use crate::roles::{LEASES, path_of};
+use crate::roles::{LEASES, database_leases_path};
 
 /// The first line of every generated gateway policy.
-pub const MADE_BY: &str =
+pub const POLICY_HEADER: &str =
     "// Made by: symbolon database and symbolon rotation, which read the next lines and replace this file.";
 
 /// The databases and secrets that a gateway is allowed to manage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rights {
+pub struct GatewayPolicy {
     /// The gateway's SPIFFE ID.
     pub gateway: String,
     /// The names of the databases that the gateway serves.
@@ -26,21 +26,21 @@ pub struct Rights {
     pub rotations: BTreeMap<String, String>,
 }
 
-impl Rights {
-    /// Parses a policy that [`Self::policy`] generated. Returns `None` for any other policy.
+impl GatewayPolicy {
+    /// Parses a policy that [`Self::to_cedar`] generated. Returns `None` for any other policy.
     #[must_use]
-    pub fn of(source: &PolicySource) -> Option<Self> {
-        let mut rights = Self::default();
-        let lines = source.text.strip_prefix(MADE_BY)?.lines();
+    pub fn parse(source: &PolicySource) -> Option<Self> {
+        let mut policy = Self::default();
+        let lines = source.text.strip_prefix(POLICY_HEADER)?.lines();
         for (label, text) in lines.filter_map(|line| line.trim_end().strip_prefix("// ")?.split_once(": ")) {
             match (label, text.split_once(" by ")) {
-                ("gateway", _) => text.clone_into(&mut rights.gateway),
-                ("database", _) => drop(rights.databases.insert(text.to_owned())),
-                ("rotation", Some((path, by))) => drop(rights.rotations.insert(path.to_owned(), by.to_owned())),
+                ("gateway", _) => text.clone_into(&mut policy.gateway),
+                ("database", _) => drop(policy.databases.insert(text.to_owned())),
+                ("rotation", Some((path, by))) => drop(policy.rotations.insert(path.to_owned(), by.to_owned())),
                 _ => {}
             }
         }
-        Some(rights)
+        Some(policy)
     }
 
     /// Returns the last segment of the gateway's name.
@@ -49,54 +49,68 @@ impl Rights {
         self.gateway.rsplit('/').next().unwrap_or_default()
     }
 
-    /// Generates the policy, in Cedar. The gateway can list only these names, so its requests cause no denials.
+    /// Generates the text of the policy in Cedar. The gateway can list only the secrets that it manages, so its
+    /// requests cause no denials.
     #[must_use]
-    pub fn policy(&self) -> String {
-        let mut text = format!("{MADE_BY}\n// gateway: {}\n", self.gateway);
+    pub fn to_cedar(&self) -> String {
+        let mut text = format!("{POLICY_HEADER}\n// gateway: {}\n", self.gateway);
         text.extend(self.databases.iter().map(|name| format!("// database: {name}\n")));
         text.extend(
             self.rotations
                 .iter()
                 .map(|(path, by)| format!("// rotation: {path} by {by}\n")),
         );
+
         let secret = |path: &str| format!("Secret::\"{path}\"");
         let folder = |path: &str| format!("Folder::\"{path}\"");
         let records: Vec<String> = self.rotations.keys().map(|path| rotation_path(path)).collect();
         let ancestors = records
             .iter()
             .flat_map(|path| path.match_indices('/').filter_map(|(at, _)| path.get(..at)));
-        let ancestors: BTreeSet<&str> = ancestors.chain(["rotation", DATABASES, ROTATIONS, LEASES]).collect();
-        let read = self.databases.iter().map(|name| secret(&format!("{DATABASES}/{name}")));
-        let roles = self.databases.iter().map(|name| secret(&path_of(name)));
-        let role_folders = self.databases.iter().map(|name| folder(&path_of(name))).collect();
-        let written = self
+        let ancestors: BTreeSet<&str> = ancestors
+            .chain(["rotation", DATABASES_FOLDER, ROTATIONS_FOLDER, LEASES])
+            .collect();
+        let read_only_secrets = self
+            .databases
+            .iter()
+            .map(|name| secret(&format!("{DATABASES_FOLDER}/{name}")));
+        let roles = self.databases.iter().map(|name| secret(&database_leases_path(name)));
+        let role_folders = self
+            .databases
+            .iter()
+            .map(|name| folder(&database_leases_path(name)))
+            .collect();
+        let writable_secrets = self
             .rotations
             .keys()
             .chain(&records)
             .map(|path| secret(path))
             .chain(roles);
-        let among = |all: Vec<String>| (!all.is_empty()).then(|| format!("[\n  {}\n]", all.join(",\n  ")));
-        let one_of = |kind, all| among(all).map(|all| format!("resource is {kind} && {all}.contains(resource)"));
+
+        let cedar_set =
+            |entities: Vec<String>| (!entities.is_empty()).then(|| format!("[\n  {}\n]", entities.join(",\n  ")));
+        let resource_in =
+            |kind, all| cedar_set(all).map(|all| format!("resource is {kind} && {all}.contains(resource)"));
         let permits: [(&str, &[&str], Option<String>); 6] = [
             (
                 "databases",
                 &["read", "list", "readMetadata"],
-                one_of("Secret", read.collect()),
+                resource_in("Secret", read_only_secrets.collect()),
             ),
             (
                 "secrets",
                 &["read", "list", "readMetadata", "write"],
-                one_of("Secret", written.collect()),
+                resource_in("Secret", writable_secrets.collect()),
             ),
             (
                 "roles",
                 &["read", "list", "readMetadata", "write"],
-                among(role_folders).map(|all| format!("resource in {all}")),
+                cedar_set(role_folders).map(|set| format!("resource in {set}")),
             ),
             (
                 "folders",
                 &["list"],
-                one_of("Folder", ancestors.into_iter().map(folder).collect()),
+                resource_in("Folder", ancestors.into_iter().map(folder).collect()),
             ),
             (
                 "status",
@@ -105,6 +119,7 @@ impl Rights {
             ),
             ("principals", &["readPolicy"], Some("resource is Cluster".to_owned())),
         ];
+
         for (id, actions, condition) in permits {
             let Some(condition) = condition else { continue };
             let actions = actions
@@ -129,19 +144,19 @@ mod tests {
 
     #[test]
     fn a_policy_says_what_it_was_made_for_also_after_a_checkout_on_windows() {
-        let rights = Rights {
+        let policy = GatewayPolicy {
             gateway: "spiffe://acme/gateway/gw-1".to_owned(),
             databases: ["main".to_owned()].into(),
             rotations: [("prod/mail".to_owned(), "program mail".to_owned())].into(),
         };
-        for text in [rights.policy(), rights.policy().replace('\n', "\r\n")] {
+        for text in [policy.to_cedar(), policy.to_cedar().replace('\n', "\r\n")] {
             assert_eq!(
-                Rights::of(&PolicySource {
+                GatewayPolicy::parse(&PolicySource {
                     name: String::new(),
                     text
                 })
                 .as_ref(),
-                Some(&rights)
+                Some(&policy)
             );
         }
     }

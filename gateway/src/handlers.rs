@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use symbolon_accounts::lease::{Created, Holder, New};
+use symbolon_accounts::lease::{CreatedLease, Holder, NewLease};
 use symbolon_accounts::password::Password;
 use symbolon_client::voucher::{Vouched, Voucher};
 use symbolon_client::{Code, Error};
@@ -13,23 +13,25 @@ use crate::database::ServedDatabase;
 use crate::limits::{
     DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, INITIAL_TTL_S, OUTAGE_GRACE_S, TTL_S_MAX, TTL_S_MIN, VOUCHER_AGE_S_MAX,
 };
-use crate::messages::{LIST_MARK, LeaseId, LeaseResponse, Listing, Login};
-use crate::records::told;
-use crate::roles::{Role, RoleName, parse, path_of};
-use crate::{is_outage, line};
+use crate::messages::{AccountName, LIST_MARK, LeaseId, LeaseListing, LeaseResponse};
+use crate::records::from_account_error;
+use crate::roles::{Role, RoleName, database_leases_path, parse_record};
+use crate::{error_line, is_outage};
 
 /// The allowed length of a password. The program chooses the password, and must not open the account to others with a
 /// weak one.
 const PASSWORD_LENGTH: std::ops::RangeInclusive<usize> = 32..=128;
 
 impl Gateway {
-    pub(crate) async fn begin(
+    /// Creates a lease's account with the password that the program chose. `token` must be a recent voucher for the
+    /// lease's role.
+    pub(crate) async fn create_lease(
         &self,
         token: &str,
         lease_id: LeaseId,
         password: &Password,
-    ) -> Result<LeaseResponse<Login>, Error> {
-        let vouched = self.vouched(token, &lease_id.role.path(), &lease_id.mark())?;
+    ) -> Result<LeaseResponse<AccountName>, Error> {
+        let grant = self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_mark())?;
         let text = password.expose();
         if !PASSWORD_LENGTH.contains(&text.len())
             || !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
@@ -39,55 +41,69 @@ impl Gateway {
                 "a password has 32 to 128 letters, digits and hyphens",
             ));
         }
-        let served = self.served(&lease_id.role.database)?;
-        let role = self.role(&lease_id.role).await?;
+
+        let database = self.served_database(&lease_id.role.database)?;
+        let role = self.read_role(&lease_id.role).await?;
         self.sync_clock().await;
-        let until = Instant::now() + DATABASE_TIMEOUT;
-        check_voucher_age(self.age_s(&vouched))?;
-        let new_lease = New {
+        let deadline = Instant::now() + DATABASE_TIMEOUT;
+        check_voucher_age(self.voucher_age_s(&grant))?;
+        let new_lease = NewLease {
             id: &lease_id.id,
-            holder: &holder(&vouched, &lease_id.role),
+            holder: &lease_holder(&grant, &lease_id.role),
             like: &role.like,
             password,
-            term_s: role.for_s.min(INITIAL_TTL_S),
+            ttl_s: role.for_s.min(INITIAL_TTL_S),
             now_s: self.now_ms() / 1000,
             options: role.options(),
         };
-        let created = served
-            .run_queued(until, &new_lease, |lender, new_lease| Box::pin(lender.make(new_lease)))
+        let result = database
+            .run_queued(deadline, &new_lease, |session, new_lease| {
+                Box::pin(session.create(new_lease))
+            })
             .await;
-        let problem = match &created {
-            Ok(Created { missing, .. }) => missing.first().map(|first| {
+
+        // Record any problem with the role, so that operators see it.
+        let problem = match &result {
+            Ok(CreatedLease {
+                missing_privileges: missing,
+                ..
+            }) => missing.first().map(|first_error| {
                 let count = missing.len();
-                let first = line(&told(first.clone()));
+                let first_message = error_line(&from_account_error(first_error.clone()));
                 format!(
-                    "makes leases of {} without {count} of its privileges: {first}",
+                    "makes leases of {} without {count} of its privileges: {first_message}",
                     lease_id.role
                 )
             }),
             // Other errors are about this request or the whole database, and not about the role.
             Err(error) if error.code != Code::Local => return Err(error.clone()),
-            Err(error) => Some(format!("cannot make leases of {}: {}", lease_id.role, line(error))),
+            Err(error) => Some(format!(
+                "cannot make leases of {}: {}",
+                lease_id.role,
+                error_line(error)
+            )),
         };
-        let mut report = served.last_seen.lock();
-        report.note_role(&lease_id.role.role, problem.clone());
-        let account = created?.account;
-        report.begun += 1;
+        let mut report = database.report.lock();
+        report.record_role_problem(&lease_id.role.role, problem.clone());
+        let account = result?.account;
+        report.leases_created += 1;
         Ok(LeaseResponse {
             lease_id,
-            lease_duration: account.left_s(),
-            data: Login { username: account.name },
+            lease_duration: account.remaining_s(),
+            data: AccountName { username: account.name },
             warnings: problem.iter().map(|problem| format!("the gateway {problem}")).collect(),
         })
     }
 
+    /// Extends a lease by its role's TTL. While the cluster does not answer, the last known TTL is used for a limited
+    /// time.
     pub(crate) async fn renew(&self, token: &str, lease_id: LeaseId) -> Result<LeaseResponse<()>, Error> {
-        let vouched = self.vouched(token, &lease_id.role.path(), &lease_id.mark())?;
-        let served = self.served(&lease_id.role.database)?;
-        let term_s = match self.role(&lease_id.role).await {
+        let grant = self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_mark())?;
+        let database = self.served_database(&lease_id.role.database)?;
+        let ttl_s = match self.read_role(&lease_id.role).await {
             Ok(role) => {
                 self.sync_clock().await;
-                check_voucher_age(self.age_s(&vouched)).map(|()| role.for_s)?
+                check_voucher_age(self.voucher_age_s(&grant)).map(|()| role.for_s)?
             }
             Err(error) if !is_outage(&error) => {
                 // A later outage must not bring back a role that was removed or cannot be read.
@@ -98,15 +114,16 @@ impl Gateway {
             Err(error) => {
                 let last_ttl_s = self.role_ttls.lock().get(&lease_id.role).copied();
                 last_ttl_s
-                    .and_then(|term_s| ttl_during_outage(term_s, self.age_s(&vouched)))
+                    .and_then(|ttl_s| ttl_during_outage(ttl_s, self.voucher_age_s(&grant)))
                     .ok_or(error)?
             }
         };
-        let arguments = (&lease_id.id, holder(&vouched, &lease_id.role));
-        let until = Instant::now() + DATABASE_TIMEOUT;
-        let lease_duration = served
-            .run_queued(until, &arguments, |lender, (id, holder)| {
-                Box::pin(lender.renew(id, holder, term_s))
+
+        let arguments = (&lease_id.id, lease_holder(&grant, &lease_id.role));
+        let deadline = Instant::now() + DATABASE_TIMEOUT;
+        let lease_duration = database
+            .run_queued(deadline, &arguments, |session, (id, holder)| {
+                Box::pin(session.renew(id, holder, ttl_s))
             })
             .await?;
         Ok(LeaseResponse {
@@ -119,52 +136,53 @@ impl Gateway {
 
     pub(crate) async fn revoke(&self, token: &str, lease_id: &LeaseId) -> Result<(), Error> {
         let database = &lease_id.role.database;
-        let holder = match self.vouched(token, &lease_id.role.path(), &lease_id.mark()) {
+        let holder = match self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_mark()) {
             // A voucher of any age is accepted here, because the holder may have lost access.
-            Ok(vouched) => Some(holder(&vouched, &lease_id.role)),
+            Ok(grant) => Some(lease_holder(&grant, &lease_id.role)),
             Err(_) => self
                 .authorize_operator(token, database, &lease_id.revocation_mark())
                 .map(|()| None)?,
         };
-        let served = self.served(database)?;
+        let served = self.served_database(database)?;
         let arguments = (&lease_id.id, holder);
-        let until = Instant::now() + DATABASE_TIMEOUT;
+        let deadline = Instant::now() + DATABASE_TIMEOUT;
         served
-            .run_queued(until, &arguments, |lender, (id, holder)| {
-                Box::pin(lender.end(id, holder.as_ref()))
+            .run_queued(deadline, &arguments, |session, (id, holder)| {
+                Box::pin(session.revoke(id, holder.as_ref()))
             })
             .await
     }
 
-    pub(crate) async fn list(&self, token: &str, database: &str) -> Result<Listing, Error> {
+    pub(crate) async fn list(&self, token: &str, database: &str) -> Result<LeaseListing, Error> {
         self.authorize_operator(token, database, LIST_MARK)?;
-        let served = self.served(database)?;
+        let served = self.served_database(database)?;
         let accounts = served
-            .run_queued(Instant::now() + DEPENDENCY_TIMEOUT, &(), |lender, ()| {
-                Box::pin(lender.list())
+            .run_queued(Instant::now() + DEPENDENCY_TIMEOUT, &(), |session, ()| {
+                Box::pin(session.list())
             })
             .await;
-        let mut report = served.last_seen.lock();
-        report.note(accounts);
+        let mut report = served.report.lock();
+        report.record_listing(accounts);
         Ok(report.listing())
     }
 
-    fn vouched(&self, token: &str, path: &str, mark: &str) -> Result<Vouched, Error> {
-        let checked = Voucher::parse(token).and_then(|voucher| self.cluster.client.check(&voucher, path, mark));
-        checked.map_err(|error| voucher_rejected(&error.to_string()))
+    /// Verifies that `token` is a voucher from the nodes for `path` and `mark`. The caller must check its age.
+    fn verify_voucher(&self, token: &str, path: &str, mark: &str) -> Result<Vouched, Error> {
+        let result = Voucher::parse(token).and_then(|voucher| self.cluster.client.check(&voucher, path, mark));
+        result.map_err(|error| voucher_rejected_error(&error.to_string()))
     }
 
-    /// Fails unless the caller may list and revoke this database's leases.
+    /// Checks that `token` is a recent voucher that allows the caller to list and revoke this database's leases.
     fn authorize_operator(&self, token: &str, database: &str, mark: &str) -> Result<(), Error> {
-        let vouched = self.vouched(token, &path_of(database), mark)?;
-        check_voucher_age(self.age_s(&vouched))
+        let grant = self.verify_voucher(token, &database_leases_path(database), mark)?;
+        check_voucher_age(self.voucher_age_s(&grant))
     }
 
-    fn age_s(&self, vouched: &Vouched) -> u64 {
-        self.now_ms().saturating_sub(vouched.at_ms).div_ceil(1000)
+    fn voucher_age_s(&self, grant: &Vouched) -> u64 {
+        self.now_ms().saturating_sub(grant.at_ms).div_ceil(1000)
     }
 
-    fn served(&self, database: &str) -> Result<Arc<ServedDatabase>, Error> {
+    fn served_database(&self, database: &str) -> Result<Arc<ServedDatabase>, Error> {
         let served = self
             .databases
             .lock()
@@ -183,26 +201,26 @@ impl Gateway {
     }
 
     /// Reads the current version of a role, regardless of which version the program has read.
-    async fn role(&self, name: &RoleName) -> Result<Role, Error> {
+    async fn read_role(&self, name: &RoleName) -> Result<Role, Error> {
         let path = name.path();
         let timed_out =
             |_| Error::new(Code::NoQuorum, "the cluster does not answer the gateway").next("symbolon status");
         let opened = timeout(DEPENDENCY_TIMEOUT, self.cluster.client.get(&path, None, "gateway"))
             .await
             .map_err(timed_out)??;
-        let mut role: Role = parse(&path, &opened)?;
+        let mut role: Role = parse_record(&path, &opened)?;
         role.for_s = role.for_s.clamp(TTL_S_MIN, TTL_S_MAX);
         self.role_ttls.lock().insert(name.clone(), role.for_s);
         Ok(role)
     }
 }
 
-fn holder(vouched: &Vouched, role: &RoleName) -> Holder {
+fn lease_holder(grant: &Vouched, role: &RoleName) -> Holder {
     Holder {
-        principal: hex::encode(&vouched.principal),
-        key: short_fingerprint(&vouched.key),
+        principal: hex::encode(&grant.principal),
+        key: short_fingerprint(&grant.key),
         role: role.role.clone(),
-        name: vouched.name.clone(),
+        name: grant.name.clone(),
     }
 }
 
@@ -212,7 +230,7 @@ pub(crate) fn short_fingerprint(fingerprint: &[u8]) -> String {
     hex::encode(fingerprint.get(..8).unwrap_or(fingerprint))
 }
 
-fn voucher_rejected(reason: &str) -> Error {
+fn voucher_rejected_error(reason: &str) -> Error {
     Error::new(
         Code::BadSignature,
         "the gateway does not accept the proof of this permission",
@@ -227,7 +245,7 @@ fn check_voucher_age(age_s: u64) -> Result<(), Error> {
     let is_fresh = is_fresh || symbolon_sabotage::Bug::VoucherOfAnyAge.on();
     match is_fresh {
         true => Ok(()),
-        false => Err(voucher_rejected(&format!(
+        false => Err(voucher_rejected_error(&format!(
             "it is {age_s} s old, and is valid for only {VOUCHER_AGE_S_MAX} s"
         ))),
     }
@@ -235,8 +253,8 @@ fn check_voucher_age(age_s: u64) -> Result<(), Error> {
 
 /// Returns the TTL that an old voucher still grants while the cluster does not answer, or `None` if the voucher is too
 /// old.
-fn ttl_during_outage(term_s: u64, age_s: u64) -> Option<u64> {
-    Some(term_s.min(OUTAGE_GRACE_S.checked_sub(age_s)?))
+fn ttl_during_outage(ttl_s: u64, age_s: u64) -> Option<u64> {
+    Some(ttl_s.min(OUTAGE_GRACE_S.checked_sub(age_s)?))
 }
 
 #[cfg(test)]
@@ -259,8 +277,8 @@ mod tests {
 
     #[test]
     fn only_missing_nodes_count_as_an_outage() {
-        let is = |code| is_outage(&Error::new(code, ""));
-        assert!(is(Code::NoQuorum) && is(Code::Unreachable));
+        let counts_as_outage = |code| is_outage(&Error::new(code, ""));
+        assert!(counts_as_outage(Code::NoQuorum) && counts_as_outage(Code::Unreachable));
         let others = [
             Code::Local,
             Code::Internal,
@@ -269,7 +287,7 @@ mod tests {
             Code::Diverged,
             Code::Denied,
         ];
-        assert!(!others.into_iter().any(is));
+        assert!(!others.into_iter().any(counts_as_outage));
     }
 
     #[test]

@@ -53,9 +53,9 @@ pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: Tl
     let connections = SlotPool::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
     loop {
         match listener.accept().await {
-            Ok((stream, from)) => {
+            Ok((stream, peer_address)) => {
                 let (eviction_sender, evicted) = oneshot::channel::<()>();
-                let (slot, _) = connections.enter(SlotOwner::at(from.ip()), eviction_sender);
+                let (slot, _) = connections.admit(SlotOwner::from_address(peer_address.ip()), eviction_sender);
                 let serving = timeout(
                     RESPONSE_TIMEOUT,
                     handle_connection(Arc::clone(gateway), stream, tls.clone()),
@@ -67,7 +67,7 @@ pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: Tl
                 });
             }
             Err(error) => {
-                (gateway.tell)(&format!("warning: a connection was not accepted: {error}"));
+                (gateway.log)(&format!("warning: a connection was not accepted: {error}"));
                 sleep(Duration::from_secs(1)).await;
             }
         }
@@ -89,10 +89,10 @@ async fn respond(gateway: &Gateway, request: Request<Incoming>) -> http::Result<
         "/metrics" => (
             StatusCode::OK,
             "text/plain; version=0.0.4",
-            metrics::of_gateway(gateway),
+            metrics::format_gateway_metrics(gateway),
         ),
         _ => match route(gateway, request).await {
-            Ok(answer) => (StatusCode::OK, JSON, answer.to_string()),
+            Ok(response) => (StatusCode::OK, JSON, response.to_string()),
             Err(error) => (status(error.code), JSON, json!(ErrorResponse::from(&error)).to_string()),
         },
     };
@@ -109,14 +109,14 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
         .get(TOKEN_HEADER)
         .and_then(|token| token.to_str().ok())
         .unwrap_or_default();
-    let unknown = || {
+    let unknown_request_error = || {
         Error::new(Code::Malformed, "the gateway does not know this request")
             .next("use the same version of symbolon on both sides")
     };
     let body = Limited::new(body, BODY_BYTES_MAX)
         .collect()
         .await
-        .map_err(|_| unknown())?
+        .map_err(|_| unknown_request_error())?
         .to_bytes();
     let lease_request = serde_json::from_slice::<LeaseRequest<Password>>(&body).ok();
     Ok(match (head.method.as_str(), head.uri.path(), lease_request) {
@@ -125,7 +125,7 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
             let database = path
                 .strip_prefix(LOOKUP_PATH)
                 .and_then(|rest| rest.strip_suffix("/creds"));
-            json!(gateway.list(token, database.ok_or_else(unknown)?).await?)
+            json!(gateway.list(token, database.ok_or_else(unknown_request_error)?).await?)
         }
         ("PUT", RENEW_PATH, Some(lease_request)) => json!(gateway.renew(token, lease_request.lease_id).await?),
         ("PUT", REVOKE_PATH, Some(lease_request)) => json!(gateway.revoke(token, &lease_request.lease_id).await?),
@@ -137,9 +137,9 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
                 password: Some(password),
             }),
         ) if path == lease_id.creation_path() => {
-            json!(gateway.begin(token, lease_id, &password).await?)
+            json!(gateway.create_lease(token, lease_id, &password).await?)
         }
-        _ => return Err(unknown()),
+        _ => return Err(unknown_request_error()),
     })
 }
 

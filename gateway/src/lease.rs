@@ -14,29 +14,29 @@ use symbolon_wire::rights::RENEWAL_MARK;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::limits::{DEPENDENCY_TIMEOUT, TTL_S_MAX};
-use crate::messages::{LeaseId, LeaseRequest, LeaseResponse, Login, RENEW_PATH, REVOKE_PATH};
+use crate::messages::{AccountName, LeaseId, LeaseRequest, LeaseResponse, RENEW_PATH, REVOKE_PATH};
 use crate::request::Request;
-use crate::roles::{Role, RoleName, parse};
-use crate::{Tell, is_refusal, line};
+use crate::roles::{Role, RoleName, parse_record};
+use crate::{LogFn, error_line, is_refusal};
 
-/// The delay before the first renewal, which short-lived programs thereby avoid.
+/// The delay before the first renewal. A program that exits sooner needs no renewal at all.
 const FIRST_RENEWAL_DELAY: Duration = Duration::from_secs(1);
 /// The delay between two attempts at a renewal.
 const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The delays before each retry of a request for a new lease, in milliseconds. Gateways restart, and reject requests
 /// when they are overloaded.
 const RETRY_DELAYS_MS: [u64; 3] = [300, 1_000, 2_000];
-/// The bytes of a purpose that are reserved for the marks of a renewal.
-const MARKS_BYTES: usize = " [renewal] [lease 0123456789]".len();
+/// The number of bytes in a read's purpose text that are reserved for the tags that a renewal appends.
+const PURPOSE_TAGS_BYTES: usize = " [renewal] [lease 0123456789]".len();
 
-/// A temporary database account. [`Self::keep`] renews it and [`Self::end`] revokes it. Otherwise it expires after its
-/// TTL.
+/// A temporary database account. [`Self::keep_renewed`] renews it and [`Self::revoke`] revokes it. Otherwise it expires
+/// after its TTL.
 #[derive(Debug)]
 pub struct Lease {
     client: Client,
-    name: LeaseId,
+    lease_id: LeaseId,
     purpose: String,
-    /// The role's record, from the same read as the voucher.
+    /// The role's record, as the nodes returned it together with the current voucher.
     role: Role,
     voucher: Voucher,
     user: String,
@@ -45,19 +45,19 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Obtains an account with the permissions of a role.
+    /// Asks a gateway to create a database account with the permissions of `role`.
     ///
     /// # Errors
     /// Fails if the nodes deny access to the role, no gateway answers, or the database cannot create the account.
-    pub async fn begin(client: &Client, role: &RoleName, purpose: &str) -> Result<Self, Error> {
-        let name = LeaseId {
+    pub async fn acquire(client: &Client, role: &RoleName, purpose: &str) -> Result<Self, Error> {
+        let lease_id = LeaseId {
             role: role.clone(),
             id: Id::random(),
         };
-        let (role, voucher) = vouch(client, &name, purpose).await?;
+        let (role, voucher) = read_role_with_voucher(client, &lease_id, purpose).await?;
         let mut lease = Self {
             client: client.clone(),
-            name,
+            lease_id,
             purpose: purpose.to_owned(),
             role,
             voucher,
@@ -65,34 +65,35 @@ impl Lease {
             password: Password::random(),
             warnings: Vec::new(),
         };
+
         let mut pauses = RETRY_DELAYS_MS.into_iter().map(Duration::from_millis);
         loop {
             let response = lease
-                .ask::<LeaseResponse<Login>>(&lease.name.creation_path(), Some(&lease.password))
+                .send_request::<LeaseResponse<AccountName>>(&lease.lease_id.creation_path(), Some(&lease.password))
                 .await;
             match (response, pauses.next()) {
-                (Ok(granted), _) => {
+                (Ok(response), _) => {
                     return Ok(Self {
-                        user: granted.data.username,
-                        warnings: granted.warnings,
+                        user: response.data.username,
+                        warnings: response.warnings,
                         ..lease
                     });
                 }
                 // A gateway that hung may have left the account incomplete, or delayed us until the account expired.
-                (Err(error), Some(_)) if error.code == Code::LeaseOver => lease.name.id = Id::random(),
+                (Err(error), Some(_)) if error.code == Code::LeaseOver => lease.lease_id.id = Id::random(),
                 (Err(error), Some(pause)) if matches!(error.code, Code::NoGateway | Code::Overloaded) => {
                     sleep(with_jitter(pause)).await
                 }
                 (Err(error), _) => return Err(error),
             }
-            (lease.role, lease.voucher) = vouch(client, &lease.name, purpose).await?;
+            (lease.role, lease.voucher) = read_role_with_voucher(client, &lease.lease_id, purpose).await?;
         }
     }
 
     /// Returns the name of the lease's role.
     #[must_use]
     pub fn role(&self) -> &RoleName {
-        &self.name.role
+        &self.lease_id.role
     }
 
     /// Returns the account's user name.
@@ -125,14 +126,15 @@ impl Lease {
         self.role.url(&self.user, &self.password, ca_file)
     }
 
-    /// Renews the lease after half of each TTL, and checks with the nodes, at least at the interval `every`, that
-    /// access is still allowed. Returns the reason why the lease cannot continue. The caller must then revoke it.
-    pub async fn keep(&mut self, mut rights: Rights, every: Duration, tell: Tell) -> Error {
+    /// Keeps the lease alive by renewing it after half of each TTL, and checks with the nodes at least every
+    /// `check_interval` that access is still allowed. Returns only when the lease cannot continue, with the reason. The
+    /// caller must then revoke it.
+    pub async fn keep_renewed(&mut self, mut rights: Rights, check_interval: Duration, log: LogFn) -> Error {
         let mut renew_at = Instant::now() + FIRST_RENEWAL_DELAY;
         let mut has_failed = false;
         loop {
             rights
-                .changed(with_jitter(every).min(renew_at.saturating_duration_since(Instant::now())))
+                .changed(with_jitter(check_interval).min(renew_at.saturating_duration_since(Instant::now())))
                 .await;
             if let Err(denial) = self.refresh_voucher().await {
                 return denial;
@@ -140,19 +142,19 @@ impl Lease {
             if Instant::now() < renew_at {
                 continue;
             }
-            let renewed = self.renew().await;
+            let result = self.renew().await;
             let role = self.role();
-            match &renewed {
+            match &result {
                 Err(error) if error.code == Code::LeaseOver => return error.clone(),
-                Err(error) if !has_failed => tell(&format!(
+                Err(error) if !has_failed => log(&format!(
                     "warning: the lease of {role} is not renewed yet: {}",
-                    line(error)
+                    error_line(error)
                 )),
-                Ok(_) if has_failed => tell(&format!("the lease of {role} is renewed")),
+                Ok(_) if has_failed => log(&format!("the lease of {role} is renewed")),
                 _ => {}
             }
-            has_failed = renewed.is_err();
-            renew_at = Instant::now() + with_jitter(RENEWAL_RETRY_DELAY.max(renewed.unwrap_or_default() / 2));
+            has_failed = result.is_err();
+            renew_at = Instant::now() + with_jitter(RENEWAL_RETRY_DELAY.max(result.unwrap_or_default() / 2));
         }
     }
 
@@ -161,16 +163,22 @@ impl Lease {
     /// # Errors
     /// Fails with [`Code::LeaseOver`] if the lease is over. After any other error, a retry may succeed.
     pub async fn renew(&self) -> Result<Duration, Error> {
-        let granted: LeaseResponse<()> = self.ask(RENEW_PATH, None).await?;
-        Ok(Duration::from_secs(granted.lease_duration.min(TTL_S_MAX)))
+        let response: LeaseResponse<()> = self.send_request(RENEW_PATH, None).await?;
+        Ok(Duration::from_secs(response.lease_duration.min(TTL_S_MAX)))
     }
 
-    /// Gets a new voucher. While the nodes do not answer, the previous voucher is kept.
+    /// Gets a new voucher, the nodes' proof that this client may use the role. While the nodes do not answer, the
+    /// previous voucher is kept.
     async fn refresh_voucher(&mut self) -> Result<(), Error> {
-        let purpose_len = self.purpose.floor_char_boundary(TEXT_BYTES_MAX - MARKS_BYTES);
+        let purpose_len = self.purpose.floor_char_boundary(TEXT_BYTES_MAX - PURPOSE_TAGS_BYTES);
         let purpose = marked(self.purpose.get(..purpose_len).unwrap_or_default(), RENEWAL_MARK);
-        match timeout(DEPENDENCY_TIMEOUT, vouch(&self.client, &self.name, &purpose)).await {
-            Ok(Ok(read)) => (self.role, self.voucher) = read,
+        match timeout(
+            DEPENDENCY_TIMEOUT,
+            read_role_with_voucher(&self.client, &self.lease_id, &purpose),
+        )
+        .await
+        {
+            Ok(Ok(role_and_voucher)) => (self.role, self.voucher) = role_and_voucher,
             Ok(Err(error)) if is_refusal(&error) => return Err(error),
             Ok(Err(_)) | Err(_) => {}
         }
@@ -181,26 +189,26 @@ impl Lease {
     ///
     /// # Errors
     /// Fails if no gateway has revoked it. The lease then expires after its TTL.
-    pub async fn end(&mut self) -> Result<(), Error> {
-        match self.ask(REVOKE_PATH, None).await {
+    pub async fn revoke(&mut self) -> Result<(), Error> {
+        match self.send_request(REVOKE_PATH, None).await {
             // Gateways or nodes may have changed since the last read.
             Err(error)
                 if matches!(error.code, Code::NoGateway | Code::BadSignature)
                     && self.refresh_voucher().await.is_ok() =>
             {
-                self.ask(REVOKE_PATH, None).await
+                self.send_request(REVOKE_PATH, None).await
             }
             result => result,
         }
     }
 
-    async fn ask<T: DeserializeOwned>(&self, path: &str, password: Option<&Password>) -> Result<T, Error> {
+    async fn send_request<T: DeserializeOwned>(&self, path: &str, password: Option<&Password>) -> Result<T, Error> {
         let request = Request {
             method: "PUT",
             path,
             voucher: Some(&self.voucher),
             body: LeaseRequest {
-                lease_id: self.name.clone(),
+                lease_id: self.lease_id.clone(),
                 password,
             },
         };
@@ -208,21 +216,22 @@ impl Lease {
     }
 }
 
-async fn vouch(client: &Client, name: &LeaseId, purpose: &str) -> Result<(Role, Voucher), Error> {
-    let (role, path) = (&name.role, name.role.path());
-    let (opened, voucher) = client
-        .vouch(&path, purpose, &name.mark())
-        .await
-        .map_err(|error| match error.code {
-            Code::NotFound => Error::new(Code::NotFound, format!("there is no role {role}")).next(format!(
-                "symbolon lease roles; an operator makes one with: symbolon lease add {role} --like ACCOUNT"
-            )),
-            Code::Denied => error.next(format!(
-                "an operator can permit it: symbolon allow WHO --read {path} --expires 90d"
-            )),
-            _ => error,
-        })?;
-    Ok((parse(&path, &opened)?, voucher))
+async fn read_role_with_voucher(client: &Client, lease_id: &LeaseId, purpose: &str) -> Result<(Role, Voucher), Error> {
+    let (role, path) = (&lease_id.role, lease_id.role.path());
+    let (opened, voucher) =
+        client
+            .vouch(&path, purpose, &lease_id.voucher_mark())
+            .await
+            .map_err(|error| match error.code {
+                Code::NotFound => Error::new(Code::NotFound, format!("there is no role {role}")).next(format!(
+                    "symbolon lease roles; an operator makes one with: symbolon lease add {role} --like ACCOUNT"
+                )),
+                Code::Denied => error.next(format!(
+                    "an operator can permit it: symbolon allow WHO --read {path} --expires 90d"
+                )),
+                _ => error,
+            })?;
+    Ok((parse_record(&path, &opened)?, voucher))
 }
 
 /// Shortens a duration by a random amount, so that programs that started together drift apart.

@@ -5,15 +5,15 @@ use serde::de::DeserializeOwned;
 use symbolon_client::{Client, Code, Error};
 
 use crate::messages::{LIST_MARK, LOOKUP_PATH, LeaseId, LeaseRequest, REVOKE_PATH};
-pub use crate::messages::{Listed, Listing};
+pub use crate::messages::{LeaseListing, LeaseSummary};
 use crate::request::Request;
-use crate::roles::{Gateways, parse, path_of};
+use crate::roles::{Gateways, database_leases_path, parse_record};
 
 /// Lists the leases of a database.
 ///
 /// # Errors
 /// Fails if the nodes deny access, or no gateway answers.
-pub async fn list(client: &Client, database: &str) -> Result<Listing, Error> {
+pub async fn list(client: &Client, database: &str) -> Result<LeaseListing, Error> {
     send_as_operator(
         client,
         database,
@@ -28,7 +28,7 @@ pub async fn list(client: &Client, database: &str) -> Result<Listing, Error> {
 ///
 /// # Errors
 /// Fails like [`list`], or if the database reports an error.
-pub async fn revoke(client: &Client, database: &str, lease: &Listed) -> Result<(), Error> {
+pub async fn revoke(client: &Client, database: &str, lease: &LeaseSummary) -> Result<(), Error> {
     let lease_id = LeaseId::try_from(format!("{database}/creds/{}/{}", lease.role, lease.id));
     let lease_id = lease_id.map_err(|message| Error::new(Code::Malformed, message))?;
     let mark = lease_id.revocation_mark();
@@ -52,9 +52,9 @@ async fn send_as_operator<T: DeserializeOwned>(
     (method, path): (&str, &str),
     body: impl Serialize,
 ) -> Result<T, Error> {
-    let record = path_of(database);
-    let (opened, voucher) = client.vouch(&record, "", mark).await?;
-    let contacts: Gateways = parse(&record, &opened)?;
+    let record_path = database_leases_path(database);
+    let (opened, voucher) = client.vouch(&record_path, "", mark).await?;
+    let contacts: Gateways = parse_record(&record_path, &opened)?;
     let request = Request {
         method,
         path,

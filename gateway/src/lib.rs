@@ -28,7 +28,7 @@ mod sweep;
 use symbolon_client::{Code, Error};
 
 /// A callback that prints one line for the user. The line may quote a server.
-pub type Tell = fn(&str);
+pub type LogFn = fn(&str);
 
 /// Returns whether the nodes denied the request, as opposed to being unreachable.
 #[must_use]
@@ -39,7 +39,8 @@ pub fn is_refusal(error: &Error) -> bool {
     )
 }
 
-/// Returns whether too few nodes answered. Only then may an old voucher renew a lease: no other error grants anything.
+/// Returns whether the error means that too few nodes answered. Only after such an error may an old voucher renew a
+/// lease.
 fn is_outage(error: &Error) -> bool {
     matches!(
         error.code,
@@ -48,7 +49,7 @@ fn is_outage(error: &Error) -> bool {
 }
 
 /// Formats an error with its causes and the next step as one line.
-fn line(error: &Error) -> String {
+fn error_line(error: &Error) -> String {
     match &error.next {
         Some(next) => format!("{} ({next})", error.in_one_line()),
         None => error.in_one_line(),

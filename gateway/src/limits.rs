@@ -4,34 +4,38 @@ use std::time::Duration;
 
 /// The default port of a gateway, which is the same as Vault's.
 pub const PORT: u16 = 8200;
-/// The shortest TTL, in seconds. A sweep must see each expiry before it is due.
+/// The shortest TTL of a lease, in seconds. The sweeper must see each lease before it expires.
 pub const TTL_S_MIN: u64 = 30;
-/// The longest TTL, in seconds. A hostile program can keep its account for this long.
+/// The longest TTL of a lease, in seconds. A hostile program can keep its account for this long.
 pub const TTL_S_MAX: u64 = 86_400;
 /// The TTL before the first renewal, in seconds. It is short because the program may never have received the response.
 pub(crate) const INITIAL_TTL_S: u64 = 120;
-/// The maximum age of a voucher that creates or renews a lease, in seconds.
+/// The maximum age, in seconds, of a voucher (the nodes' proof of permission) with which a lease is created or renewed.
 pub(crate) const VOUCHER_AGE_S_MAX: u64 = 60;
-/// While the cluster does not answer, leases last until their latest voucher is this many seconds old.
+/// The grace period for leases while the cluster does not answer, in seconds. It is counted from the time of a lease's
+/// latest voucher.
 pub(crate) const OUTAGE_GRACE_S: u64 = 3_600;
-/// How long an account is kept after its lease is over, in seconds. By then, no voucher for its name is valid.
+/// How long an account is kept after its lease has expired or was revoked, in seconds. After this time, no voucher for
+/// the lease is valid any more.
 pub(crate) const ACCOUNT_RETENTION_S: u64 = 120;
 
-/// The interval between two sweeps of a database. Suspended agents lose their accounts within this time.
-pub(crate) const SWEEP_EVERY: Duration = Duration::from_secs(10);
+/// The interval between two sweeps of a database for leases that must be revoked. Suspended agents lose their accounts
+/// within this time.
+pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between retries that may do harm or take long, such as a rejected login or an account that cannot be
 /// dropped.
-pub(crate) const RETRY_EVERY: Duration = Duration::from_secs(60);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which all records are reread. Watches report changes immediately, but not changes of the gateway's
 /// own permissions.
-pub(crate) const REFRESH_EVERY: Duration = Duration::from_secs(300);
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 /// The interval between two runs of the rotations, and between two reports of the same problem.
 pub(crate) const HOURLY: Duration = Duration::from_secs(3_600);
 
-/// How long a role's failed or incomplete lease is reported, unless a later lease of that role is complete.
-pub(crate) const ROLE_PROBLEM_REPORTED_FOR: Duration = Duration::from_secs(86_400);
+/// How long a warning is shown after a lease of a role failed or lacked privileges. A later lease of that role with all
+/// its privileges clears the warning.
+pub(crate) const ROLE_WARNING_DURATION: Duration = Duration::from_secs(86_400);
 
-/// How long the cluster or a replica may delay a request or a sweep.
+/// How long a request or a sweep waits for the cluster or for a database replica.
 pub(crate) const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request may take at the database.
 pub(crate) const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,17 +44,17 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a program waits for a gateway's response, and how long the gateway keeps the connection open.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// The maximum number of sessions for requests on each database. The sweeper has two more.
+/// The maximum number of sessions on each database for handling requests. The sweeper has two more.
 pub(crate) const SESSIONS_MAX: usize = 4;
 /// How long a session may be idle and still be reused. Servers close our sessions after a minute.
-pub(crate) const IDLE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const SESSION_IDLE_MAX: Duration = Duration::from_secs(30);
 /// The maximum number of concurrent connections, which fits the usual limit of 1,024 open files.
 pub(crate) const CONNECTIONS_MAX: usize = 768;
 /// The maximum size of a request body, which holds only a password or the name of a lease.
 pub(crate) const BODY_BYTES_MAX: usize = 4 * 1024;
 /// The maximum size of a response, which may list 100,000 leases.
-pub(crate) const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-const _: () = assert!(2 * SWEEP_EVERY.as_secs() < TTL_S_MIN);
+const _: () = assert!(2 * SWEEP_INTERVAL.as_secs() < TTL_S_MIN);
 const _: () = assert!(VOUCHER_AGE_S_MAX + DATABASE_TIMEOUT.as_secs() < ACCOUNT_RETENTION_S);
 const _: () = assert!(DEPENDENCY_TIMEOUT.as_secs() + DATABASE_TIMEOUT.as_secs() < RESPONSE_TIMEOUT.as_secs());

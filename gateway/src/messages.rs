@@ -6,7 +6,7 @@ use symbolon_client::{Code, Error};
 
 use crate::roles::RoleName;
 
-/// The HTTP header that carries the voucher.
+/// The HTTP header that carries the voucher, which is the nodes' proof of the caller's permission.
 pub(crate) const TOKEN_HEADER: &str = "x-vault-token";
 pub(crate) const HTTP_1: &[u8] = b"http/1.1";
 pub(crate) const RENEW_PATH: &str = "/v1/sys/leases/renew";
@@ -15,7 +15,7 @@ pub(crate) const REVOKE_PATH: &str = "/v1/sys/leases/revoke";
 pub(crate) const LOOKUP_PATH: &str = "/v1/sys/leases/lookup/";
 pub(crate) const HEALTH_PATH: &str = "/health";
 
-/// The mark of an operator's voucher for the list of leases.
+/// The tag that an operator's voucher must carry to list leases.
 pub(crate) const LIST_MARK: &str = "lease list";
 
 /// The full name of a lease, such as `main/creds/orders/k3v7xw2mqa`.
@@ -27,12 +27,12 @@ pub(crate) struct LeaseId {
 }
 
 impl LeaseId {
-    /// Returns the mark that the vouchers of the lease's holder must carry.
-    pub(crate) fn mark(&self) -> String {
+    /// Returns the tag that binds a voucher to this lease. The vouchers of the lease's holder must carry it.
+    pub(crate) fn voucher_mark(&self) -> String {
         format!("lease {}", self.id)
     }
 
-    /// Returns the mark that an operator's voucher must carry to revoke the lease.
+    /// Returns the tag that an operator's voucher must carry to revoke the lease.
     pub(crate) fn revocation_mark(&self) -> String {
         format!("lease revoke {}", self.id)
     }
@@ -63,7 +63,7 @@ impl TryFrom<String> for LeaseId {
     }
 }
 
-/// The body of a request. `P` is a password, or a reference to one.
+/// The body of a request to create, renew or revoke a lease. `P` is a password, or a reference to one.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LeaseRequest<P> {
     pub(crate) lease_id: LeaseId,
@@ -83,13 +83,13 @@ pub(crate) struct LeaseResponse<D> {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Login {
+pub(crate) struct AccountName {
     pub(crate) username: String,
 }
 
 /// One lease in the list that operators see.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Listed {
+pub struct LeaseSummary {
     /// The lease's id.
     pub id: String,
     /// The lease's role, without the database.
@@ -98,7 +98,7 @@ pub struct Listed {
     pub holder: String,
     /// The name of the account on the server.
     pub account: String,
-    /// The seconds until the lease expires, or 0 if it is over.
+    /// The seconds until the lease expires, or 0 if it has expired or was revoked.
     pub left_s: u64,
     /// The number of open sessions.
     pub sessions: usize,
@@ -108,9 +108,9 @@ pub struct Listed {
 
 /// The leases of a database.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Listing {
+pub struct LeaseListing {
     /// The leases as the gateway last saw them.
-    pub leases: Vec<Listed>,
+    pub leases: Vec<LeaseSummary>,
     /// The reason why the gateway cannot list the leases now.
     pub trouble: Option<String>,
 }
@@ -137,10 +137,10 @@ impl From<ErrorResponse> for Error {
     fn from(response: ErrorResponse) -> Self {
         let mut lines = response.errors.into_iter();
         let code = Code::from_number(response.code).unwrap_or(Code::Internal);
-        let first = Self::new(code, lines.next().unwrap_or_default());
+        let error = Self::new(code, lines.next().unwrap_or_default());
         response
             .next
             .into_iter()
-            .fold(lines.fold(first, Self::because), Self::next)
+            .fold(lines.fold(error, Self::because), Self::next)
     }
 }

@@ -6,12 +6,12 @@ use symbolon_accounts::records::Rotation;
 use symbolon_wire::path::Path;
 
 use crate::daemon::Gateway;
-use crate::messages::Listed;
+use crate::messages::LeaseSummary;
 
-/// The maximum number of accounts that cannot be dropped and get a metric of their own, for each database.
+/// The maximum number of accounts for each database that get their own time series because they cannot be dropped.
 const STUCK_ACCOUNTS_LISTED_MAX: usize = 20;
 
-/// Appends one metric; each row has its labels and its value.
+/// Appends one metric to `text`. Each of `rows` holds the formatted labels and the value of one time series.
 fn append_metric(text: &mut String, name: &str, help: &str, rows: impl IntoIterator<Item = (String, u64)>) {
     let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
     let _ = writeln!(text, "# HELP symbolon_{name} {help}\n# TYPE symbolon_{name} {kind}");
@@ -33,16 +33,17 @@ fn labels(pairs: &[(&str, &str)]) -> String {
 
 /// Formats the metrics of a rotation run that finished at `now_ms`.
 #[must_use]
-pub fn of_rotations(rotations: &[(Path, Rotation)], now_ms: u64) -> String {
-    let running = || rotations.iter().filter(|(_, rotation_record)| !rotation_record.paused);
-    let due =
-        running().map(|(path, rotation_record)| (labels(&[("path", path.as_str())]), rotation_record.due_ms() / 1000));
-    let held_up = running().filter_map(|(path, rotation_record)| {
+pub fn format_rotation_metrics(rotations: &[(Path, Rotation)], now_ms: u64) -> String {
+    let active_rotations = || rotations.iter().filter(|(_, rotation_record)| !rotation_record.paused);
+    let due = active_rotations()
+        .map(|(path, rotation_record)| (labels(&[("path", path.as_str())]), rotation_record.due_ms() / 1000));
+    let blocked = active_rotations().filter_map(|(path, rotation_record)| {
         Some((
             labels(&[("path", path.as_str()), ("why", rotation_record.held_up.as_ref()?)]),
             1,
         ))
     });
+
     let mut text = String::new();
     append_metric(
         &mut text,
@@ -60,37 +61,38 @@ pub fn of_rotations(rotations: &[(Path, Rotation)], now_ms: u64) -> String {
         &mut text,
         "rotation_held_up",
         "Why the password does not change.",
-        held_up,
+        blocked,
     );
     text
 }
 
-pub(crate) fn of_gateway(gateway: &Gateway) -> String {
-    let [mut up, mut begun, mut states, mut stuck] = [const { Vec::new() }; 4];
+pub(crate) fn format_gateway_metrics(gateway: &Gateway) -> String {
+    let [mut up, mut created, mut states, mut stuck] = [const { Vec::new() }; 4];
     for (name, (served, _)) in &*gateway.databases.lock() {
-        let database_report = served.last_seen.lock();
+        let database_report = served.report.lock();
         let database = ("database", name.as_str());
         let leases = database_report.listing().leases;
         up.push((labels(&[database]), u64::from(database_report.list_error.is_none())));
-        begun.push((labels(&[database]), database_report.begun));
-        let state = |lease: &Listed| match (&lease.stuck, lease.left_s) {
+        created.push((labels(&[database]), database_report.leases_created));
+        let state = |lease: &LeaseSummary| match (&lease.stuck, lease.left_s) {
             (Some(_), _) => "stuck",
             (None, 0) => "over",
             (None, _) => "held",
         };
-        for counted in ["held", "over", "stuck"] {
-            let count = leases.iter().filter(|lease| state(lease) == counted).count();
-            states.push((labels(&[database, ("state", counted)]), count as u64));
+        for state_name in ["held", "over", "stuck"] {
+            let count = leases.iter().filter(|lease| state(lease) == state_name).count();
+            states.push((labels(&[database, ("state", state_name)]), count as u64));
         }
-        let named = leases.iter().filter_map(|lease| {
+        let stuck_labels = leases.iter().filter_map(|lease| {
             Some(labels(&[
                 database,
                 ("lease", &lease.id),
                 ("why", lease.stuck.as_ref()?),
             ]))
         });
-        stuck.extend(named.take(STUCK_ACCOUNTS_LISTED_MAX).map(|labels| (labels, 1)));
+        stuck.extend(stuck_labels.take(STUCK_ACCOUNTS_LISTED_MAX).map(|labels| (labels, 1)));
     }
+
     let mut text = gateway.rotation_metrics.lock().clone();
     append_metric(
         &mut text,
@@ -102,7 +104,7 @@ pub(crate) fn of_gateway(gateway: &Gateway) -> String {
         &mut text,
         "leases_begun_total",
         "Leases that this gateway has begun.",
-        begun,
+        created,
     );
     append_metric(&mut text, "leases", "Accounts of leases on the database.", states);
     append_metric(
@@ -120,7 +122,7 @@ mod tests {
 
     #[test]
     fn metrics_quote_what_servers_say() {
-        let text = super::of_rotations(&[rotation("db", Some("no \"shop\"\nhere"))], 9_000);
+        let text = super::format_rotation_metrics(&[rotation("db", Some("no \"shop\"\nhere"))], 9_000);
         assert!(
             text.contains("symbolon_rotation_due_timestamp_seconds{path=\"prod/db\"} 5\n"),
             "{text}"

@@ -14,101 +14,109 @@ use symbolon_wire::path::Path;
 /// The path of the secret whose metadata lists the overdue rotations.
 pub(crate) const PATH: &str = "rotation/overdue";
 const VALUE: &[u8] = b"symbolon status shows what the metadata says";
-/// The metadata keys for when the next rotation is due and when the oldest password was set, in milliseconds since
-/// 1970.
+/// The metadata key for the time at which the next rotation is due, in milliseconds since 1970.
 const NEXT_DUE_KEY: &str = "next";
+/// The metadata key for the time at which the oldest password was set, in milliseconds since 1970.
 const OLDEST_PASSWORD_KEY: &str = "oldest";
-/// The prefixes of the keys that hold these two times for one database or program, and of gateways' notes. The keys of
-/// problems are numbers.
+/// The prefix of the metadata keys that hold, for one database or program, when its next rotation is due and when its
+/// oldest password was set.
 const TIMES_PREFIX: &str = "times:";
+/// The prefix of the metadata keys that hold gateways' warnings. The keys of rotation problems have no prefix: they are
+/// numbers.
 const NOTE_PREFIX: &str = "note:";
-/// The separator between a path and the reason. Released builds show each entry that contains it as a problem of a
-/// rotation.
+/// The separator between a secret's path and the reason why it is not rotated. Released builds show each entry that
+/// contains it as a problem of a rotation.
 const SEPARATOR: &str = ": ";
-/// The replacement for that separator in notes.
+/// The replacement for [`SEPARATOR`] in gateways' warnings, so that they are not read as problems of rotations.
 const ESCAPED_SEPARATOR: &str = ":\u{a0}";
-/// The maximum number of entries of each kind.
+/// The maximum number of metadata entries with rotation times, and also of entries with gateways' warnings.
 const ENTRIES_PER_KIND_MAX: usize = (METADATA_ENTRIES_MAX - 2) / 3;
-/// The age in milliseconds at which a due rotation counts as late and a note as stale. Rotations run every hour, and
-/// gateways repeat their notes as often.
+/// The age in milliseconds at which a due rotation counts as late and a gateway's warning as stale. Rotations run every
+/// hour, and gateways repeat their warnings as often.
 pub const LATE_MS: u64 = 2 * 3_600_000;
 
-/// Which rotations the caller may list.
+/// The set of rotations that the caller is allowed to list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RotationScope {
-    /// The caller sees all rotations, so entries about any others are stale.
+    /// The caller sees all rotations, so an entry about a rotation that it does not see is stale.
     All,
     /// The caller sees only the rotations of one gateway.
-    Some,
+    OneGateway,
 }
 
 /// The overdue rotations and the gateways' warnings, as of the latest runs.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Overdue {
+pub struct OverdueReport {
     /// For each secret, the reason why its password is not rotated.
     problems: BTreeMap<String, String>,
     /// For each metadata key, when the next rotation is due and when the oldest password was set. 0 means none.
     times: BTreeMap<String, (u64, u64)>,
     /// For each metadata key, the time and text of a gateway's warning.
-    notes: BTreeMap<String, (u64, String)>,
+    gateway_warnings: BTreeMap<String, (u64, String)>,
 }
 
-/// Returns when the cluster was restored from backups according to t nodes, or 0 if it never was. Passwords that were
-/// rotated since the backups are newer than the secrets.
+/// Returns the time at which the cluster was restored from backups, according to a majority of the nodes' status
+/// replies, or 0 if it never was. Passwords that were rotated after the backups are newer than the restored secrets.
 #[must_use]
-pub fn restored_ms(answers: &[(u16, Result<StatusReply, Error>)]) -> u64 {
-    let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let mut restored: Vec<u64> = known.map(|status| status.restored_ms).collect();
-    restored.sort_unstable_by_key(|at_ms| std::cmp::Reverse(*at_ms));
-    restored.get(answers.len() / 2).copied().unwrap_or_default()
+pub fn restored_ms(replies: &[(u16, Result<StatusReply, Error>)]) -> u64 {
+    let statuses = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
+    let mut restore_times: Vec<u64> = statuses.map(|status| status.restored_ms).collect();
+    restore_times.sort_unstable_by_key(|at_ms| std::cmp::Reverse(*at_ms));
+    restore_times.get(replies.len() / 2).copied().unwrap_or_default()
 }
 
-/// Creates the secret whose metadata gateways write, unless it exists.
+/// Creates the secret in whose metadata gateways report overdue rotations, unless it exists.
 ///
 /// # Errors
 /// Fails if the nodes deny access or do not answer.
-pub async fn prepare(client: &Client) -> Result<(), Error> {
-    match Overdue::read_with_version(client).await? {
+pub async fn create_report_secret(client: &Client) -> Result<(), Error> {
+    match OverdueReport::read_with_version(client).await? {
         Some(_) => Ok(()),
         None => client.put(PATH, VALUE, PutOptions::default()).await.map(drop),
     }
 }
 
-/// Updates the metadata from these rotation records.
+/// Updates the stored report of overdue rotations from these rotation records.
 pub(crate) async fn publish_overdue(
     client: &Client,
     rotations: &[(Path, Rotation)],
-    sees: RotationScope,
+    scope: RotationScope,
 ) -> Result<(), Error> {
-    change(client, |overdue| overdue.update_from(rotations, sees)).await
+    change(client, |overdue| overdue.update_from(rotations, scope)).await
 }
 
 /// Sets or removes a gateway's warning about a topic.
-pub(crate) async fn note(client: &Client, topic: &str, warning: Option<&str>, now_ms: u64) -> Result<(), Error> {
-    let key = key(NOTE_PREFIX, topic);
+pub(crate) async fn publish_warning(
+    client: &Client,
+    topic: &str,
+    warning: Option<&str>,
+    now_ms: u64,
+) -> Result<(), Error> {
+    let key = metadata_key(NOTE_PREFIX, topic);
     change(client, |overdue| {
         overdue
-            .notes
+            .gateway_warnings
             .retain(|other, (at_ms, _)| *other != key && at_ms.saturating_add(LATE_MS) > now_ms);
         overdue
-            .notes
+            .gateway_warnings
             .extend(warning.map(|warning| (key.clone(), (now_ms, warning.to_owned()))));
     })
     .await
 }
 
-fn key(kind: &str, subject: &str) -> String {
-    format!("{kind}{:.16}", hex::encode(sha256(subject.as_bytes())))
+fn metadata_key(prefix: &str, subject: &str) -> String {
+    format!("{prefix}{:.16}", hex::encode(sha256(subject.as_bytes())))
 }
 
-/// Modifies the entries with compare-and-swap, and retries if others modify them concurrently.
-async fn change(client: &Client, change: impl Fn(&mut Overdue)) -> Result<(), Error> {
+/// Applies `update_report` to the stored report with compare-and-swap, and retries if others modify the report
+/// concurrently.
+async fn change(client: &Client, update_report: impl Fn(&mut OverdueReport)) -> Result<(), Error> {
     for _ in 0..10 {
-        let (version, before) = Overdue::read_with_version(client).await?.unwrap_or_default();
+        let (version, before) = OverdueReport::read_with_version(client).await?.unwrap_or_default();
         let mut after = before.clone();
-        change(&mut after);
-        let set = after.entries();
-        if set == before.entries() {
+        update_report(&mut after);
+        let set = after.to_entries();
+        if set == before.to_entries() {
             return Ok(());
         }
         let change = MetadataChange {
@@ -118,7 +126,7 @@ async fn change(client: &Client, change: impl Fn(&mut Overdue)) -> Result<(), Er
             ..MetadataChange::default()
         };
         match client.set_metadata(PATH, &change).await {
-            Err(error) if error.code == Code::NotFound => prepare(client).await?,
+            Err(error) if error.code == Code::NotFound => create_report_secret(client).await?,
             Err(error) if error.code == Code::Conflict => {}
             result => return result.map(drop),
         }
@@ -134,8 +142,8 @@ fn earliest(times: impl IntoIterator<Item = u64>) -> u64 {
     times.into_iter().filter(|ms| *ms != 0).min().unwrap_or_default()
 }
 
-impl Overdue {
-    /// Reads the results of the latest runs. They are empty if there was no run.
+impl OverdueReport {
+    /// Reads the stored report from the cluster. The report is empty if no rotations have run yet.
     ///
     /// # Errors
     /// Fails if the nodes deny access or do not answer.
@@ -149,10 +157,13 @@ impl Overdue {
             metadata => metadata?,
         };
         let entries = metadata.custom.into_iter().map(|entry| (entry.key, entry.text));
-        Ok(Some((metadata.metadata_version, Self::of(&entries.collect()))))
+        Ok(Some((
+            metadata.metadata_version,
+            Self::from_entries(&entries.collect()),
+        )))
     }
 
-    fn of(entries: &BTreeMap<String, String>) -> Self {
+    fn from_entries(entries: &BTreeMap<String, String>) -> Self {
         let number = |text: &str| text.parse::<u64>().unwrap_or_default();
         let mut overdue = Self::default();
         for (key, text) in entries {
@@ -161,7 +172,7 @@ impl Overdue {
                 overdue.times.insert(key.clone(), (number(first), number(rest)));
             } else if key.starts_with(NOTE_PREFIX) {
                 overdue
-                    .notes
+                    .gateway_warnings
                     .insert(key.clone(), (number(first), rest.replace(ESCAPED_SEPARATOR, SEPARATOR)));
             } else if let Some((path, reason)) = text.split_once(SEPARATOR) {
                 overdue.problems.insert(path.to_owned(), reason.to_owned());
@@ -176,7 +187,7 @@ impl Overdue {
         overdue
     }
 
-    fn entries(&self) -> BTreeMap<String, String> {
+    fn to_entries(&self) -> BTreeMap<String, String> {
         let problems = self.problems.iter().enumerate();
         let problems =
             problems.map(|(number, (path, reason))| (format!("{number:02}"), format!("{path}{SEPARATOR}{reason}")));
@@ -185,39 +196,40 @@ impl Overdue {
         let times = times
             .into_iter()
             .map(|(key, (next_ms, oldest_ms))| (key.clone(), format!("{next_ms} {oldest_ms}")));
-        let notes = self.notes.iter().map(|(key, (at_ms, text))| {
+        let notes = self.gateway_warnings.iter().map(|(key, (at_ms, text))| {
             (
                 key.clone(),
                 format!("{at_ms} {}", text.replace(SEPARATOR, ESCAPED_SEPARATOR)),
             )
         });
-        let (next_ms, oldest_ms) = self.earliest();
-        let all = [(NEXT_DUE_KEY, next_ms), (OLDEST_PASSWORD_KEY, oldest_ms)]
+
+        let (next_ms, oldest_ms) = self.earliest_times();
+        let overall_times = [(NEXT_DUE_KEY, next_ms), (OLDEST_PASSWORD_KEY, oldest_ms)]
             .map(|(key, ms)| (key.to_owned(), ms.to_string()));
-        let all = all
+        let entries = overall_times
             .into_iter()
             .chain(times.take(ENTRIES_PER_KIND_MAX))
             .chain(notes.take(ENTRIES_PER_KIND_MAX))
             .chain(problems);
-        let fitted = |(key, text): (String, String)| {
+        let fit_to_limits = |(key, text): (String, String)| {
             let mut text = text.replace(char::is_control, " ");
             text.truncate(text.floor_char_boundary(METADATA_TEXT_BYTES_MAX));
             (key, text)
         };
-        all.take(METADATA_ENTRIES_MAX).map(fitted).collect()
+        entries.take(METADATA_ENTRIES_MAX).map(fit_to_limits).collect()
     }
 
-    fn earliest(&self) -> (u64, u64) {
+    fn earliest_times(&self) -> (u64, u64) {
         let (next, oldest): (Vec<u64>, Vec<u64>) = self.times.values().copied().unzip();
         (earliest(next), earliest(oldest))
     }
 
-    fn update_from(&mut self, rotations: &[(Path, Rotation)], sees: RotationScope) {
-        if sees == RotationScope::All {
+    fn update_from(&mut self, rotations: &[(Path, Rotation)], scope: RotationScope) {
+        if scope == RotationScope::All {
             self.problems.clear();
             self.times.clear();
         }
-        let key = |rotation: &Rotation| key(TIMES_PREFIX, &rotation.by.to_string());
+        let key = |rotation: &Rotation| metadata_key(TIMES_PREFIX, &rotation.by.to_string());
         for (path, rotation) in rotations {
             self.problems.remove(path.as_str());
             self.times
@@ -233,7 +245,8 @@ impl Overdue {
         }
     }
 
-    /// Returns the warnings for an operator. `restored_ms` is the result of [`restored_ms`].
+    /// Returns the warnings to show to an operator. `restored_ms` is the time of the cluster's last restore, as
+    /// [`restored_ms`] returns it.
     #[must_use]
     pub fn warnings(&self, now_ms: u64, restored_ms: u64) -> Vec<String> {
         let problems = self
@@ -241,11 +254,11 @@ impl Overdue {
             .iter()
             .map(|(path, reason)| format!("the password at {path} does not change: {reason}"));
         let notes = self
-            .notes
+            .gateway_warnings
             .values()
             .filter(|(at_ms, _)| at_ms.saturating_add(LATE_MS) > now_ms);
         let mut warnings: Vec<String> = problems.chain(notes.map(|(_, text)| text.clone())).collect();
-        let (next_ms, oldest_ms) = self.earliest();
+        let (next_ms, oldest_ms) = self.earliest_times();
         if oldest_ms != 0 && oldest_ms < restored_ms {
             warnings.push(
                 "the cluster was restored: passwords that changed since the backups are newer than the secrets, and programs cannot log \
@@ -255,7 +268,7 @@ impl Overdue {
         }
         if next_ms != 0 && next_ms.saturating_add(LATE_MS) < now_ms {
             let due = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(next_ms));
-            warnings.push(format!("a password is due since {due}, and nothing changes it: see its gateway or timer (symbolon rotation list)"));
+            warnings.push(format!("a password rotation was due at {due}, but has not run: check its gateway or timer (symbolon rotation list)"));
         }
         warnings
     }
@@ -276,24 +289,24 @@ pub(crate) mod tests {
     }
 
     /// Applies a rotation, and returns the state as the next reader would parse it.
-    fn after(mut overdue: Overdue, record: (Path, Rotation), sees: RotationScope) -> Overdue {
-        overdue.update_from(&[record], sees);
-        Overdue::of(&overdue.entries())
+    fn apply_and_reparse(mut overdue: OverdueReport, record: (Path, Rotation), scope: RotationScope) -> OverdueReport {
+        overdue.update_from(&[record], scope);
+        OverdueReport::from_entries(&overdue.to_entries())
     }
 
     #[test]
     fn what_is_held_up_or_forgotten_is_warned_of() {
-        let healthy = after(Overdue::default(), rotation("db", None), RotationScope::All);
+        let healthy = apply_and_reparse(OverdueReport::default(), rotation("db", None), RotationScope::All);
         assert_eq!(healthy.warnings(5_000 + LATE_MS, 2_000), [""; 0]);
         let late = healthy.warnings(5_001 + LATE_MS, 0);
         assert!(
-            late[0].starts_with("a password is due since 1970-01-01T00:00:05Z"),
+            late[0].starts_with("a password rotation was due at 1970-01-01T00:00:05Z"),
             "{late:?}"
         );
         let restored = healthy.warnings(5_000, 2_001);
         assert!(restored[0].ends_with("symbolon rotation run"), "{restored:?}");
-        let warnings =
-            after(healthy, rotation("db", Some("shop is still used")), RotationScope::All).warnings(u64::MAX, 0);
+        let warnings = apply_and_reparse(healthy, rotation("db", Some("shop is still used")), RotationScope::All)
+            .warnings(u64::MAX, 0);
         assert_eq!(
             warnings,
             ["the password at prod/db does not change: shop is still used"]
@@ -302,11 +315,11 @@ pub(crate) mod tests {
 
     #[test]
     fn a_gateway_hides_neither_the_trouble_nor_the_silence_of_another() {
-        let mut overdue = Overdue::default();
+        let mut overdue = OverdueReport::default();
         let mut later = rotation("c", None);
         later.1.every_s = 1 << 30;
         for record in [rotation("a", Some("away")), rotation("b", None), later] {
-            overdue = after(overdue, record, RotationScope::Some);
+            overdue = apply_and_reparse(overdue, record, RotationScope::OneGateway);
         }
         assert_eq!(overdue.warnings(5_001 + LATE_MS, 0).len(), 2);
     }
@@ -318,7 +331,7 @@ pub(crate) mod tests {
             (NEXT_DUE_KEY, "5000"),
             (OLDEST_PASSWORD_KEY, "2000"),
         ];
-        let overdue = Overdue::of(&entries.map(|(key, text)| (key.to_owned(), text.to_owned())).into());
+        let overdue = OverdueReport::from_entries(&entries.map(|(key, text)| (key.to_owned(), text.to_owned())).into());
         assert_eq!(overdue.warnings(5_001 + LATE_MS, 2_001).len(), 3);
     }
 

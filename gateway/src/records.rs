@@ -1,73 +1,81 @@
 //! Stores rotation records, and the values that they rotate, as secrets in the cluster.
 
 use symbolon_accounts::AccountError;
-use symbolon_accounts::records::{Failed, ROTATIONS, Records, Rotation, SecretVersion};
+use symbolon_accounts::records::{OperationError, ROTATIONS_FOLDER, Records, Rotation, SecretVersion};
 use symbolon_client::{Client, Error, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::Code;
 
-use crate::gateway_policy::Rights;
+use crate::gateway_policy::GatewayPolicy;
 
-/// The purpose that the audit log shows for these reads.
+/// The purpose that the audit log shows when a gateway reads a record or a rotated value.
 const PURPOSE: &str = "rotation";
 
 /// The [`Records`] store that is backed by a cluster.
 #[derive(Debug)]
-pub struct Cluster {
+pub struct ClusterRecords {
     /// The client that reads and writes the records.
     pub client: Client,
-    signed: Vec<Rights>,
+    gateway_policies: Vec<GatewayPolicy>,
 }
 
-impl Cluster {
+impl ClusterRecords {
     /// Creates a store that does not check records against the gateways' policies.
     #[must_use]
     pub fn new(client: Client) -> Self {
         Self {
             client,
-            signed: Vec::new(),
+            gateway_policies: Vec::new(),
         }
     }
 
-    /// Creates a store for rotating passwords, which checks that records agree with the gateways' policies. A gateway
-    /// writes the records of its rotations, so it could name another database there, and wait for somebody with more
-    /// permissions to put credentials for that database into its secret.
+    /// Creates a store for rotating passwords, which checks that rotation records agree with the gateways' policies.
+    ///
+    /// A gateway writes the records of its own rotations. Without the check, it could name another database there, and
+    /// wait for somebody with more permissions to put credentials for that database into its secret.
     ///
     /// # Errors
     /// Fails if the nodes do not answer.
-    pub async fn checking(client: Client) -> Result<Self, Error> {
-        let signed = match client.policies().await {
-            Ok(policies) => policies.sources.iter().filter_map(Rights::of).collect(),
+    pub async fn with_policy_checks(client: Client) -> Result<Self, Error> {
+        let gateway_policies = match client.policies().await {
+            Ok(policies) => policies.sources.iter().filter_map(GatewayPolicy::parse).collect(),
             // The identity of a timer may lack this permission.
             Err(error) if error.code == Code::Denied => Vec::new(),
             Err(error) => return Err(error),
         };
-        Ok(Self { client, signed })
+        Ok(Self {
+            client,
+            gateway_policies,
+        })
     }
 
-    /// Fails if the policy of a gateway says that something else changes this secret.
-    pub(crate) fn check(&self, path: &str, rotation: &Rotation) -> Result<(), Error> {
-        let by = rotation.by.to_string();
-        let find_conflict = |rights: &Rights| {
-            let signed = rights.rotations.get(path).filter(|signed| **signed != by)?;
+    /// Checks a rotation record against the gateways' policies. Fails if a policy names a different database or program
+    /// as the one that rotates the secret at `path`.
+    pub(crate) fn check_against_policies(&self, path: &str, rotation: &Rotation) -> Result<(), Error> {
+        let target = rotation.by.to_string();
+        let find_conflict = |policy: &GatewayPolicy| {
+            let policy_target = policy
+                .rotations
+                .get(path)
+                .filter(|policy_target| **policy_target != target)?;
             Some(format!(
-                "the record says that {by} changes {path}, and the policy of {} says {signed}",
-                rights.name()
+                "the record says that {target} changes {path}, and the policy of {} says {policy_target}",
+                policy.name()
             ))
         };
-        match self.signed.iter().find_map(find_conflict) {
+        match self.gateway_policies.iter().find_map(find_conflict) {
             Some(message) => Err(Error::new(Code::Denied, message).next(format!(
-                "see who wrote it: symbolon history {ROTATIONS}/{path}; then symbolon rotation add again"
+                "see who wrote it: symbolon history {ROTATIONS_FOLDER}/{path}; then symbolon rotation add again"
             ))),
             None => Ok(()),
         }
     }
 }
 
-impl Records for Cluster {
+impl Records for ClusterRecords {
     type Error = Error;
 
-    fn brief(error: &Error) -> String {
+    fn summarize_error(error: &Error) -> String {
         error.message.clone()
     }
 
@@ -77,10 +85,12 @@ impl Records for Cluster {
             opened => opened?,
         };
         // The caller rejects a record that does not parse.
-        if let Some(secret) = path.strip_prefix(ROTATIONS).and_then(|rest| rest.strip_prefix('/'))
+        if let Some(secret) = path
+            .strip_prefix(ROTATIONS_FOLDER)
+            .and_then(|rest| rest.strip_prefix('/'))
             && let Ok(rotation) = serde_json::from_slice(opened.value.expose())
         {
-            self.check(secret, &rotation)?;
+            self.check_against_policies(secret, &rotation)?;
         }
         Ok(Some(SecretVersion {
             version: opened.version,
@@ -111,17 +121,21 @@ impl Records for Cluster {
 
 /// Converts a database server's error to an error for the user.
 #[must_use]
-pub fn told(cause: AccountError) -> Error {
+pub fn from_account_error(cause: AccountError) -> Error {
     let code = if cause.is_final() { Code::LeaseOver } else { Code::Local };
     let error = Error::new(code, cause.message);
-    cause.because.into_iter().fold(error, Error::because).next(cause.next)
+    cause
+        .causes
+        .into_iter()
+        .fold(error, Error::because)
+        .next(cause.next_step)
 }
 
 /// Converts an error of a database server or of the record store to an error for the user.
 #[must_use]
-pub fn failed(failed: Failed<Error>) -> Error {
-    match failed {
-        Failed::Records(error) => error,
-        Failed::Trouble(cause) => told(cause),
+pub fn failed(from_failure: OperationError<Error>) -> Error {
+    match from_failure {
+        OperationError::Records(error) => error,
+        OperationError::Account(cause) => from_account_error(cause),
     }
 }

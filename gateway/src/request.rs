@@ -20,9 +20,9 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::limits::{ANSWER_BYTES_MAX, CONNECT_TIMEOUT, RESPONSE_TIMEOUT};
+use crate::limits::{CONNECT_TIMEOUT, RESPONSE_BYTES_MAX, RESPONSE_TIMEOUT};
 use crate::messages::{ErrorResponse, HEALTH_PATH, HTTP_1, TOKEN_HEADER};
-use crate::roles::Contact;
+use crate::roles::GatewayContact;
 
 /// How long a gateway may take for its handshake before the next gateway is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -37,11 +37,11 @@ pub(crate) struct Request<'a, B> {
     pub(crate) body: B,
 }
 
-/// Returns the names of the databases that a gateway serves.
+/// Asks a gateway for the names of the databases that it serves.
 ///
 /// # Errors
 /// Fails if the gateway does not answer.
-pub async fn served_by(identity: &Identity, gateway: &Contact) -> Result<Vec<String>, Error> {
+pub async fn served_databases(identity: &Identity, gateway: &GatewayContact) -> Result<Vec<String>, Error> {
     let request = Request {
         method: "GET",
         path: HEALTH_PATH,
@@ -52,26 +52,26 @@ pub async fn served_by(identity: &Identity, gateway: &Contact) -> Result<Vec<Str
 }
 
 impl<B: Serialize> Request<'_, B> {
-    /// Tries the gateways until one succeeds. If all fail, an error that a gateway returned is preferred to connection
-    /// failures, because it says more.
+    /// Sends the request to the gateways in random order until one succeeds. If all fail, an error that a gateway
+    /// returned is preferred to connection failures, because it is more informative.
     pub(crate) async fn send_to_any<T: DeserializeOwned>(
         &self,
         identity: &Identity,
-        gateways: &[Contact],
+        gateways: &[GatewayContact],
     ) -> Result<T, Error> {
-        let mut untried: Vec<&Contact> = gateways.iter().collect();
+        let mut untried: Vec<&GatewayContact> = gateways.iter().collect();
         untried.shuffle(&mut rand::rng());
         let (mut failures, mut rejection) = (Vec::new(), None);
         while let Some((gateway, stream)) = connect_to_first(identity, &mut untried, &mut failures).await {
             match with_timeout(RESPONSE_TIMEOUT, self.send_over(gateway, stream)).await {
-                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(error)) if error.code == Code::LeaseOver => return Err(error),
-                Ok(Err(error)) => rejection = Some(error.because(format!("says the gateway {}", gateway.name))),
+                Ok(Err(error)) => rejection = Some(error.because(format!("reported by the gateway {}", gateway.name))),
                 Err(cause) => failures.push(gateway.describe_failure(&cause)),
             }
         }
         let no_gateway = match gateways.is_empty() {
-            true => Error::new(Code::NoGateway, "no gateway has begun to serve this database")
+            true => Error::new(Code::NoGateway, "no gateway serves this database yet")
                 .next("symbolon database add … --gateway NAME, then on its machine: sudo symbolon gateway install"),
             false => Error::new(Code::NoGateway, "no gateway answers")
                 .next("on its machine: systemctl status symbolon-gateway; if the address is wrong: symbolon gateway install --address"),
@@ -81,7 +81,7 @@ impl<B: Serialize> Request<'_, B> {
 
     async fn send_over<T: DeserializeOwned>(
         &self,
-        gateway: &Contact,
+        gateway: &GatewayContact,
         stream: TlsStream<TcpStream>,
     ) -> Result<Result<T, Error>, TransportError> {
         let request = http::Request::builder()
@@ -94,7 +94,7 @@ impl<B: Serialize> Request<'_, B> {
         // This task finishes with the response, which also reports any failure.
         tokio::spawn(connection);
         let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
         Ok(match head.status.is_success() {
             true => Ok(serde_json::from_slice(&body)?),
             false => Err(serde_json::from_slice::<ErrorResponse>(&body)?.into()),
@@ -102,12 +102,13 @@ impl<B: Serialize> Request<'_, B> {
     }
 }
 
-/// Connects to the first gateway that proves its key. That gateway and those that failed are removed from the list.
+/// Returns a connection to the first gateway that completes the handshake with its registered key. That gateway and
+/// those that failed are removed from `untried`.
 async fn connect_to_first<'a>(
     identity: &Identity,
-    untried: &mut Vec<&'a Contact>,
+    untried: &mut Vec<&'a GatewayContact>,
     failures: &mut Vec<String>,
-) -> Option<(&'a Contact, TlsStream<TcpStream>)> {
+) -> Option<(&'a GatewayContact, TlsStream<TcpStream>)> {
     let mut attempts = FuturesUnordered::new();
     for (index, gateway) in (0..).zip(untried.clone()) {
         attempts.push(async move {
@@ -117,9 +118,9 @@ async fn connect_to_first<'a>(
             (gateway, with_timeout(CONNECT_TIMEOUT, gateway.connect(identity)).await)
         });
     }
-    while let Some((gateway, connected)) = attempts.next().await {
+    while let Some((gateway, result)) = attempts.next().await {
         untried.retain(|other| *other != gateway);
-        match connected {
+        match result {
             Ok(stream) => return Some((gateway, stream)),
             Err(cause) => failures.push(gateway.describe_failure(&cause)),
         }
@@ -136,7 +137,7 @@ async fn with_timeout<T>(
         .map_err(|_| format!("no answer within {} s", limit.as_secs()))?
 }
 
-impl Contact {
+impl GatewayContact {
     fn host_and_port(&self) -> &str {
         self.url.trim_start_matches("https://")
     }
@@ -150,15 +151,15 @@ impl Contact {
         let stream = TcpStream::connect(self.host_and_port()).await?;
         stream.set_nodelay(true)?;
         let name = stream.peer_addr()?.ip().into();
-        let secured = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
+        let tls_stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
         // The handshake has proved that the server has the key in its certificate.
-        let certificate = secured
+        let certificate = tls_stream
             .get_ref()
             .1
             .peer_certificates()
             .and_then(|chain| Leaf::parse(chain.first()?).ok());
         match certificate.is_some_and(|leaf| hex::encode(leaf.key.spki()) == self.key) {
-            true => Ok(secured),
+            true => Ok(tls_stream),
             false => Err("the server there does not have this gateway's key".into()),
         }
     }

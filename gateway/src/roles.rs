@@ -8,20 +8,20 @@ use std::str::FromStr;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use symbolon_accounts::address::Address;
-use symbolon_accounts::lease::{Options, SetRole};
+use symbolon_accounts::lease::{AccountOptions, SetRole};
 use symbolon_accounts::records::{find, write};
 use symbolon_client::{Code, Error, Opened};
 use symbolon_wire::path::Path;
 
-use crate::records::{Cluster, failed};
+use crate::records::{ClusterRecords, failed};
 
-/// The folder with all roles.
+/// The folder of secrets that holds the records of all roles.
 pub const LEASES: &str = "leases";
 
 /// Returns the path of the secret whose readers may list and revoke a database's leases. It is also the folder of the
 /// database's roles.
 #[must_use]
-pub fn path_of(database: &str) -> String {
+pub fn database_leases_path(database: &str) -> String {
     format!("{LEASES}/{database}")
 }
 
@@ -67,19 +67,19 @@ impl fmt::Display for RoleName {
 /// A role's record: the permissions, TTL and connection settings of its leases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// The existing account whose privileges leases get.
+    /// The name of the existing database account whose privileges the role's leases get.
     pub like: String,
     /// The TTL of a lease after each renewal, in seconds.
     pub for_s: u64,
     /// The address at which programs reach the database.
     pub address: Address,
     /// The gateways that serve the database.
-    pub gateways: Vec<Contact>,
+    pub gateways: Vec<GatewayContact>,
     /// How programs verify the database's certificate. It is missing if the database has no TLS, and in roles of earlier
     /// builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
-    /// When sessions on PostgreSQL act as the account `like`.
+    /// The rule for when sessions on PostgreSQL switch to the account `like` with `SET ROLE`.
     #[serde(default)]
     pub set_role: SetRole,
 }
@@ -87,8 +87,8 @@ pub struct Role {
 impl Role {
     /// Returns the settings for the accounts of this role.
     #[must_use]
-    pub fn options(&self) -> Options {
-        Options {
+    pub fn options(&self) -> AccountOptions {
+        AccountOptions {
             requires_tls: self.verification.is_some(),
             set_role: self.set_role,
         }
@@ -108,7 +108,7 @@ pub struct Verification {
 
 /// The address and key of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Contact {
+pub struct GatewayContact {
     /// The last segment of the gateway's name.
     pub name: String,
     /// The gateway's URL, as `https://HOST:PORT`.
@@ -117,33 +117,34 @@ pub struct Contact {
     pub key: String,
 }
 
-/// The gateways in the record of a database or of a role.
+/// The list of gateways in the record of a database or of a role, together with the record's other fields, which are
+/// preserved.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gateways {
     /// The gateways, each of which has added itself to the record.
-    pub gateways: Vec<Contact>,
+    pub gateways: Vec<GatewayContact>,
     #[serde(flatten)]
     rest: serde_json::Map<String, serde_json::Value>,
 }
 
-/// Parses the record that was read from `path`.
-pub(crate) fn parse<T: DeserializeOwned>(path: &str, opened: &Opened) -> Result<T, Error> {
+/// Parses the JSON of a lease record that was read from `path`.
+pub(crate) fn parse_record<T: DeserializeOwned>(path: &str, opened: &Opened) -> Result<T, Error> {
     let invalid =
         |_| Error::new(Code::Local, format!("{path} is not a lease record")).next("symbolon lease add --help");
     serde_json::from_slice(opened.value.expose()).map_err(invalid)
 }
 
-/// Adds a gateway to a record, and removes gateways whose keys are not in `live`. Returns the TTL if the record is a
-/// role.
+/// Adds this gateway to the record at `path`, and removes gateways whose keys are not in `active_keys`. Returns the TTL
+/// if the record is a role.
 ///
-/// Another address of the same gateway is replaced only in records that are not in `entered` yet. Otherwise two
-/// processes with one identity would overwrite each other forever.
-pub(crate) async fn enter(
-    cluster: &Cluster,
+/// Another address of the same gateway is replaced only in records that are not in `registered_paths` yet. Otherwise
+/// two processes with one identity would overwrite each other forever.
+pub(crate) async fn register_gateway(
+    cluster: &ClusterRecords,
     path: &str,
-    own: &Contact,
-    live: &BTreeSet<String>,
-    entered: &mut BTreeSet<String>,
+    own_contact: &GatewayContact,
+    active_keys: &BTreeSet<String>,
+    registered_paths: &mut BTreeSet<String>,
 ) -> Result<Option<u64>, Error> {
     for _ in 0..10 {
         let Some((version, before)) = find::<_, Gateways>(cluster, path).await.map_err(failed)? else {
@@ -152,19 +153,23 @@ pub(crate) async fn enter(
         let duplicate = before
             .gateways
             .iter()
-            .find(|other| other.key == own.key && *other != own);
-        if let Some(duplicate) = duplicate.filter(|_| entered.contains(path)) {
-            let message = format!("another process at {} has the identity of {}", duplicate.url, own.name);
+            .find(|other| other.key == own_contact.key && *other != own_contact);
+        if let Some(duplicate) = duplicate.filter(|_| registered_paths.contains(path)) {
+            let message = format!(
+                "another process at {} has the identity of {}",
+                duplicate.url, own_contact.name
+            );
             return Err(Error::new(Code::Conflict, message).next("give each gateway a name of its own"));
         }
+
         let mut after = before.clone();
         after
             .gateways
-            .retain(|other| other.key != own.key && live.contains(&other.key));
-        after.gateways.push(own.clone());
+            .retain(|other| other.key != own_contact.key && active_keys.contains(&other.key));
+        after.gateways.push(own_contact.clone());
         after.gateways.sort_by(|gateway, other| gateway.key.cmp(&other.key));
         if after == before || write(cluster, path, &after, Some(version)).await.map_err(failed)? {
-            entered.insert(path.to_owned());
+            registered_paths.insert(path.to_owned());
             return Ok(after.rest.get("for_s").and_then(serde_json::Value::as_u64));
         }
     }

@@ -4,33 +4,33 @@ use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
 use symbolon_accounts::program::Programs;
-use symbolon_accounts::records::{Failed, ROTATIONS, Rotation, change, find};
+use symbolon_accounts::records::{OperationError, ROTATIONS_FOLDER, Rotation, find, update_rotation};
 use symbolon_accounts::rotation::{Outcome, RotationRequest, run};
 use symbolon_client::{Client, Code, Error};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 
 use crate::overdue::{self, RotationScope, restored_ms};
-use crate::records::{Cluster, failed};
+use crate::records::{ClusterRecords, failed};
 
 /// The maximum number of databases and programs that are rotated concurrently.
 const CONCURRENCY_MAX: usize = 32;
 
 /// A callback that receives progress messages, and errors that do not stop the other rotations.
-pub type News<'a> = &'a (dyn Fn(Result<String, Error>) + Sync);
+pub type ProgressFn<'a> = &'a (dyn Fn(Result<String, Error>) + Sync);
 
-/// The cluster's time, and when the cluster was restored. This clock decides when rotations are due, whichever machine
-/// runs them.
+/// The cluster's current time and the time of its last restore from backups. They decide when rotations are due,
+/// whichever machine runs them.
 #[derive(Debug, Clone, Copy)]
-pub struct Times {
+pub struct ClusterTimes {
     /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
     restored_ms: u64,
 }
 
-impl Times {
-    /// Fetches both times from the nodes.
-    pub async fn of(client: &Client) -> Self {
+impl ClusterTimes {
+    /// Fetches the cluster's current time and the time of its last restore from the nodes.
+    pub async fn fetch(client: &Client) -> Self {
         let restored_ms = restored_ms(&client.status().await);
         // Log time may lag for a minute after a restore, but a rotation that happens now must count as later than the
         // restore.
@@ -40,7 +40,8 @@ impl Times {
         }
     }
 
-    /// Returns whether the server may have a newer password than the secret, in which case the rotation is repeated.
+    /// Returns whether the secret's password dates from before the cluster's last restore. The server may then have a
+    /// newer password, so the rotation is repeated. This is never true for a paused rotation.
     #[must_use]
     pub fn is_stale(self, rotation: &Rotation) -> bool {
         !rotation.paused && rotation.since_ms < self.restored_ms
@@ -51,18 +52,18 @@ impl Times {
 ///
 /// # Errors
 /// Fails if the nodes deny access or do not answer.
-pub async fn all(client: &Client, tell: News<'_>) -> Result<Vec<(Path, Rotation)>, Error> {
-    let cluster = Cluster::new(client.clone());
-    let mut all = Vec::new();
-    for record in client.secrets_below(ROTATIONS).await? {
+pub async fn list_rotations(client: &Client, on_progress: ProgressFn<'_>) -> Result<Vec<(Path, Rotation)>, Error> {
+    let cluster = ClusterRecords::new(client.clone());
+    let mut rotations = Vec::new();
+    for record in client.secrets_below(ROTATIONS_FOLDER).await? {
         let path = record
             .as_str()
-            .strip_prefix(ROTATIONS)
+            .strip_prefix(ROTATIONS_FOLDER)
             .and_then(|path| Path::parse(path.trim_start_matches('/')).ok());
         match find(&cluster, record.as_str()).await.map_err(failed) {
             // Removed records still show in their folder.
-            Ok(found) => all.extend(
-                path.zip(found)
+            Ok(versioned_record) => rotations.extend(
+                path.zip(versioned_record)
                     .map(|(path, (_, rotation_record))| (path, rotation_record)),
             ),
             // A record that is damaged, or that a newer build has written, does not block the others.
@@ -70,103 +71,122 @@ pub async fn all(client: &Client, tell: News<'_>) -> Result<Vec<(Path, Rotation)
                 if matches!(error.code, Code::Local | Code::NoValidFragment)
                     || error.code.exit() == Exit::VerificationFailed =>
             {
-                tell(Err(error));
+                on_progress(Err(error));
             }
             Err(error) => return Err(error),
         }
     }
-    Ok(all)
+    Ok(rotations)
 }
 
 /// Publishes the current state of the rotations for `symbolon status`, and returns the records. A failure to publish is
 /// only a warning.
 ///
 /// # Errors
-/// Fails like [`all`].
+/// Fails like [`list_rotations`].
 pub async fn publish_overdue(
     client: &Client,
-    sees: RotationScope,
-    tell: News<'_>,
+    scope: RotationScope,
+    on_progress: ProgressFn<'_>,
 ) -> Result<Vec<(Path, Rotation)>, Error> {
-    let all = all(client, tell).await?;
-    if let Err(error) = overdue::publish_overdue(client, &all, sees).await {
-        tell(Ok(format!(
+    let rotations = list_rotations(client, on_progress).await?;
+    if let Err(error) = overdue::publish_overdue(client, &rotations, scope).await {
+        on_progress(Ok(format!(
             "warning: symbolon status cannot show what is overdue: {}",
             error.message
         )));
     }
-    Ok(all)
+    Ok(rotations)
 }
 
 /// Runs the rotations that are due, and returns the updated records. A database or program that fails does not block
 /// the others.
 ///
 /// # Errors
-/// Fails like [`all`].
+/// Fails like [`list_rotations`].
 pub async fn run_due(
     client: &Client,
     programs: &Programs,
-    sees: RotationScope,
-    tell: News<'_>,
+    scope: RotationScope,
+    on_progress: ProgressFn<'_>,
 ) -> Result<Vec<(Path, Rotation)>, Error> {
-    let times = Times::of(client).await;
+    let times = ClusterTimes::fetch(client).await;
     let mut groups = BTreeMap::<String, Vec<_>>::new();
-    for (path, rotation_record) in all(client, tell).await? {
+    for (path, rotation_record) in list_rotations(client, on_progress).await? {
         groups
             .entry(rotation_record.by.to_string())
             .or_default()
             .push((path, rotation_record));
     }
-    let cluster = Cluster::checking(client.clone()).await?;
+    let cluster = ClusterRecords::with_policy_checks(client.clone()).await?;
     let groups = futures::stream::iter(groups.into_values());
     groups
         .for_each_concurrent(CONCURRENCY_MAX, |group| {
-            run_group(&cluster, programs, group, times, tell)
+            run_group(&cluster, programs, group, times, on_progress)
         })
         .await;
-    publish_overdue(client, sees, tell).await
+    publish_overdue(client, scope, on_progress).await
 }
 
 /// Runs the rotations of one database or program, one after the other.
-async fn run_group(cluster: &Cluster, programs: &Programs, group: Vec<(Path, Rotation)>, times: Times, tell: News<'_>) {
-    // Why the database is not tried again, and whether that matters before a change is due.
-    let mut failing: Option<(String, bool)> = None;
+async fn run_group(
+    cluster: &ClusterRecords,
+    programs: &Programs,
+    group: Vec<(Path, Rotation)>,
+    times: ClusterTimes,
+    on_progress: ProgressFn<'_>,
+) {
+    // The reason why the database is not tried again, and whether it also blocks rotations that are not due yet.
+    let mut group_failure: Option<(String, bool)> = None;
     for (path, rotation_record) in group {
-        let tell = |news: Result<String, Error>| tell(news.map_err(|error| error.because(format!("this is {path}"))));
+        let on_progress = |progress: Result<String, Error>| {
+            on_progress(progress.map_err(|error| error.because(format!("this is {path}"))))
+        };
         let request = RotationRequest {
-            now: times.is_stale(&rotation_record),
+            force: times.is_stale(&rotation_record),
             leaked: false,
             now_ms: times.now_ms,
         };
-        let held_up = match (cluster.check(path.as_str(), &rotation_record), &failing) {
+        let blocked_reason = match (
+            cluster.check_against_policies(path.as_str(), &rotation_record),
+            &group_failure,
+        ) {
             (Err(error), _) => {
-                tell(Err(error.clone()));
+                on_progress(Err(error.clone()));
                 error.message.clone()
             }
-            (_, Some((reason, matters)))
-                if *matters
+            (_, Some((reason, blocks_all)))
+                if *blocks_all
                     || rotation_record.is_in_progress()
                     || rotation_record.due_ms() <= request.now_ms
-                    || request.now =>
+                    || request.force =>
             {
                 reason.clone()
             }
             (_, Some(_)) => continue,
             (_, None) => {
                 let result = run(cluster, programs, path.as_str(), request, &|_| {}).await;
-                if let Err(Failed::Trouble(cause)) = &result
+                if let Err(OperationError::Account(cause)) = &result
                     && (cause.is_manager_login_rejected() || cause.is_unreachable())
                 {
-                    failing = Some((cause.brief(), cause.is_manager_login_rejected()));
+                    group_failure = Some((cause.summary(), cause.is_manager_login_rejected()));
                 }
-                let news = result.map_err(failed).and_then(|outcome| ended(&path, &outcome));
-                news.transpose().into_iter().for_each(tell);
+                let progress = result
+                    .map_err(failed)
+                    .and_then(|outcome| describe_outcome(&path, &outcome));
+                progress.transpose().into_iter().for_each(on_progress);
                 continue;
             }
         };
-        let note = |rotation: &mut Rotation| rotation.held_up = Some(held_up.clone());
-        if let Err(error) = change(&Cluster::new(cluster.client.clone()), path.as_str(), note).await {
-            tell(Err(failed(error)));
+        let record_reason = |rotation: &mut Rotation| rotation.held_up = Some(blocked_reason.clone());
+        if let Err(error) = update_rotation(
+            &ClusterRecords::new(cluster.client.clone()),
+            path.as_str(),
+            record_reason,
+        )
+        .await
+        {
+            on_progress(Err(failed(error)));
         }
     }
 }
@@ -175,17 +195,17 @@ async fn run_group(cluster: &Cluster, programs: &Programs, group: Vec<(Path, Rot
 ///
 /// # Errors
 /// Fails if the rotation must wait for sessions to close.
-pub fn ended(path: &Path, outcome: &Outcome) -> Result<Option<String>, Error> {
+pub fn describe_outcome(path: &Path, outcome: &Outcome) -> Result<Option<String>, Error> {
     match outcome {
-        Outcome::Turned(by) => Ok(Some(format!("{path}: {by} works now, with a new password"))),
+        Outcome::Rotated(account) => Ok(Some(format!("{path}: {account} works now, with a new password"))),
         Outcome::Replaced => Ok(Some(format!("{path} has a new value"))),
         Outcome::NotDue(_) | Outcome::Paused => Ok(None),
-        Outcome::Waits { account, sessions } => {
+        Outcome::Postponed { account, sessions } => {
             let error = Error::new(
                 Code::Local,
                 format!("{path} waits: programs still use {account}, and would be cut off"),
             );
-            let next = "restart them, so that they take up the present login; or, after a leak: --leaked";
+            let next = "restart them, so that they use the current credentials; or, after a leak: --leaked";
             Err(sessions.iter().fold(error, Error::because).next(next))
         }
     }

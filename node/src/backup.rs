@@ -15,10 +15,11 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use symbolon_store::backup::{self, BackupError, Checked};
+use symbolon_store::backup::{self, BackupError, CheckSummary};
 
-/// The names of the store's directory and of the key file, in a backup and in the data directory.
+/// The name of the store's directory, in a backup and in the data directory.
 const STORE_DIR: &str = "db";
+/// The name of the key file, in a backup and in the data directory.
 const KEY_FILE: &str = "keys";
 /// The file that holds the time of the last restore, in milliseconds since 1970.
 const RESTORED_AT_FILE: &str = "restored";
@@ -84,7 +85,7 @@ fn is_tar(path: &Path) -> bool {
     path == Path::new("-")
         || path
             .extension()
-            .is_some_and(|ending| ending.eq_ignore_ascii_case("tar"))
+            .is_some_and(|extension| extension.eq_ignore_ascii_case("tar"))
 }
 
 /// Returns a working directory for this process inside the data directory, because two commands may run concurrently.
@@ -95,24 +96,24 @@ pub(crate) fn working_directory(data: &Path, name: &str) -> Result<PathBuf, Back
         entries => Some(entries.map_err(file_error(data))?),
     };
     for entry in entries.into_iter().flatten() {
-        let folder = entry.map_err(file_error(data))?.path();
-        let is_of_name = folder.file_stem().is_some_and(|stem| stem == name);
-        let process = folder.extension().and_then(|id| id.to_str()?.parse().ok());
-        if let Some(process) = process.filter(|_| is_of_name)
+        let directory = entry.map_err(file_error(data))?.path();
+        let has_name = directory.file_stem().is_some_and(|stem| stem == name);
+        let process = directory.extension().and_then(|id| id.to_str()?.parse().ok());
+        if let Some(process) = process.filter(|_| has_name)
             && kill(Pid::from_raw(process), None) == Err(Errno::ESRCH)
-            && let Err(error) = clear(&folder)
+            && let Err(error) = remove_working_directory(&directory)
         {
             // The directory may belong to root, and it only wastes space.
             eprintln!("warning: an interrupted command left files: {error}");
         }
     }
-    let own = data.join(format!("{name}.{}", std::process::id()));
-    clear(&own)?;
-    Ok(own)
+    let directory = data.join(format!("{name}.{}", std::process::id()));
+    remove_working_directory(&directory)?;
+    Ok(directory)
 }
 
 /// Removes a working directory, if it exists.
-pub(crate) fn clear(staging: &Path) -> Result<(), BackupCommandError> {
+pub(crate) fn remove_working_directory(staging: &Path) -> Result<(), BackupCommandError> {
     match std::fs::remove_dir_all(staging) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error(staging)(error)),
         _ => Ok(()),
@@ -124,13 +125,13 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<(), BackupCommandErro
     if is_tar(to) && to.exists() {
         return Err(BackupCommandError::Exists { path: to.to_owned() });
     }
-    let began = std::time::SystemTime::now();
+    let started_at = std::time::SystemTime::now();
     let checked = match is_tar(to) {
         false => copy_node_data(config, to)?,
         true => {
             let staging = working_directory(&config.data, STAGING_DIR)?;
             let packed = copy_node_data(config, &staging).and_then(|checked| pack(&staging, to).map(|()| checked));
-            clear(&staging)?;
+            remove_working_directory(&staging)?;
             packed?
         }
     };
@@ -139,7 +140,7 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<(), BackupCommandErro
          It opens only with this node's token. No backup survives the loss of more than n - t tokens.",
         config.node,
         to.display(),
-        humantime::format_rfc3339_seconds(began),
+        humantime::format_rfc3339_seconds(started_at),
         checked.records,
         checked.bytes / 1_000_000
     );
@@ -159,11 +160,11 @@ fn print_summary(backup: &Path, summary: &str) -> Result<(), BackupCommandError>
 }
 
 /// Copies the store and the keys into one directory, and verifies the copy.
-fn copy_node_data(config: &Config, to: &Path) -> Result<Checked, BackupCommandError> {
+fn copy_node_data(config: &Config, to: &Path) -> Result<CheckSummary, BackupCommandError> {
     let store = to.join(STORE_DIR);
-    match live_copy::ask(&config.data).map_err(file_error(&config.data))? {
+    match live_copy::request_copy(&config.data).map_err(file_error(&config.data))? {
         // The running node's copy shares files with its store, and is deleted afterwards; a restore copies them.
-        Some(running) => backup::restore(&running.store, &store)?,
+        Some(live_copy) => backup::restore(&live_copy.store, &store)?,
         None => backup::backup(&config.data.join(STORE_DIR), &store)?,
     }
     copy(&config.data.join(KEY_FILE), &to.join(KEY_FILE))?;
@@ -186,29 +187,29 @@ fn pack(staging: &Path, to: &Path) -> Result<(), BackupCommandError> {
     if to == Path::new("-") {
         return archive(staging, io::stdout().lock()).map_err(file_error(to));
     }
-    let mut new = File::options();
-    let file = new
+    let mut options = File::options();
+    let file = options
         .write(true)
         .create_new(true)
         .mode(0o600)
         .open(to)
         .map_err(file_error(to))?;
     let handle = file.try_clone().map_err(file_error(to))?;
-    let packed = archive(staging, file).and_then(|()| handle.sync_all());
-    let packed = packed
+    let result = archive(staging, file).and_then(|()| handle.sync_all());
+    let result = result
         .and_then(|()| verify_archive(staging, to))
         .map_err(file_error(to));
-    if packed.is_err() {
+    if result.is_err() {
         // A broken file must not pass for a backup. If this fails too, the caller still gets the first error.
         let _ = std::fs::remove_file(to);
     }
-    packed
+    result
 }
 
 /// Reads a packed backup back, and compares it with what was packed.
-fn verify_archive(staging: &Path, packed: &Path) -> io::Result<()> {
-    let mut archive = tar::Archive::new(io::BufReader::new(File::open(packed)?));
-    let differs = || io::Error::other("the backup differs from what was written; the disk may be faulty");
+fn verify_archive(staging: &Path, archive_path: &Path) -> io::Result<()> {
+    let mut archive = tar::Archive::new(io::BufReader::new(File::open(archive_path)?));
+    let mismatch_error = || io::Error::other("the backup differs from what was written; the disk may be faulty");
     for entry in archive.entries()? {
         let mut entry = entry?;
         if !entry.header().entry_type().is_file() {
@@ -220,10 +221,10 @@ fn verify_archive(staging: &Path, packed: &Path) -> io::Result<()> {
         loop {
             let length = entry.read(&mut archived)?;
             let read = archived.get(..length);
-            let expected = original.get_mut(..length).ok_or_else(differs)?;
+            let expected = original.get_mut(..length).ok_or_else(mismatch_error)?;
             file.read_exact(expected)?;
             if read != Some(&*expected) {
-                return Err(differs());
+                return Err(mismatch_error());
             }
             if length == 0 {
                 break;
@@ -240,7 +241,7 @@ pub(crate) fn restore(config: &Config, from: &Path) -> Result<(), BackupCommandE
             data: config.data.clone(),
         });
     }
-    fetch(config, from)?;
+    restore_data(config, from)?;
     let path = config.data.join(RESTORED_AT_FILE);
     std::fs::write(&path, clocks::wall_ms().to_string()).map_err(file_error(&path))?;
     let source = match from == Path::new("-") {
@@ -262,15 +263,15 @@ pub(crate) fn restored_ms(data: &Path) -> u64 {
 }
 
 /// Creates the node's data from a backup.
-pub(crate) fn fetch(config: &Config, from: &Path) -> Result<(), BackupCommandError> {
+pub(crate) fn restore_data(config: &Config, from: &Path) -> Result<(), BackupCommandError> {
     crate::token::create_data_directory(&config.data).map_err(file_error(&config.data))?;
     if is_tar(from) {
         let staging = working_directory(&config.data, STAGING_DIR)?;
-        let packed: Box<dyn Read> = match from == Path::new("-") {
+        let reader: Box<dyn Read> = match from == Path::new("-") {
             true => Box::new(io::stdin().lock()),
             false => Box::new(File::open(from).map_err(file_error(from))?),
         };
-        let mut archive = tar::Archive::new(io::BufReader::new(packed));
+        let mut archive = tar::Archive::new(io::BufReader::new(reader));
         let unpacked = archive.unpack(&staging).map_err(|error| {
             let is_full = error.kind() == io::ErrorKind::StorageFull;
             match archive.into_inner().read(&mut [0]) {
@@ -279,7 +280,7 @@ pub(crate) fn fetch(config: &Config, from: &Path) -> Result<(), BackupCommandErr
             }
         });
         let restored = unpacked.and_then(|()| restore_directory(config, &staging));
-        clear(&staging)?;
+        remove_working_directory(&staging)?;
         restored.map_err(|error| match error {
             // The archive is truncated between two of its files.
             BackupCommandError::Store(BackupError::NoStore { .. }) => {
@@ -296,7 +297,7 @@ fn restore_directory(config: &Config, from: &Path) -> Result<(), BackupCommandEr
     // Without the token this cannot check whose backup it is; the first start does.
     if let Ok(token) = Token::open(config)
         && let Ok(KeyFile { k_token: Some(key), .. }) = KeyFile::read(from)
-        && let Err(TokenError::WrongToken) = token.k_token(&key)
+        && let Err(TokenError::WrongToken) = token.unwrap_k_token(&key)
     {
         return Err(BackupCommandError::OtherNode { node: config.node });
     }

@@ -44,7 +44,7 @@ enum Command {
         config: PathBuf,
     },
     /// Fetch the signing keys of an OIDC issuer; the node runs this in a separate process
-    #[command(hide = true, name = crate::issuer_keys::COMMAND)]
+    #[command(hide = true, name = crate::issuer_keys::FETCH_KEYS_COMMAND)]
     FetchKeys {
         /// Issuer URL, as it appears in tokens
         url: String,
@@ -151,7 +151,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             if config.development {
                 tracing::warn!("DEVELOPMENT: memory is not locked, core dumps are possible, any token is accepted");
             } else {
-                crate::hardening::production().map_err(crate::run::RunError::from)?;
+                crate::hardening::harden_process().map_err(crate::run::RunError::from)?;
             }
             stop_when_stdin_closes();
             let stop = Stop::listen()?;
@@ -163,7 +163,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             let result = runtime.block_on(crate::run::run(config, stop.clone()));
             // A call to a stalled token may take half a minute, and nothing depends on it any more.
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
-            if !symbolon_store::all_closed(SHUTDOWN_TIMEOUT) {
+            if !symbolon_store::wait_until_all_closed(SHUTDOWN_TIMEOUT) {
                 tracing::warn!("the store is still being closed; it recovers at the next start");
             }
             if matches!(result, Err(RunError::TokenRecovered)) {
@@ -181,7 +181,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
             if !config.development {
                 crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
             }
-            let rosters = crate::rosters::of_member(&config)?;
+            let rosters = crate::rosters::load_for_member(&config)?;
             let token = crate::run::open_own_token(&config, rosters.newest())?;
             crate::token_probe::check_stable(&config, rosters.newest(), &token)?;
         }
@@ -193,13 +193,14 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
         Command::CheckConfig { config } => {
             print_stdout(&Config::effective_settings(&config)?)?;
             let config = Config::read(&config)?;
-            let rosters = match crate::rosters::known(&config) {
+            let rosters = match crate::rosters::load(&config) {
                 // The roster may not be there yet, which is a warning below.
                 Err(RunError::RosterFile { .. } | RunError::NoGenesis) => None,
-                known => known?,
+                result => result?,
             };
-            let elsewhere = rosters.and_then(|rosters| crate::run::address_mismatch_warning(&config, rosters.newest()));
-            for warning in config.missing().into_iter().chain(elsewhere) {
+            let address_warning =
+                rosters.and_then(|rosters| crate::run::address_mismatch_warning(&config, rosters.newest()));
+            for warning in config.startup_warnings().into_iter().chain(address_warning) {
                 eprintln!("warning: {warning}");
             }
         }
@@ -220,15 +221,15 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
         Command::Backup { config, to } => crate::backup::backup(&Config::read(&config)?, &to)?,
         Command::Restore { config: path, from } => {
             let config = Config::read(&path)?;
-            if service::is_needed(&config) {
-                return Ok(service::hand_over((&config, &path), "restore", &from)?);
+            if service::must_run_as_service(&config) {
+                return Ok(service::run_with_backup((&config, &path), "restore", &from)?);
             }
             crate::backup::restore(&config, &from)?;
         }
         Command::Drill { config: path, from } => {
             let config = Config::read(&path)?;
-            if service::is_needed(&config) {
-                return Ok(service::hand_over((&config, &path), "drill", &from)?);
+            if service::must_run_as_service(&config) {
+                return Ok(service::run_with_backup((&config, &path), "drill", &from)?);
             }
             if !config.development {
                 crate::hardening::forbid_dumps_and_tracing().map_err(RunError::from)?;
@@ -256,7 +257,7 @@ fn stop_when_stdin_closes() {
 /// read them.
 fn prepare_entry(path: &Path, new_token: bool) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
     let config = Config::read(path)?;
-    if !service::is_needed(&config) {
+    if !service::must_run_as_service(&config) {
         return Ok(crate::genesis::prepare(&config, new_token)?.into());
     }
     let mut arguments = vec!["prepare".as_ref(), "--config".as_ref(), path.as_os_str()];
@@ -267,15 +268,15 @@ fn prepare_entry(path: &Path, new_token: bool) -> Result<Vec<u8>, Box<dyn std::e
 
 fn sign_genesis(path: &Path, roster: &Path) -> Result<(), Box<dyn std::error::Error>> {
     let config = Config::read(path)?;
-    let piped = roster == Path::new("-");
-    let failed = |reason: std::io::Error| format!("{}: {reason}", roster.display());
+    let is_piped = roster == Path::new("-");
+    let io_error = |reason: std::io::Error| format!("{}: {reason}", roster.display());
     let mut draft = Vec::new();
-    match piped {
+    match is_piped {
         true => std::io::stdin().lock().read_to_end(&mut draft).map(drop),
-        false => std::fs::read(roster).map(|read| draft = read),
+        false => std::fs::read(roster).map(|bytes| draft = bytes),
     }
-    .map_err(failed)?;
-    let as_service = service::is_needed(&config);
+    .map_err(io_error)?;
+    let as_service = service::must_run_as_service(&config);
     let signed = if as_service {
         let arguments = [
             "sign-genesis".as_ref(),
@@ -287,15 +288,15 @@ fn sign_genesis(path: &Path, roster: &Path) -> Result<(), Box<dyn std::error::Er
     } else {
         crate::genesis::sign(&config, draft.into())?
     };
-    match piped {
-        true => std::io::stdout().write_all(&signed).map_err(failed)?,
-        false => std::fs::write(roster, &signed).map_err(failed)?,
+    match is_piped {
+        true => std::io::stdout().write_all(&signed).map_err(io_error)?,
+        false => std::fs::write(roster, &signed).map_err(io_error)?,
     }
     let suffix = match crate::genesis::address(signed) {
         Some(address) => format!("; all have signed, and clients reach the cluster at {address}"),
         None => String::new(),
     };
-    match piped {
+    match is_piped {
         // The process that ran as the service has already printed this.
         _ if as_service => {}
         true => eprintln!("node {} signed{suffix}", config.node),

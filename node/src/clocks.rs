@@ -7,8 +7,8 @@ use symbolon_node_core::Host;
 
 /// Returns the wall time, in milliseconds since 1970.
 pub(crate) fn wall_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Returns the milliseconds since the machine booted, including time in suspend.
@@ -22,9 +22,9 @@ pub(crate) fn boot_ms() -> u64 {
 }
 
 /// The [`Host`] that gives a member this machine's real clocks and randomness.
-pub(crate) struct Machine;
+pub(crate) struct SystemHost;
 
-impl Host for Machine {
+impl Host for SystemHost {
     fn wall_ms(&self) -> u64 {
         wall_ms()
     }

@@ -46,14 +46,14 @@ pub(crate) enum ConfigError {
         reason: Box<toml::ser::Error>,
     },
     /// A setting with an invalid value, or one that conflicts with another setting.
-    #[error("{}: {setting}: {what}", path.display())]
+    #[error("{}: {setting}: {problem}", path.display())]
     Setting {
         /// The configuration file.
         path: PathBuf,
         /// The setting's name.
         setting: &'static str,
         /// A description of the problem and of the valid values.
-        what: &'static str,
+        problem: &'static str,
     },
 }
 
@@ -76,7 +76,7 @@ pub(crate) struct Config {
     /// The cluster's address. It replaces `genesis` on a node that joins a running cluster. Together with `genesis`, it
     /// helps to find nodes that have moved.
     pub(crate) cluster: Option<String>,
-    /// The audit mode, which decides when a release may be sent.
+    /// The audit mode, which decides when a released fragment may be sent to the client.
     #[serde(default)]
     pub(crate) audit: AuditMode,
     /// The archive for old audit entries. Without it, all entries stay in the database.
@@ -100,8 +100,8 @@ pub(crate) struct Config {
     /// The number of log entries between two snapshots.
     #[serde(default = "default_snapshot_entries")]
     pub(crate) snapshot_entries: u64,
-    /// MiB of log entries between two snapshots, if that comes first. About as much of the log is kept behind a
-    /// snapshot.
+    /// The size of the log entries between two snapshots, in MiB, if it is reached before `snapshot_entries`. About as
+    /// much of the log is kept behind a snapshot.
     #[serde(default = "default_snapshot_mib")]
     pub(crate) snapshot_mib: u64,
     /// The free space on the data disk below which the node accepts no writes, in MiB.
@@ -125,7 +125,7 @@ fn default_reserve_mib() -> u64 {
 }
 
 fn default_patience_ms() -> u64 {
-    crate::token_probe::PATIENCE_MS
+    crate::token_probe::DEFAULT_TOKEN_TIMEOUT_MS
 }
 
 fn default_snapshot_entries() -> u64 {
@@ -190,13 +190,13 @@ impl TryFrom<String> for Retention {
 }
 
 impl From<Retention> for String {
-    fn from(keep: Retention) -> Self {
-        keep.text
+    fn from(retention: Retention) -> Self {
+        retention.text
     }
 }
 
 impl Retention {
-    pub(crate) fn time(&self) -> Duration {
+    pub(crate) fn duration(&self) -> Duration {
         self.time
     }
 }
@@ -223,7 +223,7 @@ pub(crate) enum TokenConfig {
         #[serde(default = "default_patience_ms")]
         patience_ms: u64,
     },
-    /// Key files, for development.
+    /// A software token that stores its keys in files, for development.
     Software {
         /// The directory that holds the key files.
         folder: PathBuf,
@@ -287,7 +287,7 @@ pub(crate) enum LogLevel {
 
 impl TokenConfig {
     /// Returns how long the token may be unresponsive before the node seals itself.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn unresponsive_timeout(&self) -> Duration {
         Duration::from_millis(match self {
             Self::Pkcs11 { patience_ms, .. } => *patience_ms,
             Self::Software { .. } => default_patience_ms(),
@@ -314,11 +314,11 @@ impl Config {
     /// Returns the effective settings of `text` as TOML, as if the file `path` contained it.
     pub(crate) fn effective_settings_of(path: &Path, text: &str) -> Result<String, ConfigError> {
         let config = Self::parse(path, text)?;
-        let syntax = |reason| ConfigError::Syntax {
+        let syntax_error = |reason| ConfigError::Syntax {
             path: path.to_owned(),
             reason: Box::new(reason),
         };
-        let explicit: toml::Table = toml::from_str(text).map_err(syntax)?;
+        let explicit: toml::Table = toml::from_str(text).map_err(syntax_error)?;
         config
             .to_annotated_toml(&explicit)
             .map_err(|reason| ConfigError::Unwritable {
@@ -332,17 +332,20 @@ impl Config {
         table
             .entry("address")
             .or_insert_with(|| self.advertised_address().into());
-        let nothing = toml::Table::new();
+        let empty_table = toml::Table::new();
         let mut plain = String::new();
         let mut nested = String::new();
         for (name, value) in &table {
             let toml::Value::Table(inner) = value else {
-                plain.push_str(&line(name, value, explicit));
+                plain.push_str(&format_setting(name, value, explicit));
                 continue;
             };
             nested.push_str(&format!("\n[{name}]\n"));
-            let explicit = explicit.get(name).and_then(toml::Value::as_table).unwrap_or(&nothing);
-            nested.extend(inner.iter().map(|(name, value)| line(name, value, explicit)));
+            let explicit = explicit
+                .get(name)
+                .and_then(toml::Value::as_table)
+                .unwrap_or(&empty_table);
+            nested.extend(inner.iter().map(|(name, value)| format_setting(name, value, explicit)));
         }
         Ok(plain + &nested)
     }
@@ -369,33 +372,36 @@ impl Config {
             path: path.to_owned(),
             reason: Box::new(reason),
         })?;
-        config.resolve(path.parent().unwrap_or(Path::new(".")));
-        match config.check() {
-            Some((setting, what)) => Err(ConfigError::Setting {
+        config.resolve_paths(path.parent().unwrap_or(Path::new(".")));
+        match config.find_invalid_setting() {
+            Some((setting, problem)) => Err(ConfigError::Setting {
                 path: path.to_owned(),
                 setting,
-                what,
+                problem,
             }),
             None => Ok(config),
         }
     }
 
-    fn resolve(&mut self, folder: &Path) {
-        let base = |path: &mut PathBuf| *path = folder.join(&*path);
-        base(&mut self.data);
-        self.genesis.as_mut().map(base);
-        self.archive.as_mut().map(|archive| &mut archive.folder).map(base);
+    fn resolve_paths(&mut self, directory: &Path) {
+        let resolve_path = |path: &mut PathBuf| *path = directory.join(&*path);
+        resolve_path(&mut self.data);
+        self.genesis.as_mut().map(resolve_path);
+        self.archive
+            .as_mut()
+            .map(|archive| &mut archive.folder)
+            .map(resolve_path);
         match &mut self.token {
             TokenConfig::Pkcs11 { pin_file, .. } => {
-                pin_file.as_mut().map(base);
+                pin_file.as_mut().map(resolve_path);
             }
-            TokenConfig::Software { folder } => base(folder),
+            TokenConfig::Software { folder } => resolve_path(folder),
         }
     }
 
-    /// Returns warnings about problems that a start on this machine would meet: missing files, and a PIN that others
-    /// may read.
-    pub(crate) fn missing(&self) -> Vec<String> {
+    /// Returns warnings about problems that would affect a start on this machine: missing files, and a PIN file that
+    /// other users may read.
+    pub(crate) fn startup_warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         let mut check_exists = |setting: &str, path: &Path| match std::fs::metadata(path) {
             Ok(metadata) => Some(metadata),
@@ -430,7 +436,8 @@ impl Config {
         warnings
     }
 
-    fn check(&self) -> Option<(&'static str, &'static str)> {
+    /// Returns the name of the first invalid setting, and a description of its valid values.
+    fn find_invalid_setting(&self) -> Option<(&'static str, &'static str)> {
         if self.node == 0 {
             return Some(("node", "indices start at 1"));
         }
@@ -525,13 +532,13 @@ impl Config {
 }
 
 /// Formats `name = value`, marked as a default if the file does not set it.
-fn line(name: &str, value: &toml::Value, explicit: &toml::Table) -> String {
-    let mark = if explicit.contains_key(name) {
+fn format_setting(name: &str, value: &toml::Value, explicit: &toml::Table) -> String {
+    let suffix = if explicit.contains_key(name) {
         ""
     } else {
         "   # default"
     };
-    format!("{name} = {value}{mark}\n")
+    format!("{name} = {value}{suffix}\n")
 }
 
 #[cfg(test)]
@@ -547,7 +554,7 @@ mod tests {
             let config: Config = toml::from_str(text).unwrap();
             config.to_annotated_toml(&toml::from_str(text).unwrap()).unwrap()
         };
-        let shown = to_annotated_toml(text);
+        let output = to_annotated_toml(text);
         for expected in [
             "data = \"/data\"\n",
             "address = \"127.0.0.1:7601\"   # default\n",
@@ -556,12 +563,12 @@ mod tests {
             "\n[log]\nformat = \"text\"   # default\nlevel = \"info\"   # default\n",
             "\n[token]\nfolder = \"/keys\"\nkind = \"software\"\n",
         ] {
-            assert!(shown.contains(expected), "{expected} is not in\n{shown}");
+            assert!(output.contains(expected), "{expected} is not in\n{output}");
         }
-        let reparsed = to_annotated_toml(&shown);
+        let reparsed = to_annotated_toml(&output);
         assert_eq!(
             reparsed,
-            shown.replace("   # default", ""),
+            output.replace("   # default", ""),
             "what is shown is a file itself"
         );
     }
@@ -579,9 +586,9 @@ mod tests {
             pin.display()
         );
         let config: Config = toml::from_str(&text).unwrap();
-        let warnings = config.missing();
-        for (warning, about) in warnings.iter().zip(["/nowhere/g", "/nowhere/m", "mode 644"]) {
-            assert!(warning.contains(about), "{warnings:?}");
+        let warnings = config.startup_warnings();
+        for (warning, expected) in warnings.iter().zip(["/nowhere/g", "/nowhere/m", "mode 644"]) {
+            assert!(warning.contains(expected), "{warnings:?}");
         }
         assert_eq!(warnings.len(), 3);
     }
@@ -600,9 +607,9 @@ mod tests {
                 .collect();
             regions.sort_unstable();
             let threshold = nodes / 2 + 1;
-            let most = regions.chunk_by(|region, other| region == other).map(<[_]>::len).max();
+            let largest_region = regions.chunk_by(|region, other| region == other).map(<[_]>::len).max();
             assert!(
-                most.is_some_and(|most| most < threshold && nodes - most >= threshold),
+                largest_region.is_some_and(|size| size < threshold && nodes - size >= threshold),
                 "{regions:?}"
             );
         }
@@ -611,47 +618,47 @@ mod tests {
     #[test]
     fn the_reference_names_every_setting() {
         // Settings that the reference shows as comments count as set.
-        let shown = |line: &&str| {
+        let is_setting = |line: &&str| {
             let name = line.split_once(" = ").map(|(name, _)| name);
             line.starts_with('[')
                 || name.is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_'))
         };
         let text: Vec<&str> = include_str!("../deploy/node.toml")
             .lines()
-            .map(|line| line.strip_prefix("# ").filter(shown).unwrap_or(line))
+            .map(|line| line.strip_prefix("# ").filter(is_setting).unwrap_or(line))
             .collect();
         let reference: toml::Table = text.join("\n").parse().unwrap();
         for section in [None, Some("archive"), Some("token"), Some("http"), Some("log")] {
             let mut unknown = reference.clone();
-            let within = |table: &mut toml::Table| table.insert("nonsense".to_owned(), true.into());
+            let add_unknown_setting = |table: &mut toml::Table| table.insert("nonsense".to_owned(), true.into());
             match section {
-                None => within(&mut unknown),
-                Some(name) => within(unknown[name].as_table_mut().unwrap()),
+                None => add_unknown_setting(&mut unknown),
+                Some(name) => add_unknown_setting(unknown[name].as_table_mut().unwrap()),
             };
             // The error for an unknown setting lists all that exist.
             let message = Config::deserialize(unknown).unwrap_err().message().to_owned();
             let (_, names) = message.split_once(", expected ").unwrap();
-            let there = match section {
+            let reference_table = match section {
                 None => &reference,
                 Some(name) => reference[name].as_table().unwrap(),
             };
-            let mut found = 0;
+            let mut count = 0;
             for name in names.split('`').skip(1).step_by(2) {
                 assert!(
-                    there.contains_key(name),
+                    reference_table.contains_key(name),
                     "{name} of {section:?} is not in node/deploy/node.toml"
                 );
-                found += 1;
+                count += 1;
             }
-            assert!(found > 0, "{message}");
+            assert!(count > 0, "{message}");
         }
     }
 
     #[test]
     fn a_time_is_a_number_with_its_unit() {
         for (text, seconds) in [("1s", 1), ("30m", 1_800), ("12h", 43_200), ("90d", 7_776_000)] {
-            let keep = Retention::try_from(text.to_owned()).unwrap();
-            assert_eq!(keep.time(), Duration::from_secs(seconds), "{text}");
+            let retention = Retention::try_from(text.to_owned()).unwrap();
+            assert_eq!(retention.duration(), Duration::from_secs(seconds), "{text}");
         }
         for text in ["", "d", "90", "0d", "1.5h", "-1d", "90 d", "1w", "99999999999d", "1é"] {
             assert!(Retention::try_from(text.to_owned()).is_err(), "{text}");
@@ -665,7 +672,7 @@ mod tests {
                 "node = 1\ndata = \"data\"\nlisten = \"127.0.0.1:7601\"\nregion = \"north\"\ndevelopment = {development}\n\
                  snapshot_entries = {entries}\n[token]\nkind = \"pkcs11\"\nmodule = \"m\"\nlabel = \"x\"\npin_file = \"p\"\n"
             );
-            Config::parse(Path::new("/etc/symbolon/node.toml"), &text).map_err(|refused| refused.to_string())
+            Config::parse(Path::new("/etc/symbolon/node.toml"), &text).map_err(|error| error.to_string())
         };
         for (entries, development) in [(1_000, false), (100_000, false), (50, true), (100_000, true)] {
             assert!(
@@ -675,10 +682,10 @@ mod tests {
             );
         }
         for (entries, development) in [(999, false), (100_001, false), (49, true), (100_001, true)] {
-            let refused = parse(entries, development).unwrap_err();
+            let error = parse(entries, development).unwrap_err();
             assert!(
-                refused.contains("snapshot_entries") && refused.contains("between"),
-                "{refused}"
+                error.contains("snapshot_entries") && error.contains("between"),
+                "{error}"
             );
         }
     }
@@ -694,7 +701,7 @@ mod tests {
         let path = Path::new("/etc/symbolon/node.toml");
         let config = Config::parse(path, &text("archive")).unwrap();
         assert_eq!(config.archive.unwrap().folder, Path::new("/etc/symbolon/archive"));
-        let refused = Config::parse(path, &text("data/archive")).unwrap_err();
-        assert!(refused.to_string().contains("archive.folder"), "{refused}");
+        let error = Config::parse(path, &text("data/archive")).unwrap_err();
+        assert!(error.to_string().contains("archive.folder"), "{error}");
     }
 }

@@ -5,7 +5,7 @@
 use quinn::Connection;
 use std::net::IpAddr;
 use symbolon_crypto::Hash;
-use symbolon_http::slots::{Admitted, SlotOwner, SlotPool};
+use symbolon_http::slots::{SlotGuard, SlotOwner, SlotPool};
 use symbolon_wire::frame::CLOSED_OTHER_NODES;
 use tokio::sync::oneshot;
 
@@ -17,8 +17,8 @@ const UNREGISTERED_MAX: usize = 1_024;
 const CLIENTS_MAX: usize = 20_000;
 /// The maximum number of connections of one registered key, which needs one for each running command.
 const PER_KEY_MAX: usize = 64;
-/// The maximum number of connections of one other node. It needs only one, but more while broken ones have not been
-/// noticed.
+/// The maximum number of connections from each other node. A node needs only one, but has more until its broken
+/// connections are detected.
 const PER_NODE_MAX: usize = 8;
 /// The maximum number of connections that belong neither to a registered key nor to a node: unregistered clients,
 /// handshakes, and closed connections, which are remembered for three probe timeouts (RFC 9000, 10.2). Beyond this, new
@@ -39,59 +39,61 @@ impl InboundConnections {
             handshakes: SlotPool::new(HANDSHAKES_MAX, HANDSHAKES_MAX),
             unregistered: SlotPool::new(UNREGISTERED_MAX, UNREGISTERED_MAX),
             clients: SlotPool::new(CLIENTS_MAX, PER_KEY_MAX),
-            peers: peers(nodes),
+            peers: peer_pool(nodes),
         }
     }
 
     /// Closes all connections, because the cluster's nodes have changed.
     pub(crate) fn close_all(&self) {
-        let all = [&self.unregistered, &self.clients, &self.peers];
-        for connection in all.into_iter().flat_map(SlotPool::all) {
+        let pools = [&self.unregistered, &self.clients, &self.peers];
+        for connection in pools.into_iter().flat_map(SlotPool::occupants) {
             connection.close(CLOSED_OTHER_NODES.into(), b"other nodes are in force");
         }
     }
 
     /// Returns whether another connection may be accepted while `open` are open.
     pub(crate) fn has_room(&self, open: usize) -> bool {
-        open < self.clients.taken() + self.peers.taken() + UNKNOWN_MAX
+        open < self.clients.occupied_count() + self.peers.occupied_count() + UNKNOWN_MAX
     }
 
     /// Takes a slot for a handshake. The receiver completes when another handshake evicts it.
-    pub(crate) fn handshake(&self, from: IpAddr) -> (Admitted<oneshot::Sender<()>>, oneshot::Receiver<()>) {
+    pub(crate) fn admit_handshake(&self, from: IpAddr) -> (SlotGuard<oneshot::Sender<()>>, oneshot::Receiver<()>) {
         let (eviction_sender, evicted) = oneshot::channel();
         // Dropping the displaced sender ends its handshake.
-        let (slot, _displaced) = self.handshakes.enter(SlotOwner::at(from), eviction_sender);
+        let (slot, _displaced) = self.handshakes.admit(SlotOwner::from_address(from), eviction_sender);
         (slot, evicted)
     }
 
     /// Takes a slot for a connection with an unregistered key.
-    pub(crate) fn stranger(&self, from: IpAddr, connection: &Connection) -> Admitted<Connection> {
-        let entered = self.unregistered.enter(SlotOwner::at(from), connection.clone());
-        close_displaced(entered, b"too many connections by keys that nobody has registered")
+    pub(crate) fn admit_unregistered(&self, from: IpAddr, connection: &Connection) -> SlotGuard<Connection> {
+        let admission = self
+            .unregistered
+            .admit(SlotOwner::from_address(from), connection.clone());
+        close_displaced(admission, b"too many connections by keys that nobody has registered")
     }
 
     /// Takes a slot for a connection with a registered key.
-    pub(crate) fn client(&self, key: Hash, connection: &Connection) -> Admitted<Connection> {
-        let entered = self.clients.enter(SlotOwner::Key(key), connection.clone());
-        close_displaced(entered, b"too many connections by this key")
+    pub(crate) fn admit_client(&self, key: Hash, connection: &Connection) -> SlotGuard<Connection> {
+        let admission = self.clients.admit(SlotOwner::Key(key), connection.clone());
+        close_displaced(admission, b"too many connections by this key")
     }
 
-    /// Takes a slot for a connection of another node. The oldest connection, which is evicted first, may belong to a
-    /// boot that is gone.
-    pub(crate) fn peer(&self, node: u16, connection: &Connection) -> Admitted<Connection> {
-        let entered = self.peers.enter(SlotOwner::Node(node), connection.clone());
-        close_displaced(entered, b"too many connections by this node")
+    /// Takes a slot for a connection from another node. The node's oldest connection is evicted first, because it may
+    /// belong to a process that has exited.
+    pub(crate) fn admit_peer(&self, node: u16, connection: &Connection) -> SlotGuard<Connection> {
+        let admission = self.peers.admit(SlotOwner::Node(node), connection.clone());
+        close_displaced(admission, b"too many connections by this node")
     }
 }
 
-fn peers<T>(nodes: usize) -> SlotPool<T> {
+fn peer_pool<T>(nodes: usize) -> SlotPool<T> {
     SlotPool::new(PER_NODE_MAX * nodes.max(1), PER_NODE_MAX)
 }
 
 fn close_displaced(
-    (slot, displaced): (Admitted<Connection>, Option<Connection>),
+    (slot, displaced): (SlotGuard<Connection>, Option<Connection>),
     reason: &[u8],
-) -> Admitted<Connection> {
+) -> SlotGuard<Connection> {
     if let Some(displaced) = displaced {
         displaced.close(4_u32.into(), reason);
     }
@@ -104,15 +106,15 @@ mod tests {
 
     #[test]
     fn one_node_does_not_hold_more_connections_than_it_can_need() {
-        let peers = peers(3);
-        let (_other, _) = peers.enter(SlotOwner::Node(2), 0);
-        let mut places = Vec::new();
+        let peers = peer_pool(3);
+        let (_other, _) = peers.admit(SlotOwner::Node(2), 0);
+        let mut slots = Vec::new();
         for id in 1..=1_000_usize {
-            let (place, displaced) = peers.enter(SlotOwner::Node(1), id);
-            places.push(place);
+            let (slot, displaced) = peers.admit(SlotOwner::Node(1), id);
+            slots.push(slot);
             let oldest = id.checked_sub(PER_NODE_MAX).filter(|oldest| *oldest > 0);
             assert_eq!(displaced, oldest, "the oldest of that node goes, and nobody else");
         }
-        assert_eq!(peers.taken(), PER_NODE_MAX + 1);
+        assert_eq!(peers.occupied_count(), PER_NODE_MAX + 1);
     }
 }

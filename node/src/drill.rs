@@ -1,5 +1,5 @@
-//! Tests whether a backup would bring this node back: restores it beside the node's data, opens it with the node's
-//! token, and reads every fragment and audit entry in it. The node may run meanwhile, and the drill leaves nothing
+//! Tests whether a backup can restore this node: restores it beside the node's data, opens it with the node's HSM
+//! token, and reads every fragment and audit entry in it. The node may run meanwhile, and the test leaves nothing
 //! behind.
 
 use crate::backup::{self, BackupCommandError};
@@ -38,12 +38,12 @@ pub(crate) enum DrillError {
     )]
     Sealed,
     /// Some fragments in the backup cannot be decrypted.
-    #[error("{count} of {of} fragments in the backup do not open; make a new one")]
+    #[error("{count} of {total} fragments in the backup do not open; make a new one")]
     Fragments {
         /// The number of fragments that cannot be decrypted.
         count: u64,
         /// The total number of fragments.
-        of: u64,
+        total: u64,
     },
 }
 
@@ -59,29 +59,29 @@ impl From<symbolon_state::Fault> for DrillError {
     }
 }
 
-/// Tests the backup `from`, and describes what is in it.
+/// Tests the backup at `from`, and returns a report of its contents.
 pub(crate) async fn drill(mut config: Config, from: &Path) -> Result<String, DrillError> {
     config.data = backup::working_directory(&config.data, SCRATCH_DIR)?;
-    let report = open(&config, from).await;
-    backup::clear(&config.data)?;
+    let report = restore_and_verify(&config, from).await;
+    backup::remove_working_directory(&config.data)?;
     report
 }
 
-async fn open(config: &Config, from: &Path) -> Result<String, DrillError> {
+async fn restore_and_verify(config: &Config, from: &Path) -> Result<String, DrillError> {
     let started = Instant::now();
-    backup::fetch(config, from)?;
-    let restored = started.elapsed();
-    let known = rosters::of_member(config)?;
-    let unsealing = run::unsealing(config, known.newest())?;
+    backup::restore_data(config, from)?;
+    let restore_time = started.elapsed();
+    let known_rosters = rosters::load_for_member(config)?;
+    let unsealing = run::start_unsealing(config, known_rosters.newest())?;
     let state_key = unsealing.state_key().ok_or(DrillError::Sealed)?;
     let store = Store::open(
         &config.data.join("db"),
-        run::options(state_key).map_err(RunError::from)?,
+        run::store_options(state_key).map_err(RunError::from)?,
     )?;
-    let genesis = Rosters::since(known.genesis().clone());
-    let known = run::newest(&store, &genesis, known)?;
-    let holder = run::holder(config, &store, unsealing.token(), &known, Arc::new(AwsLc)).await?;
-    let fragments = fragments(&store, &holder)?;
+    let genesis = Rosters::since(known_rosters.genesis().clone());
+    let known_rosters = run::newest_rosters(&store, &genesis, known_rosters)?;
+    let holder = run::open_holder(config, &store, unsealing.token(), &known_rosters, Arc::new(AwsLc)).await?;
+    let fragments = check_fragments(&store, &holder)?;
     let audit = store.audit().map_err(RunError::from)?;
     let root = audit.verify().map_err(RunError::from)?;
     Ok(format!(
@@ -99,25 +99,25 @@ async fn open(config: &Config, from: &Path) -> Result<String, DrillError> {
         },
         size = audit.size(),
         root = hex::encode(root),
-        restored = restored.as_secs_f64(),
+        restored = restore_time.as_secs_f64(),
         all = started.elapsed().as_secs_f64(),
     ))
 }
 
 #[derive(Default)]
-struct Fragments {
+struct FragmentCounts {
     opened: u64,
     /// The number of versions for which this node has no fragment.
     missing: u64,
 }
 
-/// Opens this node's fragment of every version that can still be read.
-fn fragments(store: &Store, holder: &Holder) -> Result<Fragments, DrillError> {
+/// Decrypts this node's fragment of every secret version that can still be read, and returns the counts.
+fn check_fragments(store: &Store, holder: &Holder) -> Result<FragmentCounts, DrillError> {
     let (reader, local) = (store.reader(), store.local());
     let view = ViewAdapter::new(&reader);
     let now_ms = Clock::read(&view)?.log_time_ms();
-    let mut counts = Fragments::default();
-    let mut broken = 0;
+    let mut counts = FragmentCounts::default();
+    let mut undecryptable = 0;
     let mut after = None;
     loop {
         let page = query::all_versions(&view, after, PAGE_SIZE)?;
@@ -134,16 +134,16 @@ fn fragments(store: &Store, holder: &Holder) -> Result<Fragments, DrillError> {
                 None => counts.missing += 1,
                 Some(at_rest) => match holder.try_open(&record, &at_rest) {
                     Ok(()) => counts.opened += 1,
-                    Err(NoValidFragment::DoesNotOpen) => broken += 1,
+                    Err(NoValidFragment::DoesNotOpen) => undecryptable += 1,
                 },
             }
         }
     }
-    match broken {
+    match undecryptable {
         0 => Ok(counts),
         count => Err(DrillError::Fragments {
             count,
-            of: count + counts.opened,
+            total: count + counts.opened,
         }),
     }
 }

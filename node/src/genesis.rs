@@ -19,7 +19,7 @@ pub(crate) enum GenesisError {
     Run(#[from] RunError),
     /// The roster is invalid, so the node does not sign it.
     #[error("node {node} does not sign this roster: {reason}. All operators sign it first: symbolon init sign FILE")]
-    Refused {
+    InvalidRoster {
         /// This node's index.
         node: u16,
         /// The reason why the roster is invalid.
@@ -30,7 +30,7 @@ pub(crate) enum GenesisError {
 /// Generates the node's keys, and first initializes its token if `new_token` is set. Returns the node's public entry.
 pub(crate) fn prepare(config: &Config, new_token: bool) -> Result<String, GenesisError> {
     if new_token {
-        Token::make(config).map_err(RunError::from)?;
+        Token::initialize(config).map_err(RunError::from)?;
     }
     let token = Token::open(config).map_err(RunError::from)?;
     let (identity, sealing) = token.prepare(&config.data).map_err(RunError::from)?;
@@ -50,16 +50,16 @@ pub(crate) fn prepare(config: &Config, new_token: bool) -> Result<String, Genesi
 /// Signs a roster for this node, after checking the operators' signatures, placement, sizes, order, and this node's
 /// entry.
 pub(crate) fn sign(config: &Config, encoded: Bytes) -> Result<Vec<u8>, GenesisError> {
-    let refused = |reason| GenesisError::Refused {
+    let invalid_roster = |reason| GenesisError::InvalidRoster {
         node: config.node,
         reason,
     };
-    let draft = RosterDraft::parse(encoded, &AwsLc).map_err(refused)?;
+    let draft = RosterDraft::parse(encoded, &AwsLc).map_err(invalid_roster)?;
     let token = Token::open(config).map_err(RunError::from)?;
     token.verify().map_err(RunError::from)?;
     let entry = draft.node(config.node).ok_or(RunError::EntryMismatch {
         node: config.node,
-        what: "index",
+        field: "index",
     })?;
     check_own_entry(config, &token, entry)?;
     let signature = token
@@ -73,25 +73,26 @@ pub(crate) fn sign(config: &Config, encoded: Bytes) -> Result<Vec<u8>, GenesisEr
     Ok(draft.with_node(signed).encode_to_vec())
 }
 
-/// Checks that a roster describes this node as it is, before its first start.
+/// Checks that a roster entry matches this node's keys, region and address. This works only before the node's first
+/// start.
 pub(crate) fn check_own_entry(config: &Config, token: &Token, entry: &Node) -> Result<(), RunError> {
-    let wrong = |what| {
+    let mismatch = |field| {
         Err(RunError::EntryMismatch {
             node: config.node,
-            what,
+            field,
         })
     };
     if token.root.public_key(&token.identity)? != entry.identity.spki() {
-        return wrong("identity key");
+        return mismatch("identity key");
     }
     if entry.region != config.region {
-        return wrong("region");
+        return mismatch("region");
     }
     if entry.address != config.advertised_address() {
-        return wrong("address");
+        return mismatch("address");
     }
     if entry.sealing_key.as_ref() != token.sealing_key(&config.data)?.as_slice() {
-        return wrong("sealing key");
+        return mismatch("sealing key");
     }
     Ok(())
 }
@@ -131,19 +132,16 @@ mod tests {
             Store::open_in_memory(&MemoryDisk::default(), Options::new(state_key, Arc::new(AwsLc), rng)).unwrap();
         let keys = config.data.join("keys");
         let before = std::fs::read(&keys).unwrap();
-        for first_start_was_cut in [false, true] {
-            if first_start_was_cut {
+        for first_start_was_interrupted in [false, true] {
+            if first_start_was_interrupted {
                 std::fs::write(&keys, &before).unwrap();
             }
             epoch_keys(&config, &store, &token, 0).await.unwrap();
-            let refused = prepare(&config, false).unwrap_err();
-            assert!(
-                refused.to_string().contains("belongs to a cluster already"),
-                "{refused}"
-            );
+            let error = prepare(&config, false).unwrap_err();
+            assert!(error.to_string().contains("belongs to a cluster already"), "{error}");
         }
         std::fs::remove_file(keys).unwrap();
-        let refused = prepare(&config, false).unwrap_err();
-        assert!(refused.to_string().contains("symbolon-node restore"), "{refused}");
+        let error = prepare(&config, false).unwrap_err();
+        assert!(error.to_string().contains("symbolon-node restore"), "{error}");
     }
 }

@@ -6,7 +6,7 @@ use nix::sys::resource::{Resource, setrlimit};
 
 /// An error in hardening the process.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LockdownError {
+pub(crate) enum HardeningError {
     /// Core dumps cannot be disabled.
     #[error("core dumps cannot be disabled: {0}")]
     CoreDumps(nix::Error),
@@ -15,18 +15,18 @@ pub(crate) enum LockdownError {
     Memory(nix::Error),
 }
 
-/// Switches core dumps off, forbids tracing by others of the same user, and locks all memory, present and future, so
-/// that no key reaches swap. Pages are locked as they are first used: a thread's stack or an arena costs what it holds,
-/// and not what it reserves.
-pub(crate) fn production() -> Result<(), LockdownError> {
+/// Disables core dumps, forbids tracing by other processes of the same user, and locks all current and future memory,
+/// so that no key reaches swap. Pages are locked when they are first used, so a thread's stack or an arena costs only
+/// the memory that it uses, not all that it reserves.
+pub(crate) fn harden_process() -> Result<(), HardeningError> {
     forbid_dumps_and_tracing()?;
-    let as_used = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
-    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | as_used).map_err(LockdownError::Memory)
+    let on_fault = MlockAllFlags::from_bits_retain(nix::libc::MCL_ONFAULT);
+    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | on_fault).map_err(HardeningError::Memory)
 }
 
 /// Disables core dumps and tracing, but does not lock memory. This is for commands that open keys briefly, because a
 /// login session's limit on locked memory may be too low.
-pub(crate) fn forbid_dumps_and_tracing() -> Result<(), LockdownError> {
-    setrlimit(Resource::RLIMIT_CORE, 0, 0).map_err(LockdownError::CoreDumps)?;
-    prctl::set_dumpable(false).map_err(LockdownError::CoreDumps)
+pub(crate) fn forbid_dumps_and_tracing() -> Result<(), HardeningError> {
+    setrlimit(Resource::RLIMIT_CORE, 0, 0).map_err(HardeningError::CoreDumps)?;
+    prctl::set_dumpable(false).map_err(HardeningError::CoreDumps)
 }

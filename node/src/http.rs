@@ -13,9 +13,9 @@ use hyper_util::service::TowerToHyperService;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_custody::gate::clock_apart;
-use symbolon_http::slots::{Admitted, SlotOwner, SlotPool};
-use symbolon_node_core::{Member, Standing, Tasks, status};
+use symbolon_custody::gate::describe_clock_skew;
+use symbolon_http::slots::{SlotGuard, SlotOwner, SlotPool};
+use symbolon_node_core::{Member, ServingState, Tasks, status};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
 
@@ -30,7 +30,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Returns the routes of a running member.
-pub(crate) fn of_member(member: Arc<Member>) -> Router {
+pub(crate) fn member_routes(member: Arc<Member>) -> Router {
     Router::new()
         .route("/health", get(health))
         .route("/ready", get(ready))
@@ -39,7 +39,8 @@ pub(crate) fn of_member(member: Arc<Member>) -> Router {
 }
 
 /// Returns the routes of a node that waits for operators to unseal it or to add it to the cluster. The node reports
-/// that it is healthy, because a restart would not help, and would lose the operators' parts that it has.
+/// that it is healthy, because a restart would not help, and would lose the unseal parts that operators have already
+/// submitted.
 pub(crate) fn waiting_routes(node: u16, state: &'static str, wait_reason: watch::Receiver<Option<String>>) -> Router {
     let body = move || {
         let reason = wait_reason.borrow().clone().unwrap_or_default();
@@ -73,7 +74,7 @@ pub(crate) async fn serve(routes: Router, listen: SocketAddr) {
             Ok((stream, from)) => {
                 let (eviction_sender, evicted) = oneshot::channel();
                 // Dropping the displaced sender ends its connection.
-                let (slot, _displaced) = connections.enter(SlotOwner::at(from.ip()), eviction_sender);
+                let (slot, _displaced) = connections.admit(SlotOwner::from_address(from.ip()), eviction_sender);
                 tasks.spawn(serve_connection_until_evicted(stream, routes.clone(), slot, evicted));
             }
             Err(reason) => {
@@ -88,7 +89,7 @@ pub(crate) async fn serve(routes: Router, listen: SocketAddr) {
 async fn serve_connection_until_evicted(
     stream: TcpStream,
     routes: Router,
-    _slot: Admitted<oneshot::Sender<()>>,
+    _slot: SlotGuard<oneshot::Sender<()>>,
     evicted: oneshot::Receiver<()>,
 ) {
     let serving = http1::Builder::new()
@@ -101,7 +102,7 @@ async fn serve_connection_until_evicted(
     }
 }
 
-fn describe(member: &Member) -> String {
+fn status_json(member: &Member) -> String {
     let status = status(member);
     serde_json::json!({
         "node": status.node,
@@ -124,29 +125,31 @@ fn json(code: StatusCode, body: String) -> impl IntoResponse {
 /// Responds with 200 while the process works, whether or not it serves, and with 503 once it is sealed, frozen, failed,
 /// superseded or removed.
 async fn health(State(member): State<Arc<Member>>) -> impl IntoResponse {
-    let alive = member.standing().ended().is_none() && !member.is_removed();
+    let alive = member.serving_state().stopped_code().is_none() && !member.is_removed();
     json(
         if alive {
             StatusCode::OK
         } else {
             StatusCode::SERVICE_UNAVAILABLE
         },
-        describe(&member),
+        status_json(&member),
     )
 }
 
 /// Responds with 200 while requests are answered: the node serves, knows a leader, its log advances, and log time
 /// matches its clock.
 async fn ready(State(member): State<Arc<Member>>) -> impl IntoResponse {
-    let timely = clock_apart(clocks::wall_ms(), member.shown.load().clocks_ms).is_none();
-    let serves =
-        member.standing() == Standing::Serving && member.leader().is_some() && member.is_log_advancing() && timely;
+    let is_clock_in_sync = describe_clock_skew(clocks::wall_ms(), member.published.load().clocks_ms).is_none();
+    let is_ready = member.serving_state() == ServingState::Serving
+        && member.leader().is_some()
+        && member.is_log_advancing()
+        && is_clock_in_sync;
     json(
-        if serves {
+        if is_ready {
             StatusCode::OK
         } else {
             StatusCode::SERVICE_UNAVAILABLE
         },
-        describe(&member),
+        status_json(&member),
     )
 }

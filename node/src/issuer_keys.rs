@@ -11,17 +11,17 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
-use symbolon_http::{Get, get};
-use symbolon_node_core::Platforms;
+use symbolon_http::{GetRequest, get};
+use symbolon_node_core::IssuerKeySource;
 
 /// The maximum size of a key set.
 const KEYS_BYTES_MAX: usize = 256 * 1024;
-/// The maximum length of the reason for a failure.
+/// The maximum length of the error message that is taken from the fetch process's standard error.
 const REASON_BYTES_MAX: usize = 1024;
 /// The timeout for fetching both the discovery document and the key set.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The paths that the process may read, for name resolution and trusted certificates.
+/// The paths that the sandboxed key fetch process may read, for name resolution and trusted certificates.
 const READABLE_PATHS: [&str; 16] = [
     "/etc/resolv.conf",
     "/etc/hosts",
@@ -41,7 +41,7 @@ const READABLE_PATHS: [&str; 16] = [
     "/usr/share/ca-certificates",
 ];
 
-/// The environment variables that are passed to the process.
+/// The environment variables that are passed to the sandboxed key fetch process.
 const INHERITED_VARIABLES: [&str; 8] = [
     "SSL_CERT_FILE",
     "SSL_CERT_DIR",
@@ -53,21 +53,21 @@ const INHERITED_VARIABLES: [&str; 8] = [
     "no_proxy",
 ];
 
-/// The name of the hidden subcommand that the process runs.
-pub(crate) const COMMAND: &str = "fetch-keys";
+/// The name of the hidden subcommand that fetches an OIDC issuer's keys in the sandboxed process.
+pub(crate) const FETCH_KEYS_COMMAND: &str = "fetch-keys";
 
-/// Fetches an issuer's keys by starting the sandboxed process.
+/// A fetcher of OIDC issuers' signing keys, which starts a sandboxed process for each fetch.
 pub(crate) struct KeyFetchProcess {
     /// Whether the process may run even if the kernel cannot sandbox it.
     pub(crate) development: bool,
 }
 
-impl Platforms for KeyFetchProcess {
-    fn keys<'a>(&'a self, url: &'a str, inner: bool) -> BoxFuture<'a, Result<Bytes, String>> {
+impl IssuerKeySource for KeyFetchProcess {
+    fn fetch_keys<'a>(&'a self, url: &'a str, allow_private_network: bool) -> BoxFuture<'a, Result<Bytes, String>> {
         Box::pin(async move {
             let mut command = std::process::Command::new(this_program().map_err(|error| error.to_string())?);
-            command.arg(COMMAND).arg(url).env_clear();
-            command.args(inner.then_some("--inner"));
+            command.arg(FETCH_KEYS_COMMAND).arg(url).env_clear();
+            command.args(allow_private_network.then_some("--inner"));
             command.args(self.development.then_some("--development"));
             command.envs(
                 INHERITED_VARIABLES
@@ -92,8 +92,12 @@ impl Platforms for KeyFetchProcess {
     }
 }
 
-/// Runs in the sandboxed process, and writes the key set of the issuer at `url` to standard output.
-pub(crate) fn fetch(url: &str, inner: bool, development: bool) -> Result<(), Box<dyn std::error::Error>> {
+/// Sandboxes the current process, downloads the key set of the issuer at `url`, and writes it to standard output.
+pub(crate) fn fetch(
+    url: &str,
+    allow_private_network: bool,
+    development: bool,
+) -> Result<(), Box<dyn std::error::Error>> {
     if let Err(reason) = enter_sandbox() {
         let message = format!("the kernel cannot sandbox the process that fetches the keys: {reason}");
         if !development {
@@ -101,23 +105,23 @@ pub(crate) fn fetch(url: &str, inner: bool, development: bool) -> Result<(), Box
         }
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let keys = runtime.block_on(download_key_set(url, inner))?;
+    let keys = runtime.block_on(download_key_set(url, allow_private_network))?;
     std::io::stdout().write_all(&keys)?;
     Ok(())
 }
 
 /// Denies this process access to all files except [`READABLE_PATHS`], and all write access.
 fn enter_sandbox() -> Result<(), String> {
-    let trusted = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(std::env::var_os);
+    let certificate_paths = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(std::env::var_os);
     let readable = READABLE_PATHS.iter().map(PathBuf::from);
-    let readable = readable.chain(trusted.into_iter().flatten().map(PathBuf::from));
-    let locked = Ruleset::default()
+    let readable = readable.chain(certificate_paths.into_iter().flatten().map(PathBuf::from));
+    let status = Ruleset::default()
         .handle_access(AccessFs::from_all(ABI::V1))
         .and_then(Ruleset::create)
         .and_then(|rules| rules.add_rules(path_beneath_rules(readable, AccessFs::from_read(ABI::V1))))
         .and_then(|rules| rules.restrict_self())
         .map_err(|error| error.to_string())?;
-    match locked.ruleset {
+    match status.ruleset {
         RulesetStatus::FullyEnforced => Ok(()),
         RulesetStatus::PartiallyEnforced | RulesetStatus::NotEnforced => Err("it has no Landlock".to_owned()),
     }
@@ -130,12 +134,12 @@ struct Discovery {
     jwks_uri: String,
 }
 
-async fn download_key_set(url: &str, inner: bool) -> Result<Bytes, Box<dyn std::error::Error>> {
+async fn download_key_set(url: &str, allow_private_network: bool) -> Result<Bytes, Box<dyn std::error::Error>> {
     let download = |url| {
-        get(Get {
+        get(GetRequest {
             url,
             authorization: None,
-            inner,
+            allow_internal: allow_private_network,
             bytes_max: KEYS_BYTES_MAX,
         })
     };
@@ -143,7 +147,7 @@ async fn download_key_set(url: &str, inner: bool) -> Result<Bytes, Box<dyn std::
     let discovery: Discovery = serde_json::from_slice(&download(&discovery_url).await?)
         .map_err(|error| format!("{discovery_url} is not a discovery document: {error}"))?;
     if discovery.issuer != url {
-        return Err(format!("{discovery_url} is that of another issuer, {}", discovery.issuer).into());
+        return Err(format!("{discovery_url} belongs to another issuer, {}", discovery.issuer).into());
     }
     Ok(download(&discovery.jwks_uri).await?)
 }
@@ -163,16 +167,16 @@ mod tests {
             let (mut stream, _) = listener.accept().await.unwrap();
             assert_ne!(stream.read(&mut [0; 1024]).await.unwrap(), 0);
             let document = r#"{"issuer":"https://other.example","jwks_uri":"https://other.example/keys"}"#;
-            let answer = format!(
+            let response = format!(
                 "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{document}",
                 document.len()
             );
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(response.as_bytes()).await.unwrap();
         };
-        let (refused, ()) = tokio::join!(download_key_set(&url, true), serving);
-        let message = refused.unwrap_err().to_string();
+        let (result, ()) = tokio::join!(download_key_set(&url, true), serving);
+        let message = result.unwrap_err().to_string();
         assert!(
-            message.ends_with("is that of another issuer, https://other.example"),
+            message.ends_with("belongs to another issuer, https://other.example"),
             "{message}"
         );
     }

@@ -24,14 +24,14 @@ use tokio::task::JoinHandle;
 
 /// How often the node polls the cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout of one probe's handshake. Probes are answered one at a time.
+/// The handshake timeout for a connection that tests this node's address. Such connections are answered one at a time.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The node's client name while it is unregistered. Certificates do not show it.
+/// The name with which the joining node connects to the cluster as an unregistered client. Certificates do not show it.
 const CLIENT_NAME: &str = "spiffe://symbolon.invalid/newcomer";
 
 /// Waits until a roster that names this node is active. Returns `None` if the node must stop instead.
 pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>, RunError> {
-    let cluster = rosters::cluster(config)?;
+    let cluster = rosters::cluster_endpoint(config)?;
     let token = Token::open(config)?;
     token.verify()?;
     let identity = Identity::generate(CLIENT_NAME, &mut rng()?).map_err(|_| RunError::BootKeys)?;
@@ -49,36 +49,38 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
         let connecting = Client::connect(cluster.clone(), None, Arc::clone(&identity), Options::default());
         let response = async {
             let client = connecting.await?;
-            let known = Rosters::known(client.rosters(), cluster.genesis(), &symbolon_crypto::provider::AwsLc);
-            let next = client.successor().await?;
-            Ok::<_, symbolon_client::Error>((client, known, next))
+            let rosters = Rosters::known(client.rosters(), cluster.genesis(), &symbolon_crypto::provider::AwsLc);
+            let next_roster = client.successor().await?;
+            Ok::<_, symbolon_client::Error>((client, rosters, next_roster))
         };
         let response = tokio::select! {
             () = stop.requested() => break None,
             response = response => response,
         };
         let wait_reason = match response {
-            Ok((client, Ok(known), next)) => {
-                if known.newest().node(config.node).is_some() {
-                    break Some(known);
+            Ok((client, Ok(rosters), next_roster)) => {
+                if rosters.newest().node(config.node).is_some() {
+                    break Some(rosters);
                 }
-                match next {
-                    Some(next) => sign(config, &token, &client, &next).await?,
+                match next_roster {
+                    Some(roster) => sign_next_roster(config, &token, &client, &roster).await?,
                     None => format!(
                         "waits until operators take it in: symbolon node replace LOST node-{}.toml",
                         config.node
                     ),
                 }
             }
-            Ok((_, Err(invalid), _)) => invalid.to_string(),
+            Ok((_, Err(error), _)) => error.to_string(),
             Err(error) => error.in_one_line(),
         };
-        let is_new = reason_sender
-            .send_if_modified(|now| now.as_ref() != Some(&wait_reason) && now.replace(wait_reason.clone()).is_some());
+        let is_new = reason_sender.send_if_modified(|current| {
+            current.as_ref() != Some(&wait_reason) && current.replace(wait_reason.clone()).is_some()
+        });
         if is_new {
             tracing::warn!("{wait_reason}");
             let status = format!("joining: {wait_reason}");
-            // Reports the service as started: operators may take longer than a service manager waits. There may be none.
+            // Report the service as started, because operators may take longer than a service manager waits. The error
+            // is ignored because there may be no service manager.
             let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status), sd_notify::NotifyState::Ready]);
         }
         tokio::select! {
@@ -92,14 +94,15 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
         let _ = task.await;
     }
     let Some(joined) = joined else { return Ok(None) };
-    rosters::keep(&config.data, &joined)?;
+    rosters::save(&config.data, &joined)?;
     Ok(Some(joined))
 }
 
-/// Proves this node's identity to any client, and does nothing else. `symbolon node replace` uses it to check the address.
+/// Spawns a task that completes the TLS handshake with any client, which proves this node's identity, and then closes
+/// the connection. `symbolon node replace` uses it to check the address.
 fn answer_probes(config: &Config, token: &Token) -> Result<JoinHandle<()>, RunError> {
     let identity = VerifyingKey::parse(&token.root.public_key(&token.identity)?).map_err(|_| RunError::BootKeys)?;
-    let leaf = run::leaf_valid_from(0, &identity, token, &SigningKey::generate(&mut rng()?))?;
+    let leaf = run::issue_certificate_valid_from(0, &identity, token, &SigningKey::generate(&mut rng()?))?;
     let address = config.listen;
     let socket = UdpSocket::bind(address).map_err(|reason| RunError::Listen { address, reason })?;
     let endpoint = run::endpoint(&leaf, &random_secret()?, socket)?;
@@ -113,14 +116,14 @@ fn answer_probes(config: &Config, token: &Token) -> Result<JoinHandle<()>, RunEr
 }
 
 /// Signs the next roster if it describes this node correctly. Returns a description of what the node is waiting for.
-async fn sign(config: &Config, token: &Token, client: &Client, next: &Roster) -> Result<String, RunError> {
+async fn sign_next_roster(config: &Config, token: &Token, client: &Client, next: &Roster) -> Result<String, RunError> {
     let version = next.version;
-    let Some(own) = next.node(config.node) else {
+    let Some(own_entry) = next.node(config.node) else {
         return Ok(format!(
             "roster {version} waits for its nodes, and does not name this one"
         ));
     };
-    if let Err(mismatch) = check_own_entry(config, token, own) {
+    if let Err(mismatch) = check_own_entry(config, token, own_entry) {
         return Ok(mismatch.to_string());
     }
     let signature = token.root.sign(&token.identity, &roster_signature(&next.hash))?;

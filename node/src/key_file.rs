@@ -1,4 +1,4 @@
-//! The key file, which holds the wrapped keys that must be readable before the barrier is open.
+//! The key file, which holds the wrapped keys that must be readable before the encrypted store (the *barrier*) is open.
 
 use crate::token::TokenError;
 use bytes::Bytes;
@@ -12,82 +12,84 @@ use symbolon_wire::unseal::Keys;
 use symbolon_wire::v1;
 
 /// A 32-byte key after AES key wrap, as the key file stores it.
-pub(crate) type Wrapped = [u8; 40];
+pub(crate) type WrappedKey = [u8; 40];
 
-/// The contents of the key file, which must be readable before the barrier is open. Everything in it is wrapped or
-/// public.
+/// The contents of the key file, which must be readable before the encrypted store is open. Everything in it is wrapped
+/// or public.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct KeyFile {
-    /// The key K_token, wrapped by the HSM token's wrapping key W_0.
-    pub(crate) k_token: Option<Wrapped>,
+    /// The key K_token, wrapped by the HSM token's wrapping key W_0. The key that wraps the state key is derived from
+    /// it.
+    pub(crate) k_token: Option<WrappedKey>,
     /// The wrapped state key, if the HSM token alone can unwrap it.
-    pub(crate) state_key: Option<Wrapped>,
-    /// The wrapped sealing seed, until it has moved inside the barrier.
-    pub(crate) seed: Option<Wrapped>,
-    /// The copies of the state key that also need operators to unwrap, in ascending order of generation.
-    pub(crate) quorums: Vec<Quorum>,
+    pub(crate) state_key: Option<WrappedKey>,
+    /// The wrapped seed of the node's sealing key pair, until the first boot moves it into the encrypted store.
+    pub(crate) seed: Option<WrappedKey>,
+    /// The wrappings of the state key that also need a quorum of operators to unwrap, in ascending order of generation.
+    pub(crate) quorums: Vec<UnsealGeneration>,
 }
 
 /// One generation of the operators' unseal keys, and the state key that they unwrap.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Quorum {
+pub(crate) struct UnsealGeneration {
     /// The operators' unseal keys.
     pub(crate) keys: Keys,
-    /// The indices of the holders whose shares have worked on this node.
+    /// The indices of the unseal key holders whose shares have been used successfully on this node.
     pub(crate) confirmed: Vec<u32>,
-    /// The wrapped state key, or `None` until enough operators have given their parts.
-    pub(crate) state_key: Option<Wrapped>,
+    /// The wrapped state key, or `None` until enough operators have submitted their unseal parts.
+    pub(crate) state_key: Option<WrappedKey>,
     /// The provisional wrapping that unseals the node while `state_key` is `None`.
-    pub(crate) drawn: Option<Drawn>,
+    pub(crate) provisional: Option<ProvisionalWrapping>,
 }
 
-/// A random point that this node chose, and the state key that the holders' parts for that point unwrap.
+/// A provisional wrapping of the state key: a random point that this node chose, and the state key, which the key
+/// holders' unseal parts for that point unwrap.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Drawn {
-    /// The point, with its proof.
+pub(crate) struct ProvisionalWrapping {
+    /// The random point that this node chose, with its proof.
     pub(crate) point: DrawnPoint,
     /// The wrapped state key.
-    pub(crate) state_key: Wrapped,
+    pub(crate) state_key: WrappedKey,
 }
 
-impl Quorum {
+impl UnsealGeneration {
     fn to_line(&self) -> String {
-        let standing = v1::UnsealStanding {
+        let message = v1::UnsealStanding {
             keys: Some(self.keys.message().clone()),
             confirmed: self.confirmed.clone(),
-            drawn: self.drawn.as_ref().map(|drawn| v1::UnsealDrawn {
-                point: Bytes::copy_from_slice(&drawn.point),
-                state_key: Bytes::copy_from_slice(&drawn.state_key),
+            drawn: self.provisional.as_ref().map(|wrapping| v1::UnsealDrawn {
+                point: Bytes::copy_from_slice(&wrapping.point),
+                state_key: Bytes::copy_from_slice(&wrapping.state_key),
                 ..v1::UnsealDrawn::default()
             }),
             ..v1::UnsealStanding::default()
         };
         let state_key = self.state_key.map_or("-".to_owned(), hex::encode);
-        format!("quorum {} {state_key}\n", hex::encode(standing.encode_to_vec()))
+        format!("quorum {} {state_key}\n", hex::encode(message.encode_to_vec()))
     }
 
     fn from_value(value: &str) -> Option<Self> {
-        let (standing, state_key) = value.split_once(' ')?;
-        let standing = v1::UnsealStanding::decode(hex::decode(standing).ok()?.as_slice()).ok()?;
+        let (message_hex, state_key) = value.split_once(' ')?;
+        let message = v1::UnsealStanding::decode(hex::decode(message_hex).ok()?.as_slice()).ok()?;
         Some(Self {
-            keys: Keys::parse(&standing.keys?, &AwsLc).ok()?,
-            confirmed: standing.confirmed,
+            keys: Keys::parse(&message.keys?, &AwsLc).ok()?,
+            confirmed: message.confirmed,
             state_key: match state_key {
                 "-" => None,
-                state_key => Some(wrapped(state_key)?),
+                state_key => Some(parse_wrapped_key(state_key)?),
             },
-            drawn: match standing.drawn {
+            provisional: match message.drawn {
                 None => None,
-                Some(drawn) => Some(Drawn {
-                    point: drawn.point.as_ref().try_into().ok()?,
-                    state_key: drawn.state_key.as_ref().try_into().ok()?,
+                Some(wrapping) => Some(ProvisionalWrapping {
+                    point: wrapping.point.as_ref().try_into().ok()?,
+                    state_key: wrapping.state_key.as_ref().try_into().ok()?,
                 }),
             },
         })
     }
 }
 
-fn wrapped(value: &str) -> Option<Wrapped> {
+fn parse_wrapped_key(value: &str) -> Option<WrappedKey> {
     hex::decode(value).ok()?.try_into().ok()
 }
 
@@ -117,10 +119,11 @@ impl KeyFile {
             let damaged = || TokenError::KeyFileDamaged { path: path.clone() };
             let (name, value) = line.split_once(' ').ok_or_else(damaged)?;
             if name == "quorum" {
-                file.quorums.push(Quorum::from_value(value).ok_or_else(damaged)?);
+                file.quorums
+                    .push(UnsealGeneration::from_value(value).ok_or_else(damaged)?);
                 continue;
             }
-            let bytes = wrapped(value).ok_or_else(damaged)?;
+            let bytes = parse_wrapped_key(value).ok_or_else(damaged)?;
             match name {
                 "k_token" => file.k_token = Some(bytes),
                 "state_key" => file.state_key = Some(bytes),
@@ -131,10 +134,10 @@ impl KeyFile {
         Ok(file)
     }
 
-    /// Replaces the file atomically: writes a new one beside it, syncs and renames that, and syncs the folder.
+    /// Replaces the file atomically: writes a new one beside it, syncs and renames that, and syncs the directory.
     pub(crate) fn write(&self, data: &Path) -> Result<(), TokenError> {
         let path = Self::path(data);
-        let failed = |reason| TokenError::KeyFile {
+        let io_error = |reason| TokenError::KeyFile {
             path: path.clone(),
             reason,
         };
@@ -148,7 +151,7 @@ impl KeyFile {
                 text.push_str(&format!("{name} {}\n", hex::encode(value)));
             }
         }
-        text.extend(self.quorums.iter().map(Quorum::to_line));
+        text.extend(self.quorums.iter().map(UnsealGeneration::to_line));
         let temporary = data.join("keys.new");
         let mut file = std::fs::OpenOptions::new()
             .write(true)
@@ -156,13 +159,13 @@ impl KeyFile {
             .truncate(true)
             .mode(0o600)
             .open(&temporary)
-            .map_err(failed)?;
+            .map_err(io_error)?;
         file.write_all(text.as_bytes())
             .and_then(|()| file.sync_all())
-            .map_err(failed)?;
-        std::fs::rename(&temporary, &path).map_err(failed)?;
+            .map_err(io_error)?;
+        std::fs::rename(&temporary, &path).map_err(io_error)?;
         std::fs::File::open(data)
-            .and_then(|folder| folder.sync_all())
-            .map_err(failed)
+            .and_then(|directory| directory.sync_all())
+            .map_err(io_error)
     }
 }

@@ -20,8 +20,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Returns the socket's address, which is unique to the data directory.
 fn address(data: &Path) -> io::Result<SocketAddr> {
-    let folder = sha256(data.canonicalize()?.as_os_str().as_encoded_bytes());
-    SocketAddr::from_abstract_name(format!("symbolon/copies/{}", hex::encode(folder)))
+    let path_hash = sha256(data.canonicalize()?.as_os_str().as_encoded_bytes());
+    SocketAddr::from_abstract_name(format!("symbolon/copies/{}", hex::encode(path_hash)))
 }
 
 /// Serves copies, one at a time, until the process ends.
@@ -35,7 +35,7 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
         Ok(listener) => listener,
         Err(reason) => return tracing::warn!(%reason, "backups are unavailable while this node runs"),
     };
-    let own = nix::unistd::geteuid().as_raw();
+    let own_uid = nix::unistd::geteuid().as_raw();
     loop {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
@@ -45,7 +45,7 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
                 continue;
             }
         };
-        if !stream.peer_cred().is_ok_and(|peer| [0, own].contains(&peer.uid())) {
+        if !stream.peer_cred().is_ok_and(|peer| [0, own_uid].contains(&peer.uid())) {
             continue;
         }
         if let Err(reason) = serve_copy(&member, &data, stream).await {
@@ -57,20 +57,20 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
 async fn serve_copy(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -> io::Result<()> {
     let store = Arc::clone(&member.store);
     let copy = data.join(COPY_DIR);
-    let made = tokio::task::spawn_blocking(move || store.copy(&copy)).await;
-    let reply = match made.map_err(io::Error::other)? {
+    let result = tokio::task::spawn_blocking(move || store.copy(&copy)).await;
+    let reply = match result.map_err(io::Error::other)? {
         Ok(()) => "made".to_owned(),
         Err(fault) => fault.to_string(),
     };
-    let read = async {
+    let exchange = async {
         stream.write_all(reply.as_bytes()).await?;
         stream.shutdown().await?;
         // Waits until the reader closes the connection.
         stream.read_to_end(&mut Vec::new()).await
     };
-    let read = read.await;
+    let result = exchange.await;
     remove(data)?;
-    read.map(|_| ())
+    result.map(|_| ())
 }
 
 /// Removes the copy, if there is one.
@@ -94,7 +94,7 @@ pub(crate) struct DatabaseCopy {
 }
 
 /// Requests a copy of the store from the node that runs on `data`. Returns `None` if no node runs there.
-pub(crate) fn ask(data: &Path) -> io::Result<Option<DatabaseCopy>> {
+pub(crate) fn request_copy(data: &Path) -> io::Result<Option<DatabaseCopy>> {
     let mut connection = match std::os::unix::net::UnixStream::connect_addr(&address(data)?) {
         Ok(connection) => connection,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Ok(None),

@@ -6,7 +6,7 @@ use axum::response::IntoResponse;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use symbolon_node_core::{Member, Standing, status};
+use symbolon_node_core::{Member, ServingState, status};
 
 /// Responds with the node's metrics, in the Prometheus text format 0.0.4.
 pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoResponse {
@@ -25,7 +25,7 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         "serving",
         "gauge",
         "1 while requests are answered",
-        u64::from(member.standing() == Standing::Serving && !member.is_removed()),
+        u64::from(member.serving_state() == ServingState::Serving && !member.is_removed()),
     );
     line("applied_index", "gauge", "Last log index applied", status.applied);
     line("accepted_index", "gauge", "Last log index accepted", status.accepted);
@@ -146,7 +146,7 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
     if let Ok(free) = member.store.free_bytes() {
         line("store_free_bytes", "gauge", "Bytes free on the store's disk", free);
     }
-    if let Ok(memory) = member.store.held() {
+    if let Ok(memory) = member.store.memory_usage() {
         line(
             "store_memtable_bytes",
             "gauge",

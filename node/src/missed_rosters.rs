@@ -10,14 +10,14 @@ use symbolon_crypto::Hash;
 use symbolon_node_core::Member;
 
 /// How often a node asks for later rosters while its log does not advance.
-const INTERVAL: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Polls the other nodes for later rosters until the member stops.
 pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash) {
     let version = member.roster.version;
     let options = Options::default();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let unknown_peers = peers.take_unknown_peers();
         if member.is_log_advancing() {
             continue;
@@ -33,6 +33,6 @@ pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash)
             // The cluster was restored, and its rosters have diverged since.
             continue;
         }
-        peers.show_rosters(rosters.steps_after(version).to_vec());
+        peers.submit_roster_steps(rosters.steps_after(version).to_vec());
     }
 }

@@ -32,7 +32,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The head start that an address gets before the next address is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// Size limit of a node's first message on a connection.
+/// The maximum size of a node's first message on a connection.
 const HELLO_BYTES_MAX: usize = 256 * 1024;
 
 /// The maximum number of addresses of unknown nodes that are remembered.
@@ -60,16 +60,17 @@ pub(crate) struct Peers {
     introduction: Bytes,
     roster: Arc<Roster>,
     fences: Arc<Fences>,
-    /// Receives the newer boot statements with which other nodes reject this boot.
-    refused: mpsc::UnboundedSender<v1::BootKeys>,
+    /// The channel for the newer boot statements of this node that other nodes send when they reject this boot as
+    /// superseded.
+    newer_boot_sender: mpsc::UnboundedSender<v1::BootKeys>,
     /// The reason why another node rejects every boot of this node.
-    refusal: parking_lot::Mutex<Option<String>>,
-    /// The steps to a later roster that another node has sent.
-    shown: parking_lot::Mutex<Vec<v1::RosterStep>>,
+    rejection_reason: parking_lot::Mutex<Option<String>>,
+    /// The roster changes that another node has sent, which lead from this node's roster to a later one.
+    received_roster_steps: parking_lot::Mutex<Vec<v1::RosterStep>>,
     /// The source address of each node's last connection. A node listens there too, because it has only one socket.
-    came_from: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
-    /// The nodes that answer only at an address other than the roster's.
-    moved: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
+    source_addresses: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
+    /// The actual addresses of the nodes that answer only at an address other than the roster's.
+    moved_addresses: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
     /// Additional hosts to try for nodes that may have moved.
     fallback_hosts: Vec<String>,
     /// The source addresses of connections that claimed to be from a node that the roster does not name.
@@ -85,7 +86,7 @@ impl Peers {
         (roster, fences): (Arc<Roster>, Arc<Fences>),
         fallback_hosts: Vec<String>,
     ) -> (Self, mpsc::UnboundedReceiver<v1::BootKeys>) {
-        let (refused, refusals) = mpsc::unbounded_channel();
+        let (newer_boot_sender, newer_boots) = mpsc::unbounded_channel();
         let peers = configs
             .into_iter()
             .map(|(node, address, config)| {
@@ -105,26 +106,26 @@ impl Peers {
             introduction: peer_requests::introduction(introduction),
             roster,
             fences,
-            refused,
-            refusal: parking_lot::Mutex::default(),
-            shown: parking_lot::Mutex::default(),
-            came_from: parking_lot::Mutex::default(),
-            moved: parking_lot::Mutex::default(),
+            newer_boot_sender,
+            rejection_reason: parking_lot::Mutex::default(),
+            received_roster_steps: parking_lot::Mutex::default(),
+            source_addresses: parking_lot::Mutex::default(),
+            moved_addresses: parking_lot::Mutex::default(),
             fallback_hosts,
             unknown_peers: parking_lot::Mutex::default(),
         };
-        (peers, refusals)
+        (peers, newer_boots)
     }
 
     /// Records the source address of a node that has proved its identity.
-    pub(crate) fn came_from(&self, node: u16, address: SocketAddr) {
-        self.came_from.lock().insert(node, address);
+    pub(crate) fn record_source_address(&self, node: u16, address: SocketAddr) {
+        self.source_addresses.lock().insert(node, address);
     }
 
     /// Records a possible address of a node whose boot cannot be verified. It may have moved under a roster that this
     /// node has missed.
-    pub(crate) fn may_be_at(&self, node: u16, address: SocketAddr) {
-        self.came_from.lock().entry(node).or_insert(address);
+    pub(crate) fn record_unverified_address(&self, node: u16, address: SocketAddr) {
+        self.source_addresses.lock().entry(node).or_insert(address);
     }
 
     /// Remembers the address of an unknown node: it may have joined under a roster that this node has missed.
@@ -140,9 +141,9 @@ impl Peers {
         std::mem::take(&mut self.unknown_peers.lock())
     }
 
-    /// Passes steps to a later roster on to the member, which verifies them.
-    pub(crate) fn show_rosters(&self, steps: Vec<v1::RosterStep>) {
-        *self.shown.lock() = steps;
+    /// Stores roster changes that lead to a later roster, for the member to take and verify.
+    pub(crate) fn submit_roster_steps(&self, steps: Vec<v1::RosterStep>) {
+        *self.received_roster_steps.lock() = steps;
     }
 
     async fn connection(&self, node: u16) -> Option<Connection> {
@@ -172,36 +173,36 @@ impl Peers {
 
     async fn connect(&self, node: u16, peer: &Peer) -> Option<Connection> {
         let connection = self.dial(node, peer).await?;
-        if !self.is_newest(node, &connection).await {
+        if !self.is_newest_boot(node, &connection).await {
             connection.close(6_u32.into(), b"superseded");
             return None;
         }
-        let answer = send_request(&connection, self.introduction.clone()).await?;
-        match answer.result {
+        let response = send_request(&connection, self.introduction.clone()).await?;
+        match response.result {
             Some(peer_response::Result::Superseded(newer)) => {
                 self.report_newer_boot(newer);
                 None
             }
-            Some(peer_response::Result::Rosters(shown)) => {
-                *self.shown.lock() = shown.steps;
+            Some(peer_response::Result::Rosters(rosters)) => {
+                *self.received_roster_steps.lock() = rosters.steps;
                 None
             }
-            Some(peer_response::Result::Error(refused)) => {
-                *self.refusal.lock() = Some(refused.message);
+            Some(peer_response::Result::Error(error)) => {
+                *self.rejection_reason.lock() = Some(error.message);
                 None
             }
             _ => Some(connection),
         }
     }
 
-    /// Tries all addresses of the node's host name, because either machine may lack IPv4 or IPv6. In case the node has
-    /// moved, the last resorts are the address that it last connected from, and the hosts of the cluster's address.
-    /// Each address gets a short head start over the next.
+    /// Opens a QUIC connection to a node. Tries all addresses of its host name, because either machine may lack IPv4 or
+    /// IPv6. In case the node has moved, the last resorts are the address that it last connected from, and the hosts of
+    /// the cluster's address. Each address gets a short head start over the next.
     async fn dial(&self, node: u16, peer: &Peer) -> Option<Connection> {
         let mut addresses = Vec::new();
         let mut failures = vec!["it has no address".to_owned()];
-        let listed = resolve(&peer.address, &mut addresses, &mut failures).await;
-        addresses.extend(self.came_from.lock().get(&node).copied());
+        let roster_address_count = resolve(&peer.address, &mut addresses, &mut failures).await;
+        addresses.extend(self.source_addresses.lock().get(&node).copied());
         for host in &self.fallback_hosts {
             resolve(host, &mut addresses, &mut failures).await;
         }
@@ -210,9 +211,9 @@ impl Peers {
             if addresses.iter().take(index).any(|earlier| earlier == address) {
                 continue;
             }
-            let lead = HEAD_START * u32::try_from(index).unwrap_or(u32::MAX);
+            let delay = HEAD_START * u32::try_from(index).unwrap_or(u32::MAX);
             dialling.push(async move {
-                tokio::time::sleep(lead).await;
+                tokio::time::sleep(delay).await;
                 let name = server_name(node);
                 let connecting = self.endpoint.connect_with(peer.config.clone(), *address, &name);
                 let connected = match connecting {
@@ -222,11 +223,11 @@ impl Peers {
                 (index, connected.map_err(|error| format!("{address}: {error}")))
             });
         }
-        while let Some((place, connected)) = dialling.next().await {
+        while let Some((index, connected)) = dialling.next().await {
             match connected {
                 Ok(connection) => {
-                    let mut moved = self.moved.lock();
-                    match addresses.get(place).filter(|_| place >= listed) {
+                    let mut moved = self.moved_addresses.lock();
+                    match addresses.get(index).filter(|_| index >= roster_address_count) {
                         Some(address) => moved.insert(node, *address),
                         None => moved.remove(&node),
                     };
@@ -241,7 +242,7 @@ impl Peers {
 
     /// Returns whether the process that answers as `node` is its newest boot, as far as this node knows. If two
     /// processes have one identity, the older one may be at the address.
-    async fn is_newest(&self, node: u16, connection: &Connection) -> bool {
+    async fn is_newest_boot(&self, node: u16, connection: &Connection) -> bool {
         let Some(newest) = self.fences.newest(node) else {
             return true;
         };
@@ -264,9 +265,9 @@ impl Peers {
         };
         if statement.roster_hash != self.roster.hash.as_slice() {
             // This node may have missed a roster change. The steps to it can be verified, whichever boot sends them.
-            let answer = send_request(connection, self.introduction.clone()).await;
-            if let Some(peer_response::Result::Rosters(shown)) = answer.and_then(|answer| answer.result) {
-                *self.shown.lock() = shown.steps;
+            let response = send_request(connection, self.introduction.clone()).await;
+            if let Some(peer_response::Result::Rosters(rosters)) = response.and_then(|response| response.result) {
+                *self.received_roster_steps.lock() = rosters.steps;
             }
             return false;
         }
@@ -276,38 +277,38 @@ impl Peers {
     }
 
     /// Sends a request, and returns the undecoded response.
-    async fn answer(&self, node: u16, kind: peer_request::Kind, timeout: Duration) -> Result<Vec<u8>, PeerError> {
+    async fn request_raw(&self, node: u16, kind: peer_request::Kind, timeout: Duration) -> Result<Vec<u8>, PeerError> {
         let request: Bytes = v1::PeerRequest { kind: Some(kind) }.encode_to_vec().into();
         let connection = self.connection(node).await.ok_or(PeerError::Unreachable(node))?;
-        let answer = exchange(&connection, request, PEER_ANSWER_BYTES_MAX);
-        match tokio::time::timeout(timeout, answer).await {
-            Ok(answer) => answer.map_err(|_| PeerError::NoAnswer(node)),
+        let response = exchange(&connection, request, PEER_ANSWER_BYTES_MAX);
+        match tokio::time::timeout(timeout, response).await {
+            Ok(response) => response.map_err(|_| PeerError::NoAnswer(node)),
             Err(_) => {
                 // The node is down, paused or cut off. Requests under way may still be answered; later ones open a
                 // new connection.
-                self.forget(node, &connection).await;
+                self.discard_connection(node, &connection).await;
                 Err(PeerError::NoAnswer(node))
             }
         }
     }
 
-    fn result(&self, node: u16, answer: v1::PeerResponse) -> Result<peer_response::Result, PeerError> {
-        match answer.result {
+    fn extract_result(&self, node: u16, response: v1::PeerResponse) -> Result<peer_response::Result, PeerError> {
+        match response.result {
             Some(peer_response::Result::Superseded(newer)) => {
                 self.report_newer_boot(newer);
                 Err(PeerError::NoAnswer(node))
             }
-            answer => answer.ok_or(PeerError::NoAnswer(node)),
+            result => result.ok_or(PeerError::NoAnswer(node)),
         }
     }
 
     fn report_newer_boot(&self, newer: v1::BootKeys) {
         // The receiver lives as long as the node.
-        let _ = self.refused.send(newer);
+        let _ = self.newer_boot_sender.send(newer);
     }
 
-    /// Sends no more requests on `connection`.
-    async fn forget(&self, node: u16, connection: &Connection) {
+    /// Removes `connection` from the node's state, so that later requests open a new connection.
+    async fn discard_connection(&self, node: u16, connection: &Connection) {
         let Some(peer) = self.peers.get(&node) else { return };
         let mut state = peer.state.lock().await;
         if state
@@ -341,9 +342,9 @@ impl symbolon_node_core::Peers for Peers {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<peer_response::Result, PeerError>> {
         Box::pin(async move {
-            let answer = self.answer(node, kind, timeout).await?;
-            let answer = decode(answer.into(), PEER_ANSWER_BYTES_MAX);
-            self.result(node, answer.map_err(|_| PeerError::NoAnswer(node))?)
+            let response = self.request_raw(node, kind, timeout).await?;
+            let response = decode(response.into(), PEER_ANSWER_BYTES_MAX);
+            self.extract_result(node, response.map_err(|_| PeerError::NoAnswer(node))?)
         })
     }
 
@@ -354,13 +355,13 @@ impl symbolon_node_core::Peers for Peers {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<(peer_response::Result, SecretBytes), PeerError>> {
         Box::pin(async move {
-            let answer = self.answer(node, kind, timeout).await?;
-            let (answer, secret) = peer_secrets::decode(answer).map_err(|_| PeerError::NoAnswer(node))?;
-            Ok((self.result(node, answer)?, secret))
+            let response = self.request_raw(node, kind, timeout).await?;
+            let (response, secret) = peer_secrets::decode(response).map_err(|_| PeerError::NoAnswer(node))?;
+            Ok((self.extract_result(node, response)?, secret))
         })
     }
 
-    fn answers<'a>(&'a self, node: u16, tls_key: &'a VerifyingKey) -> BoxFuture<'a, bool> {
+    fn is_responding<'a>(&'a self, node: u16, tls_key: &'a VerifyingKey) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let Some(connection) = self.connection(node).await else {
                 return false;
@@ -375,17 +376,17 @@ impl symbolon_node_core::Peers for Peers {
         })
     }
 
-    fn leave_older(&self, node: u16) -> BoxFuture<'_, ()> {
+    fn disconnect_old_boot(&self, node: u16) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let Some(peer) = self.peers.get(&node) else { return };
             let mut state = peer.state.lock().await;
             state.failed_at = None;
             let newest = self.fences.newest(node);
-            let older = |connection: &mut Connection| match (&newest, peer_certificate(connection)) {
+            let is_older_boot = |connection: &mut Connection| match (&newest, peer_certificate(connection)) {
                 (Some(newest), Some(leaf)) => newest.tls_key != leaf.key.spki().as_slice(),
                 _ => false,
             };
-            if let Some(connection) = state.connection.take_if(older) {
+            if let Some(connection) = state.connection.take_if(is_older_boot) {
                 connection.close(6_u32.into(), b"superseded");
             }
         })
@@ -402,16 +403,16 @@ impl symbolon_node_core::Peers for Peers {
         })
     }
 
-    fn refusal(&self) -> Option<String> {
-        self.refusal.lock().clone()
+    fn rejection_reason(&self) -> Option<String> {
+        self.rejection_reason.lock().clone()
     }
 
-    fn rosters_shown(&self) -> Vec<v1::RosterStep> {
-        std::mem::take(&mut self.shown.lock())
+    fn take_roster_steps(&self) -> Vec<v1::RosterStep> {
+        std::mem::take(&mut self.received_roster_steps.lock())
     }
 
-    fn moved(&self) -> BTreeMap<u16, SocketAddr> {
-        self.moved.lock().clone()
+    fn moved_nodes(&self) -> BTreeMap<u16, SocketAddr> {
+        self.moved_addresses.lock().clone()
     }
 }
 
@@ -426,6 +427,6 @@ fn peer_certificate(connection: &Connection) -> Option<Leaf> {
 
 /// Sends a request, and returns the other node's answer if there is one.
 async fn send_request(connection: &Connection, request: Bytes) -> Option<v1::PeerResponse> {
-    let answer = exchange(connection, request, PEER_ANSWER_BYTES_MAX).await.ok()?;
-    decode(answer.into(), PEER_ANSWER_BYTES_MAX).ok()
+    let response = exchange(connection, request, PEER_ANSWER_BYTES_MAX).await.ok()?;
+    decode(response.into(), PEER_ANSWER_BYTES_MAX).ok()
 }

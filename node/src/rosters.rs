@@ -20,7 +20,7 @@ pub(crate) fn path(data: &Path) -> PathBuf {
 }
 
 /// Loads the rosters that this node knows. Returns `None` if the node is still waiting to join a running cluster.
-pub(crate) fn known(config: &Config) -> Result<Option<Rosters>, RunError> {
+pub(crate) fn load(config: &Config) -> Result<Option<Rosters>, RunError> {
     let genesis = match (&config.genesis, &config.cluster) {
         (Some(path), _) => {
             let encoded = std::fs::read(path).map_err(|reason| RunError::RosterFile {
@@ -33,48 +33,48 @@ pub(crate) fn known(config: &Config) -> Result<Option<Rosters>, RunError> {
         (None, None) => return Err(RunError::NoGenesis),
     };
     let pinned = match &genesis {
-        Some(genesis) if config.cluster.is_some() && *cluster(config)?.genesis() != genesis.hash => {
+        Some(genesis) if config.cluster.is_some() && *cluster_endpoint(config)?.genesis() != genesis.hash => {
             return Err(RunError::ClusterMismatch);
         }
         Some(genesis) => genesis.hash,
-        None => *cluster(config)?.genesis(),
+        None => *cluster_endpoint(config)?.genesis(),
     };
-    let saved = saved(&path(&config.data), &pinned)?;
+    let saved = read_saved(&path(&config.data), &pinned)?;
     Ok(saved.or_else(|| genesis.map(Rosters::since)))
 }
 
 /// Loads the rosters of a node that has already joined, and fails for any other.
-pub(crate) fn of_member(config: &Config) -> Result<Rosters, RunError> {
-    known(config)?.ok_or(RunError::NotJoined(config.node))
+pub(crate) fn load_for_member(config: &Config) -> Result<Rosters, RunError> {
+    load(config)?.ok_or(RunError::NotJoined(config.node))
 }
 
 /// Returns the address of the running cluster that a new node joins.
-pub(crate) fn cluster(config: &Config) -> Result<Endpoint, RunError> {
+pub(crate) fn cluster_endpoint(config: &Config) -> Result<Endpoint, RunError> {
     let address = config.cluster.as_deref().ok_or(RunError::NoGenesis)?;
     Ok(Endpoint::parse(address)?)
 }
 
 /// Returns the hosts to try for nodes that do not answer at the roster's address: the other hosts of the cluster's
 /// address. If this node has taken another node's address, others may have done the same.
-pub(crate) fn elsewhere(config: &Config, roster: &Roster) -> Result<Vec<String>, RunError> {
-    let own = config.advertised_address();
+pub(crate) fn fallback_hosts(config: &Config, roster: &Roster) -> Result<Vec<String>, RunError> {
+    let own_address = config.advertised_address();
     let mut hosts = match config.cluster {
-        Some(_) => cluster(config)?.hosts().to_vec(),
+        Some(_) => cluster_endpoint(config)?.hosts().to_vec(),
         None => Vec::new(),
     };
     hosts.retain(|host| roster.nodes.iter().all(|node| node.address != *host));
     if roster
         .nodes
         .iter()
-        .any(|node| node.address == own && node.index != config.node)
+        .any(|node| node.address == own_address && node.index != config.node)
     {
         hosts.extend(roster.nodes.iter().map(|node| node.address.clone()));
     }
-    hosts.retain(|host| *host != own);
+    hosts.retain(|host| *host != own_address);
     Ok(hosts)
 }
 
-fn saved(path: &Path, pinned: &Hash) -> Result<Option<Rosters>, RunError> {
+fn read_saved(path: &Path, pinned: &Hash) -> Result<Option<Rosters>, RunError> {
     match std::fs::read(path) {
         Ok(encoded) => match Rosters::known(encoded.into(), pinned, &AwsLc) {
             Ok(rosters) => Ok(Some(rosters)),
@@ -93,15 +93,15 @@ fn saved(path: &Path, pinned: &Hash) -> Result<Option<Rosters>, RunError> {
 }
 
 /// Saves the rosters atomically for the next start.
-pub(crate) fn keep(data: &Path, rosters: &Rosters) -> Result<(), RunError> {
-    let (path, new) = (path(data), data.join("rosters.new"));
+pub(crate) fn save(data: &Path, rosters: &Rosters) -> Result<(), RunError> {
+    let (path, temporary) = (path(data), data.join("rosters.new"));
     let encoded = rosters.encoded();
     if std::fs::read(&path).is_ok_and(|saved| saved == encoded) {
         return Ok(());
     }
-    let written = std::fs::write(&new, encoded).and_then(|()| {
-        std::fs::File::open(&new)?.sync_all()?;
-        std::fs::rename(&new, &path)
+    let result = std::fs::write(&temporary, encoded).and_then(|()| {
+        std::fs::File::open(&temporary)?.sync_all()?;
+        std::fs::rename(&temporary, &path)
     });
-    written.map_err(|reason| RunError::RosterFile { path, reason })
+    result.map_err(|reason| RunError::RosterFile { path, reason })
 }

@@ -2,7 +2,7 @@
 //! consensus and the endpoint.
 
 use crate::backup;
-use crate::clocks::{self, Machine};
+use crate::clocks::{self, SystemHost};
 use crate::config::Config;
 use crate::connection_limits::InboundConnections;
 use crate::http;
@@ -36,7 +36,7 @@ use symbolon_custody::fragments::{Holder, HolderError};
 use symbolon_node_core::fences::Fences;
 use symbolon_node_core::succession::{Handover, known_rosters};
 use symbolon_node_core::{
-    Archive, ArchiveError, Boot, Member, Parts, Standing, StartError, count_boot, keep_own_boots,
+    Archive, ArchiveError, Boot, Member, MemberParts, ServingState, StartError, increment_boot_counter, keep_own_boots,
 };
 use symbolon_state::levels;
 use symbolon_store::{AuditFault, LocalOp, Options, Store};
@@ -51,12 +51,13 @@ use tokio::sync::mpsc;
 
 /// The validity of a node's certificate, in seconds. A node that runs longer must be restarted.
 const CERTIFICATE_VALIDITY_S: u64 = 10 * 366 * 24 * 60 * 60;
-/// How long a node waits for its address to become free, and how often it retries.
+/// How long a node waits for its listen address to become free.
 const BIND_TIMEOUT: Duration = Duration::from_secs(15);
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The key prefixes of the local records that hold an epoch's key E_e and sealing seed, both wrapped by W_e.
-const EPOCH_KEY: u8 = 0x03;
-const EPOCH_SEED: u8 = 0x04;
+/// The key prefix of the local record that holds an epoch's key E_e, wrapped by the HSM token's wrapping key W_e.
+const EPOCH_KEY_PREFIX: u8 = 0x03;
+/// The key prefix of the local record that holds an epoch's sealing seed, wrapped by W_e.
+const EPOCH_SEED_PREFIX: u8 = 0x04;
 
 /// The reason why a node does not start, or stops running.
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +73,7 @@ pub(crate) enum RunError {
         /// The underlying I/O error.
         reason: std::io::Error,
     },
-    /// `genesis` and `cluster` name two clusters.
+    /// The settings `genesis` and `cluster` name different clusters.
     #[error("`cluster` and `genesis` name different clusters: correct it in the configuration")]
     ClusterMismatch,
     /// The address of the cluster to join is invalid.
@@ -82,12 +83,12 @@ pub(crate) enum RunError {
     #[error("node {0} has not joined the cluster yet: symbolon node replace")]
     NotJoined(u16),
     /// A roster describes this node wrongly.
-    #[error("node {node} does not sign this roster: it names another {what} for this node")]
+    #[error("node {node} does not sign this roster: it names another {field} for this node")]
     EntryMismatch {
         /// This node's index.
         node: u16,
         /// The field that differs: index, identity key, sealing key, region or address.
-        what: &'static str,
+        field: &'static str,
     },
     /// The roster is invalid.
     #[error(
@@ -106,7 +107,7 @@ pub(crate) enum RunError {
     /// The epoch's keys are missing from the store.
     #[error("the keys of epoch {0} are missing from the store; restore this node from a backup")]
     EpochKeysMissing(u64),
-    /// The token, or something impersonating it, returned a different E_e.
+    /// The HSM token, or something impersonating it, unwrapped a key other than the stored epoch key E_e.
     #[error("the token does not give back the key of this node's fragments of epoch {0}, but another")]
     EpochKeyMismatch(u64),
     /// The member failed to start or to keep running.
@@ -129,7 +130,7 @@ pub(crate) enum RunError {
     #[error("the runtime does not start: {0}")]
     Runtime(std::io::Error),
     #[error(transparent)]
-    Lockdown(#[from] crate::hardening::LockdownError),
+    Lockdown(#[from] crate::hardening::HardeningError),
 }
 
 impl RunError {
@@ -140,7 +141,7 @@ impl RunError {
         matches!(
             self,
             Self::Token(TokenError::Root(WrongPin { .. } | LastTry { .. } | PinLocked { .. }))
-                | Self::Member(StartError::Copy { .. } | StartError::Replaced)
+                | Self::Member(StartError::DuplicateProcess { .. } | StartError::Replaced)
         )
     }
 }
@@ -177,14 +178,15 @@ impl From<symbolon_hsm::RootError> for RunError {
 
 /// Returns a warning if this node's address in the roster differs from the one in its configuration.
 pub(crate) fn address_mismatch_warning(config: &Config, roster: &Roster) -> Option<String> {
-    let listed = &roster.node(config.node)?.address;
-    let own = config.advertised_address();
-    (*listed != own)
-        .then(|| format!("others look for this node at {listed}, as the roster says; `address` here is {own}"))
+    let roster_address = &roster.node(config.node)?.address;
+    let own_address = config.advertised_address();
+    (*roster_address != own_address).then(|| {
+        format!("others look for this node at {roster_address}, as the roster says; `address` here is {own_address}")
+    })
 }
 
 /// Opens the HSM token, and unwraps the keys that need no operators.
-pub(crate) fn unsealing(config: &Config, roster: &Roster) -> Result<Unsealing, RunError> {
+pub(crate) fn start_unsealing(config: &Config, roster: &Roster) -> Result<Unsealing, RunError> {
     let token = open_own_token(config, roster)?;
     let member = roster
         .node(config.node)
@@ -211,28 +213,28 @@ pub(crate) fn open_own_token(config: &Config, roster: &Roster) -> Result<Token, 
 }
 
 /// Returns the options for opening the store.
-pub(crate) fn options(state_key: Secret<32>) -> Result<Options, TokenError> {
+pub(crate) fn store_options(state_key: Secret<32>) -> Result<Options, TokenError> {
     Ok(Options::new(state_key, Arc::new(AwsLc), Box::new(rng()?)))
 }
 
 /// Returns the holder of this node's fragments. It uses the keys of the roster that introduced the node, because no
 /// later roster changes them.
-pub(crate) async fn holder(
+pub(crate) async fn open_holder(
     config: &Config,
     store: &Store,
     token: &Token,
     rosters: &Rosters,
     provider: Arc<dyn Provider>,
 ) -> Result<Holder, RunError> {
-    let introduced = rosters.all().find(|roster| roster.node(config.node).is_some());
-    let introduced = introduced.ok_or(RunError::NotJoined(config.node))?;
-    let (e_e, seed) = epoch_keys(config, store, token, introduced.version).await?;
+    let first_roster = rosters.all().find(|roster| roster.node(config.node).is_some());
+    let first_roster = first_roster.ok_or(RunError::NotJoined(config.node))?;
+    let (epoch_key, seed) = epoch_keys(config, store, token, first_roster.version).await?;
     let epochs = Arc::new(Epochs::of(rosters).map_err(StartError::from)?);
-    Ok(Holder::new(epochs, config.node, e_e, &seed, provider)?)
+    Ok(Holder::new(epochs, config.node, epoch_key, &seed, provider)?)
 }
 
-/// Loads the epoch key E_e and the sealing seed from the barrier. At the first boot, E_e is generated and the seed is
-/// moved inside.
+/// Loads the epoch key E_e and the sealing seed from the encrypted store. At the first boot, generates E_e and moves
+/// the seed from the key file into the store.
 pub(crate) async fn epoch_keys(
     config: &Config,
     store: &Store,
@@ -241,33 +243,33 @@ pub(crate) async fn epoch_keys(
 ) -> Result<(Secret<32>, Secret<32>), RunError> {
     let local = store.local();
     let key = |kind: u8| [&[kind][..], &epoch.to_be_bytes()].concat();
-    let e_e = local.get(&key(EPOCH_KEY))?;
-    let seed = local.get(&key(EPOCH_SEED))?;
+    let wrapped_epoch_key = local.get(&key(EPOCH_KEY_PREFIX))?;
+    let seed = local.get(&key(EPOCH_SEED_PREFIX))?;
     let mut file = KeyFile::read(&config.data)?;
-    if let (Some(wrapped), Some(seed)) = (&e_e, &seed) {
-        let e_e = token.root.unwrap(&token.wrapping, wrapped)?;
+    if let (Some(wrapped), Some(seed)) = (&wrapped_epoch_key, &seed) {
+        let epoch_key = token.root.unwrap(&token.wrapping, wrapped)?;
         // A key has only one wrapping (RFC 3394), so this detects a wrong key, which would seal fragments that the
         // right one never opens.
-        if token.root.wrap(&token.wrapping, &e_e)?[..] != wrapped[..] {
+        if token.root.wrap(&token.wrapping, &epoch_key)?[..] != wrapped[..] {
             return Err(RunError::EpochKeyMismatch(epoch));
         }
         // The first start was interrupted before it removed the seed from the key file.
         if file.seed.take().is_some() {
             file.write(&config.data)?;
         }
-        return Ok((e_e, token.root.unwrap(&token.wrapping, seed)?));
+        return Ok((epoch_key, token.root.unwrap(&token.wrapping, seed)?));
     }
     let wrapped_seed = file.seed.take().ok_or(RunError::EpochKeysMissing(epoch))?;
-    let e_e = random_secret()?;
-    let wrapped = token.root.wrap(&token.wrapping, &e_e)?;
+    let epoch_key = random_secret()?;
+    let wrapped = token.root.wrap(&token.wrapping, &epoch_key)?;
     let batch = vec![
-        LocalOp::Put(key(EPOCH_KEY), Bytes::copy_from_slice(&wrapped)),
-        LocalOp::Put(key(EPOCH_SEED), Bytes::copy_from_slice(&wrapped_seed)),
+        LocalOp::Put(key(EPOCH_KEY_PREFIX), Bytes::copy_from_slice(&wrapped)),
+        LocalOp::Put(key(EPOCH_SEED_PREFIX), Bytes::copy_from_slice(&wrapped_seed)),
     ];
     local.write(batch, Durability::Synced).await?;
     file.write(&config.data)?;
     let seed = token.root.unwrap(&token.wrapping, &wrapped_seed)?;
-    Ok((e_e, seed))
+    Ok((epoch_key, seed))
 }
 
 fn make_boot(roster: &Roster, token: &Token, signer: Signer) -> Result<(Boot, tls::Identity), RunError> {
@@ -284,11 +286,11 @@ fn make_boot(roster: &Roster, token: &Token, signer: Signer) -> Result<(Boot, tl
             tls: tls_key.verifying_key(),
             checkpoint: &checkpoint.verifying_key(),
         },
-        levels::known(),
+        levels::max_supported(),
         |message| token.root.sign(&token.identity, message).map_err(RunError::from),
         |message| Ok(signing.sign(message)),
     )?;
-    let leaf = leaf(roster, token, signer.node, &tls_key)?;
+    let leaf = issue_certificate(roster, token, signer.node, &tls_key)?;
     let signing = AwsLcSigningKey::new(&signing).map_err(|_| RunError::BootKeys)?;
     Ok((
         Boot {
@@ -304,13 +306,18 @@ fn make_boot(roster: &Roster, token: &Token, signer: Signer) -> Result<(Boot, tl
 
 /// Issues the node's certificate for this boot with its identity key. The validity dates prove nothing, but earlier
 /// builds check them. So they start at the roster's creation, and hold whatever this machine's clock shows now.
-pub(crate) fn leaf(roster: &Roster, token: &Token, node: u16, tls_key: &SigningKey) -> Result<tls::Identity, RunError> {
+pub(crate) fn issue_certificate(
+    roster: &Roster,
+    token: &Token,
+    node: u16,
+    tls_key: &SigningKey,
+) -> Result<tls::Identity, RunError> {
     let identity = &roster.node(node).ok_or(RunError::IdentityMismatch(node))?.identity;
-    leaf_valid_from(roster.created_ms / 1000, identity, token, tls_key)
+    issue_certificate_valid_from(roster.created_ms / 1000, identity, token, tls_key)
 }
 
 /// Issues a certificate for a node with this identity key, valid from `from_s` on.
-pub(crate) fn leaf_valid_from(
+pub(crate) fn issue_certificate_valid_from(
     from_s: u64,
     identity: &symbolon_crypto::sign::VerifyingKey,
     token: &Token,
@@ -344,7 +351,7 @@ async fn listen(config: &Config) -> Result<std::net::UdpSocket, RunError> {
 /// out.
 pub(crate) fn endpoint(
     leaf: &tls::Identity,
-    quic: &Secret<32>,
+    quic_secret: &Secret<32>,
     socket: std::net::UdpSocket,
 ) -> Result<quinn::Endpoint, RunError> {
     let crypto = tls::server_config(tls::Identity {
@@ -355,38 +362,38 @@ pub(crate) fn endpoint(
     let mut server = quinn::ServerConfig::with_crypto(Arc::new(crypto));
     server.transport_config(Arc::new(server::transport()));
     server::limit_pending_connections(&mut server);
-    let reset = own::sub_key(quic, "symbolon/v1/quic-reset", &[]);
-    let reset = hmac::Key::new(hmac::HMAC_SHA256, reset.expose());
-    let ids = own::sub_key(quic, "symbolon/v1/quic-ids", &[]);
-    let ids = ids
+    let reset_key = own::sub_key(quic_secret, "symbolon/v1/quic-reset", &[]);
+    let reset_key = hmac::Key::new(hmac::HMAC_SHA256, reset_key.expose());
+    let connection_id_key = own::sub_key(quic_secret, "symbolon/v1/quic-ids", &[]);
+    let connection_id_key = connection_id_key
         .expose()
         .first_chunk::<8>()
-        .map_or(0, |ids| u64::from_be_bytes(*ids));
-    let mut endpoint = quinn::EndpointConfig::new(Arc::new(reset));
-    endpoint.cid_generator(move || Box::new(quinn_proto::HashedConnectionIdGenerator::from_key(ids)));
+        .map_or(0, |bytes| u64::from_be_bytes(*bytes));
+    let mut endpoint = quinn::EndpointConfig::new(Arc::new(reset_key));
+    endpoint.cid_generator(move || Box::new(quinn_proto::HashedConnectionIdGenerator::from_key(connection_id_key)));
     let runtime = Arc::new(quinn::TokioRuntime);
     quinn::Endpoint::new(endpoint, Some(server), socket, runtime).map_err(RunError::Runtime)
 }
 
-fn peers(
+fn create_peers(
     roster: &Arc<Roster>,
     fences: &Arc<Fences>,
     endpoint: &quinn::Endpoint,
     leaf: &tls::Identity,
     statement: &v1::BootKeys,
-    elsewhere: Vec<String>,
-) -> Result<(Arc<Peers>, Refusals), RunError> {
+    fallback_hosts: Vec<String>,
+) -> Result<(Arc<Peers>, NewerBootReceiver), RunError> {
     let mut configs = Vec::new();
     for other in roster
         .nodes
         .iter()
         .filter(|other| u32::from(other.index) != statement.node)
     {
-        let own = tls::Identity {
+        let own_identity = tls::Identity {
             certificate: leaf.certificate.clone(),
             key: leaf.key.clone_key(),
         };
-        let crypto = tls::client_config(own, ALPN_PEER, Some(other.identity.clone()), Arc::new(AwsLc))?;
+        let crypto = tls::client_config(own_identity, ALPN_PEER, Some(other.identity.clone()), Arc::new(AwsLc))?;
         let crypto = QuicClientConfig::try_from(crypto).map_err(|_| RunError::BootKeys)?;
         let mut client = quinn::ClientConfig::new(Arc::new(crypto));
         let mut transport = server::transport();
@@ -394,17 +401,18 @@ fn peers(
         client.transport_config(Arc::new(transport));
         configs.push((other.index, other.address.clone(), client));
     }
-    let known = (Arc::clone(roster), Arc::clone(fences));
-    let (peers, refusals) = Peers::new(endpoint.clone(), configs, statement, known, elsewhere);
+    let roster_and_fences = (Arc::clone(roster), Arc::clone(fences));
+    let (peers, refusals) = Peers::new(endpoint.clone(), configs, statement, roster_and_fences, fallback_hosts);
     Ok((Arc::new(peers), refusals))
 }
 
-/// A channel of the boot statements with which other nodes reject this boot.
-type Refusals = mpsc::UnboundedReceiver<v1::BootKeys>;
+/// The receiver of the newer boot statements of this node that other nodes send when they reject this boot as
+/// superseded.
+type NewerBootReceiver = mpsc::UnboundedReceiver<v1::BootKeys>;
 
 /// The number of valid signatures that are cached and not checked again: those of commands in progress, and of
 /// statements that nodes relay.
-const SIGNATURES_REMEMBERED: usize = 8192;
+const SIGNATURE_CACHE_SIZE: usize = 8192;
 
 /// The resources that stay open when a roster change replaces the member.
 struct NodeResources {
@@ -416,43 +424,46 @@ struct NodeResources {
     provider: Arc<Remembering<AwsLc>>,
     store: Arc<Store>,
     /// The roster chain that holds only the genesis roster.
-    begun: Arc<Rosters>,
+    genesis_chain: Arc<Rosters>,
 }
 
-/// The inputs of one member. A new member starts whenever the cluster's nodes change.
+/// The inputs for starting a [`Member`]. A new member starts whenever the cluster's nodes change.
 struct MemberSetup {
     rosters: Rosters,
     boot: Boot,
-    legacy: Option<Handover>,
+    handover: Option<Handover>,
 }
 
 /// The reason why a member stopped.
 enum MemberExit {
     Stopped,
     /// The cluster's nodes have changed, and the next member starts with this setup.
-    Succeeded(Box<MemberSetup>),
+    RosterChanged(Box<MemberSetup>),
 }
 
 /// Runs the node until it is told to stop.
 pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     tokio::spawn(stop.clone().watch());
-    let known = match rosters::known(&config)? {
-        Some(known) if known.newest().node(config.node).is_some() => Some(known),
+    let loaded_rosters = match rosters::load(&config)? {
+        Some(rosters) if rosters.newest().node(config.node).is_some() => Some(rosters),
         _ if config.cluster.is_some() => join::join(&config, &stop).await?,
         _ => return Err(RunError::IdentityMismatch(config.node)),
     };
-    let Some(known) = known else { return Ok(()) };
-    if let Some(warning) = address_mismatch_warning(&config, known.newest()) {
+    let Some(loaded_rosters) = loaded_rosters else {
+        return Ok(());
+    };
+    if let Some(warning) = address_mismatch_warning(&config, loaded_rosters.newest()) {
         tracing::warn!("{warning}");
     }
-    let unsealing = Arc::new(unsealing(&config, known.newest())?);
-    unsealing.show(&Arc::new(known.clone()));
+
+    let unsealing = Arc::new(start_unsealing(&config, loaded_rosters.newest())?);
+    unsealing.set_rosters(&Arc::new(loaded_rosters.clone()));
     let token = Arc::clone(unsealing.token());
     let (state_key, socket) = match unsealing.state_key() {
         Some(state_key) => (state_key, None),
         None => {
             let socket = listen(&config).await?;
-            if !sealed::wait(&config, &known, &unsealing, &socket, &stop).await? {
+            if !sealed::wait_until_unsealed(&config, &loaded_rosters, &unsealing, &socket, &stop).await? {
                 return Ok(());
             }
             (unsealing.state_key().ok_or(TokenError::WrongToken)?, Some(socket))
@@ -461,108 +472,122 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     if stop.is_requested() {
         return Ok(());
     }
-    let quic = own::sub_key(&state_key, "symbolon/v1/quic", &[]);
+
+    let quic_secret = own::sub_key(&state_key, "symbolon/v1/quic", &[]);
     let options = Options {
         reserve_bytes: config.reserve_mib << 20,
-        ..options(state_key)?
+        ..store_options(state_key)?
     };
     let store = Arc::new(Store::open(&config.data.join("db"), options)?);
-    let begun = Arc::new(Rosters::since(known.genesis().clone()));
-    let rosters = newest(&store, &begun, known)?;
+    let genesis_chain = Arc::new(Rosters::since(loaded_rosters.genesis().clone()));
+    let rosters = newest_rosters(&store, &genesis_chain, loaded_rosters)?;
     let roster = rosters.newest();
     if roster.node(config.node).is_none() {
         return Err(StartError::Replaced.into());
     }
+
     let signer = Signer {
         cluster: roster.cluster,
         node: config.node,
-        boot_counter: count_boot(&store, config.node).await?,
+        boot_counter: increment_boot_counter(&store, config.node).await?,
     };
     let (boot, leaf) = make_boot(roster, &token, signer)?;
-    let earlier = |boot_counter| {
+    let earlier_statement = |boot_counter| {
         let signer = Signer { boot_counter, ..signer };
         make_boot(roster, &token, signer).map(|(boot, _)| boot.statement)
     };
-    keep_own_boots(&store, &boot.statement, earlier).await?;
+    keep_own_boots(&store, &boot.statement, earlier_statement).await?;
+
     let socket = match socket {
         Some(socket) => socket,
         None => listen(&config).await?,
     };
-    let site = NodeResources {
-        endpoint: endpoint(&leaf, &quic, socket)?,
-        provider: Arc::new(Remembering::new(AwsLc, SIGNATURES_REMEMBERED)),
+    let resources = NodeResources {
+        endpoint: endpoint(&leaf, &quic_secret, socket)?,
+        provider: Arc::new(Remembering::new(AwsLc, SIGNATURE_CACHE_SIZE)),
         leaf,
         config,
         stop,
         unsealing,
         store,
-        begun,
+        genesis_chain,
     };
     let mut setup = MemberSetup {
         rosters,
         boot,
-        legacy: None,
+        handover: None,
     };
     loop {
-        rosters::keep(&site.config.data, &setup.rosters)?;
-        match site.member(setup).await? {
+        rosters::save(&resources.config.data, &setup.rosters)?;
+        match resources.run_member(setup).await? {
             MemberExit::Stopped => return Ok(()),
-            MemberExit::Succeeded(next) => setup = *next,
+            MemberExit::RosterChanged(next) => setup = *next,
         }
     }
 }
 
 /// Returns the newer of two roster chains: the one in the store, and the one from the roster file.
-pub(crate) fn newest(store: &Store, begun: &Rosters, from_file: Rosters) -> Result<Rosters, RunError> {
-    let stored = known_rosters(store, begun)?;
+pub(crate) fn newest_rosters(store: &Store, genesis_chain: &Rosters, from_file: Rosters) -> Result<Rosters, RunError> {
+    let stored = known_rosters(store, genesis_chain)?;
     let is_newer = stored.newest().version > from_file.newest().version;
     Ok(if is_newer { stored } else { from_file })
 }
 
 impl NodeResources {
     /// Starts a member, and returns when it has stopped.
-    async fn member(&self, setup: MemberSetup) -> Result<MemberExit, RunError> {
+    async fn run_member(&self, setup: MemberSetup) -> Result<MemberExit, RunError> {
         let config = &self.config;
         let token = self.unsealing.token();
-        let MemberSetup { rosters, boot, legacy } = setup;
+        let MemberSetup {
+            rosters,
+            boot,
+            handover,
+        } = setup;
         let rosters = Arc::new(rosters);
-        self.unsealing.show(&rosters);
+        self.unsealing.set_rosters(&rosters);
         let roster = Arc::new(rosters.newest().clone());
         let provider = Arc::clone(&self.provider) as _;
-        let holder = holder(config, &self.store, token, &rosters, provider).await?;
+        let holder = open_holder(config, &self.store, token, &rosters, provider).await?;
         let fences = Arc::new(Fences::open(self.store.local(), &roster)?);
-        let elsewhere = rosters::elsewhere(config, &roster)?;
-        let (peers, refusals) = peers(&roster, &fences, &self.endpoint, &self.leaf, &boot.statement, elsewhere)?;
-        let own = roster
+        let fallback_hosts = rosters::fallback_hosts(config, &roster)?;
+        let (peers, refusals) = create_peers(
+            &roster,
+            &fences,
+            &self.endpoint,
+            &self.leaf,
+            &boot.statement,
+            fallback_hosts,
+        )?;
+        let own_entry = roster
             .node(config.node)
             .ok_or(RunError::IdentityMismatch(config.node))?;
         let info = token.root.info()?;
         let archive = config.archive.as_ref();
         let archive = archive
-            .map(|archive| Archive::open(&archive.folder, archive.keep.time()))
+            .map(|archive| Archive::open(&archive.folder, archive.keep.duration()))
             .transpose()?;
         // Chain values begin with the genesis roster, whichever roster is active.
-        let consensus = Settings::new(config.node.into(), roster.cluster.0, self.begun.genesis().hash);
-        let member = Member::start(Parts {
-            begun: Arc::clone(&self.begun),
+        let consensus = Settings::new(config.node.into(), roster.cluster.0, self.genesis_chain.genesis().hash);
+        let member = Member::start(MemberParts {
+            initial_rosters: Arc::clone(&self.genesis_chain),
             rosters,
-            identity: Arc::new(Identity::new(Arc::clone(token), own.identity.clone())),
-            legacy,
-            host: Arc::new(Machine),
+            identity: Arc::new(Identity::new(Arc::clone(token), own_entry.identity.clone())),
+            handover,
+            host: Arc::new(SystemHost),
             provider: Arc::clone(&self.provider),
             store: Arc::clone(&self.store),
             holder,
             boot,
             fences,
             peers: Arc::clone(&peers) as _,
-            consensus: consensus.apart(Duration::from_millis(config.round_trip_ms)),
+            consensus: consensus.with_round_trip(Duration::from_millis(config.round_trip_ms)),
             snapshot_entries: config.snapshot_entries,
             snapshot_bytes: config.snapshot_bytes(),
             audit: config.audit,
             archive,
-            deeds: (self.unsealing.recorder(), self.unsealing.deeds()),
+            audit_channel: (self.unsealing.audit_sender(), self.unsealing.pending_audit_entries()),
             token: format!("{} {} ({})", info.kind, info.label, info.model),
-            platforms: Arc::new(KeyFetchProcess {
+            issuer_key_source: Arc::new(KeyFetchProcess {
                 development: config.development,
             }),
             unseal: Arc::clone(&self.unsealing) as _,
@@ -570,7 +595,7 @@ impl NodeResources {
             address: config.advertised_address(),
             observe: Box::new(|machine| Box::new(machine)),
             #[cfg(feature = "sabotage")]
-            malice: symbolon_node_core::sabotage::Malice::chosen(),
+            malice: symbolon_node_core::sabotage::Misbehavior::from_env(),
         });
         let server = Server {
             member: member.await?,
@@ -581,37 +606,39 @@ impl NodeResources {
         self.serve(Arc::new(server), refusals).await
     }
 
-    async fn serve(&self, server: Arc<Server>, refusals: Refusals) -> Result<MemberExit, RunError> {
+    async fn serve(&self, server: Arc<Server>, refusals: NewerBootReceiver) -> Result<MemberExit, RunError> {
         let member = Arc::clone(&server.member);
         let config = &self.config;
         let tasks = &member.tasks;
         tasks.spawn(server::serve(Arc::clone(&server), self.endpoint.clone()));
         if let Some(http) = &config.http {
-            tasks.spawn(http::serve(http::of_member(Arc::clone(&member)), http.listen));
+            tasks.spawn(http::serve(http::member_routes(Arc::clone(&member)), http.listen));
         }
         tasks.spawn(live_copy::serve(Arc::clone(&member), config.data.clone()));
         tasks.spawn(announce_state(Arc::clone(&member)));
         let peers = Arc::clone(&server.peers);
-        let genesis = self.begun.genesis().hash;
+        let genesis = self.genesis_chain.genesis().hash;
         tasks.spawn(crate::missed_rosters::watch(Arc::clone(&member), peers, genesis));
         tracing::info!(node = member.node, boot = member.boot.signer.boot_counter, roster = member.roster.version, listen = %config.listen, token = member.token, group = tls::GROUP, "started");
+
         let token = Arc::clone(self.unsealing.token());
-        let token_recovered = token_probe::watch(Arc::clone(&member), token, config.token.patience());
+        let token_recovered = token_probe::watch(Arc::clone(&member), token, config.token.unresponsive_timeout());
         let mut outcome = Ok(MemberExit::Stopped);
         tokio::select! {
             () = self.stop.requested() => {}
             () = token_recovered => outcome = Err(RunError::TokenRecovered),
-            ended = member.take_part(refusals) => match ended {
-                Err(StartError::Succeeded) => {
+            result = member.participate(refusals) => match result {
+                Err(StartError::RosterChanged) => {
                     tracing::warn!("the cluster's nodes have changed: this node continues with the new roster");
-                    let (rosters, boot, legacy) = member.hand_over(&self.begun).await?;
+                    let (rosters, boot, handover) = member.hand_over(&self.genesis_chain).await?;
                     server.inbound.close_all();
-                    let legacy = Some(legacy);
-                    return Ok(MemberExit::Succeeded(Box::new(MemberSetup { rosters, boot, legacy })));
+                    let handover = Some(handover);
+                    return Ok(MemberExit::RosterChanged(Box::new(MemberSetup { rosters, boot, handover })));
                 }
-                ended => ended?,
+                result => result?,
             },
         }
+
         // A process that restarts itself keeps its id, and a service manager would kill it if it had reported that it
         // is stopping.
         if outcome.is_ok() {
@@ -629,14 +656,14 @@ impl NodeResources {
 
 /// Reports each change of the node's state to the service manager and in the log.
 async fn announce_state(member: Arc<Member>) {
-    let mut standing = member.standing.subscribe();
-    while standing.changed().await.is_ok() {
-        let now = standing.borrow_and_update().clone();
-        tracing::info!(state = now.word(), reason = now.reason(), "standing");
-        let status = format!("{} {}", now.word(), now.reason());
+    let mut state_receiver = member.serving_state.subscribe();
+    while state_receiver.changed().await.is_ok() {
+        let state = state_receiver.borrow_and_update().clone();
+        tracing::info!(state = state.as_str(), reason = state.reason(), "standing");
+        let status = format!("{} {}", state.as_str(), state.reason());
         let status = status.trim_end();
         let mut states = vec![sd_notify::NotifyState::Status(status)];
-        if now == Standing::Serving {
+        if state == ServingState::Serving {
             states.push(sd_notify::NotifyState::Ready);
         }
         // There may be no service manager.

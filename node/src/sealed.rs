@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::sign::SigningKey;
-use symbolon_http::slots::{Admitted, SlotOwner, SlotPool};
+use symbolon_http::slots::{SlotGuard, SlotOwner, SlotPool};
 use symbolon_wire::frame::{ALPN_UNSEAL, CLOSED_SEALED};
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::v1;
@@ -27,19 +27,19 @@ const UNREGISTERED_MAX: usize = 256;
 /// How long connections may take to finish once the node is unsealed. The operator who unsealed it still needs the
 /// response.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// The time allowed for sending the packets that close those connections.
+/// The time allowed, after unsealing, for sending the packets that close the remaining connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// Waits until enough operators have given their parts. Returns false if the node must stop instead. The unsealed node
-/// continues to use `socket`.
-pub(crate) async fn wait(
+/// Waits until enough operators have submitted their unseal parts. Returns false if the node must stop instead. The
+/// unsealed node continues to use `socket`.
+pub(crate) async fn wait_until_unsealed(
     config: &Config,
     rosters: &Rosters,
     unsealing: &Arc<Unsealing>,
     socket: &UdpSocket,
     stop: &Stop,
 ) -> Result<bool, RunError> {
-    let leaf = run::leaf(
+    let leaf = run::issue_certificate(
         rosters.newest(),
         unsealing.token(),
         config.node,
@@ -58,14 +58,15 @@ pub(crate) async fn wait(
         let routes = http::waiting_routes(config.node, "sealed", unsealing.sealed.subscribe());
         tokio::spawn(http::serve(routes, http.listen))
     });
-    let strangers = SlotPool::new(UNREGISTERED_MAX, UNREGISTERED_MAX);
+    let unregistered_slots = SlotPool::new(UNREGISTERED_MAX, UNREGISTERED_MAX);
     let mut sealed = unsealing.sealed.subscribe();
     let mut connections = JoinSet::new();
     loop {
         let wait_reason = sealed.borrow_and_update().clone();
         let Some(wait_reason) = wait_reason else { break };
         tracing::warn!("sealed: {wait_reason}: symbolon ceremony unseal");
-        // Reports the service as started: operators may take longer than a service manager waits. There may be none.
+        // Report the service as started, because operators may take longer than a service manager waits. The error is
+        // ignored because there may be no service manager.
         let status = format!("sealed: {wait_reason}");
         let _ = sd_notify::notify(&[sd_notify::NotifyState::Status(&status), sd_notify::NotifyState::Ready]);
         loop {
@@ -76,7 +77,7 @@ pub(crate) async fn wait(
                 Some(_) = connections.join_next() => {}
                 incoming = endpoint.accept() => if let Some(incoming) = incoming {
                     let (eviction_sender, evicted) = oneshot::channel();
-                    let (slot, displaced) = strangers.enter(SlotOwner::at(incoming.remote_address().ip()), eviction_sender);
+                    let (slot, displaced) = unregistered_slots.admit(SlotOwner::from_address(incoming.remote_address().ip()), eviction_sender);
                     if let Some(displaced) = displaced {
                         // It may have just ended.
                         let _ = displaced.send(());
@@ -122,7 +123,7 @@ async fn release_socket(endpoint: Endpoint, mut connections: JoinSet<()>) -> std
 
 async fn handle_connection(
     incoming: Incoming,
-    slot: Admitted<oneshot::Sender<()>>,
+    slot: SlotGuard<oneshot::Sender<()>>,
     unsealing: Arc<Unsealing>,
     hello: Bytes,
     wait_reason: String,
@@ -131,7 +132,7 @@ async fn handle_connection(
     let Ok(Ok(connection)) = tokio::time::timeout(server::HANDSHAKE_TIMEOUT, connecting).await else {
         return;
     };
-    match server::shown_by(&connection) {
+    match server::peer_certificate_and_protocol(&connection) {
         Some((leaf, protocol)) if protocol == ALPN_UNSEAL => {
             unseal::serve(&connection, &leaf.key, &unsealing, &hello, slot, || None).await;
         }

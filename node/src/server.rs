@@ -9,10 +9,10 @@ use quinn::{Connection, Endpoint, Incoming, RecvStream, SendStream, VarInt};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use symbolon_http::slots::Admitted;
+use symbolon_http::slots::SlotGuard;
 use symbolon_node_core::message_memory::{Budgets, ReceiveError};
 use symbolon_node_core::peer_requests::{self, IntroductionError};
-use symbolon_node_core::requests::{self, Client, failed, is_registered};
+use symbolon_node_core::requests::{self, Client, error_frame, is_registered};
 use symbolon_node_core::{Member, count, error};
 use symbolon_wire::Code;
 use symbolon_wire::frame::{ALPN_PEER, ALPN_UNSEAL, decode};
@@ -35,22 +35,25 @@ pub(crate) struct Server {
 
 /// The number of open connections above which a client must first validate its address (RFC 9000, 8.1.2).
 const ADDRESS_VALIDATION_THRESHOLD: usize = 64;
-/// The maximum number of connections that wait to be accepted, and the bytes that are buffered for one of them and for
-/// all.
+/// The maximum number of connections that wait to be accepted.
 const PENDING_CONNECTIONS_MAX: usize = 4_096;
+/// The maximum number of bytes that are buffered for one connection that waits to be accepted.
 const PENDING_BYTES_EACH: u64 = 16 * 1024;
+/// The maximum number of bytes that are buffered for all connections that wait to be accepted.
 const PENDING_BYTES_TOTAL: u64 = 8 * 1024 * 1024;
 /// The maximum number of streams that one client may have open.
 const CLIENT_STREAMS: u32 = 256;
 /// The maximum number of streams that a peer may have open, for appends and forwarded commands.
 const PEER_STREAMS: u32 = 4_096;
-/// The receive window of a client connection, in bytes. It bounds what streams with gaps can hold. Gaps cost more than
-/// their bytes, which quinn bounds: a stream in more than 1,024 pieces closes its connection.
+/// The receive window of a client connection, in bytes. It bounds the memory of streams whose data arrives out of
+/// order. Such gaps cost more memory than their bytes, which quinn bounds: it closes a connection whose stream is in
+/// more than 1,024 pieces.
 const CLIENT_WINDOW: u32 = 1024 * 1024;
 /// The receive window of another node's connection, in bytes.
 pub(crate) const PEER_WINDOW: u32 = 16 * 1024 * 1024;
-/// The receive window and the stream limit of a connection with an unregistered key.
+/// The receive window of a connection with an unregistered key, in bytes.
 const UNREGISTERED_WINDOW: u32 = 64 * 1024;
+/// The maximum number of streams that a connection with an unregistered key may have open.
 const UNREGISTERED_STREAMS: u32 = 4;
 /// The maximum number of unacknowledged bytes on one connection.
 const SEND_WINDOW: u64 = 4 * 1024 * 1024;
@@ -61,7 +64,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Size limit of a node's first message.
+/// The maximum size of the first message from another node.
 const INTRODUCTION_BYTES_MAX: usize = 64 * 1024;
 /// How long an unregistered client's connection may be idle before it is closed.
 const UNREGISTERED_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -103,21 +106,21 @@ pub(crate) async fn serve(server: Arc<Server>, endpoint: Endpoint) {
             incoming.ignore();
             continue;
         }
-        let handshake = server.inbound.handshake(incoming.remote_address().ip());
+        let handshake = server.inbound.admit_handshake(incoming.remote_address().ip());
         let server = Arc::clone(&server);
         tokio::spawn(async move {
-            let open = &server.member.counters.connections;
-            count(open);
-            connection(&server, incoming, handshake).await;
-            open.fetch_sub(1, Ordering::Relaxed);
+            let connection_count = &server.member.counters.connections;
+            count(connection_count);
+            handle_connection(&server, incoming, handshake).await;
+            connection_count.fetch_sub(1, Ordering::Relaxed);
         });
     }
 }
 
 /// The slot of a handshake, and a receiver that completes when another handshake evicts it.
-type Handshake = (Admitted<oneshot::Sender<()>>, oneshot::Receiver<()>);
+type Handshake = (SlotGuard<oneshot::Sender<()>>, oneshot::Receiver<()>);
 
-async fn connection(server: &Server, incoming: Incoming, (slot, evicted): Handshake) {
+async fn handle_connection(server: &Server, incoming: Incoming, (slot, evicted): Handshake) {
     let source = incoming.remote_address().ip();
     let Ok(connecting) = incoming.accept() else { return };
     let connected = tokio::select! {
@@ -128,7 +131,7 @@ async fn connection(server: &Server, incoming: Incoming, (slot, evicted): Handsh
         tracing::debug!(%source, "a handshake failed");
         return;
     };
-    let Some((leaf, protocol)) = shown_by(&connection) else {
+    let Some((leaf, protocol)) = peer_certificate_and_protocol(&connection) else {
         return connection.close(2_u32.into(), b"certificate");
     };
     if protocol == ALPN_PEER {
@@ -137,7 +140,7 @@ async fn connection(server: &Server, incoming: Incoming, (slot, evicted): Handsh
     }
     if protocol == ALPN_UNSEAL {
         let member = &server.member;
-        let operators = || Some(member.shown.load().operators(&member.roster));
+        let operators = || Some(member.published.load().operators(&member.roster));
         let unsealing = &server.unsealing;
         return unseal::serve(&connection, &leaf.key, unsealing, &member.hello, slot, operators).await;
     }
@@ -150,35 +153,35 @@ async fn connection(server: &Server, incoming: Incoming, (slot, evicted): Handsh
 /// The slot of a client's connection, which is in the pool of unregistered clients until its key is registered.
 /// Registered keys have their own pool, so that a flood of unregistered clients does not keep them out.
 struct ClientSlot {
-    stranger: bool,
-    _slot: Admitted<Connection>,
+    is_unregistered: bool,
+    _slot: SlotGuard<Connection>,
 }
 
 fn client_slot(server: &Server, connection: &Connection, client: &Client) -> ClientSlot {
     if !is_registered(&server.member, client) {
         return ClientSlot {
-            stranger: true,
-            _slot: server.inbound.stranger(client.source, connection),
+            is_unregistered: true,
+            _slot: server.inbound.admit_unregistered(client.source, connection),
         };
     }
     connection.set_receive_window(VarInt::from_u32(CLIENT_WINDOW));
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(CLIENT_STREAMS));
     ClientSlot {
-        stranger: false,
-        _slot: server.inbound.client(client.key, connection),
+        is_unregistered: false,
+        _slot: server.inbound.admit_client(client.key, connection),
     }
 }
 
 /// Answers a client's requests. The client has low limits until its key is registered.
 async fn serve_client(server: &Server, connection: &Connection, client: Client, mut client_slot: ClientSlot) {
     let member = &server.member;
-    if introduce(&member.hello, connection).await.is_none() {
+    if send_hello(&member.hello, connection).await.is_none() {
         return;
     }
     loop {
         upgrade_if_registered(server, connection, &client, &mut client_slot);
         let accepting = connection.accept_bi();
-        let accepted = if client_slot.stranger {
+        let accepted = if client_slot.is_unregistered {
             match tokio::time::timeout(UNREGISTERED_IDLE_TIMEOUT, accepting).await {
                 Ok(accepted) => accepted,
                 Err(_) => return connection.close(5_u32.into(), b"idle, by a key that nobody has registered"),
@@ -189,29 +192,29 @@ async fn serve_client(server: &Server, connection: &Connection, client: Client, 
         let Ok((send, receive)) = accepted else { return };
         // Checked again: the key may have been registered while the client was silent.
         upgrade_if_registered(server, connection, &client, &mut client_slot);
-        let (budgets, bytes_max) = match client_slot.stranger {
-            false => (member.intake.of_client(&client.room), REQUEST_BYTES_MAX),
-            true => (member.intake.of_strangers(), STRANGER_REQUEST_BYTES_MAX),
+        let (budgets, bytes_max) = match client_slot.is_unregistered {
+            false => (member.memory_budgets.of_client(&client.budgets), REQUEST_BYTES_MAX),
+            true => (member.memory_budgets.of_unregistered(), STRANGER_REQUEST_BYTES_MAX),
         };
         let member = Arc::clone(member);
         let client = client.clone();
-        let stranger = client_slot.stranger;
+        let is_unregistered = client_slot.is_unregistered;
         let streams = (send, receive);
         tokio::spawn(async move {
-            request(&member, client, stranger, (&budgets, bytes_max), streams).await;
+            handle_request(&member, client, is_unregistered, (&budgets, bytes_max), streams).await;
         });
     }
 }
 
 /// Raises a client's limits as soon as its key is registered.
 fn upgrade_if_registered(server: &Server, connection: &Connection, client: &Client, client_slot: &mut ClientSlot) {
-    if client_slot.stranger && is_registered(&server.member, client) {
+    if client_slot.is_unregistered && is_registered(&server.member, client) {
         *client_slot = self::client_slot(server, connection, client);
     }
 }
 
 /// Returns the other end's certificate, and the negotiated protocol.
-pub(crate) fn shown_by(connection: &Connection) -> Option<(Leaf, Vec<u8>)> {
+pub(crate) fn peer_certificate_and_protocol(connection: &Connection) -> Option<(Leaf, Vec<u8>)> {
     let certificates = connection.peer_identity()?;
     let certificates = certificates
         .downcast::<Vec<rustls::pki_types::CertificateDer<'static>>>()
@@ -226,7 +229,7 @@ pub(crate) fn shown_by(connection: &Connection) -> Option<(Leaf, Vec<u8>)> {
 
 /// Sends the first message of every connection: the roster chain and the boot statement. Returns `None` if the peer
 /// does not accept it.
-pub(crate) async fn introduce(hello: &Bytes, connection: &Connection) -> Option<()> {
+pub(crate) async fn send_hello(hello: &Bytes, connection: &Connection) -> Option<()> {
     let sending = async {
         let mut send = connection.open_uni().await.ok()?;
         send.write_chunk(hello.clone()).await.ok()?;
@@ -237,27 +240,27 @@ pub(crate) async fn introduce(hello: &Bytes, connection: &Connection) -> Option<
     tokio::time::timeout(HANDSHAKE_TIMEOUT, sending).await.ok()?
 }
 
-async fn request(
+async fn handle_request(
     member: &Arc<Member>,
     client: Client,
-    stranger: bool,
+    is_unregistered: bool,
     (budgets, bytes_max): (&Budgets, usize),
     (mut send, mut receive): (SendStream, RecvStream),
 ) {
     count(&member.counters.requests);
     // `_large` lives until the client has taken the answer.
     let (frame, _large) = match streams::read_message(&mut receive, bytes_max, budgets).await {
-        Ok(ReceivedMessage { bytes, held }) => {
-            let gone = send.stopped();
-            let answered = requests::answer(member, client, stranger, bytes, gone).await;
+        Ok(ReceivedMessage { bytes, permits: held }) => {
+            let client_stopped = send.stopped();
+            let response = requests::answer(member, client, is_unregistered, bytes, client_stopped).await;
             drop(held);
-            match answered {
-                Some(answered) => answered,
+            match response {
+                Some(response) => response,
                 None => return,
             }
         }
         Err(ReceiveError::Gone) => return,
-        Err(refused) => (failed(receive_error(member, refused, bytes_max)), None),
+        Err(cause) => (error_frame(receive_error(member, cause, bytes_max)), None),
     };
     // A client that has disconnected is not an error.
     match tokio::time::timeout(RESPONSE_TIMEOUT, send.write_all(frame.as_ref())).await {
@@ -298,22 +301,24 @@ fn receive_error(member: &Member, cause: ReceiveError, bytes_max: usize) -> v1::
 /// one of that node's slots, so that a node that comes back during a flood of unregistered clients is let in.
 async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
     let member = &server.member;
-    let certified = |identity| leaf.issued_by(identity, member.provider.as_ref()).is_ok();
-    let refuse = || {
+    let is_issuer = |identity| leaf.issued_by(identity, member.provider.as_ref()).is_ok();
+    let reject = || {
         tracing::warn!(source = %connection.remote_address(), "a connection claims to be a node and is not");
         connection.close(3_u32.into(), b"not a node");
     };
-    let claimed = member.roster.nodes.iter().find(|node| certified(&node.identity));
-    let Some(claimed) = claimed.map(|node| node.index) else {
+    let claimed_node = member.roster.nodes.iter().find(|node| is_issuer(&node.identity));
+    let Some(claimed_node) = claimed_node.map(|node| node.index) else {
         server.peers.note_unknown_peer(connection.remote_address());
-        return refuse();
+        return reject();
     };
-    let _slot = server.inbound.peer(claimed, connection);
-    let Some((node, statement, budgets)) = introduced(member, connection, leaf, claimed).await else {
-        server.peers.may_be_at(claimed, connection.remote_address());
-        return refuse();
+    let _slot = server.inbound.admit_peer(claimed_node, connection);
+    let Some((node, statement, budgets)) = authenticate_peer(member, connection, leaf, claimed_node).await else {
+        server
+            .peers
+            .record_unverified_address(claimed_node, connection.remote_address());
+        return reject();
     };
-    server.peers.came_from(node, connection.remote_address());
+    server.peers.record_source_address(node, connection.remote_address());
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(PEER_STREAMS));
     connection.set_receive_window(VarInt::from_u32(PEER_WINDOW));
     let statement = Arc::new(statement);
@@ -324,44 +329,49 @@ async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
         let member = Arc::clone(member);
         let budgets = budgets.clone();
         let statement = Arc::clone(&statement);
-        tokio::spawn(async move { peer_request(&member, (node, &statement), &budgets, send, receive).await });
+        tokio::spawn(async move { handle_peer_request(&member, (node, &statement), &budgets, send, receive).await });
     }
 }
 
-/// Identifies the boot of node `certified`, whose identity key issued the certificate; also returns the budget of its
+/// Exchanges the first messages with another node, and verifies its boot statement. `certified_node` is the node whose
+/// identity key issued the certificate. Returns the node's index, its boot statement, and the memory budgets for its
 /// messages.
-async fn introduced(
+async fn authenticate_peer(
     member: &Arc<Member>,
     connection: &Connection,
     leaf: &Leaf,
-    certified: u16,
+    certified_node: u16,
 ) -> Option<(u16, v1::BootKeys, Budgets)> {
-    introduce(&member.hello, connection).await?;
-    let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, connection.accept_bi())
+    send_hello(&member.hello, connection).await?;
+    let first_stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, connection.accept_bi())
         .await
         .ok()?;
-    let (mut send, mut receive) = first.ok()?;
-    let strangers = member.intake.of_strangers();
-    let arrived = streams::read_message(&mut receive, INTRODUCTION_BYTES_MAX, &strangers).await;
-    let request: v1::PeerRequest = decode(arrived.ok()?.bytes, INTRODUCTION_BYTES_MAX).ok()?;
-    match peer_requests::introduced(member, certified, &leaf.key, &request) {
+    let (mut send, mut receive) = first_stream.ok()?;
+    let unregistered_budgets = member.memory_budgets.of_unregistered();
+    let message = streams::read_message(&mut receive, INTRODUCTION_BYTES_MAX, &unregistered_budgets).await;
+    let request: v1::PeerRequest = decode(message.ok()?.bytes, INTRODUCTION_BYTES_MAX).ok()?;
+    match peer_requests::verify_introduction(member, certified_node, &leaf.key, &request) {
         Ok(statement) => {
-            send.write_all(&peer_requests::welcome()).await.ok()?;
+            send.write_all(&peer_requests::introduction_ack()).await.ok()?;
             send.finish().ok()?;
-            Some((certified, statement, member.intake.of_peer(certified)?))
+            Some((
+                certified_node,
+                statement,
+                member.memory_budgets.of_peer(certified_node)?,
+            ))
         }
-        Err(IntroductionError::Told(refusal)) => {
+        Err(IntroductionError::Rejected(refusal)) => {
             send.write_all(&refusal).await.ok()?;
             send.finish().ok()?;
             // Lets the peer read the reason before the connection ends.
             let _ = tokio::time::timeout(HANDSHAKE_TIMEOUT, send.stopped()).await;
             None
         }
-        Err(IntroductionError::Stranger) => None,
+        Err(IntroductionError::Untrusted) => None,
     }
 }
 
-async fn peer_request(
+async fn handle_peer_request(
     member: &Arc<Member>,
     (node, statement): (u16, &v1::BootKeys),
     budgets: &Budgets,
@@ -369,9 +379,9 @@ async fn peer_request(
     mut receive: RecvStream,
 ) {
     // `held` lives as long as the message is processed.
-    let ReceivedMessage { bytes, held: _held } =
+    let ReceivedMessage { bytes, permits: _held } =
         match streams::read_message(&mut receive, PEER_FRAME_BYTES_MAX, budgets).await {
-            Ok(arrived) => arrived,
+            Ok(message) => message,
             Err(ReceiveError::TooLarge) => {
                 count(&member.counters.malformed);
                 return tracing::warn!(node, "a node sent more than {PEER_FRAME_BYTES_MAX} bytes at once");

@@ -1,5 +1,5 @@
-//! Runs the node commands that root types in the same way as the service: as its user, and with the PIN that systemd
-//! stores encrypted for it. Otherwise root would leave files that the service cannot read.
+//! Runs node commands that root invokes in the same environment as the systemd service: as its user, and with the PIN
+//! that systemd stores encrypted for it. Otherwise root would leave files that the service cannot read.
 
 use crate::backup::archive;
 use crate::config::{Config, TokenConfig};
@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use symbolon_hsm::softhsm::CONFIGURATION_VARIABLE;
 use zeroize::Zeroizing;
 
-/// The encrypted credential from which the unit gets the PIN (node/deploy/symbolon-node.service).
+/// The path of the encrypted credential from which the systemd unit gets the PIN (node/deploy/symbolon-node.service).
 pub(crate) const CREDENTIAL: &str = "/etc/credstore.encrypted/symbolon-node.pin";
 /// The user that the systemd unit runs as.
 pub(crate) const USER: &str = "symbolon";
@@ -44,7 +44,7 @@ pub(crate) enum ServiceError {
         /// The underlying I/O error.
         reason: std::io::Error,
     },
-    /// The command failed, and has printed why.
+    /// The command failed with this exit code, and has already printed its error.
     #[error("the command failed")]
     Failed(u8),
 }
@@ -60,7 +60,7 @@ impl ServiceError {
 }
 
 /// Returns whether a command that needs the HSM token has to run as the service.
-pub(crate) fn is_needed(config: &Config) -> bool {
+pub(crate) fn must_run_as_service(config: &Config) -> bool {
     let uses_credential = matches!(&config.token, TokenConfig::Pkcs11 { pin_file: None, .. });
     uses_credential
         && geteuid().is_root()
@@ -83,30 +83,31 @@ pub(crate) fn run(
     arguments: &[&OsStr],
     input: &[u8],
 ) -> Result<Vec<u8>, ServiceError> {
-    let (mut command, _folder) = command(config, path)?;
+    let (mut command, _credentials) = command(config, path)?;
     let output = run_with_input(command.args(arguments), input).map_err(spawn_error)?;
     check_exit_status(output.status).map(|()| output.stdout)
 }
 
-/// Runs `verb` as the service on a backup, which only root may be able to read.
-pub(crate) fn hand_over((config, path): (&Config, &Path), verb: &str, backup: &Path) -> Result<(), ServiceError> {
-    let failed = |reason| ServiceError::File {
+/// Runs the subcommand `verb` as the service's user, and passes it a backup on standard input, because only root may be
+/// able to read the backup.
+pub(crate) fn run_with_backup((config, path): (&Config, &Path), verb: &str, backup: &Path) -> Result<(), ServiceError> {
+    let file_error = |reason| ServiceError::File {
         path: backup.to_owned(),
         reason,
     };
-    let (mut command, _folder) = command(config, path)?;
+    let (mut command, _credentials) = command(config, path)?;
     command.args([verb, "--from", "-", "--config"]).arg(path);
     if !backup.is_dir() {
         if backup != Path::new("-") {
-            command.stdin(std::fs::File::open(backup).map_err(failed)?);
+            command.stdin(std::fs::File::open(backup).map_err(file_error)?);
         }
         return check_exit_status(command.status().map_err(spawn_error)?);
     }
     let mut child = command.stdin(Stdio::piped()).spawn().map_err(spawn_error)?;
-    let sent = child.stdin.take().map_or(Ok(()), |stdin| archive(backup, stdin));
+    let send_result = child.stdin.take().map_or(Ok(()), |stdin| archive(backup, stdin));
     // If the command fails early, its own error says more.
     check_exit_status(child.wait().map_err(spawn_error)?)?;
-    sent.map_err(failed)
+    send_result.map_err(file_error)
 }
 
 /// Returns a command that runs this program as the service does, and the directory with its PIN.
@@ -114,20 +115,20 @@ fn command(config: &Config, path: &Path) -> Result<(Command, CredentialsDirector
     let (user, group) = owner(config)?;
     create_owned_directory(&config.data, (user, group))?;
     let pin = systemd_creds("decrypt", &["--name=pin", CREDENTIAL, "-"], &[])?;
-    let folder = CredentialsDirectory::make(user, group, &pin).map_err(|reason| ServiceError::File {
+    let credentials = CredentialsDirectory::create(user, group, &pin).map_err(|reason| ServiceError::File {
         path: RUNTIME_DIR.into(),
         reason,
     })?;
     let mut command = Command::new(std::env::current_exe().map_err(spawn_error)?);
     command
-        .env("CREDENTIALS_DIRECTORY", &folder.0)
+        .env("CREDENTIALS_DIRECTORY", &credentials.0)
         .uid(user.into())
         .gid(group.into());
     let softhsm = path.with_file_name("softhsm2.conf");
     if std::env::var_os(CONFIGURATION_VARIABLE).is_none() && softhsm.exists() {
         command.env(CONFIGURATION_VARIABLE, softhsm);
     }
-    Ok((command, folder))
+    Ok((command, credentials))
 }
 
 fn spawn_error(reason: std::io::Error) -> ServiceError {
@@ -147,21 +148,21 @@ fn check_exit_status(status: ExitStatus) -> Result<(), ServiceError> {
 }
 
 /// Creates a directory that only the service can use, or makes the service the owner of an existing one.
-pub(crate) fn create_owned_directory(folder: &Path, (user, group): (Uid, Gid)) -> Result<(), ServiceError> {
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    let owned = created.and_then(|()| Ok(chown(folder, Some(user), Some(group))?));
+pub(crate) fn create_owned_directory(directory: &Path, (user, group): (Uid, Gid)) -> Result<(), ServiceError> {
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    let owned = created.and_then(|()| Ok(chown(directory, Some(user), Some(group))?));
     owned.map_err(|reason| ServiceError::File {
-        path: folder.to_owned(),
+        path: directory.to_owned(),
         reason,
     })
 }
 
 /// Stores a new PIN for the service.
 pub(crate) fn store_pin(pin: &[u8]) -> Result<(), ServiceError> {
-    let folder = Path::new(CREDENTIAL).parent().unwrap_or(Path::new("/"));
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
+    let directory = Path::new(CREDENTIAL).parent().unwrap_or(Path::new("/"));
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.map_err(|reason| ServiceError::File {
-        path: folder.to_owned(),
+        path: directory.to_owned(),
         reason,
     })?;
     // Bound to the machine's TPM, and to none of its registers: firmware updates change them.
@@ -170,14 +171,16 @@ pub(crate) fn store_pin(pin: &[u8]) -> Result<(), ServiceError> {
 }
 
 fn systemd_creds(verb: &'static str, arguments: &[&str], input: &[u8]) -> Result<Zeroizing<Vec<u8>>, ServiceError> {
-    let refused = |reason| ServiceError::Credential { verb, reason };
+    let credential_error = |reason| ServiceError::Credential { verb, reason };
     let mut command = Command::new("systemd-creds");
     command.arg(verb).args(arguments).stderr(Stdio::piped());
-    let output = run_with_input(&mut command, input).map_err(|reason| refused(reason.to_string()))?;
+    let output = run_with_input(&mut command, input).map_err(|reason| credential_error(reason.to_string()))?;
     let stdout = Zeroizing::new(output.stdout);
     match output.status.success() {
         true => Ok(stdout),
-        false => Err(refused(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
+        false => Err(credential_error(
+            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        )),
     }
 }
 
@@ -194,13 +197,13 @@ fn run_with_input(command: &mut Command, input: &[u8]) -> std::io::Result<std::p
 struct CredentialsDirectory(PathBuf);
 
 impl CredentialsDirectory {
-    fn make(user: Uid, group: Gid, pin: &[u8]) -> std::io::Result<Self> {
-        let folder = Self(PathBuf::from(format!(
+    fn create(user: Uid, group: Gid, pin: &[u8]) -> std::io::Result<Self> {
+        let directory = Self(PathBuf::from(format!(
             "{RUNTIME_DIR}/symbolon-node.{}",
             std::process::id()
         )));
-        std::fs::DirBuilder::new().mode(0o700).create(&folder.0)?;
-        let path = folder.0.join("pin");
+        std::fs::DirBuilder::new().mode(0o700).create(&directory.0)?;
+        let path = directory.0.join("pin");
         let mut options = std::fs::OpenOptions::new();
         options
             .write(true)
@@ -208,10 +211,10 @@ impl CredentialsDirectory {
             .mode(0o400)
             .open(&path)?
             .write_all(pin)?;
-        for path in [&path, &folder.0] {
+        for path in [&path, &directory.0] {
             chown(path, Some(user), Some(group))?;
         }
-        Ok(folder)
+        Ok(directory)
     }
 }
 

@@ -14,7 +14,7 @@ const TOKEN_DIR: &str = "/srv/symbolon-token";
 const DATA_DIR: &str = "/var/lib/symbolon";
 const PIN_BYTES: usize = 24;
 
-/// What makes this node another one than its neighbours.
+/// The arguments of `symbolon-node setup`: the settings that differ from node to node.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Setup {
     /// This node's number in the cluster, starting at 1
@@ -44,16 +44,16 @@ pub(crate) enum SetupError {
     #[error("--address {0}: write it as HOST:PORT, such as node-1.example.org:7601")]
     Address(String),
     /// The existing configuration belongs to another node.
-    #[error("{} already belongs to node {found}; remove it to set up another one", path.display())]
+    #[error("{} already belongs to node {existing_node}; remove it to set up another one", path.display())]
     OtherNode {
         /// The configuration file.
         path: PathBuf,
         /// The index of the node that the file belongs to.
-        found: u16,
+        existing_node: u16,
     },
-    /// An earlier run wrote another region or address.
+    /// The existing configuration, from an earlier run, has a different region, address or cluster.
     #[error("{} has another region, address or cluster; correct it there, or remove it, then run setup again", path.display())]
-    Differs {
+    ConfigMismatch {
         /// The configuration file.
         path: PathBuf,
     },
@@ -85,28 +85,28 @@ pub(crate) fn setup(setup: &Setup) -> Result<Vec<u8>, SetupError> {
     }
     let module = softhsm::module()?;
     let path = &setup.config;
-    let folder = path.parent().unwrap_or(Path::new("/"));
-    std::fs::create_dir_all(folder).map_err(|reason| SetupError::File {
-        path: folder.to_owned(),
+    let directory = path.parent().unwrap_or(Path::new("/"));
+    std::fs::create_dir_all(directory).map_err(|reason| SetupError::File {
+        path: directory.to_owned(),
         reason,
     })?;
     write_new(
-        &folder.join("softhsm2.conf"),
+        &directory.join("softhsm2.conf"),
         &softhsm::configuration(Path::new(TOKEN_DIR)),
     )?;
-    let text = setup.text(&module)?;
+    let text = setup.config_text(&module)?;
     Config::parse(path, &text)?;
     write_new(path, &text)?;
     let config = Config::read(path)?;
     if config.node != setup.node {
         return Err(SetupError::OtherNode {
             path: path.clone(),
-            found: config.node,
+            existing_node: config.node,
         });
     }
     if config.region != setup.region || config.advertised_address() != setup.address || config.cluster != setup.cluster
     {
-        return Err(SetupError::Differs { path: path.clone() });
+        return Err(SetupError::ConfigMismatch { path: path.clone() });
     }
     service::create_owned_directory(Path::new(TOKEN_DIR), service::owner(&config)?)?;
     if !Path::new(service::CREDENTIAL).exists() {
@@ -131,7 +131,7 @@ fn write_new(path: &Path, text: &str) -> Result<(), SetupError> {
 }
 
 impl Setup {
-    fn text(&self, module: &Path) -> Result<String, SetupError> {
+    fn config_text(&self, module: &Path) -> Result<String, SetupError> {
         let parts = self.address.rsplit_once(':');
         let parts = parts.filter(|(host, _)| !host.is_empty() && !host.contains('/'));
         let port = parts.and_then(|(_, port)| port.parse::<u16>().ok());
@@ -174,12 +174,12 @@ mod tests {
             cluster: None,
             config: folder.path().join("node.toml"),
         };
-        std::fs::write(&setup.config, setup.text(Path::new("/usr/lib/x.so")).unwrap()).unwrap();
+        std::fs::write(&setup.config, setup.config_text(Path::new("/usr/lib/x.so")).unwrap()).unwrap();
         let config = Config::read(&setup.config).unwrap();
         assert_eq!((config.node, config.region.as_str()), (2, "eu \"west\""));
         let cluster = format!("symbolon://node-1.example.org:7601?genesis={}", "0a".repeat(32));
         setup.cluster = Some(cluster.clone());
-        std::fs::write(&setup.config, setup.text(Path::new("/usr/lib/x.so")).unwrap()).unwrap();
+        std::fs::write(&setup.config, setup.config_text(Path::new("/usr/lib/x.so")).unwrap()).unwrap();
         let joining = Config::read(&setup.config).unwrap();
         assert_eq!((joining.cluster, joining.genesis), (Some(cluster), None));
         assert_eq!(
@@ -189,7 +189,7 @@ mod tests {
         setup.address = "node-2".to_owned();
         assert!(
             setup
-                .text(Path::new("/x"))
+                .config_text(Path::new("/x"))
                 .unwrap_err()
                 .to_string()
                 .contains("HOST:PORT")

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often the flag that the signals set is polled.
+/// The interval for polling the flag that the signal handlers set.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the node may take to notice the request before the process exits anyway. A starting node may be waiting for
-/// its token or disk.
+/// How long the node may take to notice a shutdown request before the process exits anyway. A starting node may be
+/// waiting for its HSM token or disk.
 const FORCED_EXIT_DELAY: Duration = Duration::from_secs(5);
 
 /// A handle that reports whether shutdown has been requested. Clones share the state.

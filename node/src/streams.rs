@@ -1,4 +1,4 @@
-//! Reads messages from streams, as far as their senders' budgets allow.
+//! Reads messages from QUIC streams, within their senders' memory budgets.
 
 use bytes::Bytes;
 use quinn::RecvStream;
@@ -13,10 +13,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct ReceivedMessage {
     pub(crate) bytes: Bytes,
     /// The message's share of the memory budget, which is held while the message is processed.
-    pub(crate) held: Vec<OwnedSemaphorePermit>,
+    pub(crate) permits: Vec<OwnedSemaphorePermit>,
 }
 
-/// Reads a stream to its end.
+/// Reads a stream to its end as one message. Fails if the message exceeds `bytes_max` or the memory budgets, or arrives
+/// too slowly.
 pub(crate) async fn read_message(
     receive: &mut RecvStream,
     bytes_max: usize,
@@ -27,7 +28,7 @@ pub(crate) async fn read_message(
 }
 
 async fn read(receive: &mut RecvStream, bytes_max: usize, budgets: &Budgets) -> Result<ReceivedMessage, ReceiveError> {
-    let (mut bytes, mut held) = (Vec::new(), Vec::new());
+    let (mut bytes, mut permits) = (Vec::new(), Vec::new());
     // Copied, because a chunk of one byte may keep a whole batch of datagrams alive.
     while let Some(chunk) = receive
         .read_chunk(bytes_max + 1, true)
@@ -38,11 +39,11 @@ async fn read(receive: &mut RecvStream, bytes_max: usize, budgets: &Budgets) -> 
         if bytes.len() + length > bytes_max {
             return Err(ReceiveError::TooLarge);
         }
-        budgets.take(length, &mut held)?;
+        budgets.reserve(length, &mut permits)?;
         bytes.extend_from_slice(&chunk.bytes);
     }
     Ok(ReceivedMessage {
         bytes: bytes.into(),
-        held,
+        permits,
     })
 }

@@ -6,10 +6,11 @@
 //! barrier   E_0 and the X-Wing seed of epoch 0, each under W_0
 //! ```
 //!
-//! Until the node's first boot there is no barrier: the seed waits, wrapped, in `keys`, and moves inside at that boot.
+//! The barrier is the encrypted store, which does not exist until the node's first boot. Until then the wrapped seed is
+//! stored in `keys`, and that boot moves it into the store.
 
 use crate::config::{Config, TokenConfig};
-use crate::key_file::{KeyFile, Wrapped};
+use crate::key_file::{KeyFile, WrappedKey};
 use crate::pin::read_pin;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
@@ -30,7 +31,7 @@ use symbolon_hsm::{
 pub(crate) enum TokenError {
     #[error(transparent)]
     Root(#[from] RootError),
-    /// The token layer refuses a label of this node's keys.
+    /// The label of one of this node's keys is invalid.
     #[error(transparent)]
     Label(#[from] BadLabel),
     /// The PIN cannot be read.
@@ -41,7 +42,7 @@ pub(crate) enum TokenError {
         /// The underlying I/O error.
         reason: std::io::Error,
     },
-    /// systemd gave no credentials.
+    /// The PIN is configured as a systemd credential, but systemd passed no credentials to this process.
     #[error(
         "pin_credential is set, but systemd gave this process no credentials (LoadCredential= in the unit). By hand: set \
          CREDENTIALS_DIRECTORY to a folder that holds the PIN in a file of that name"
@@ -61,7 +62,7 @@ pub(crate) enum TokenError {
         /// The key file.
         path: PathBuf,
     },
-    /// The node has run before, so its sealing seed has moved inside the barrier.
+    /// The node has run before, so its sealing seed has moved from the key file into the encrypted store.
     #[error("{} is from a node that has already run: it belongs to a cluster already, and its keys stay with it", path.display())]
     HasRun {
         /// The key file.
@@ -76,7 +77,7 @@ pub(crate) enum TokenError {
         /// The key file.
         path: PathBuf,
     },
-    /// `prepare` was not run, or the data is lost.
+    /// The key file is missing, because `prepare` was not run or the data is lost.
     #[error(
         "{} is missing. A new node has to be prepared: symbolon-node prepare. One that has run before needs its data back: \
          symbolon-node restore", path.display()
@@ -85,7 +86,7 @@ pub(crate) enum TokenError {
         /// The key file.
         path: PathBuf,
     },
-    /// A wrapped key does not open: it belongs to another token, cluster or node.
+    /// A wrapped key cannot be unwrapped, because it belongs to another HSM token, cluster or node.
     #[error("the state key does not open with this token: the data belongs to another token, cluster or node")]
     WrongToken,
     /// The operating system gave no randomness.
@@ -96,9 +97,9 @@ pub(crate) enum TokenError {
     },
 }
 
-/// The token, with the labels of this node's keys.
+/// An open HSM token, with the labels of this node's keys.
 pub(crate) struct Token {
-    /// The root of trust.
+    /// The interface to the HSM token, which is the node's root of trust.
     pub(crate) root: Arc<dyn RootOfTrust>,
     /// The label of the identity key.
     pub(crate) identity: KeyLabel,
@@ -122,8 +123,8 @@ impl Identity {
 impl Sign for Identity {
     fn sign(&self, message: &[u8]) -> Result<P256Signature, SignError> {
         // A token may take half a minute, and other tasks must continue meanwhile.
-        let signed = tokio::task::block_in_place(|| self.token.root.sign(&self.token.identity, message));
-        signed.map_err(|_| SignError)
+        let result = tokio::task::block_in_place(|| self.token.root.sign(&self.token.identity, message));
+        result.map_err(|_| SignError)
     }
 
     fn sign_digest(&self, _: &Hash) -> Result<P256Signature, SignError> {
@@ -153,9 +154,9 @@ pub(crate) fn random_secret() -> Result<Secret<32>, TokenError> {
 }
 
 impl Token {
-    /// Creates the configured token unless it exists. Its security officer gets the same PIN: nobody would know another
-    /// one.
-    pub(crate) fn make(config: &Config) -> Result<(), TokenError> {
+    /// Initializes the configured PKCS#11 token unless it exists. Its security officer gets the same PIN as its user,
+    /// because nobody would know a different one.
+    pub(crate) fn initialize(config: &Config) -> Result<(), TokenError> {
         let TokenConfig::Pkcs11 {
             module,
             label: Some(label),
@@ -207,16 +208,17 @@ impl Token {
         })
     }
 
-    /// Checks the attributes of both keys. If one is extractable, or fit for more than its purpose, the node does not
-    /// start.
+    /// Checks the attributes of the identity key and the wrapping key. Fails if one is extractable, or usable for more
+    /// than its purpose, and the node then does not start.
     pub(crate) fn verify(&self) -> Result<(), TokenError> {
         self.root.verify_attributes(&self.identity, Purpose::Identity)?;
         self.root.verify_attributes(&self.wrapping, Purpose::Wrapping)?;
         Ok(())
     }
 
-    /// Makes this node's keys unless they exist: identity and W_0 in the token, the sealing seed wrapped in the key
-    /// file. Returns the identity key (SubjectPublicKeyInfo) and the X-Wing public key.
+    /// Generates this node's keys unless they exist: the identity key and the wrapping key W_0 in the token, and the
+    /// sealing seed, wrapped, in the key file. Returns the identity key (SubjectPublicKeyInfo) and the X-Wing public
+    /// key.
     pub(crate) fn prepare(&self, data: &Path) -> Result<(Vec<u8>, Vec<u8>), TokenError> {
         let file = KeyFile::path(data);
         if file.exists() {
@@ -255,7 +257,7 @@ impl Token {
     }
 
     /// Unwraps K_token from the key file.
-    pub(crate) fn k_token(&self, wrapped: &Wrapped) -> Result<Secret<32>, TokenError> {
+    pub(crate) fn unwrap_k_token(&self, wrapped: &WrappedKey) -> Result<Secret<32>, TokenError> {
         match self.root.unwrap(&self.wrapping, wrapped) {
             Err(RootError::WrappedRefused { .. }) => Err(TokenError::WrongToken),
             k_token => Ok(k_token?),

@@ -14,8 +14,8 @@ use symbolon_hsm::probe;
 use symbolon_node_core::Member;
 use symbolon_wire::roster::Roster;
 
-/// How long a token may take to answer, unless the configuration says otherwise.
-pub(crate) const PATIENCE_MS: u64 = 1_200;
+/// The default time for which an HSM token may be unresponsive before the node seals itself, in milliseconds.
+pub(crate) const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 1_200;
 /// The pause between two probes while the token is healthy.
 const PROBE_INTERVAL: Duration = Duration::from_millis(700);
 /// The pause before a failed probe is repeated.
@@ -33,22 +33,22 @@ const RECOVERY_PROBES: usize = 3;
 const LOAD_TEST_BYTES: usize = 256 * 1024;
 /// The hashing time above which the CPUs count as busy, so that a late response says nothing about the token.
 const LOAD_TEST_LIMIT: Duration = Duration::from_millis(100);
-/// A token that has not answered for this long has failed, however busy the machine is.
-const STARVED_MAX: Duration = Duration::from_secs(10);
+/// The time without a response after which the token counts as failed, however busy the machine is.
+const CPU_STARVATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of one probe.
 #[derive(Debug, PartialEq, Eq)]
 enum ProbeResult {
     Good,
     Failed(String),
-    /// The token did not respond in time, but the machine is too busy to expect that.
+    /// The token did not respond in time, but the CPUs are so busy that the token may not be the cause.
     Starved,
 }
 
 /// Probes until the token fails twice in a row, then seals the node: it drops its fragment keys and leaves consensus.
 /// Returns once the token is back.
-pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, patience: Duration) {
-    let patience = probe_timeout(patience);
+pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, token_timeout: Duration) {
+    let timeout = probe_timeout(token_timeout);
     let Some(identity) = member
         .roster
         .node(member.node)
@@ -56,23 +56,27 @@ pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, patience: Dura
     else {
         return std::future::pending().await;
     };
-    let mut failed: Option<String> = None;
-    let mut starved: Option<Instant> = None;
+    let mut last_failure: Option<String> = None;
+    let mut starved_since: Option<Instant> = None;
     loop {
-        let is_retry = failed.is_some() || starved.is_some();
+        let is_retry = last_failure.is_some() || starved_since.is_some();
         tokio::time::sleep(if is_retry { RETRY_DELAY } else { PROBE_INTERVAL }).await;
-        let probe_outcome = match probe_outcome(&token, &identity, patience).await {
-            ProbeResult::Starved if starved.get_or_insert_with(Instant::now).elapsed() < STARVED_MAX => continue,
-            ProbeResult::Starved => ProbeResult::Failed(timeout_message(STARVED_MAX)),
+        let probe_outcome = match probe_outcome(&token, &identity, timeout).await {
+            ProbeResult::Starved
+                if starved_since.get_or_insert_with(Instant::now).elapsed() < CPU_STARVATION_TIMEOUT =>
+            {
+                continue;
+            }
+            ProbeResult::Starved => ProbeResult::Failed(timeout_message(CPU_STARVATION_TIMEOUT)),
             probe_outcome => {
-                starved = None;
+                starved_since = None;
                 probe_outcome
             }
         };
-        match (probe_outcome, failed.take()) {
+        match (probe_outcome, last_failure.take()) {
             (ProbeResult::Failed(why), None) => {
                 tracing::warn!(why, "the token did not answer a probe");
-                failed = Some(why);
+                last_failure = Some(why);
             }
             (ProbeResult::Failed(why), Some(_)) => {
                 tracing::error!(why, "the token is gone; this node seals itself");
@@ -85,12 +89,12 @@ pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, patience: Dura
     }
 }
 
-fn probe_timeout(patience: Duration) -> Duration {
-    patience.saturating_sub(RETRY_DELAY) / 2
+/// Returns the timeout of one probe, so that two probes and the pause between them fit in `token_timeout`.
+fn probe_timeout(token_timeout: Duration) -> Duration {
+    token_timeout.saturating_sub(RETRY_DELAY) / 2
 }
 
-/// Checks that a token that had failed responds well enough for the node to stay up: several times in a row, and in
-/// time.
+/// Checks that a token has recovered from a failure: several probes in a row must succeed within the timeout.
 pub(crate) fn check_stable(config: &Config, roster: &Roster, token: &Token) -> Result<(), String> {
     let node = roster.node(config.node).ok_or("the roster does not have this node")?;
     for _ in 0..RECOVERY_PROBES {
@@ -98,7 +102,7 @@ pub(crate) fn check_stable(config: &Config, roster: &Roster, token: &Token) -> R
         getrandom::fill(&mut nonce).map_err(|reason| reason.to_string())?;
         let started = Instant::now();
         probe(token.root.as_ref(), &token.identity, node.identity.spki(), &nonce).map_err(|error| error.to_string())?;
-        if started.elapsed() > probe_timeout(config.token.patience()) {
+        if started.elapsed() > probe_timeout(config.token.unresponsive_timeout()) {
             return Err(format!("it answers after {} ms", started.elapsed().as_millis()));
         }
         std::thread::sleep(RETRY_DELAY);
@@ -106,46 +110,49 @@ pub(crate) fn check_stable(config: &Config, roster: &Roster, token: &Token) -> R
     Ok(())
 }
 
-async fn probe_outcome(token: &Arc<Token>, identity: &[u8], patience: Duration) -> ProbeResult {
+/// Probes the token once while measuring the CPU load, and classifies the result.
+async fn probe_outcome(token: &Arc<Token>, identity: &[u8], timeout: Duration) -> ProbeResult {
     let started = Instant::now();
     let hashing_time = tokio::task::spawn_blocking(move || {
         std::hint::black_box(sha256(&vec![0; LOAD_TEST_BYTES]));
         started.elapsed()
     });
-    let answer = probe_once(token, identity, patience).await;
+    let answer = probe_once(token, identity, timeout).await;
     // If the hashing has not ended by now, it took as long as the probe.
     let hashing_time = match tokio::time::timeout(Duration::ZERO, hashing_time).await {
-        Ok(Ok(took)) => took,
+        Ok(Ok(elapsed)) => elapsed,
         _ => started.elapsed(),
     };
-    classify(answer, hashing_time, patience)
+    classify(answer, hashing_time, timeout)
 }
 
 /// Classifies a probe. `answer` is `None` if the token did not respond in time.
-fn classify(answer: Option<Result<(), String>>, hashing_time: Duration, patience: Duration) -> ProbeResult {
+fn classify(answer: Option<Result<(), String>>, hashing_time: Duration, timeout: Duration) -> ProbeResult {
     match answer {
         Some(Ok(())) => ProbeResult::Good,
-        Some(Err(why)) => ProbeResult::Failed(why),
+        Some(Err(reason)) => ProbeResult::Failed(reason),
         None if hashing_time > LOAD_TEST_LIMIT => ProbeResult::Starved,
-        None => ProbeResult::Failed(timeout_message(patience)),
+        None => ProbeResult::Failed(timeout_message(timeout)),
     }
 }
 
-fn timeout_message(patience: Duration) -> String {
-    format!("no answer in {} ms", patience.as_millis())
+fn timeout_message(timeout: Duration) -> String {
+    format!("no answer in {} ms", timeout.as_millis())
 }
 
-async fn probe_once(token: &Arc<Token>, identity: &[u8], patience: Duration) -> Option<Result<(), String>> {
+/// Probes the token with a random nonce. Returns `None` if it does not respond within `timeout`.
+async fn probe_once(token: &Arc<Token>, identity: &[u8], timeout: Duration) -> Option<Result<(), String>> {
     let mut nonce = [0; 32];
     if let Err(reason) = getrandom::fill(&mut nonce) {
         return Some(Err(reason.to_string()));
     }
     let token = Arc::clone(token);
     let identity = identity.to_vec();
-    let probing = tokio::task::spawn_blocking(move || probe(token.root.as_ref(), &token.identity, &identity, &nonce));
-    let answered = tokio::time::timeout(patience, probing).await.ok()?;
-    Some(match answered {
-        Ok(probed) => probed.map_err(|error| error.to_string()),
+    let probe_task =
+        tokio::task::spawn_blocking(move || probe(token.root.as_ref(), &token.identity, &identity, &nonce));
+    let join_result = tokio::time::timeout(timeout, probe_task).await.ok()?;
+    Some(match join_result {
+        Ok(probe_result) => probe_result.map_err(|error| error.to_string()),
         Err(_) => Err("the token's library failed".to_owned()),
     })
 }
@@ -162,22 +169,22 @@ async fn wait_for_recovery() {
                 .stderr(Stdio::piped());
             tokio::process::Command::from(command).kill_on_drop(true).output()
         });
-        let answered = match check {
+        let check_result = match check {
             Ok(check) => tokio::time::timeout(CHECK_PROCESS_TIMEOUT, check)
                 .await
                 .unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())),
             Err(reason) => Err(reason),
         };
-        match answered {
+        match check_result {
             Ok(output) if output.status.success() => return,
             Ok(output) if output.status.code() == Some(EXIT_DO_NOT_RESTART.into()) => {
-                let why = String::from_utf8_lossy(&output.stderr);
-                tracing::error!(why = why.trim(), "the token refuses the PIN: this node stays sealed");
+                let stderr = String::from_utf8_lossy(&output.stderr);
+                tracing::error!(why = stderr.trim(), "the token refuses the PIN: this node stays sealed");
                 return std::future::pending().await;
             }
             Ok(output) => {
-                let why = String::from_utf8_lossy(&output.stderr);
-                tracing::debug!(why = why.trim(), "the token is still gone");
+                let stderr = String::from_utf8_lossy(&output.stderr);
+                tracing::debug!(why = stderr.trim(), "the token is still gone");
             }
             Err(reason) => tracing::warn!(%reason, "another process cannot ask the token"),
         }

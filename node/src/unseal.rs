@@ -4,21 +4,21 @@
 //! KEK = HKDF(K_token ‖ Y, cluster, node, generation)       Y of the operators; none, and generation 0, for the token alone
 //! ```
 //!
-//! New operators' keys open the node from the moment it accepts them, with parts for a point that it draws for them. The
-//! older keys, or the token alone, open it too, until every holder of the new ones has given a part. So an interrupted
-//! ceremony locks nobody out.
+//! A new set of unseal keys can unseal the node as soon as the node accepts it, with parts (each computed from one
+//! operator's share) for a random point that the node chooses. The older keys, or the token alone, can unseal it too,
+//! until every holder of the new keys has submitted a part. An interrupted ceremony therefore locks nobody out.
 
 mod record;
 
 use crate::config::{Config, Unseal};
-use crate::key_file::{Drawn, KeyFile, Quorum};
+use crate::key_file::{KeyFile, ProvisionalWrapping, UnsealGeneration};
 use crate::server;
 use crate::token::{Token, TokenError, random_secret, rng};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use quinn::Connection;
-use record::{action_entry, refused};
+use record::{action_entry, mark_denied};
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_crypto::unseal::{NodePoint, Part, combine};
 use symbolon_crypto::{Hash, own};
-use symbolon_http::slots::Admitted;
+use symbolon_http::slots::SlotGuard;
 use symbolon_node_core::{PendingAuditEntries, UnsealKeys, error};
 use symbolon_store::free_bytes;
 use symbolon_wire::frame::{CLOSED_NO_OPERATOR, NO_ROOM};
@@ -42,9 +42,10 @@ use symbolon_wire::unseal::{EXPORTER_LABEL, Keys, REQUEST_BYTES_MAX, channel_byt
 use symbolon_wire::{Code, v1};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The node's unseal state: its state key, and the parts that operators have given.
+/// The node's unseal state: its state key, and the parts (contributions to the unseal secret) that operators have
+/// submitted.
 pub(crate) struct Unsealing {
-    data: PathBuf,
+    data_dir: PathBuf,
     mode: Unseal,
     cluster: ClusterId,
     node: Node,
@@ -52,11 +53,11 @@ pub(crate) struct Unsealing {
     rosters: Mutex<Option<Arc<Rosters>>>,
     token: Arc<Token>,
     inner: Mutex<Inner>,
-    /// Limits the requests of clients that are not operators to a sealed node: each one uses the token.
-    strangers: RateLimit,
-    /// The sender of operators' actions, for the audit log.
+    /// The rate limit for requests from unknown clients to a sealed node, because each request uses the HSM token.
+    unknown_client_limit: RateLimit,
+    /// The channel on which operators' actions are queued for the audit log.
     action_sender: mpsc::UnboundedSender<v1::AuditLeaf>,
-    deeds: PendingAuditEntries,
+    pending_audit_entries: PendingAuditEntries,
     /// The reason why the node is still sealed, or `None` once it is unsealed.
     pub(crate) sealed: watch::Sender<Option<String>>,
 }
@@ -64,23 +65,24 @@ pub(crate) struct Unsealing {
 #[derive(Default)]
 struct Inner {
     state_key: Option<Secret<32>>,
-    /// The operators' parts, by ceremony and holder index. They are never written to disk.
+    /// The operators' parts for the node's fixed point, by ceremony and holder index. They are never written to disk.
     parts: Parts,
-    /// The operators' parts for the random points that this node chose.
-    drawn: Parts,
+    /// The operators' parts for the random points that this node chose when it accepted new unseal keys.
+    random_point_parts: Parts,
 }
 
 type Parts = HashMap<Hash, BTreeMap<u16, Part>>;
 
+/// Returns the indices of the holders who have submitted a part for `ceremony`.
 fn holder_indices(parts: &Parts, ceremony: &Hash) -> Vec<u32> {
     let parts = parts.get(ceremony).into_iter().flat_map(BTreeMap::keys);
-    parts.map(|place| u32::from(*place)).collect()
+    parts.map(|holder_index| u32::from(*holder_index)).collect()
 }
 
 /// The free space that a node needs to start, because its database writes when it opens.
 const FREE_BYTES_MIN: u64 = 32 * 1024 * 1024;
 
-/// How long a connection with an unknown key stays open. This is enough to read the roster.
+/// How long a connection from a client with an unknown key stays open. This is long enough to read the roster.
 const UNKNOWN_CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a connection that speaks [`ALPN_UNSEAL`](symbolon_wire::frame::ALPN_UNSEAL). `operators` returns the current
@@ -90,23 +92,24 @@ pub(crate) async fn serve(
     key: &VerifyingKey,
     unsealing: &Arc<Unsealing>,
     hello: &Bytes,
-    slot: Admitted<oneshot::Sender<()>>,
+    slot: SlotGuard<oneshot::Sender<()>>,
     operators: impl Fn() -> Option<Arc<Operators>>,
 ) {
-    if server::introduce(hello, connection).await.is_none() {
+    if server::send_hello(hello, connection).await.is_none() {
         return;
     }
-    let known = unsealing.knows(key, operators().as_deref());
-    if !known && unsealing.state_key().is_some() {
+    let is_known = unsealing.is_known_key(key, operators().as_deref());
+    if !is_known && unsealing.state_key().is_some() {
         // A client that only wants the rosters gets them quickly, and disconnects.
-        let _ = tokio::time::timeout(UNKNOWN_CLIENT_TIMEOUT, show_rosters(connection, unsealing)).await;
+        let _ = tokio::time::timeout(UNKNOWN_CLIENT_TIMEOUT, serve_rosters_only(connection, unsealing)).await;
         return connection.close(CLOSED_NO_OPERATOR.into(), b"this key is no operator's");
     }
-    // A sealed node answers a few requests of anybody: an operator with a share on paper may have lost the identity.
-    let stranger = (!known).then_some(slot);
-    let mut exported = [0; 32];
+    // A sealed node answers a few requests from any client, because an operator with a share on paper may have lost
+    // their identity key.
+    let unknown_client_slot = (!is_known).then_some(slot);
+    let mut channel_binding = [0; 32];
     if connection
-        .export_keying_material(&mut exported, EXPORTER_LABEL, b"")
+        .export_keying_material(&mut channel_binding, EXPORTER_LABEL, b"")
         .is_err()
     {
         return connection.close(2_u32.into(), b"exporter");
@@ -117,10 +120,10 @@ pub(crate) async fn serve(
         else {
             return connection.close(3_u32.into(), b"request");
         };
-        if stranger.is_some() && !unsealing.strangers.take(0) {
-            return connection.close(CLOSED_NO_OPERATOR.into(), b"too many ask whom this node does not know");
+        if unknown_client_slot.is_some() && !unsealing.unknown_client_limit.take(0) {
+            return connection.close(CLOSED_NO_OPERATOR.into(), b"too many requests from unknown clients");
         }
-        if let Some(rosters) = unsealing.later_rosters(&frame) {
+        if let Some(rosters) = unsealing.answer_rosters_request(&frame) {
             // A client that has disconnected is not an error.
             let _ = send.write_all(rosters.as_ref()).await;
             let _ = send.finish();
@@ -130,15 +133,15 @@ pub(crate) async fn serve(
             Ok(request) => {
                 let unsealing = Arc::clone(unsealing);
                 let operators = operators();
-                let answer = move || unsealing.answer(&exported, request, operators.as_deref());
-                // Blocking, because it uses the token. A panic in there has been reported.
+                let answer = move || unsealing.answer(&channel_binding, request, operators.as_deref());
+                // This blocks, because it uses the token. If the task panics, the panic has already been reported.
                 let Ok(reply) = tokio::task::spawn_blocking(answer).await else {
                     return;
                 };
                 reply
             }
-            Err(invalid) => v1::UnsealReply {
-                error: Some(error(Code::Malformed, invalid.to_string(), "")),
+            Err(decode_error) => v1::UnsealReply {
+                error: Some(error(Code::Malformed, decode_error.to_string(), "")),
                 ..v1::UnsealReply::default()
             },
         };
@@ -148,13 +151,13 @@ pub(crate) async fn serve(
     }
 }
 
-/// Answers only requests for rosters.
-async fn show_rosters(connection: &Connection, unsealing: &Unsealing) {
+/// Serves a connection on which only requests for the roster chain are answered.
+async fn serve_rosters_only(connection: &Connection, unsealing: &Unsealing) {
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
         let Ok(frame) = receive.read_to_end(REQUEST_BYTES_MAX).await else {
             return;
         };
-        let Some(rosters) = unsealing.later_rosters(&frame) else {
+        let Some(rosters) = unsealing.answer_rosters_request(&frame) else {
             return;
         };
         let _ = send.write_all(rosters.as_ref()).await;
@@ -168,19 +171,19 @@ fn internal_error(failure: &TokenError) -> v1::Error {
 }
 
 /// Combines the operators' parts for `point` into the secret Y. Returns `None` until there are enough.
-fn operators_part(parts: &Parts, keys: &Keys, point: &NodePoint) -> Option<Secret<32>> {
+fn combine_parts(parts: &Parts, keys: &Keys, point: &NodePoint) -> Option<Secret<32>> {
     let parts = parts.get(&keys.ceremony)?.iter().take(keys.needed.into());
-    let parts: Vec<(u16, &Part)> = parts.map(|(place, part)| (*place, part)).collect();
+    let parts: Vec<(u16, &Part)> = parts.map(|(holder_index, part)| (*holder_index, part)).collect();
     (parts.len() == usize::from(keys.needed)).then(|| combine(point, &parts))
 }
 
 /// Returns whether every holder has shown that its share works on this node.
-fn is_confirmed(quorum: &Quorum) -> bool {
+fn is_confirmed(quorum: &UnsealGeneration) -> bool {
     quorum.confirmed.len() == quorum.keys.holders.len()
 }
 
-/// Checks that all holders of new keys are current operators, and that there are as many as must sign a change of
-/// operators.
+/// Checks that all holders of new unseal keys are current operators, and that they are at least as many as the
+/// signatures that a change of operators needs.
 fn check_holders(keys: &Keys, operators: &Operators) -> Result<(), v1::Error> {
     let outsider = keys.holders.iter().find(|holder| !operators.has(&holder.key));
     #[cfg(feature = "sabotage")]
@@ -205,18 +208,20 @@ impl UnsealKeys for Unsealing {
         if self.mode == Unseal::Token {
             return None;
         }
-        // A file that cannot be read is reported when it is needed.
-        let file = KeyFile::read(&self.data).ok();
+        // If the key file cannot be read, the error is reported later, when the file is needed.
+        let file = KeyFile::read(&self.data_dir).ok();
         let token_alone = file.as_ref().is_some_and(|file| file.state_key.is_some());
         let Some(newest) = file.and_then(|mut file| file.quorums.pop()) else {
             return Some(v1::UnsealStatus::default());
         };
-        let confirmed = confirmed(&newest, &self.inner());
-        let holders = (1..).zip(&newest.keys.holders).map(|(place, holder)| v1::UnsealHolder {
-            name: holder.name.clone(),
-            key: Bytes::copy_from_slice(&holder.key.fingerprint()),
-            confirmed: confirmed.contains(&place),
-        });
+        let confirmed = confirmed_holders(&newest, &self.inner());
+        let holders = (1..)
+            .zip(&newest.keys.holders)
+            .map(|(holder_index, holder)| v1::UnsealHolder {
+                name: holder.name.clone(),
+                key: Bytes::copy_from_slice(&holder.key.fingerprint()),
+                confirmed: confirmed.contains(&holder_index),
+            });
         Some(v1::UnsealStatus {
             ceremony: Bytes::copy_from_slice(&newest.keys.ceremony),
             generation: newest.keys.generation,
@@ -227,19 +232,19 @@ impl UnsealKeys for Unsealing {
     }
 
     fn newest(&self) -> Option<v1::UnsealKeys> {
-        let newest = KeyFile::read(&self.data).ok()?.quorums.pop()?;
+        let newest = KeyFile::read(&self.data_dir).ok()?.quorums.pop()?;
         Some(newest.keys.message().clone())
     }
 
-    fn take_over(&self, keys: &v1::UnsealKeys, operators: &Operators, agreed: bool) -> Result<(), v1::Error> {
+    fn adopt(&self, keys: &v1::UnsealKeys, operators: &Operators, agreed: bool) -> Result<(), v1::Error> {
         self.accept(keys, Some(operators).filter(|_| !agreed))
     }
 }
 
-/// Returns the indices of the holders who have confirmed these keys. The keys take effect only when enough parts are
-/// present together, and a restart forgets parts. Until then, only the parts in memory count, so that the other
-/// operators give theirs again.
-fn confirmed(quorum: &Quorum, inner: &Inner) -> Vec<u32> {
+/// Returns the indices of the holders who have confirmed the unseal keys of `quorum`. The keys take effect only when
+/// enough parts are in memory together, and a restart loses the parts. Until then, only the parts in memory count, so
+/// that the other operators submit theirs again.
+fn confirmed_holders(quorum: &UnsealGeneration, inner: &Inner) -> Vec<u32> {
     match quorum.state_key {
         Some(_) => quorum.confirmed.clone(),
         None => holder_indices(&inner.parts, &quorum.keys.ceremony),
@@ -247,7 +252,8 @@ fn confirmed(quorum: &Quorum, inner: &Inner) -> Vec<u32> {
 }
 
 impl Unsealing {
-    /// Unwraps the state key if the token alone can, or generates it at the first start.
+    /// Creates the unseal state. Unwraps the state key if the HSM token alone can do so, or generates the key at the
+    /// first start.
     pub(crate) fn start(
         config: &Config,
         cluster: ClusterId,
@@ -255,23 +261,24 @@ impl Unsealing {
         token: Arc<Token>,
     ) -> Result<Self, TokenError> {
         let mut file = KeyFile::read(&config.data)?;
-        let (action_sender, deeds) = mpsc::unbounded_channel();
+        let (action_sender, action_receiver) = mpsc::unbounded_channel();
         let unsealing = Self {
-            data: config.data.clone(),
+            data_dir: config.data.clone(),
             mode: config.unseal,
             cluster,
             node,
             rosters: Mutex::default(),
             token,
             inner: Mutex::default(),
-            strangers: RateLimit::new(20, Duration::from_millis(500)),
+            unknown_client_limit: RateLimit::new(20, Duration::from_millis(500)),
             action_sender,
-            deeds: PendingAuditEntries::new(deeds),
+            pending_audit_entries: PendingAuditEntries::new(action_receiver),
             sealed: watch::Sender::new(Some(String::new())),
         };
+
         let state_key = match (&file.k_token, &file.state_key) {
             (Some(k_token), Some(state_key)) => {
-                let kek = unsealing.kek(&unsealing.token.k_token(k_token)?, None, 0);
+                let kek = unsealing.kek(&unsealing.token.unwrap_k_token(k_token)?, None, 0);
                 own::unwrap(&kek, state_key).map_err(|_| TokenError::WrongToken)?
             }
             (Some(_), None) if !file.quorums.is_empty() => {
@@ -284,10 +291,11 @@ impl Unsealing {
                 let kek = unsealing.kek(&k_token, None, 0);
                 file.k_token = Some(unsealing.token.root.wrap(&unsealing.token.wrapping, &k_token)?);
                 file.state_key = Some(own::wrap(&kek, &state_key).map_err(|_| TokenError::WrongToken)?);
-                file.write(&unsealing.data)?;
+                file.write(&unsealing.data_dir)?;
                 state_key
             }
         };
+
         let mut inner = unsealing.inner();
         inner.state_key = Some(state_key);
         match file.quorums.is_empty() {
@@ -299,12 +307,12 @@ impl Unsealing {
     }
 
     /// Returns the queue of operators' actions, for the audit log.
-    pub(crate) fn deeds(&self) -> PendingAuditEntries {
-        self.deeds.clone()
+    pub(crate) fn pending_audit_entries(&self) -> PendingAuditEntries {
+        self.pending_audit_entries.clone()
     }
 
-    /// Returns a sender that adds further actions to that queue.
-    pub(crate) fn recorder(&self) -> mpsc::UnboundedSender<v1::AuditLeaf> {
+    /// Returns a sender that queues operators' actions for the audit log.
+    pub(crate) fn audit_sender(&self) -> mpsc::UnboundedSender<v1::AuditLeaf> {
         self.action_sender.clone()
     }
 
@@ -314,19 +322,19 @@ impl Unsealing {
     }
 
     /// Sets the rosters that are served to clients from now on.
-    pub(crate) fn show(&self, rosters: &Arc<Rosters>) {
+    pub(crate) fn set_rosters(&self, rosters: &Arc<Rosters>) {
         *self.rosters.lock() = Some(Arc::clone(rosters));
     }
 
     /// Returns the response to a request for the roster chain, or `None` for any other request.
-    fn later_rosters(&self, request: &[u8]) -> Option<ResponseFrame> {
+    fn answer_rosters_request(&self, request: &[u8]) -> Option<ResponseFrame> {
         let request = v1::Request::decode(request).ok()?;
         let Some(v1::request::Kind::Rosters(query)) = request.kind else {
             return None;
         };
-        let known = self.rosters.lock().clone()?;
+        let rosters = self.rosters.lock().clone()?;
         let reply = v1::RostersReply {
-            steps: known.steps_after(query.after).to_vec(),
+            steps: rosters.steps_after(query.after).to_vec(),
             successor: None,
         };
         let result = Some(v1::response::Result::Rosters(reply));
@@ -346,48 +354,52 @@ impl Unsealing {
     }
 
     /// Returns whether `key` belongs to a current operator, or to a holder of a share of this node's keys.
-    pub(crate) fn knows(&self, key: &VerifyingKey, operators: Option<&Operators>) -> bool {
-        let operator = operators.is_some_and(|operators| operators.has(key));
-        let holds = |quorum: &Quorum| quorum.keys.place(key).is_some();
-        operator || KeyFile::read(&self.data).is_ok_and(|file| file.quorums.iter().any(holds))
+    pub(crate) fn is_known_key(&self, key: &VerifyingKey, operators: Option<&Operators>) -> bool {
+        let is_operator = operators.is_some_and(|operators| operators.has(key));
+        let holds_share = |quorum: &UnsealGeneration| quorum.keys.place(key).is_some();
+        is_operator || KeyFile::read(&self.data_dir).is_ok_and(|file| file.quorums.iter().any(holds_share))
     }
 
-    /// Answers one request of an operator. `operators` are the current operators, which only an unsealed node knows.
-    /// Blocks while the token works.
+    /// Answers one unseal request of an operator. `operators` are the current operators, which only an unsealed node
+    /// knows. Blocks while it waits for the HSM token.
     pub(crate) fn answer(
         &self,
-        exported: &[u8; 32],
+        channel_binding: &[u8; 32],
         (request, parts): (v1::UnsealRequest, Vec<Secret<97>>),
         operators: Option<&Operators>,
     ) -> v1::UnsealReply {
-        let adopted = match &request.keys {
+        let adopt_result = match &request.keys {
             Some(keys) => self.adopt(keys, operators),
             None => Ok(()),
         };
-        let rejection = adopted.and_then(|()| self.take(&request.parts, &parts)).err();
-        self.reply(exported, &request.nonce, rejection)
+        let rejection = adopt_result
+            .and_then(|()| self.accept_parts(&request.parts, &parts))
+            .err();
+        self.reply(channel_binding, &request.nonce, rejection)
             .unwrap_or_else(|failure| v1::UnsealReply {
                 error: Some(internal_error(&failure)),
                 ..v1::UnsealReply::default()
             })
     }
 
+    /// Builds the reply that reports the unseal state, with a signature that binds this node's identity to the
+    /// connection.
     fn reply(
         &self,
-        exported: &[u8; 32],
+        channel_binding: &[u8; 32],
         nonce: &[u8],
         rejection: Option<v1::Error>,
     ) -> Result<v1::UnsealReply, TokenError> {
-        let signed = channel_bytes(self.cluster, self.node.index, nonce, exported);
-        let signature = self.token.root.sign(&self.token.identity, &signed)?;
+        let bytes_to_sign = channel_bytes(self.cluster, self.node.index, nonce, channel_binding);
+        let signature = self.token.root.sign(&self.token.identity, &bytes_to_sign)?;
         let inner = self.inner();
-        let standing = |quorum: Quorum| {
-            let confirmed = confirmed(&quorum, &inner);
+        let quorum_state = |quorum: UnsealGeneration| {
+            let confirmed = confirmed_holders(&quorum, &inner);
             v1::UnsealStanding {
                 keys: Some(quorum.keys.message().clone()),
-                drawn: quorum.drawn.map(|drawn| v1::UnsealDrawn {
+                drawn: quorum.provisional.map(|drawn| v1::UnsealDrawn {
                     point: Bytes::copy_from_slice(&drawn.point),
-                    given: holder_indices(&inner.drawn, &quorum.keys.ceremony),
+                    given: holder_indices(&inner.random_point_parts, &quorum.keys.ceremony),
                     tested: quorum.confirmed.clone(),
                     ..v1::UnsealDrawn::default()
                 }),
@@ -405,7 +417,11 @@ impl Unsealing {
                 Unseal::Quorum => "quorum",
             }
             .to_owned(),
-            keys: KeyFile::read(&self.data)?.quorums.into_iter().map(standing).collect(),
+            keys: KeyFile::read(&self.data_dir)?
+                .quorums
+                .into_iter()
+                .map(quorum_state)
+                .collect(),
         })
     }
 
@@ -418,12 +434,13 @@ impl Unsealing {
         self.accept(message, Some(operators))
     }
 
-    /// Accepts new keys, which then wait for their holders' parts. `operators` are the current operators, who must have
-    /// made the keys. It is `None` if t other nodes have already accepted them.
+    /// Validates and stores new unseal keys, which then wait for their holders' parts. `operators` are the current
+    /// operators, who must have created the keys, or `None` if t other nodes have already accepted the keys.
     fn accept(&self, message: &v1::UnsealKeys, operators: Option<&Operators>) -> Result<(), v1::Error> {
-        let keys = Keys::parse(message, &AwsLc).map_err(|invalid| error(Code::Malformed, invalid.to_string(), ""))?;
+        let keys =
+            Keys::parse(message, &AwsLc).map_err(|parse_error| error(Code::Malformed, parse_error.to_string(), ""))?;
         if self.mode == Unseal::Token {
-            let message = "the node is set to open by its token alone";
+            let message = "the node is configured to unseal with its HSM token alone";
             let next = "set unseal = \"quorum\" in its configuration and start it again";
             return Err(error(Code::Conflict, message, next));
         }
@@ -437,27 +454,32 @@ impl Unsealing {
         if let Some(operators) = operators {
             check_holders(&keys, operators)?;
         }
+
         let mut inner = self.inner();
-        let mut file = KeyFile::read(&self.data).map_err(|failure| internal_error(&failure))?;
+        let mut file = KeyFile::read(&self.data_dir).map_err(|failure| internal_error(&failure))?;
         if file.quorums.iter().any(|quorum| quorum.keys.ceremony == keys.ceremony) {
             return Ok(());
         }
-        let newest = file.quorums.last().map_or(0, |quorum| quorum.keys.generation);
-        if newest >= keys.generation {
-            let message = format!("the node has keys of generation {newest} already");
+        let newest_generation = file.quorums.last().map_or(0, |quorum| quorum.keys.generation);
+        if newest_generation >= keys.generation {
+            let message = format!("the node has keys of generation {newest_generation} already");
             return Err(error(
                 Code::Conflict,
                 message,
                 "begin a new ceremony: symbolon ceremony rekey FILE",
             ));
         }
-        // The keys that open the node stay: the token's alone, or the first ones. Later ones belong to ceremonies that
-        // were given up.
+
+        // Keep whatever unseals the node now: the token alone, or the first set of keys. Later sets belong to abandoned
+        // ceremonies.
         file.quorums.truncate(usize::from(file.state_key.is_none()));
-        // Written together with the keys: at no moment does the node have keys that do not open it.
+        // The wrapped state key is written together with the keys, so that the node never has keys that cannot unseal
+        // it.
         let state_key = inner.state_key.as_ref().ok_or(TokenError::WrongToken);
-        let drawn = state_key.and_then(|state_key| self.draw(&keys, &self.unwrap_k_token(&file)?, state_key));
+        let drawn =
+            state_key.and_then(|state_key| self.wrap_for_random_point(&keys, &self.unwrap_k_token(&file)?, state_key));
         let drawn = drawn.map_err(|failure| internal_error(&failure))?;
+
         let names: Vec<&str> = keys.holders.iter().map(|holder| holder.name.as_str()).collect();
         let description = format!("new keys: {} of {}", keys.needed, names.join(", "));
         self.record_action(action_entry(None, &keys.ceremony, keys.generation, description));
@@ -467,27 +489,27 @@ impl Unsealing {
             needed = keys.needed,
             "new unseal keys"
         );
-        file.quorums.push(Quorum {
+        file.quorums.push(UnsealGeneration {
             keys,
             confirmed: Vec::new(),
             state_key: None,
-            drawn,
+            provisional: drawn,
         });
-        file.write(&self.data).map_err(|failure| internal_error(&failure))?;
-        let known = |ceremony: &Hash| file.quorums.iter().any(|quorum| quorum.keys.ceremony == *ceremony);
-        inner.parts.retain(|ceremony, _| known(ceremony));
-        inner.drawn.retain(|ceremony, _| known(ceremony));
+        file.write(&self.data_dir).map_err(|failure| internal_error(&failure))?;
+        let is_known = |ceremony: &Hash| file.quorums.iter().any(|quorum| quorum.keys.ceremony == *ceremony);
+        inner.parts.retain(|ceremony, _| is_known(ceremony));
+        inner.random_point_parts.retain(|ceremony, _| is_known(ceremony));
         Ok(())
     }
 
-    /// Checks and keeps holders' parts, then opens or wraps the state key as far as they allow.
-    fn take(&self, header: &[v1::UnsealPart], parts: &[Secret<97>]) -> Result<(), v1::Error> {
-        if let (false, Some(full)) = (header.is_empty(), self.low_disk_warning()) {
-            return Err(error(Code::DiskFull, full, "make room there, then run it again"));
+    /// Verifies and stores holders' parts, then unwraps or rewraps the state key if there are enough of them.
+    fn accept_parts(&self, headers: &[v1::UnsealPart], parts: &[Secret<97>]) -> Result<(), v1::Error> {
+        if let (false, Some(warning)) = (headers.is_empty(), self.low_disk_warning()) {
+            return Err(error(Code::DiskFull, warning, "make room there, then run it again"));
         }
         let mut inner = self.inner();
-        let mut file = KeyFile::read(&self.data).map_err(|failure| internal_error(&failure))?;
-        for (header, part) in header.iter().zip(parts) {
+        let mut file = KeyFile::read(&self.data_dir).map_err(|failure| internal_error(&failure))?;
+        for (header, part) in headers.iter().zip(parts) {
             let mut quorums = file.quorums.iter_mut();
             let Some(quorum) = quorums.find(|quorum| quorum.keys.ceremony[..] == header.ceremony[..]) else {
                 return Err(error(
@@ -497,22 +519,26 @@ impl Unsealing {
                 ));
             };
             let keys = &quorum.keys;
-            let place = u16::try_from(header.place).unwrap_or_default();
-            let Some((holder, own)) = keys.holder(place).zip(keys.public_share(place)) else {
-                return Err(error(Code::Malformed, format!("no holder has place {place}"), ""));
+            let holder_index = u16::try_from(header.place).unwrap_or_default();
+            let Some((holder, public_share)) = keys.holder(holder_index).zip(keys.public_share(holder_index)) else {
+                return Err(error(
+                    Code::Malformed,
+                    format!("no holder has place {holder_index}"),
+                    "",
+                ));
             };
             let name = &holder.name;
-            let point = match (header.drawn, &quorum.drawn) {
+            let point = match (header.drawn, &quorum.provisional) {
                 (false, _) => Some(keys.point(&self.node)),
                 (true, Some(drawn)) => keys.point(&self.node).drawn(&drawn.point),
                 // Enough parts have arrived meanwhile, and these keys no longer need the point.
                 (true, None) => continue,
             };
-            let Some(part) = point.and_then(|point| Part::check(part, &point, &own).ok()) else {
+            let Some(part) = point.and_then(|point| Part::check(part, &point, &public_share).ok()) else {
                 tracing::error!(holder = name, "an operator's part is wrong");
                 let description = "a wrong part".to_owned();
                 let action_entry = action_entry(Some(holder), &keys.ceremony, keys.generation, description);
-                self.record_action(refused(action_entry, Code::BadSignature));
+                self.record_action(mark_denied(action_entry, Code::BadSignature));
                 let message = format!("the part of {name} is wrong: it was not computed from that share for this node");
                 return Err(error(
                     Code::BadSignature,
@@ -520,22 +546,26 @@ impl Unsealing {
                     "that operator should try another machine",
                 ));
             };
-            let known = |parts: &Parts| {
+            let has_part = |parts: &Parts| {
                 parts
                     .get(&keys.ceremony)
-                    .is_some_and(|parts| parts.contains_key(&place))
+                    .is_some_and(|parts| parts.contains_key(&holder_index))
             };
             // Clients send both parts of a new share together, which counts as one action.
-            if !known(&inner.parts) && !known(&inner.drawn) {
+            if !has_part(&inner.parts) && !has_part(&inner.random_point_parts) {
                 tracing::info!(holder = name, generation = keys.generation, "an operator gave a part");
                 let description = format!("a part, of {} that open the node", keys.needed);
                 self.record_action(action_entry(Some(holder), &keys.ceremony, keys.generation, description));
             }
             if header.drawn {
-                inner.drawn.entry(keys.ceremony).or_default().insert(place, part);
+                inner
+                    .random_point_parts
+                    .entry(keys.ceremony)
+                    .or_default()
+                    .insert(holder_index, part);
                 continue;
             }
-            inner.parts.entry(keys.ceremony).or_default().insert(place, part);
+            inner.parts.entry(keys.ceremony).or_default().insert(holder_index, part);
             if !quorum.confirmed.contains(&header.place) {
                 quorum.confirmed.push(header.place);
             }
@@ -547,66 +577,81 @@ impl Unsealing {
     /// Returns a warning if a sealed node has too little disk space to start. Operators' parts are not accepted until
     /// it has enough.
     pub(crate) fn low_disk_warning(&self) -> Option<String> {
-        let free_bytes = free_bytes(&self.data).ok()?;
+        let free_bytes = free_bytes(&self.data_dir).ok()?;
         let sealed = self.inner().state_key.is_none();
         (sealed && free_bytes < FREE_BYTES_MIN).then(|| format!("{NO_ROOM}: {} MiB are free", free_bytes >> 20))
     }
 
     fn unwrap_k_token(&self, file: &KeyFile) -> Result<Secret<32>, TokenError> {
-        self.token.k_token(file.k_token.as_ref().ok_or(TokenError::WrongToken)?)
+        self.token
+            .unwrap_k_token(file.k_token.as_ref().ok_or(TokenError::WrongToken)?)
     }
 
-    /// Wraps the state key for holders whose parts have not arrived yet. Returns `None` if not all of them have dealt.
-    fn draw(&self, keys: &Keys, k_token: &Secret<32>, state_key: &Secret<32>) -> Result<Option<Drawn>, TokenError> {
-        let Some(public) = keys.public_key() else {
+    /// Wraps the state key for a new random point, so that the holders of `keys` can unseal the node before they have
+    /// submitted any part. Returns `None` if not all of them have dealt their shares.
+    fn wrap_for_random_point(
+        &self,
+        keys: &Keys,
+        k_token: &Secret<32>,
+        state_key: &Secret<32>,
+    ) -> Result<Option<ProvisionalWrapping>, TokenError> {
+        let Some(public_key) = keys.public_key() else {
             return Ok(None);
         };
-        let Some((point, part)) = keys.point(&self.node).draw(&mut rng()?, &public) else {
+        let Some((point, part)) = keys.point(&self.node).draw(&mut rng()?, &public_key) else {
             return Ok(None);
         };
         let kek = self.kek(k_token, Some(&part), keys.generation);
         let state_key = own::wrap(&kek, state_key).map_err(|_| TokenError::WrongToken)?;
-        Ok(Some(Drawn { point, state_key }))
+        Ok(Some(ProvisionalWrapping { point, state_key }))
     }
 
     /// Unwraps or rewraps the state key as far as the available parts allow, and writes the result to the key file
     /// atomically.
     fn apply_parts(&self, file: &mut KeyFile, inner: &mut Inner) -> Result<(), TokenError> {
-        let before = KeyFile::read(&self.data)?;
+        let before = KeyFile::read(&self.data_dir)?;
         let k_token = self.unwrap_k_token(file)?;
         let kek = |keys: &Keys, part: &Secret<32>| self.kek(&k_token, Some(part), keys.generation);
-        let of_parts = |keys: &Keys| {
-            let part = operators_part(&inner.parts, keys, &keys.point(&self.node))?;
+        let kek_from_parts = |keys: &Keys| {
+            let part = combine_parts(&inner.parts, keys, &keys.point(&self.node))?;
             Some(kek(keys, &part))
         };
-        let keks: Vec<_> = file.quorums.iter().map(|quorum| of_parts(&quorum.keys)).collect();
+        let keks: Vec<_> = file.quorums.iter().map(|quorum| kek_from_parts(&quorum.keys)).collect();
+
+        // If the node is sealed, try to unwrap the state key.
         if inner.state_key.is_none() {
-            let opening = file.quorums.iter().zip(&keks).filter_map(|(quorum, of_parts)| {
-                if let (Some(wrapped), Some(kek)) = (&quorum.state_key, of_parts) {
+            let unwrap_results = file.quorums.iter().zip(&keks).filter_map(|(quorum, parts_kek)| {
+                if let (Some(wrapped), Some(kek)) = (&quorum.state_key, parts_kek) {
                     return Some(own::unwrap(kek, wrapped));
                 }
                 let keys = &quorum.keys;
-                let drawn = quorum.drawn.as_ref()?;
-                let part = operators_part(&inner.drawn, keys, &keys.point(&self.node).drawn(&drawn.point)?)?;
+                let drawn = quorum.provisional.as_ref()?;
+                let part = combine_parts(
+                    &inner.random_point_parts,
+                    keys,
+                    &keys.point(&self.node).drawn(&drawn.point)?,
+                )?;
                 Some(own::unwrap(&kek(keys, &part), &drawn.state_key))
             });
-            if let Some(opened) = opening.last() {
-                inner.state_key = Some(opened.map_err(|_| TokenError::WrongToken)?);
+            if let Some(unwrap_result) = unwrap_results.last() {
+                inner.state_key = Some(unwrap_result.map_err(|_| TokenError::WrongToken)?);
             }
         }
+
+        // If the node is unsealed, wrap the state key for the new keys, and drop the keys that they replace.
         if let Some(state_key) = &inner.state_key {
             let wrap = |kek: &Secret<32>| own::wrap(kek, state_key).map_err(|_| TokenError::WrongToken);
-            for (quorum, of_parts) in file.quorums.iter_mut().zip(&keks) {
-                match (&quorum.state_key, of_parts) {
-                    (None, Some(kek)) => (quorum.state_key, quorum.drawn) = (Some(wrap(kek)?), None),
+            for (quorum, parts_kek) in file.quorums.iter_mut().zip(&keks) {
+                match (&quorum.state_key, parts_kek) {
+                    (None, Some(kek)) => (quorum.state_key, quorum.provisional) = (Some(wrap(kek)?), None),
                     // An earlier build accepted these keys.
-                    (None, None) if quorum.drawn.is_none() => {
-                        quorum.drawn = self.draw(&quorum.keys, &k_token, state_key)?;
+                    (None, None) if quorum.provisional.is_none() => {
+                        quorum.provisional = self.wrap_for_random_point(&quorum.keys, &k_token, state_key)?;
                     }
                     _ => {}
                 }
             }
-            let is_complete = |quorum: &Quorum| quorum.state_key.is_some() && is_confirmed(quorum);
+            let is_complete = |quorum: &UnsealGeneration| quorum.state_key.is_some() && is_confirmed(quorum);
             if self.mode == Unseal::Token && !file.quorums.is_empty() {
                 file.state_key = Some(wrap(&self.kek(&k_token, None, 0))?);
                 file.quorums.clear();
@@ -621,30 +666,31 @@ impl Unsealing {
                 quorums.any(|quorum| quorum.keys.ceremony == *ceremony && quorum.state_key.is_none())
             };
             inner.parts.retain(|ceremony, _| is_pending(ceremony));
-            inner.drawn.clear();
+            inner.random_point_parts.clear();
         }
         if *file != before {
-            file.write(&self.data)?;
+            file.write(&self.data_dir)?;
         }
         self.publish_progress(file, inner);
         Ok(())
     }
 
-    /// Publishes how many operators have given their parts, for those who are waiting.
+    /// Publishes how many operators have submitted their parts to the subscribers of `sealed`, or `None` once the node
+    /// is unsealed.
     fn publish_progress(&self, file: &KeyFile, inner: &Inner) {
         let wait_reason = inner.state_key.is_none().then(|| {
-            let opening = file.quorums.iter().filter_map(|quorum| {
-                let parts = match (&quorum.state_key, &quorum.drawn) {
+            let progress = file.quorums.iter().filter_map(|quorum| {
+                let parts = match (&quorum.state_key, &quorum.provisional) {
                     (Some(_), _) => &inner.parts,
-                    (None, Some(_)) => &inner.drawn,
+                    (None, Some(_)) => &inner.random_point_parts,
                     (None, None) => return None,
                 };
-                let given = holder_indices(parts, &quorum.keys.ceremony).len();
-                Some((given, usize::from(quorum.keys.needed)))
+                let submitted = holder_indices(parts, &quorum.keys.ceremony).len();
+                Some((submitted, usize::from(quorum.keys.needed)))
             });
-            let closest = opening.min_by_key(|(given, needed)| needed.saturating_sub(*given));
-            let (given, needed) = closest.unwrap_or_default();
-            format!("{given} of {needed} operators have given their part")
+            let closest = progress.min_by_key(|(submitted, needed)| needed.saturating_sub(*submitted));
+            let (submitted, needed) = closest.unwrap_or_default();
+            format!("{submitted} of {needed} operators have given their part")
         });
         self.sealed.send_if_modified(|current| {
             let changed = *current != wait_reason;
@@ -653,6 +699,7 @@ impl Unsealing {
         });
     }
 
+    /// Derives the key-encryption key that wraps the state key.
     fn kek(&self, k_token: &Secret<32>, operators_part: Option<&Secret<32>>, generation: u64) -> Secret<32> {
         let cluster = self.cluster.bytes();
         own::kek(k_token, operators_part, cluster, self.node.index, generation)

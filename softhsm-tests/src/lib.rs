@@ -1,5 +1,5 @@
 //! Support for tests on a real SoftHSM. Each test runs in its own process, because SoftHSM reads its configuration once
-//! per process, and has its own folder of tokens, so that it may remove the whole folder.
+//! per process. Each test also has its own token directory, so that it may remove the whole directory.
 //!
 //! If SoftHSM is not installed, these tests are not skipped: they fail, with instructions to install it.
 #![forbid(unsafe_code)]
@@ -19,8 +19,8 @@ pub const PIN: &str = "user-pin-3141592653";
 /// The security officer's PIN of every test token.
 pub const SO_PIN: &str = "officer-pin-2718281828";
 
-/// Tells the child process where its tokens are.
-const FOLDER_VARIABLE: &str = "SYMBOLON_SOFTHSM_TEST_FOLDER";
+/// The environment variable that passes the test's temporary directory to the child process.
+const DIRECTORY_VARIABLE: &str = "SYMBOLON_SOFTHSM_TEST_FOLDER";
 
 /// Converts text to a PIN.
 #[must_use]
@@ -31,58 +31,58 @@ pub fn pin(text: &str) -> Pin {
 /// A SoftHSM with its own tokens, for one test in one process.
 #[derive(Debug)]
 pub struct SoftHsm {
-    folder: PathBuf,
+    directory: PathBuf,
     module: PathBuf,
 }
 
 impl SoftHsm {
-    /// The path of the module.
+    /// Returns the path of SoftHSM's PKCS#11 module.
     #[must_use]
     pub fn module(&self) -> &Path {
         &self.module
     }
 
-    /// The folder of all tokens; each token has a subfolder.
+    /// Returns the token directory, which has a subdirectory for each token.
     #[must_use]
-    pub fn tokens(&self) -> PathBuf {
-        self.folder.join("tokens")
+    pub fn token_directory(&self) -> PathBuf {
+        self.directory.join("tokens")
     }
 
-    /// An unused path next to the folder of tokens, outside of SoftHSM's configuration.
+    /// Returns an unused path next to the token directory. SoftHSM's configuration does not refer to it.
     #[must_use]
-    pub fn elsewhere(&self) -> PathBuf {
-        self.folder.join("elsewhere")
+    pub fn unused_path(&self) -> PathBuf {
+        self.directory.join("elsewhere")
     }
 
     /// Creates a token with the PINs [`SO_PIN`] and [`PIN`].
     #[must_use]
-    pub fn token(&self, label: &str) -> RootInfo {
+    pub fn create_token(&self, label: &str) -> RootInfo {
         init_token(&self.module, label, &pin(SO_PIN), &pin(PIN)).expect("a new token")
     }
 
     /// Opens a token by its label, with [`PIN`].
     ///
     /// # Errors
-    /// Those of [`Pkcs11Root::open`].
+    /// Returns the errors of [`Pkcs11Root::open`].
     pub fn open(&self, label: &str) -> Result<Pkcs11Root, RootError> {
         Pkcs11Root::open(&self.module, &TokenSelector::Label(label.to_owned()), pin(PIN))
     }
 
     /// Creates a token and opens it.
     #[must_use]
-    pub fn root(&self, label: &str) -> Pkcs11Root {
-        let _ = self.token(label);
+    pub fn create_and_open(&self, label: &str) -> Pkcs11Root {
+        let _ = self.create_token(label);
         self.open(label).expect("an open token")
     }
 
-    /// All files of all tokens.
+    /// Returns the paths of all files of all tokens.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {
-        let entries = |folder: &Path| -> Vec<PathBuf> {
-            let listed = fs::read_dir(folder).expect("a folder of tokens");
-            listed.map(|entry| entry.expect("an entry").path()).collect()
+        let entries = |directory: &Path| -> Vec<PathBuf> {
+            let listing = fs::read_dir(directory).expect("a folder of tokens");
+            listing.map(|entry| entry.expect("an entry").path()).collect()
         };
-        entries(&self.tokens())
+        entries(&self.token_directory())
             .iter()
             .flat_map(|token| entries(token))
             .collect()
@@ -90,29 +90,29 @@ impl SoftHsm {
 }
 
 /// Runs `body` in a separate process. `test` must match the name of the calling test and of no other test: this
-/// function starts the calling test again, alone, with a new folder of tokens in its environment.
+/// function starts the calling test again, alone, with a new token directory in its environment.
 pub fn in_own_process(test: &str, body: impl FnOnce(&SoftHsm)) {
     in_own_process_with("", test, body);
 }
 
-/// As [`in_own_process`], with additional lines in SoftHSM's configuration.
+/// Runs `body` as [`in_own_process`] does, and appends `settings` to SoftHSM's configuration.
 pub fn in_own_process_with(settings: &str, test: &str, body: impl FnOnce(&SoftHsm)) {
     let module = softhsm::module().unwrap_or_else(|missing| panic!("{missing}"));
-    if let Some(folder) = env::var_os(FOLDER_VARIABLE) {
+    if let Some(directory) = env::var_os(DIRECTORY_VARIABLE) {
         return body(&SoftHsm {
-            folder: folder.into(),
+            directory: directory.into(),
             module,
         });
     }
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let tokens = folder.path().join("tokens");
-    let configuration = folder.path().join("softhsm2.conf");
+    let directory = tempfile::tempdir().expect("a temporary folder");
+    let tokens = directory.path().join("tokens");
+    let configuration = directory.path().join("softhsm2.conf");
     fs::create_dir(&tokens).expect("a folder for tokens");
     fs::write(&configuration, softhsm::configuration(&tokens) + settings).expect("a configuration");
     let child = Command::new(env::current_exe().expect("the path of this test"))
         .args([test, "--nocapture"])
         .env(softhsm::CONFIGURATION_VARIABLE, &configuration)
-        .env(FOLDER_VARIABLE, folder.path())
+        .env(DIRECTORY_VARIABLE, directory.path())
         .output()
         .expect("a child process");
     let output = [child.stdout, child.stderr]

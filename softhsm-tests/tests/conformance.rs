@@ -56,19 +56,20 @@ properties! {
 }
 
 fn on_software(property: fn(&dyn symbolon_hsm::RootOfTrust)) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let acknowledged = DevelopmentOnly::acknowledge(Mode::Dev).unwrap();
-    property(&SoftwareRoot::open(acknowledged, &folder.path().join("root")).unwrap());
+    property(&SoftwareRoot::open(acknowledged, &directory.path().join("root")).unwrap());
 }
 
-/// Disables AES key wrapping. SoftHSM 2.6.1 ignores the first name after the minus sign, so CKM_MD5 is a placeholder.
+/// The SoftHSM setting that disables AES key wrapping. SoftHSM 2.6.1 ignores the first name after the minus sign, so
+/// CKM_MD5 is a placeholder.
 const NO_KEY_WRAP: &str = "slots.mechanisms = -CKM_MD5,CKM_AES_KEY_WRAP\n";
 
 #[test]
 fn a_token_without_key_wrap_wraps_block_by_block() {
     let test = "conformance::a_token_without_key_wrap_wraps_block_by_block";
     in_own_process_with(NO_KEY_WRAP, test, |softhsm| {
-        let root = softhsm.root("blocks");
+        let root = softhsm.create_and_open("blocks");
         conformance::a_wrapped_secret_comes_back(&root);
         conformance::a_wrapped_secret_changed_in_any_byte_is_refused(&root);
         conformance::a_secret_wrapped_by_another_key_is_refused(&root);
@@ -87,12 +88,12 @@ fn a_token_that_cannot_serve_is_refused_before_it_has_a_key() {
     let test = "conformance::a_token_that_cannot_serve_is_refused_before_it_has_a_key";
     let settings = "slots.mechanisms = -CKM_MD5,CKM_AES_KEY_WRAP,CKM_AES_ECB\n";
     in_own_process_with(settings, test, |softhsm| {
-        let root = softhsm.root("poor");
+        let root = softhsm.create_and_open("poor");
         let label = KeyLabel::new("identity").unwrap();
-        let refused = root.generate_identity_key(&label).unwrap_err();
+        let error = root.generate_identity_key(&label).unwrap_err();
         assert!(
-            refused.to_string().contains("CKM_AES_KEY_WRAP and CKM_AES_ECB"),
-            "{refused}"
+            error.to_string().contains("CKM_AES_KEY_WRAP and CKM_AES_ECB"),
+            "{error}"
         );
         assert!(matches!(root.public_key(&label), Err(RootError::KeyMissing { .. })));
     });

@@ -18,7 +18,7 @@ const P384: [u8; 7] = [0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x22];
 
 /// Opens a second session in the token of `root`. Each of these tests has its own process and uses one thread, so there
 /// are no concurrent calls into the module.
-fn beside(softhsm: &SoftHsm, root: &Pkcs11Root) -> Session {
+fn open_second_session(softhsm: &SoftHsm, root: &Pkcs11Root) -> Session {
     let serial = root.info().unwrap().serial;
     let raw = Pkcs11::new(softhsm.module()).unwrap();
     let mut slots = raw.get_slots_with_token().unwrap().into_iter();
@@ -32,15 +32,15 @@ fn label(text: &str) -> KeyLabel {
     KeyLabel::new(text).unwrap()
 }
 
-fn named(text: &str) -> Attribute {
+fn label_attribute(text: &str) -> Attribute {
     Attribute::Label(text.as_bytes().to_vec())
 }
 
-fn right_wrapping_key(name: &str) -> Vec<Attribute> {
+fn wrapping_key_template(name: &str) -> Vec<Attribute> {
     vec![
         Attribute::Class(ObjectClass::SECRET_KEY),
         Attribute::KeyType(KeyType::AES),
-        named(name),
+        label_attribute(name),
         Attribute::Token(true),
         Attribute::Private(true),
         Attribute::Sensitive(true),
@@ -57,9 +57,9 @@ fn right_wrapping_key(name: &str) -> Vec<Attribute> {
     ]
 }
 
-fn right_identity_key(name: &str) -> Vec<Attribute> {
+fn identity_key_template(name: &str) -> Vec<Attribute> {
     vec![
-        named(name),
+        label_attribute(name),
         Attribute::Token(true),
         Attribute::Private(true),
         Attribute::Sensitive(true),
@@ -75,7 +75,7 @@ fn right_identity_key(name: &str) -> Vec<Attribute> {
 }
 
 /// Replaces the attribute of the same type in `template` with `change`.
-fn with(mut template: Vec<Attribute>, change: &Attribute) -> Vec<Attribute> {
+fn with_attribute(mut template: Vec<Attribute>, change: &Attribute) -> Vec<Attribute> {
     template.retain(|attribute| attribute.attribute_type() != change.attribute_type());
     template.push(change.clone());
     template
@@ -84,8 +84,11 @@ fn with(mut template: Vec<Attribute>, change: &Attribute) -> Vec<Attribute> {
 fn wrong_flags(root: &dyn RootOfTrust, name: &str, purpose: Purpose) -> Vec<&'static str> {
     match root.verify_attributes(&label(name), purpose) {
         Ok(()) => Vec::new(),
-        Err(RootError::WrongAttributes { label: named, wrong }) => {
-            assert_eq!(named, label(name));
+        Err(RootError::WrongAttributes {
+            label: reported_label,
+            wrong,
+        }) => {
+            assert_eq!(reported_label, label(name));
             wrong.iter().map(name_of).collect()
         }
         Err(other) => panic!("{other}"),
@@ -102,7 +105,7 @@ fn name_of(wrong: &WrongAttribute) -> &'static str {
 #[test]
 fn wrapping_is_that_of_rfc_3394() {
     in_own_process("wrapping_is_that_of_rfc_3394", |softhsm| {
-        let root = softhsm.root("node");
+        let root = softhsm.create_and_open("node");
         // RFC 3394, 4.6: 256 bits of key data under a 256-bit key.
         let kek: Vec<u8> = (0x00..=0x1f).collect();
         let data: Vec<u8> = [
@@ -115,18 +118,20 @@ fn wrapping_is_that_of_rfc_3394() {
             0x86, 0xe2, 0xd8, 0x0e, 0xd3, 0x26, 0xcb, 0xc7, 0xf0, 0xe7, 0x1a, 0x99, 0xf4, 0x3b, 0xfb, 0x98, 0x8b, 0x9b,
             0x7a, 0x02, 0xdd, 0x21,
         ];
-        let known = with(right_wrapping_key("known"), &Attribute::Value(kek.clone()));
-        beside(softhsm, &root).create_object(&known).unwrap();
+        let template = with_attribute(wrapping_key_template("known"), &Attribute::Value(kek.clone()));
+        open_second_session(softhsm, &root).create_object(&template).unwrap();
 
         let secret = Secret::copy_from(&data).unwrap();
         assert_eq!(root.wrap(&label("known"), &secret).unwrap(), expected);
         assert!(root.unwrap(&label("known"), &expected).unwrap().ct_eq(&secret));
 
-        let other_side = KwAes256::new_from_slice(&kek).unwrap();
+        let reference_implementation = KwAes256::new_from_slice(&kek).unwrap();
         for byte in 0..=255 {
             let secret = Secret::fill(|bytes| bytes.fill(byte));
             let mut wrapped = [0; 40];
-            other_side.wrap_key(secret.expose(), &mut wrapped).unwrap();
+            reference_implementation
+                .wrap_key(secret.expose(), &mut wrapped)
+                .unwrap();
             assert_eq!(root.wrap(&label("known"), &secret).unwrap(), wrapped);
             assert!(root.unwrap(&label("known"), &wrapped).unwrap().ct_eq(&secret));
         }
@@ -136,9 +141,9 @@ fn wrapping_is_that_of_rfc_3394() {
 #[test]
 fn a_key_brought_in_from_outside_is_refused() {
     in_own_process("a_key_brought_in_from_outside_is_refused", |softhsm| {
-        let root = softhsm.root("node");
-        let known = with(right_wrapping_key("known"), &Attribute::Value(vec![7; 32]));
-        beside(softhsm, &root).create_object(&known).unwrap();
+        let root = softhsm.create_and_open("node");
+        let template = with_attribute(wrapping_key_template("known"), &Attribute::Value(vec![7; 32]));
+        open_second_session(softhsm, &root).create_object(&template).unwrap();
         assert_eq!(
             wrong_flags(&root, "known", Purpose::Wrapping),
             [Flag::AlwaysSensitive, Flag::NeverExtractable, Flag::Local].map(Flag::name)
@@ -149,10 +154,13 @@ fn a_key_brought_in_from_outside_is_refused() {
 #[test]
 fn a_wrapping_key_fit_for_more_is_refused_by_name() {
     in_own_process("a_wrapping_key_fit_for_more_is_refused_by_name", |softhsm| {
-        let root = softhsm.root("node");
-        let session = beside(softhsm, &root);
+        let root = softhsm.create_and_open("node");
+        let session = open_second_session(softhsm, &root);
         let generate = |name: &str, change: &Attribute| {
-            let template = with(with(right_wrapping_key(name), &Attribute::ValueLen(32.into())), change);
+            let template = with_attribute(
+                with_attribute(wrapping_key_template(name), &Attribute::ValueLen(32.into())),
+                change,
+            );
             session.generate_key(&Mechanism::AesKeyGen, &template).unwrap();
         };
         generate("right", &Attribute::Derive(false));
@@ -186,11 +194,15 @@ fn a_wrapping_key_fit_for_more_is_refused_by_name() {
 #[test]
 fn an_identity_key_fit_for_more_is_refused_by_name() {
     in_own_process("an_identity_key_fit_for_more_is_refused_by_name", |softhsm| {
-        let root = softhsm.root("node");
-        let session = beside(softhsm, &root);
+        let root = softhsm.create_and_open("node");
+        let session = open_second_session(softhsm, &root);
         let generate = |name: &str, curve: &[u8], change: &Attribute| {
-            let public = [named(name), Attribute::Token(true), Attribute::EcParams(curve.to_vec())];
-            let private = with(right_identity_key(name), change);
+            let public = [
+                label_attribute(name),
+                Attribute::Token(true),
+                Attribute::EcParams(curve.to_vec()),
+            ];
+            let private = with_attribute(identity_key_template(name), change);
             session
                 .generate_key_pair(&Mechanism::EccKeyPairGen, &public, &private)
                 .unwrap();
@@ -222,20 +234,20 @@ fn an_identity_key_fit_for_more_is_refused_by_name() {
         let error = root
             .verify_attributes(&label("extractable"), Purpose::Identity)
             .unwrap_err();
-        let told = "the key extractable must not be used: CKA_EXTRACTABLE is true, must be false; \
+        let expected_message = "the key extractable must not be used: CKA_EXTRACTABLE is true, must be false; \
                     CKA_NEVER_EXTRACTABLE is false, must be true";
-        assert_eq!(error.to_string(), told);
+        assert_eq!(error.to_string(), expected_message);
     });
 }
 
 #[test]
 fn keys_with_a_duplicate_label_are_refused() {
     in_own_process("keys_with_a_duplicate_label_are_refused", |softhsm| {
-        let root = softhsm.root("node");
+        let root = softhsm.create_and_open("node");
         root.generate_wrapping_key(&label("twin")).unwrap();
-        let twin = with(right_wrapping_key("twin"), &Attribute::ValueLen(32.into()));
-        beside(softhsm, &root)
-            .generate_key(&Mechanism::AesKeyGen, &twin)
+        let duplicate_template = with_attribute(wrapping_key_template("twin"), &Attribute::ValueLen(32.into()));
+        open_second_session(softhsm, &root)
+            .generate_key(&Mechanism::AesKeyGen, &duplicate_template)
             .unwrap();
         let wrapped = root.wrap(&label("twin"), &Secret::fill(|bytes| bytes.fill(1)));
         assert!(
@@ -250,7 +262,7 @@ fn keys_with_a_duplicate_label_are_refused() {
 #[test]
 fn unwrapping_leaves_no_object_behind() {
     in_own_process("unwrapping_leaves_no_object_behind", |softhsm| {
-        let root = softhsm.root("node");
+        let root = softhsm.create_and_open("node");
         root.generate_wrapping_key(&label("wrapping")).unwrap();
         let wrapped = root
             .wrap(&label("wrapping"), &Secret::fill(|bytes| bytes.fill(1)))
@@ -258,7 +270,7 @@ fn unwrapping_leaves_no_object_behind() {
         root.unwrap(&label("wrapping"), &wrapped).unwrap();
         root.unwrap(&label("wrapping"), &[0; 40]).unwrap_err();
         assert_eq!(
-            beside(softhsm, &root).find_objects(&[]).unwrap().len(),
+            open_second_session(softhsm, &root).find_objects(&[]).unwrap().len(),
             1,
             "the wrapping key alone"
         );

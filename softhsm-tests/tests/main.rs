@@ -1,4 +1,5 @@
-//! The tests of this crate, except `memory.rs`, in one binary, as each binary links all dependencies again.
+//! Collects the tests of this crate, except `memory.rs`, in one binary, because each binary links all dependencies
+//! again.
 #![allow(clippy::panic, clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod conformance;

@@ -20,20 +20,21 @@ use symbolon_crypto::secret::Secret;
 use symbolon_hsm::{KeyLabel, Pin, Pkcs11Root, RootOfTrust, TokenSelector, init_token};
 use symbolon_softhsm_tests::{SoftHsm, in_own_process};
 
-/// The test stores the secret only in masked form, so that the test itself has no copy of it.
+/// The XOR mask for the secret. The test stores the secret only in masked form, so that the test itself has no copy of
+/// it.
 const MASK: u8 = 0x5c;
 
 /// Counts the copies of the second half of the secret in the writable memory of this process. It does not search for
 /// the first half, because the allocator overwrites the first bytes of freed memory.
-fn copies(masked: &[u8; 32]) -> usize {
-    let sought = &masked[16..];
+fn count_copies(masked: &[u8; 32]) -> usize {
+    let needle = &masked[16..];
     let memory = File::open("/proc/self/mem").unwrap();
     let mut count = 0;
     for line in fs::read_to_string("/proc/self/maps").unwrap().lines() {
         let mut words = line.split_whitespace();
         let range = words.next().unwrap();
-        let rights = words.next().unwrap();
-        if !rights.starts_with("rw") {
+        let permissions = words.next().unwrap();
+        if !permissions.starts_with("rw") {
             continue;
         }
         let (from, to) = range.split_once('-').unwrap();
@@ -41,7 +42,7 @@ fn copies(masked: &[u8; 32]) -> usize {
         let mut bytes = vec![0; usize::try_from(to - from).unwrap()];
         if memory.read_exact_at(&mut bytes, from).is_ok() {
             bytes.iter_mut().for_each(|byte| *byte ^= MASK);
-            count += bytes.windows(sought.len()).filter(|window| *window == sought).count();
+            count += bytes.windows(needle.len()).filter(|window| *window == needle).count();
         }
         // Wipe this buffer: otherwise the search of a later region could find the copy in it.
         black_box(&mut bytes).fill(0);
@@ -52,7 +53,7 @@ fn copies(masked: &[u8; 32]) -> usize {
 #[test]
 fn an_unwrapped_secret_is_wiped_wherever_it_was() {
     in_own_process("an_unwrapped_secret_is_wiped_wherever_it_was", |softhsm| {
-        let root = softhsm.root("node");
+        let root = softhsm.create_and_open("node");
         let label = KeyLabel::new("wrapping").unwrap();
         root.generate_wrapping_key(&label).unwrap();
         let mut masked = [0; 32];
@@ -61,20 +62,20 @@ fn an_unwrapped_secret_is_wiped_wherever_it_was() {
             .read_exact_at(&mut masked, 0)
             .unwrap();
         let secret = Secret::fill(|bytes| bytes.iter_mut().zip(masked).for_each(|(to, byte)| *to = byte ^ MASK));
-        assert!(copies(&masked) >= 1, "a secret that is held is found");
+        assert!(count_copies(&masked) >= 1, "a secret that is held is found");
         let wrapped = root.wrap(&label, &secret).unwrap();
         drop(secret);
-        assert_eq!(copies(&masked), 0, "wrapping left copies");
+        assert_eq!(count_copies(&masked), 0, "wrapping left copies");
 
         let secret = root.unwrap(&label, &wrapped).unwrap();
-        assert!(copies(&masked) >= 1, "a secret that is held is found");
+        assert!(count_copies(&masked) >= 1, "a secret that is held is found");
         drop(secret);
-        assert_eq!(copies(&masked), 0, "unwrapping left copies");
+        assert_eq!(count_copies(&masked), 0, "unwrapping left copies");
 
         // Reading CKA_VALUE would be shorter, but leaves a copy. This is why the root does not do so.
         read_in_the_clear(softhsm, &wrapped);
         assert!(
-            copies(&masked) >= 1,
+            count_copies(&masked) >= 1,
             "reading CKA_VALUE now leaves no copy: unwrapping could be simpler"
         );
     });
@@ -83,26 +84,26 @@ fn an_unwrapped_secret_is_wiped_wherever_it_was() {
 #[test]
 fn a_pin_is_wiped_when_the_token_is_open() {
     in_own_process("a_pin_is_wiped_when_the_token_is_open", |softhsm| {
-        let masked = random(|byte| (b'a' + byte % 26) ^ MASK);
+        let masked = random_bytes(|byte| (b'a' + byte % 26) ^ MASK);
         let pin = || Pin::new(masked.iter().map(|byte| char::from(byte ^ MASK)).collect());
-        let held = pin();
-        assert!(copies(&masked) >= 1, "a PIN that is held is found");
-        drop(held);
+        let live_pin = pin();
+        assert!(count_copies(&masked) >= 1, "a PIN that is held is found");
+        drop(live_pin);
         init_token(softhsm.module(), "node", &pin(), &pin()).unwrap();
-        assert_eq!(copies(&masked), 0, "initialising left copies");
+        assert_eq!(count_copies(&masked), 0, "initialising left copies");
         let root = Pkcs11Root::open(softhsm.module(), &TokenSelector::Label("node".to_owned()), pin()).unwrap();
-        assert_eq!(copies(&masked), 0, "opening left copies");
+        assert_eq!(count_copies(&masked), 0, "opening left copies");
         drop(root);
     });
 }
 
-fn random(shape: impl Fn(u8) -> u8) -> [u8; 32] {
+fn random_bytes(transform: impl Fn(u8) -> u8) -> [u8; 32] {
     let mut bytes = [0; 32];
     File::open("/dev/urandom")
         .unwrap()
         .read_exact_at(&mut bytes, 0)
         .unwrap();
-    bytes.map(shape)
+    bytes.map(transform)
 }
 
 /// Unwraps into an object that is not sensitive, reads its value, wipes the result and destroys the object.

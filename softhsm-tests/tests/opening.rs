@@ -19,10 +19,10 @@ fn code(result: Result<impl Sized, RootError>) -> &'static str {
 #[test]
 fn a_token_is_found_by_label_and_by_serial_number() {
     in_own_process("a_token_is_found_by_label_and_by_serial_number", |softhsm| {
-        let one = softhsm.token("one");
-        let two = softhsm.token("two");
-        assert_ne!(one.serial, two.serial);
-        for info in [one, two] {
+        let first_token = softhsm.create_token("one");
+        let second_token = softhsm.create_token("two");
+        assert_ne!(first_token.serial, second_token.serial);
+        for info in [first_token, second_token] {
             for selector in [by_label(&info.label), TokenSelector::Serial(info.serial.clone())] {
                 let root = Pkcs11Root::open(softhsm.module(), &selector, pin(PIN)).unwrap();
                 assert_eq!(root.info().unwrap(), info);
@@ -36,7 +36,7 @@ fn a_token_is_found_by_label_and_by_serial_number() {
 #[test]
 fn a_token_that_is_not_there_is_named() {
     in_own_process("a_token_that_is_not_there_is_named", |softhsm| {
-        let _ = softhsm.token("one");
+        let _ = softhsm.create_token("one");
         let error = softhsm.open("two").unwrap_err();
         assert!(
             matches!(&error, RootError::TokenNotFound { token } if *token == by_label("two")),
@@ -49,7 +49,7 @@ fn a_token_that_is_not_there_is_named() {
 #[test]
 fn a_missing_token_folder_fails() {
     in_own_process("a_missing_token_folder_fails", |softhsm| {
-        fs::remove_dir(softhsm.tokens()).unwrap();
+        fs::remove_dir(softhsm.token_directory()).unwrap();
         let error = softhsm.open("one").unwrap_err();
         assert!(["module_load", "token_not_found"].contains(&error.code()), "{error}");
     });
@@ -60,14 +60,14 @@ fn two_tokens_with_one_label_are_told_apart_by_serial_number_only() {
     in_own_process(
         "two_tokens_with_one_label_are_told_apart_by_serial_number_only",
         |softhsm| {
-            let first = softhsm.token("twin");
+            let first = softhsm.create_token("twin");
             // Call the module directly, as `init_token` would refuse a second token with this label.
             let raw = Pkcs11::new(softhsm.module()).unwrap();
             let mut slots = raw.get_slots_with_token().unwrap().into_iter();
-            let free = slots
+            let free_slot = slots
                 .find(|slot| !raw.get_token_info(*slot).unwrap().token_initialized())
                 .unwrap();
-            raw.init_token(free, &AuthPin::from(SO_PIN), "twin").unwrap();
+            raw.init_token(free_slot, &AuthPin::from(SO_PIN), "twin").unwrap();
             let error = softhsm.open("twin").unwrap_err();
             assert!(matches!(error, RootError::TokenAmbiguous { count: 2, .. }), "{error}");
             let root = Pkcs11Root::open(softhsm.module(), &TokenSelector::Serial(first.serial), pin(PIN)).unwrap();
@@ -79,17 +79,17 @@ fn two_tokens_with_one_label_are_told_apart_by_serial_number_only() {
 #[test]
 fn a_wrong_pin_is_refused_and_no_error_shows_a_pin() {
     in_own_process("a_wrong_pin_is_refused_and_no_error_shows_a_pin", |softhsm| {
-        let _ = softhsm.token("node");
-        for wrong in ["", "1", "user-pin-3141592654", SO_PIN, &"9".repeat(300)] {
-            let error = Pkcs11Root::open(softhsm.module(), &by_label("node"), pin(wrong)).unwrap_err();
+        let _ = softhsm.create_token("node");
+        for wrong_pin in ["", "1", "user-pin-3141592654", SO_PIN, &"9".repeat(300)] {
+            let error = Pkcs11Root::open(softhsm.module(), &by_label("node"), pin(wrong_pin)).unwrap_err();
             assert!(
                 matches!(&error, RootError::WrongPin { token } if *token == by_label("node")),
                 "{error}"
             );
-            let shown = format!("{error} {error:?}");
+            let error_text = format!("{error} {error:?}");
             assert!(
-                !shown.contains(PIN) && !shown.contains(SO_PIN) && !shown.contains("3141592654"),
-                "{shown}"
+                !error_text.contains(PIN) && !error_text.contains(SO_PIN) && !error_text.contains("3141592654"),
+                "{error_text}"
             );
         }
         softhsm.open("node").unwrap();
@@ -99,7 +99,7 @@ fn a_wrong_pin_is_refused_and_no_error_shows_a_pin() {
 #[test]
 fn a_token_is_opened_once_and_again_after_it_was_closed() {
     in_own_process("a_token_is_opened_once_and_again_after_it_was_closed", |softhsm| {
-        let root = softhsm.root("node");
+        let root = softhsm.create_and_open("node");
         let label = KeyLabel::new("identity").unwrap();
         let public = root.generate_identity_key(&label).unwrap();
         for second in [PIN, "a wrong one"] {
@@ -107,8 +107,8 @@ fn a_token_is_opened_once_and_again_after_it_was_closed() {
             assert!(matches!(error, RootError::AlreadyOpen { .. }), "{error}");
         }
         drop(root);
-        let wrong = Pkcs11Root::open(softhsm.module(), &by_label("node"), pin("a wrong one"));
-        assert_eq!(code(wrong), "wrong_pin", "closing logs out");
+        let result = Pkcs11Root::open(softhsm.module(), &by_label("node"), pin("a wrong one"));
+        assert_eq!(code(result), "wrong_pin", "closing logs out");
         let root = softhsm.open("node").unwrap();
         probe(&root, &label, &public, &[1; 32]).unwrap();
     });
@@ -117,25 +117,25 @@ fn a_token_is_opened_once_and_again_after_it_was_closed() {
 #[test]
 fn two_open_tokens_do_not_see_each_others_keys() {
     in_own_process("two_open_tokens_do_not_see_each_others_keys", |softhsm| {
-        let one = softhsm.root("one");
-        let two = softhsm.root("two");
+        let first_root = softhsm.create_and_open("one");
+        let second_root = softhsm.create_and_open("two");
         let label = KeyLabel::new("identity").unwrap();
-        let public = one.generate_identity_key(&label).unwrap();
-        assert_eq!(code(two.public_key(&label)), "key_missing");
-        assert_ne!(two.generate_identity_key(&label).unwrap(), public);
+        let public = first_root.generate_identity_key(&label).unwrap();
+        assert_eq!(code(second_root.public_key(&label)), "key_missing");
+        assert_ne!(second_root.generate_identity_key(&label).unwrap(), public);
         thread::scope(|scope| {
-            scope.spawn(|| conformance::eight_threads_at_once_get_right_answers(&one));
-            scope.spawn(|| conformance::eight_threads_at_once_get_right_answers(&two));
+            scope.spawn(|| conformance::eight_threads_at_once_get_right_answers(&first_root));
+            scope.spawn(|| conformance::eight_threads_at_once_get_right_answers(&second_root));
         });
-        drop(two);
-        probe(&one, &label, &public, &[2; 32]).unwrap();
+        drop(second_root);
+        probe(&first_root, &label, &public, &[2; 32]).unwrap();
     });
 }
 
 #[test]
 fn a_token_label_is_given_once() {
     in_own_process("a_token_label_is_given_once", |softhsm| {
-        let _ = softhsm.token("node");
+        let _ = softhsm.create_token("node");
         assert_eq!(
             code(init_token(softhsm.module(), "node", &pin(SO_PIN), &pin(PIN))),
             "token_exists"
@@ -162,10 +162,10 @@ fn an_interrupted_token_setup_can_be_repeated() {
 
 #[test]
 fn a_file_that_is_no_module_is_refused_with_its_path() {
-    let folder = tempfile::tempdir().unwrap();
-    let text = folder.path().join("text.so");
+    let directory = tempfile::tempdir().unwrap();
+    let text = directory.path().join("text.so");
     fs::write(&text, "no library").unwrap();
-    for path in [text, folder.path().join("missing.so")] {
+    for path in [text, directory.path().join("missing.so")] {
         let error = Pkcs11Root::open(&path, &by_label("node"), pin(PIN)).unwrap_err();
         assert!(matches!(&error, RootError::ModuleLoad { .. }), "{error}");
         assert!(error.to_string().contains(&path.display().to_string()), "{error}");

@@ -9,19 +9,19 @@ use std::{
 use symbolon_hsm::{DevelopmentOnly, KeyLabel, Mode, RootError, RootKind, RootOfTrust, SoftwareRoot, probe};
 use tempfile::TempDir;
 
-fn open(folder: &Path) -> Result<SoftwareRoot, RootError> {
-    SoftwareRoot::open(DevelopmentOnly::acknowledge(Mode::Dev).unwrap(), folder)
+fn open(directory: &Path) -> Result<SoftwareRoot, RootError> {
+    SoftwareRoot::open(DevelopmentOnly::acknowledge(Mode::Dev).unwrap(), directory)
 }
 
 fn label(text: &str) -> KeyLabel {
     KeyLabel::new(text).unwrap()
 }
 
-fn a_root() -> (TempDir, PathBuf, SoftwareRoot) {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("root");
+fn temporary_root() -> (TempDir, PathBuf, SoftwareRoot) {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("root");
     let root = open(&path).unwrap();
-    (folder, path, root)
+    (directory, path, root)
 }
 
 fn mode(path: &Path) -> u32 {
@@ -30,20 +30,20 @@ fn mode(path: &Path) -> u32 {
 
 #[test]
 fn it_is_refused_outside_dev_mode() {
-    let refused = DevelopmentOnly::acknowledge(Mode::Production);
-    assert!(matches!(refused, Err(RootError::DevelopmentOnly)), "{refused:?}");
+    let result = DevelopmentOnly::acknowledge(Mode::Production);
+    assert!(matches!(result, Err(RootError::DevelopmentOnly)), "{result:?}");
 }
 
 #[test]
 fn a_software_root_warns() {
-    let (_folder, _, root) = a_root();
+    let (_folder, _, root) = temporary_root();
     assert!(root.kind().warning().unwrap().starts_with("DEVELOPMENT ONLY"));
     assert_eq!(root.info().unwrap().kind, RootKind::Software);
 }
 
 #[test]
 fn keys_outlive_the_process_in_files_for_the_owner_alone() {
-    let (_folder, path, root) = a_root();
+    let (_folder, path, root) = temporary_root();
     let public = root.generate_identity_key(&label("identity")).unwrap();
     root.generate_wrapping_key(&label("wrapping")).unwrap();
     drop(root);
@@ -55,7 +55,7 @@ fn keys_outlive_the_process_in_files_for_the_owner_alone() {
 
 #[test]
 fn a_key_file_open_to_others_is_refused() {
-    let (_folder, path, root) = a_root();
+    let (_folder, path, root) = temporary_root();
     root.generate_identity_key(&label("identity")).unwrap();
     fs::set_permissions(path.join("identity.p256.pem"), Permissions::from_mode(0o640)).unwrap();
     let error = root.sign(&label("identity"), b"message").unwrap_err();
@@ -67,7 +67,7 @@ fn a_key_file_open_to_others_is_refused() {
 
 #[test]
 fn a_folder_open_to_others_is_refused() {
-    let (_folder, path, root) = a_root();
+    let (_folder, path, root) = temporary_root();
     fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
     for error in [
         open(&path).unwrap_err(),
@@ -82,7 +82,7 @@ fn a_folder_open_to_others_is_refused() {
 
 #[test]
 fn a_damaged_key_file_is_named() {
-    let (_folder, path, root) = a_root();
+    let (_folder, path, root) = temporary_root();
     root.generate_identity_key(&label("identity")).unwrap();
     root.generate_wrapping_key(&label("wrapping")).unwrap();
     let pem = path.join("identity.p256.pem");
@@ -96,15 +96,15 @@ fn a_damaged_key_file_is_named() {
     ] {
         fs::write(&pem, damage).unwrap();
         fs::write(&raw, damage).unwrap();
-        let signed = root.sign(&label("identity"), b"message").unwrap_err();
+        let sign_error = root.sign(&label("identity"), b"message").unwrap_err();
         assert!(
-            matches!(&signed, RootError::KeyFileDamaged { path } if path.ends_with("identity.p256.pem")),
-            "{signed}"
+            matches!(&sign_error, RootError::KeyFileDamaged { path } if path.ends_with("identity.p256.pem")),
+            "{sign_error}"
         );
-        let unwrapped = root.unwrap(&label("wrapping"), &[0; 40]).unwrap_err();
+        let unwrap_error = root.unwrap(&label("wrapping"), &[0; 40]).unwrap_err();
         assert!(
-            matches!(&unwrapped, RootError::KeyFileDamaged { path } if path.ends_with("wrapping.aes256")),
-            "{unwrapped}"
+            matches!(&unwrap_error, RootError::KeyFileDamaged { path } if path.ends_with("wrapping.aes256")),
+            "{unwrap_error}"
         );
     }
 }

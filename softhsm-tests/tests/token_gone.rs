@@ -1,4 +1,5 @@
-//! A token disappears while its node runs: every call must detect this immediately and return [`RootError::TokenGone`].
+//! Tests an HSM token that disappears while its node runs. Every call must detect this immediately and return
+//! [`RootError::TokenGone`].
 
 use std::{
     fs,
@@ -12,11 +13,11 @@ use symbolon_hsm::{
 };
 use symbolon_softhsm_tests::{SoftHsm, in_own_process};
 
-/// The longest duration of one probe: two failed probes must seal a node within two seconds.
+/// The maximum duration of one probe. Two failed probes must seal a node within two seconds.
 const PROBE_MAX: Duration = Duration::from_millis(500);
 
-/// A root in use, with one key of each purpose.
-struct InUse<'a> {
+/// An open root of trust with one identity key and one wrapping key.
+struct RootWithKeys<'a> {
     root: &'a dyn RootOfTrust,
     identity: KeyLabel,
     public: Vec<u8>,
@@ -24,50 +25,52 @@ struct InUse<'a> {
     wrapped: Wrapped,
 }
 
-impl<'a> InUse<'a> {
+impl<'a> RootWithKeys<'a> {
     fn new(root: &'a dyn RootOfTrust) -> Self {
         let identity = KeyLabel::new("identity").unwrap();
         let wrapping = KeyLabel::new("wrapping").unwrap();
         let public = root.generate_identity_key(&identity).unwrap();
         root.generate_wrapping_key(&wrapping).unwrap();
         let wrapped = root.wrap(&wrapping, &Secret::fill(|bytes| bytes.fill(5))).unwrap();
-        let in_use = Self {
+        let fixture = Self {
             root,
             identity,
             public,
             wrapping,
             wrapped,
         };
-        in_use.probe().unwrap();
-        in_use
+        fixture.probe().unwrap();
+        fixture
     }
 
     /// Probes up to five times and returns the first result that took less than [`PROBE_MAX`]; fails if there is none.
     /// A busy machine may delay some probes.
     fn probe(&self) -> Result<(), RootError> {
-        let once = || {
+        let timed_probe = || {
             let started = Instant::now();
             let result = probe(self.root, &self.identity, &self.public, &[3; 32]);
             (started.elapsed(), result)
         };
-        let quick = std::iter::repeat_with(once).take(5).find(|(took, _)| *took < PROBE_MAX);
-        quick.unwrap().1
+        let first_in_time = std::iter::repeat_with(timed_probe)
+            .take(5)
+            .find(|(duration, _)| *duration < PROBE_MAX);
+        first_in_time.unwrap().1
     }
 
-    /// Checks that every method returns [`RootError::TokenGone`], also when it is called again.
+    /// Checks that every method returns [`RootError::TokenGone`], even when it is called again.
     fn assert_gone(&self) {
         for _ in 0..2 {
             let root = self.root;
             let fresh = KeyLabel::new("fresh").unwrap();
-            let probed = self.probe().unwrap_err();
+            let probe_error = self.probe().unwrap_err();
             assert!(
                 matches!(
-                    probed,
+                    probe_error,
                     RootError::TokenGone {
                         during: Operation::Sign
                     }
                 ),
-                "{probed}"
+                "{probe_error}"
             );
             let results = [
                 root.info().map(drop),
@@ -89,63 +92,65 @@ impl<'a> InUse<'a> {
     }
 }
 
-fn on_softhsm(name: &str, take_away: impl FnOnce(&SoftHsm), judge: impl FnOnce(&InUse<'_>)) {
+fn on_softhsm(name: &str, inject_fault: impl FnOnce(&SoftHsm), check: impl FnOnce(&RootWithKeys<'_>)) {
     in_own_process(name, |softhsm| {
-        let root = softhsm.root("node");
-        let in_use = InUse::new(&root);
-        take_away(softhsm);
-        judge(&in_use);
+        let root = softhsm.create_and_open("node");
+        let fixture = RootWithKeys::new(&root);
+        inject_fault(softhsm);
+        check(&fixture);
     });
 }
 
 fn key_files(softhsm: &SoftHsm) -> Vec<PathBuf> {
-    let of_the_token = ["token.object", "token.lock", "generation"].map(Path::new);
+    let token_metadata_files = ["token.object", "token.lock", "generation"].map(Path::new);
     let mut files = softhsm.files();
-    files.retain(|file| !of_the_token.iter().any(|name| file.ends_with(name)));
+    files.retain(|file| !token_metadata_files.iter().any(|name| file.ends_with(name)));
     files
 }
 
 #[test]
 fn tokens_folder_moved_away() {
-    let take_away = |softhsm: &SoftHsm| fs::rename(softhsm.tokens(), softhsm.elsewhere()).unwrap();
-    on_softhsm("tokens_folder_moved_away", take_away, |in_use| in_use.assert_gone());
+    let inject_fault = |softhsm: &SoftHsm| fs::rename(softhsm.token_directory(), softhsm.unused_path()).unwrap();
+    on_softhsm("tokens_folder_moved_away", inject_fault, |fixture| {
+        fixture.assert_gone()
+    });
 }
 
 #[test]
 fn tokens_folder_deleted() {
-    let take_away = |softhsm: &SoftHsm| fs::remove_dir_all(softhsm.tokens()).unwrap();
-    on_softhsm("tokens_folder_deleted", take_away, |in_use| in_use.assert_gone());
+    let inject_fault = |softhsm: &SoftHsm| fs::remove_dir_all(softhsm.token_directory()).unwrap();
+    on_softhsm("tokens_folder_deleted", inject_fault, |fixture| fixture.assert_gone());
 }
 
 #[test]
 fn token_folder_replaced_by_an_empty_one() {
-    let take_away = |softhsm: &SoftHsm| {
-        fs::rename(softhsm.tokens(), softhsm.elsewhere()).unwrap();
-        fs::create_dir(softhsm.tokens()).unwrap();
+    let inject_fault = |softhsm: &SoftHsm| {
+        fs::rename(softhsm.token_directory(), softhsm.unused_path()).unwrap();
+        fs::create_dir(softhsm.token_directory()).unwrap();
     };
-    on_softhsm("token_folder_replaced_by_an_empty_one", take_away, |in_use| {
-        in_use.assert_gone()
+    on_softhsm("token_folder_replaced_by_an_empty_one", inject_fault, |fixture| {
+        fixture.assert_gone()
     });
 }
 
 #[test]
 fn token_files_deleted_one_by_one() {
-    let take_away = |softhsm: &SoftHsm| softhsm.files().iter().for_each(|file| fs::remove_file(file).unwrap());
-    on_softhsm("token_files_deleted_one_by_one", take_away, |in_use| {
-        in_use.assert_gone()
+    let inject_fault = |softhsm: &SoftHsm| softhsm.files().iter().for_each(|file| fs::remove_file(file).unwrap());
+    on_softhsm("token_files_deleted_one_by_one", inject_fault, |fixture| {
+        fixture.assert_gone()
     });
 }
 
 #[test]
 fn token_files_truncated() {
-    let take_away = |softhsm: &SoftHsm| softhsm.files().iter().for_each(|file| fs::write(file, []).unwrap());
-    on_softhsm("token_files_truncated", take_away, |in_use| in_use.assert_gone());
+    let inject_fault = |softhsm: &SoftHsm| softhsm.files().iter().for_each(|file| fs::write(file, []).unwrap());
+    on_softhsm("token_files_truncated", inject_fault, |fixture| fixture.assert_gone());
 }
 
 #[test]
 fn keys_deleted_from_a_token_that_is_still_there_are_missing_and_not_gone() {
     let name = "keys_deleted_from_a_token_that_is_still_there_are_missing_and_not_gone";
-    let take_away = |softhsm: &SoftHsm| {
+    let inject_fault = |softhsm: &SoftHsm| {
         let files = key_files(softhsm);
         assert_eq!(
             files.len(),
@@ -154,24 +159,24 @@ fn keys_deleted_from_a_token_that_is_still_there_are_missing_and_not_gone() {
         );
         files.iter().for_each(|file| fs::remove_file(file).unwrap());
     };
-    on_softhsm(name, take_away, |in_use| {
-        let probed = in_use.probe().unwrap_err();
+    on_softhsm(name, inject_fault, |fixture| {
+        let probe_error = fixture.probe().unwrap_err();
         assert!(
-            matches!(&probed, RootError::KeyMissing { label } if *label == in_use.identity),
-            "{probed}"
+            matches!(&probe_error, RootError::KeyMissing { label } if *label == fixture.identity),
+            "{probe_error}"
         );
-        in_use.root.info().unwrap();
+        fixture.root.info().unwrap();
     });
 }
 
 #[test]
 fn a_software_roots_folder_moved_away() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let acknowledged = DevelopmentOnly::acknowledge(Mode::Dev).unwrap();
-    let root = SoftwareRoot::open(acknowledged, &folder.path().join("root")).unwrap();
-    let in_use = InUse::new(&root);
-    fs::rename(folder.path().join("root"), folder.path().join("elsewhere")).unwrap();
-    for result in [in_use.probe(), root.info().map(drop), root.destroy(&in_use.wrapping)] {
+    let root = SoftwareRoot::open(acknowledged, &directory.path().join("root")).unwrap();
+    let fixture = RootWithKeys::new(&root);
+    fs::rename(directory.path().join("root"), directory.path().join("elsewhere")).unwrap();
+    for result in [fixture.probe(), root.info().map(drop), root.destroy(&fixture.wrapping)] {
         assert!(matches!(result, Err(RootError::TokenGone { .. })), "{result:?}");
     }
 }

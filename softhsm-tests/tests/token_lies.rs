@@ -1,4 +1,4 @@
-//! A token that returns wrong results without an error.
+//! Tests an HSM token that returns wrong results without reporting an error.
 
 use std::{env, path::Path};
 
@@ -19,12 +19,12 @@ fn a_wrongly_wrapped_secret_is_refused() {
         let secret = Secret::fill(|bytes| bytes.fill(5));
         let wrapped = root.wrap(&label, &secret).unwrap();
         shim.set(Some(TokenFault::Lies)).unwrap();
-        let refused = root.wrap(&label, &secret).unwrap_err();
-        assert!(matches!(refused, RootError::WrappedRefused { .. }), "{refused}");
+        let error = root.wrap(&label, &secret).unwrap_err();
+        assert!(matches!(error, RootError::WrappedRefused { .. }), "{error}");
         // The token correctly wraps another secret, so the result unwraps, but not to the given secret.
         shim.set(Some(TokenFault::Swaps(2))).unwrap();
-        let refused = root.wrap(&label, &secret).unwrap_err();
-        assert!(matches!(refused, RootError::WrappedRefused { .. }), "{refused}");
+        let error = root.wrap(&label, &secret).unwrap_err();
+        assert!(matches!(error, RootError::WrappedRefused { .. }), "{error}");
         // Wrapping keeps no state: once the token works again, it returns the same result as at first.
         shim.set(None).unwrap();
         assert_eq!(root.wrap(&label, &secret).unwrap(), wrapped);

@@ -11,7 +11,7 @@ fn main() -> Result<(), String> {
         let source = format!("shims/{shim}.c");
         println!("cargo::rerun-if-changed={source}");
         let library = PathBuf::from(&out).join(format!("{shim}.so"));
-        let compiled = Command::new("clang")
+        let status = Command::new("clang")
             .args([
                 "-std=gnu17",
                 "-O2",
@@ -27,7 +27,7 @@ fn main() -> Result<(), String> {
             .args(["-ldl", "-lpthread"])
             .status()
             .map_err(|error| format!("clang cannot be run: {error}; install it with scripts/setup"))?;
-        if !compiled.success() {
+        if !status.success() {
             return Err(format!("{source} does not compile"));
         }
         println!(

@@ -12,16 +12,19 @@ use symbolon_wire::v1::AuditLeaf;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// The maximum number of messages per hour about one principal's attempts. `symbolon approve` shows the rest.
+/// The maximum number of messages per hour about one principal's requests for approval. `symbolon approve` shows the
+/// rest.
 const MESSAGES_PER_HOUR_MAX: usize = 10;
-/// The maximum number of remembered entries. An entry that recurs after this many others is reported again.
+/// The maximum number of audit entries that are remembered to suppress duplicates. An entry that recurs after this many
+/// others is reported again.
 const REMEMBERED_MAX: usize = 20_000;
 /// The maximum number of paths that a message lists.
 const LISTED_PATHS_MAX: usize = 5;
 /// The maximum number of characters that a message quotes from a principal's text.
 const QUOTED_CHARS_MAX: usize = 200;
 
-/// Returns the name of a principal's attempts at one action, for `symbolon approve NAME`.
+/// Returns the short id of a principal's pending request for one action, which approvers pass to
+/// `symbolon approve NAME`.
 #[must_use]
 pub fn request_name(holder: &[u8], action: &str) -> String {
     format!("{:.8}", digest(&[holder, action.as_bytes()]))
@@ -67,9 +70,10 @@ pub struct Event {
 }
 
 impl Event {
-    /// Returns a stand-in for a receiver that rejects this event. It has no text that a principal has chosen.
+    /// Returns a notice to send instead of this event if the receiver rejects it. The notice contains no text that a
+    /// principal has chosen.
     #[must_use]
-    pub fn notice(&self) -> Self {
+    pub fn rejection_notice(&self) -> Self {
         let command = match self.kind {
             Kind::ApprovalMissing => "symbolon approve",
             _ => "symbolon audit search --since 1d",
@@ -92,29 +96,30 @@ impl Event {
 pub struct ReportedEvents {
     /// The digests of the reported entries, each with its log time.
     entries: BTreeSet<(String, u64)>,
-    /// The log indices of the latest approvals, by holder. An attempt after an approval is reported again.
+    /// The log indices of the latest approval decisions, by the name of the principal who asked. A request that is
+    /// repeated after a decision is reported again.
     answered: BTreeMap<String, BTreeSet<u64>>,
-    /// The times of the messages about each holder's attempts.
+    /// The log times of the messages about each principal's requests for approval, used for rate limiting.
     asks: BTreeMap<String, Vec<u64>>,
 }
 
 impl ReportedEvents {
     /// Returns the events in these entries that were not reported yet, and records them. Entries that differ only in
     /// their path form one event.
-    pub fn news<'a>(&mut self, leaves: impl IntoIterator<Item = &'a AuditLeaf>) -> Vec<Event> {
+    pub fn record_new_events<'a>(&mut self, leaves: impl IntoIterator<Item = &'a AuditLeaf>) -> Vec<Event> {
         let mut groups: Vec<(String, Kind, &AuditLeaf, Vec<String>)> = Vec::new();
-        for (kind, leaf) in leaves.into_iter().filter_map(|leaf| Some((kind(leaf)?, leaf))) {
-            let (group, within_ms) = self.group(kind, leaf);
+        for (kind, leaf) in leaves.into_iter().filter_map(|leaf| Some((event_kind(leaf)?, leaf))) {
+            let (group, window_ms) = self.deduplication_key(kind, leaf);
             let key = digest(&[group.as_bytes(), leaf.resource.as_bytes()]);
             let at_ms = leaf.log_time_ms;
             let window =
-                (key.clone(), at_ms.saturating_sub(within_ms))..=(key.clone(), at_ms.saturating_add(within_ms));
+                (key.clone(), at_ms.saturating_sub(window_ms))..=(key.clone(), at_ms.saturating_add(window_ms));
             if self.entries.range(window).next().is_some() {
                 continue;
             }
             if let Some((.., paths)) = groups.iter_mut().find(|(other, ..)| *other == group) {
                 paths.push(leaf.resource.clone());
-            } else if self.has_room(kind, leaf) {
+            } else if self.try_count_message(kind, leaf) {
                 groups.push((group, kind, leaf, vec![leaf.resource.clone()]));
             } else {
                 continue;
@@ -124,23 +129,28 @@ impl ReportedEvents {
         self.forget_oldest();
         groups
             .into_iter()
-            .map(|(group, kind, leaf, paths)| event(&group, kind, leaf, paths))
+            .map(|(group, kind, leaf, paths)| build_event(&group, kind, leaf, paths))
             .collect()
     }
 
-    /// Returns a key that duplicate entries share apart from their path, and how many milliseconds apart they may be.
-    fn group(&self, kind: Kind, leaf: &AuditLeaf) -> (String, u64) {
+    /// Returns the deduplication key of an audit entry, which ignores its path, and the time window in milliseconds
+    /// within which entries with the same key are duplicates.
+    fn deduplication_key(&self, kind: Kind, leaf: &AuditLeaf) -> (String, u64) {
         let principal = leaf.principal_name.as_bytes();
         let action = leaf.action.as_bytes();
         let purpose = leaf.purpose.as_bytes();
         match kind {
             Kind::ApprovalMissing => {
-                let answered = self
+                let last_decision_index = self
                     .answered
                     .get(&leaf.principal_name)
                     .and_then(|indices| indices.range(..=leaf.state_index).next_back());
                 (
-                    digest(&[principal, action, &answered.copied().unwrap_or_default().to_be_bytes()]),
+                    digest(&[
+                        principal,
+                        action,
+                        &last_decision_index.copied().unwrap_or_default().to_be_bytes(),
+                    ]),
                     HOUR_MS,
                 )
             }
@@ -158,15 +168,16 @@ impl ReportedEvents {
         }
     }
 
-    /// Counts a new message. Returns false if its principal has caused too many.
-    fn has_room(&mut self, kind: Kind, leaf: &AuditLeaf) -> bool {
+    /// Counts a new message against its principal's hourly limit. Returns false if the limit is already reached.
+    fn try_count_message(&mut self, kind: Kind, leaf: &AuditLeaf) -> bool {
         if kind == Kind::Approval {
-            let answered = self.answered.entry(leaf.resource.clone()).or_default();
-            answered.insert(leaf.state_index);
-            if answered.len() > MESSAGES_PER_HOUR_MAX {
-                answered.pop_first();
+            let decision_indices = self.answered.entry(leaf.resource.clone()).or_default();
+            decision_indices.insert(leaf.state_index);
+            if decision_indices.len() > MESSAGES_PER_HOUR_MAX {
+                decision_indices.pop_first();
             }
-            // A holder may withdraw as often as it likes.
+            // A principal could withdraw its own approvals as often as it likes, so that counts against the limit. Only
+            // a decision by somebody else resets the limit.
             if leaf.resource != leaf.principal_name {
                 self.asks.remove(&leaf.resource);
                 return true;
@@ -174,11 +185,11 @@ impl ReportedEvents {
         } else if kind != Kind::ApprovalMissing {
             return true;
         }
-        let sent = self.asks.entry(leaf.principal_name.clone()).or_default();
-        sent.retain(|at_ms| at_ms.abs_diff(leaf.log_time_ms) < HOUR_MS);
-        let has_room = sent.len() < MESSAGES_PER_HOUR_MAX;
-        sent.extend(has_room.then_some(leaf.log_time_ms));
-        has_room
+        let sent_times = self.asks.entry(leaf.principal_name.clone()).or_default();
+        sent_times.retain(|at_ms| at_ms.abs_diff(leaf.log_time_ms) < HOUR_MS);
+        let is_below_limit = sent_times.len() < MESSAGES_PER_HOUR_MAX;
+        sent_times.extend(is_below_limit.then_some(leaf.log_time_ms));
+        is_below_limit
     }
 
     fn forget_oldest(&mut self) {
@@ -199,34 +210,36 @@ fn policy_notes(leaf: &AuditLeaf, prefix: &str) -> String {
         .join(", ")
 }
 
-fn kind(leaf: &AuditLeaf) -> Option<Kind> {
-    let has = |start| leaf.policies.iter().any(|line| line.starts_with(start));
+fn event_kind(leaf: &AuditLeaf) -> Option<Kind> {
+    let has_policy_line = |prefix| leaf.policies.iter().any(|line| line.starts_with(prefix));
     match leaf.action.as_str() {
         _ if leaf.code == Code::ApprovalMissing as u32 => Some(Kind::ApprovalMissing),
         "approve" | "refuse" | "withdraw" => Some(Kind::Approval),
-        _ if has(SIGNED_BY) => Some(Kind::Change),
-        _ => has(ALERT).then_some(Kind::Alert),
+        _ if has_policy_line(SIGNED_BY) => Some(Kind::Change),
+        _ => has_policy_line(ALERT).then_some(Kind::Alert),
     }
 }
 
-fn event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> Event {
-    let name = |name: &str| {
+fn build_event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> Event {
+    let short_name = |short_name: &str| {
         sanitize(
-            name.strip_prefix("spiffe://")
+            short_name
+                .strip_prefix("spiffe://")
                 .and_then(|rest| rest.split_once('/'))
-                .map_or(name, |(_, path)| path),
+                .map_or(short_name, |(_, path)| path),
         )
     };
     let mut resource_list = resources
         .iter()
         .take(LISTED_PATHS_MAX)
-        .map(|resource| name(resource))
+        .map(|resource| short_name(resource))
         .collect::<Vec<_>>()
         .join(", ");
     if resources.len() > LISTED_PATHS_MAX {
         resource_list += &format!(" and {} more", resources.len() - LISTED_PATHS_MAX);
     }
-    let principal = name(&leaf.principal_name);
+
+    let principal = short_name(&leaf.principal_name);
     let action = sanitize(&leaf.action);
     let purpose = sanitize(&leaf.purpose);
     let wrap = |before: &str, text: &str, after: &str| {
@@ -239,6 +252,7 @@ fn event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> E
     let quoted_purpose = wrap(" (\"", &purpose, "\")");
     let detail = wrap(": ", &purpose, "");
     let alert = wrap("Alert: ", &sanitize(&policy_notes(leaf, ALERT)), ". ");
+
     let text = match (kind, leaf.action.as_str()) {
         (Kind::ApprovalMissing, _) => {
             format!(
@@ -275,24 +289,24 @@ fn event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>) -> E
 /// Rewrites text so that a chat shows it literally. An agent could otherwise show approvers a link, or close its
 /// quotation early.
 fn sanitize(text: &str) -> String {
-    let mut plain = String::new();
+    let mut sanitized = String::new();
     for character in text.chars().take(QUOTED_CHARS_MAX) {
-        if plain.ends_with('.') && character.is_alphabetic() {
-            plain.pop();
-            plain.push_str("(.)");
+        if sanitized.ends_with('.') && character.is_alphabetic() {
+            sanitized.pop();
+            sanitized.push_str("(.)");
         }
         match character {
-            '/' if plain.ends_with([':', '/']) => {}
-            '@' => plain.push_str("(at)"),
-            '[' | '<' => plain.push('('),
-            ']' | '>' => plain.push(')'),
-            '"' => plain.push('\''),
-            _ if character.is_alphanumeric() || " .,:;/-_=+%?!#'()".contains(character) => plain.push(character),
-            _ => plain.push(' '),
+            '/' if sanitized.ends_with([':', '/']) => {}
+            '@' => sanitized.push_str("(at)"),
+            '[' | '<' => sanitized.push('('),
+            ']' | '>' => sanitized.push(')'),
+            '"' => sanitized.push('\''),
+            _ if character.is_alphanumeric() || " .,:;/-_=+%?!#'()".contains(character) => sanitized.push(character),
+            _ => sanitized.push(' '),
         }
     }
-    plain.extend(text.chars().nth(QUOTED_CHARS_MAX).map(|_| '…'));
-    plain
+    sanitized.extend(text.chars().nth(QUOTED_CHARS_MAX).map(|_| '…'));
+    sanitized
 }
 
 #[cfg(test)]
@@ -322,7 +336,7 @@ mod tests {
             ..attempt(BOT, 63)
         };
         let mut reported = ReportedEvents::default();
-        // The one of minute 62 comes from a slow node.
+        // The attempt at minute 62 comes from a slow node.
         let entries = [
             attempt("a", 0),
             attempt("a", 59),
@@ -332,7 +346,10 @@ mod tests {
             attempt("a", 62),
             attempt("a", 95),
         ];
-        assert_eq!(entries.map(|leaf| reported.news([&leaf]).len()), [1, 0, 1, 1, 0, 0, 1]);
+        assert_eq!(
+            entries.map(|leaf| reported.record_new_events([&leaf]).len()),
+            [1, 0, 1, 1, 0, 0, 1]
+        );
     }
 
     #[test]
@@ -341,7 +358,10 @@ mod tests {
             .map(|number| attempt(&format!("prod/{number}"), 1))
             .collect();
         let mut reported = ReportedEvents::default();
-        let events: Vec<_> = attempts.chunks(100).flat_map(|turn| reported.news(turn)).collect();
+        let events: Vec<_> = attempts
+            .chunks(100)
+            .flat_map(|batch| reported.record_new_events(batch))
+            .collect();
         assert_eq!(events.len(), 10);
         assert!(
             events[0].text.contains("prod/4 and 95 more. To decide"),

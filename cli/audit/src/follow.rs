@@ -37,13 +37,13 @@ pub type Cursor = BTreeMap<u16, u64>;
 
 /// The result of polling the logs once.
 #[derive(Debug, Default)]
-pub struct Turn {
+pub struct PollResult {
     /// The new entries, sorted by time.
     pub entries: Vec<Entry>,
     /// The nodes that have started to fail in this poll, each with its error.
     pub failed: Vec<(u16, Error)>,
     /// Whether more entries may already be waiting.
-    pub more: bool,
+    pub has_more: bool,
 }
 
 /// The entries read from one node, the index of its next entry, and whether it has more.
@@ -55,7 +55,7 @@ pub struct Follower {
     client: Client,
     /// The position in each log after the entries returned so far.
     pub cursor: Cursor,
-    /// The number of earlier entries to read from a log that the cursor does not cover.
+    /// The number of existing entries to read from a node's log if the cursor has no position for that node.
     backlog: u32,
     pending_reads: JoinSet<(u16, Result<NodePage, Error>)>,
     busy_nodes: BTreeSet<u16>,
@@ -63,7 +63,8 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Creates a follower that continues from `cursor`. In other logs, it starts with the last `backlog` entries.
+    /// Creates a follower that continues from `cursor`. In logs for which the cursor has no position, it starts with
+    /// the last `backlog` entries.
     #[must_use]
     pub fn new(client: Client, cursor: Cursor, backlog: u32) -> Self {
         Self {
@@ -76,50 +77,52 @@ impl Follower {
         }
     }
 
-    /// Polls these nodes once. After the first response, it waits up to `patience` for each further one. Later
-    /// responses belong to a later poll.
+    /// Polls these nodes once for new entries. After the first response, it waits up to `slow_node_timeout` for each
+    /// further one. Later responses are returned by a later poll.
     ///
     /// # Errors
     /// Returns the error of one node if no node responds.
-    pub async fn turn(&mut self, nodes: &[u16], patience: Duration) -> Result<Turn, Error> {
+    pub async fn poll(&mut self, nodes: &[u16], slow_node_timeout: Duration) -> Result<PollResult, Error> {
         for node in nodes.iter().copied().filter(|node| self.busy_nodes.insert(*node)) {
             let client = self.client.clone();
             let next = self.cursor.get(&node).copied();
             let backlog = self.backlog;
             self.pending_reads
-                .spawn(async move { (node, read(&client, node, next, backlog).await) });
+                .spawn(async move { (node, read_new_entries(&client, node, next, backlog).await) });
         }
-        let mut turn = Turn::default();
+        let mut result = PollResult::default();
         let mut wait_limit = None;
         let mut failure = None;
         while let Ok(Some(joined)) = timeout(wait_limit.unwrap_or(Duration::MAX), self.pending_reads.join_next()).await
         {
-            let (node, read) = joined.map_err(|aborted| Error::new(Code::Internal, aborted.to_string()))?;
+            let (node, page) = joined.map_err(|error| Error::new(Code::Internal, error.to_string()))?;
             self.busy_nodes.remove(&node);
-            match read {
-                Ok((entries, next, more)) => {
-                    turn.entries.extend(entries);
-                    turn.more |= more;
+            match page {
+                Ok((entries, next, has_more)) => {
+                    result.entries.extend(entries);
+                    result.has_more |= has_more;
                     self.cursor.insert(node, next);
                     self.failing_nodes.remove(&node);
-                    wait_limit = Some(patience);
+                    wait_limit = Some(slow_node_timeout);
                 }
                 Err(error) => {
-                    turn.failed
+                    result
+                        .failed
                         .extend(self.failing_nodes.insert(node).then(|| (node, error.clone())));
                     failure = Some(error);
                 }
             }
         }
-        turn.more |= !self.busy_nodes.is_subset(&self.failing_nodes);
-        turn.entries
+        result.has_more |= !self.busy_nodes.is_subset(&self.failing_nodes);
+        result
+            .entries
             .sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
-        failure.filter(|_| wait_limit.is_none()).map_or(Ok(turn), Err)
+        failure.filter(|_| wait_limit.is_none()).map_or(Ok(result), Err)
     }
 }
 
 /// Reads a page of one node's log, but only if the log has grown, because nodes log each read by an auditor.
-async fn read(client: &Client, node: u16, next: Option<u64>, backlog: u32) -> Result<NodePage, Error> {
+async fn read_new_entries(client: &Client, node: u16, next: Option<u64>, backlog: u32) -> Result<NodePage, Error> {
     let (range, size) = match next {
         None => (AuditRange::Tail { limit: backlog }, 0),
         Some(index) => match client.audit_size(node).await? {

@@ -4,7 +4,7 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path as SecretPath;
 use symbolon_wire::v1::AuditLeaf;
 
-/// Returns whether the request was allowed, or else the code of its denial.
+/// Formats the decision of an audit entry: `allowed`, or `refused` with the error code if it is known.
 pub fn decision(leaf: &AuditLeaf) -> String {
     match Code::from_number(leaf.code).filter(|_| !leaf.allowed) {
         Some(code) => format!("refused {code}"),

@@ -20,25 +20,25 @@ use crate::follow::{Entry, decode};
 /// The maximum difference between a node's own clock and log time while the node decides requests.
 const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
-/// A span of time.
+/// The time range of the audit entries to scan.
 #[derive(Debug, Clone, Copy)]
-pub struct Span {
-    /// The start of the span, in milliseconds since 1970.
+pub struct ScanRange {
+    /// The start of the range, in Unix milliseconds.
     pub since_ms: u64,
-    /// The end of the span, in milliseconds since 1970.
+    /// The end of the range, in Unix milliseconds.
     pub until_ms: u64,
 }
 
-/// How much a scan has covered.
+/// The numbers of audit entries that a scan has read and has had to skip.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Scanned {
+pub struct ScanCounts {
     /// The number of entries that were read.
     pub entries: u64,
     /// The number of archived entries that neither the node nor the given directories have.
-    pub archived: u64,
+    pub unavailable: u64,
 }
 
-/// Archive files, by node and first entry.
+/// The paths of the audit archive files, keyed by node and by the index of the file's first entry.
 #[derive(Debug, Default)]
 pub struct Archives(BTreeMap<(u16, u64), PathBuf>);
 
@@ -47,22 +47,22 @@ impl Archives {
     pub fn open(folders: &[PathBuf]) -> Result<Self, Error> {
         let mut files = BTreeMap::new();
         for folder in folders {
-            let before = files.len();
+            let count_before = files.len();
             for entry in folder.read_dir().map_err(|error| file(folder, &error))? {
                 let path = entry.map_err(|error| file(folder, &error))?.path();
                 let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
                 let range = name.strip_prefix("entries-").and_then(|range| range.split_once('-'));
-                // A file that the node has not finished has another ending.
+                // A file that the node has not finished writing has a different suffix.
                 let range = range.and_then(|(first, end)| Some((first.parse().ok()?, end.parse::<u64>().ok()?)));
                 let Some((first, _)) = range else {
                     continue;
                 };
-                if let Some(leaf) = read(&path, 1)?.into_iter().next() {
+                if let Some(leaf) = read_archive_file(&path, 1)?.into_iter().next() {
                     let leaf = decode(0, first, leaf)?;
                     files.insert((u16::try_from(leaf.node).unwrap_or_default(), first), path);
                 }
             }
-            if files.len() == before {
+            if files.len() == count_before {
                 let message = format!("{} has no archived entries", folder.display());
                 return Err(
                     usage(message).next("give the directory that the node's [archive] names, with its files entries-…")
@@ -72,13 +72,14 @@ impl Archives {
         Ok(Self(files))
     }
 
-    /// Returns the entries of one file from `first` on, and stops at the first that does not match its hash.
+    /// Reads a node's archived entries from index `first` on, out of one file. Stops at the first entry that does not
+    /// match its hash in `hashes`.
     fn entries(&self, node: u16, first: u64, hashes: &[Hash]) -> Result<Vec<Bytes>, Error> {
         let Some(((_, begin), path)) = self.0.range((node, 0)..=(node, first)).next_back() else {
             return Ok(Vec::new());
         };
         let skip_count = usize::try_from(first - begin).unwrap_or(usize::MAX);
-        let leaves = read(path, skip_count.saturating_add(hashes.len()))?
+        let leaves = read_archive_file(path, skip_count.saturating_add(hashes.len()))?
             .into_iter()
             .skip(skip_count);
         let verified = leaves.zip(hashes).take_while(|(leaf, hash)| leaf_hash(leaf) == **hash);
@@ -86,43 +87,43 @@ impl Archives {
     }
 }
 
-fn read(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
-    let failed = |error| file(path, &error);
-    let mut reader = BufReader::new(File::open(path).map_err(failed)?);
+fn read_archive_file(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
+    let to_error = |error| file(path, &error);
+    let mut reader = BufReader::new(File::open(path).map_err(to_error)?);
     let mut leaves = Vec::new();
     while leaves.len() < limit
-        && let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(failed)?
+        && let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(to_error)?
     {
         leaves.push(leaf);
     }
     Ok(leaves)
 }
 
-/// Passes each entry of a node's log in this span to `take`, oldest first.
+/// Passes each entry of a node's log in this time range to `on_entry`, oldest first.
 pub async fn scan(
     client: &Client,
     node: u16,
-    span: Span,
+    span: ScanRange,
     archives: &Archives,
-    mut take: impl FnMut(Entry) -> Result<(), Error>,
-) -> Result<Scanned, Error> {
-    let mut scanned = Scanned::default();
+    mut on_entry: impl FnMut(Entry) -> Result<(), Error>,
+) -> Result<ScanCounts, Error> {
+    let mut counts = ScanCounts::default();
     // Fix the end now: nodes log each page that an auditor who is not an operator reads, so the log grows meanwhile.
     let newest = client.audit(node, AuditRange::Tail { limit: 1 }).await?;
     let end = newest.from + (newest.leaves.len() + newest.archived.len()) as u64;
     let mut next = 0;
     if span.since_ms > 0 {
-        next = first_since(client, node, end, span.since_ms, archives).await?;
+        next = first_index_since(client, node, end, span.since_ms, archives).await?;
         // If the entry before is archived and not available, earlier entries may belong to the span too.
-        if next > 0 && page(client, node, next - 1, 1, archives).await?.is_err() {
-            scanned.archived = next;
+        if next > 0 && read_page(client, node, next - 1, 1, archives).await?.is_err() {
+            counts.unavailable = next;
         }
     }
     while next < end {
-        let leaves = match page(client, node, next, AUDIT_PAGE_MAX, archives).await? {
+        let leaves = match read_page(client, node, next, AUDIT_PAGE_MAX, archives).await? {
             Ok(leaves) => leaves,
             Err(count) => {
-                scanned.archived += count;
+                counts.unavailable += count;
                 next += count;
                 continue;
             }
@@ -133,21 +134,22 @@ pub async fn scan(
         for leaf in leaves {
             let leaf = decode(node, next, leaf)?;
             if leaf.log_time_ms > span.until_ms.saturating_add(CLOCK_SKEW_MAX_MS) {
-                return Ok(scanned);
+                return Ok(counts);
             }
-            scanned.entries += 1;
+            counts.entries += 1;
             if (span.since_ms..=span.until_ms).contains(&leaf.local_time_ms) {
                 let index = next;
-                take(Entry { node, index, leaf })?;
+                on_entry(Entry { node, index, leaf })?;
             }
             next += 1;
         }
     }
-    Ok(scanned)
+    Ok(counts)
 }
 
-/// Returns the entries from `from` on, or as the inner error the number of archived entries that are unavailable.
-async fn page(
+/// Reads a page of a node's log, starting at index `from`. If those entries are archived and unavailable, the inner
+/// `Err` holds their number.
+async fn read_page(
     client: &Client,
     node: u16,
     from: u64,
@@ -165,16 +167,23 @@ async fn page(
     })
 }
 
-/// Returns the index of the first entry before `end` that may be from this time or later. Log time never decreases.
-async fn first_since(client: &Client, node: u16, end: u64, since_ms: u64, archives: &Archives) -> Result<u64, Error> {
+/// Finds by binary search the index of the first entry before `end` that may have been written at `since_ms` or later.
+/// This works because log time never decreases.
+async fn first_index_since(
+    client: &Client,
+    node: u16,
+    end: u64,
+    since_ms: u64,
+    archives: &Archives,
+) -> Result<u64, Error> {
     let (mut low, mut high) = (0, end);
     while low < high {
         let middle = low + (high - low) / 2;
-        let leaf = match page(client, node, middle, 1, archives).await? {
+        let leaf = match read_page(client, node, middle, 1, archives).await? {
             Ok(leaves) => leaves.into_iter().next(),
             Err(_) => None,
         };
-        let earlier = match leaf {
+        let is_earlier = match leaf {
             Some(leaf) => {
                 decode(node, middle, leaf)?
                     .log_time_ms
@@ -183,7 +192,7 @@ async fn first_since(client: &Client, node: u16, end: u64, since_ms: u64, archiv
             }
             None => true,
         };
-        match earlier {
+        match is_earlier {
             true => low = middle + 1,
             false => high = middle,
         }

@@ -21,25 +21,26 @@ const TEAMS_HOSTS: [&str; 7] = [
     ".webhook.office.com",
     ".webhook.office365.us",
 ];
-/// Teams connectors answer 200 after a failure too, with this text before the real status.
+/// The text that precedes the real HTTP status in the body of a Teams connector's response. Connectors respond with 200
+/// even after a failure.
 const TEAMS_ERROR: &str = "Microsoft Teams endpoint returned HTTP error ";
 /// Statuses with which receivers and their firewalls reject the content of a message.
-const REJECTIONS: [u16; 6] = [400, 403, 406, 413, 422, 451];
+const REJECTION_STATUSES: [u16; 6] = [400, 403, 406, 413, 422, 451];
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
 /// A failure to deliver an event.
 #[derive(Debug)]
-pub struct Undelivered {
-    /// The cause.
+pub struct DeliveryError {
+    /// The error that prevented the delivery.
     pub error: Error,
     /// Whether the receiver may have rejected this message for its content.
     pub is_rejected: bool,
-    /// The pause that the receiver asks for.
+    /// The time to wait before a retry, as requested by the receiver's `Retry-After` header.
     pub retry_after: Duration,
 }
 
-impl From<Error> for Undelivered {
+impl From<Error> for DeliveryError {
     fn from(error: Error) -> Self {
         Self {
             error,
@@ -49,11 +50,11 @@ impl From<Error> for Undelivered {
     }
 }
 
-impl Undelivered {
+impl DeliveryError {
     fn from_status(host: &str, status: u16, retry_after: Option<Duration>) -> Self {
         Self {
             error: Error::new(Code::Local, format!("{host} answers {status}")),
-            is_rejected: REJECTIONS.contains(&status) && retry_after.is_none(),
+            is_rejected: REJECTION_STATUSES.contains(&status) && retry_after.is_none(),
             retry_after: retry_after.unwrap_or_default().min(RETRY_AFTER_MAX),
         }
     }
@@ -121,7 +122,7 @@ impl Webhook {
         })
     }
 
-    /// Returns the pause between two messages: Slack takes one a second, and Teams four.
+    /// Returns the minimum interval between two messages. Slack accepts one per second, and Teams four.
     #[must_use]
     pub fn interval(&self) -> Duration {
         match self.format {
@@ -135,7 +136,7 @@ impl Webhook {
     ///
     /// # Errors
     /// Fails if the receiver did not accept the event.
-    pub async fn send(&self, event: &Event) -> Result<(), Undelivered> {
+    pub async fn send(&self, event: &Event) -> Result<(), DeliveryError> {
         let local_error = |message: String| Error::new(Code::Local, message);
         let body = self.format.body(event).to_string();
         let mut headers = Vec::new();
@@ -152,24 +153,24 @@ impl Webhook {
         let host = self.url.host_str().unwrap_or_default();
         match symbolon_http::post(self.url.as_str(), body, &headers).await {
             Ok(response) => match status_in_body(&response) {
-                Some(status) => Err(Undelivered::from_status(host, status, None)),
+                Some(status) => Err(DeliveryError::from_status(host, status, None)),
                 None => Ok(()),
             },
-            Err(symbolon_http::Failed::Url(_)) => {
+            Err(symbolon_http::RequestError::InvalidUrl(_)) => {
                 Err(local_error("the webhook's address cannot be used".to_owned()).into())
             }
             // The error's own text would reveal the URL after a redirect.
-            Err(symbolon_http::Failed::Status {
+            Err(symbolon_http::RequestError::Status {
                 status, retry_after, ..
-            }) => Err(Undelivered::from_status(host, status.as_u16(), retry_after)),
+            }) => Err(DeliveryError::from_status(host, status.as_u16(), retry_after)),
             Err(error) => Err(local_error(error.to_string()).into()),
         }
     }
 }
 
 /// Returns the status of a failure that Teams reports in the body of a successful answer.
-fn status_in_body(answer: &[u8]) -> Option<u16> {
-    let (_, rest) = std::str::from_utf8(answer).ok()?.split_once(TEAMS_ERROR)?;
+fn status_in_body(body: &[u8]) -> Option<u16> {
+    let (_, rest) = std::str::from_utf8(body).ok()?.split_once(TEAMS_ERROR)?;
     rest.get(..3)?.parse().ok()
 }
 

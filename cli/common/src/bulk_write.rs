@@ -12,10 +12,10 @@ use crate::progress::while_waiting;
 use crate::times::now_ms;
 
 /// A secret to import.
-pub struct Item {
+pub struct ImportItem {
     /// The path to write to.
     pub path: Path,
-    /// The value.
+    /// The secret value to write.
     pub value: Zeroizing<Vec<u8>>,
     /// The content type. `None` keeps the stored type, or uses the default for a new secret.
     pub content_type: Option<String>,
@@ -25,7 +25,7 @@ pub struct Item {
     pub metadata: Option<MetadataChange>,
 }
 
-impl Item {
+impl ImportItem {
     /// Creates an item without expiry or metadata.
     pub fn new(path: Path, value: &[u8]) -> Self {
         Self {
@@ -66,7 +66,7 @@ pub enum Change {
 
 impl Change {
     /// Returns the label of this change in the output.
-    pub fn word(&self) -> &'static str {
+    pub fn label(&self) -> &'static str {
         match self {
             Self::New => "new",
             Self::Changed { .. } => "changed",
@@ -76,14 +76,14 @@ impl Change {
     }
 }
 
-/// The difference up to which two expiry times count as equal. Two clusters record the same time a few seconds apart,
-/// and a large import takes a while.
+/// The maximum difference between two expiry times that count as equal. Two clusters record the same time a few seconds
+/// apart, and a large import takes a while.
 const EXPIRY_TOLERANCE_MS: u64 = 60_000;
-/// How many secrets are written in one batch. The remaining TTLs are computed again for each batch.
+/// The number of secrets that are written in one batch. The remaining TTLs are computed again for each batch.
 const WRITE_BATCH_SIZE: usize = 256;
 
 /// Rejects items that could not be written, before anything is written.
-pub fn check(items: &[Item]) -> Result<(), Error> {
+pub fn check(items: &[ImportItem]) -> Result<(), Error> {
     let mut paths: Vec<&Path> = items.iter().map(|item| &item.path).collect();
     paths.sort_unstable();
     if let Some([path, _]) = paths.array_windows().find(|[path, other]| path == other) {
@@ -100,7 +100,7 @@ pub fn check(items: &[Item]) -> Result<(), Error> {
     let bytes: usize = items.iter().map(|item| item.value.len()).sum();
     if bytes > IMPORT_BYTES_MAX {
         let message = format!("these are {bytes} bytes, and one import takes {IMPORT_BYTES_MAX}");
-        return Err(Error::new(Code::TooLarge, message).next("import one folder after the other"));
+        return Err(Error::new(Code::TooLarge, message).next("import one folder at a time"));
     }
     match items.is_empty() {
         true => Err(usage("there is nothing to import")),
@@ -109,7 +109,7 @@ pub fn check(items: &[Item]) -> Result<(), Error> {
 }
 
 /// Reads the stored values, and returns the change that each item would make.
-pub async fn compare(client: &Client, items: &[Item]) -> Result<Vec<Change>, Error> {
+pub async fn compare(client: &Client, items: &[ImportItem]) -> Result<Vec<Change>, Error> {
     let paths: Vec<&str> = items.iter().map(|item| item.path.as_str()).collect();
     let stored = client.get_many(&paths, "compare before an import").await;
     let mut changes = Vec::with_capacity(items.len());
@@ -137,13 +137,13 @@ pub async fn compare(client: &Client, items: &[Item]) -> Result<Vec<Change>, Err
             Change::None
         } else {
             let metadata = client.metadata(item.path.as_str()).await?;
-            let latest = metadata.versions.last().map_or(0, |version| version.expires_ms);
+            let stored_expires_ms = metadata.versions.last().map_or(0, |version| version.expires_ms);
             let has_entry = |(key, text): (&String, &String)| {
                 let mut entries = metadata.custom.iter();
                 entries.any(|entry| entry.key == *key && entry.text == *text)
             };
-            let same_metadata = item.metadata.iter().flat_map(|wanted| &wanted.set).all(has_entry);
-            if latest.abs_diff(item.expires_ms) > EXPIRY_TOLERANCE_MS {
+            let same_metadata = item.metadata.iter().flat_map(|change| &change.set).all(has_entry);
+            if stored_expires_ms.abs_diff(item.expires_ms) > EXPIRY_TOLERANCE_MS {
                 changed
             } else if same_metadata {
                 Change::None
@@ -156,31 +156,40 @@ pub async fn compare(client: &Client, items: &[Item]) -> Result<Vec<Change>, Err
     Ok(changes)
 }
 
-/// Writes the items that change something. A failed write does not stop the others.
-pub async fn write(client: &Client, items: &[Item], changes: &[Change]) -> Result<(), Error> {
-    let planned: Vec<(&Item, &Change)> = items.iter().zip(changes).collect();
+/// Writes the values and metadata of the items that differ from the stored secrets. A failed write does not stop the
+/// others.
+pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) -> Result<(), Error> {
+    let planned: Vec<(&ImportItem, &Change)> = items.iter().zip(changes).collect();
     let mut failures: Vec<(&str, Error)> = Vec::new();
     for batch in planned.chunks(WRITE_BATCH_SIZE) {
         let now = now_ms()?;
         let writes: Vec<_> = batch
             .iter()
-            .filter_map(|(item, change)| to_write(item, change, now))
+            .filter_map(|(item, change)| write_request(item, change, now))
             .collect();
         let results = while_waiting("writing", client.put_many(&writes)).await;
         let results = writes.iter().zip(results);
         failures.extend(results.filter_map(|((path, ..), result)| Some((*path, result.err()?))));
     }
     for (item, change) in planned {
-        let failed = failures.iter().any(|(path, _)| *path == item.path.as_str());
-        let Some(metadata) = item.metadata.as_ref().filter(|_| *change != Change::None && !failed) else {
+        let write_failed = failures.iter().any(|(path, _)| *path == item.path.as_str());
+        let Some(metadata) = item
+            .metadata
+            .as_ref()
+            .filter(|_| *change != Change::None && !write_failed)
+        else {
             continue;
         };
         // An existing secret keeps its settings and its other metadata entries.
-        let added = MetadataChange {
+        let entries_only = MetadataChange {
             set: metadata.set.clone(),
             ..MetadataChange::default()
         };
-        let metadata = if *change == Change::New { metadata } else { &added };
+        let metadata = if *change == Change::New {
+            metadata
+        } else {
+            &entries_only
+        };
         if *metadata != MetadataChange::default()
             && let Err(error) = client.set_metadata(item.path.as_str(), metadata).await
         {
@@ -188,14 +197,18 @@ pub async fn write(client: &Client, items: &[Item], changes: &[Change]) -> Resul
             failures.push((item.path.as_str(), error));
         }
     }
-    match first_of(failures, items.len()) {
+    match combine_failures(failures, items.len()) {
         None => Ok(()),
         Some(error) => Err(error.next("run it again: what is written stays, and the rest follows")),
     }
 }
 
 /// Returns the write request for an item whose value is new or differs.
-fn to_write<'a>(item: &'a Item, change: &Change, now_ms: u64) -> Option<(&'a str, &'a Zeroizing<Vec<u8>>, PutOptions)> {
+fn write_request<'a>(
+    item: &'a ImportItem,
+    change: &Change,
+    now_ms: u64,
+) -> Option<(&'a str, &'a Zeroizing<Vec<u8>>, PutOptions)> {
     let defaults = PutOptions::default();
     let (cas, fallback_type) = match change {
         // A deleted secret has versions too, so a new value is written without an expected version.
@@ -213,12 +226,12 @@ fn to_write<'a>(item: &'a Item, change: &Change, now_ms: u64) -> Option<(&'a str
 }
 
 /// Combines the failures of a batch into one error: the first failure, with a line for each of the others.
-pub fn first_of<P: std::fmt::Display>(failures: Vec<(P, Error)>, total: usize) -> Option<Error> {
-    let failed = failures.len();
+pub fn combine_failures<P: std::fmt::Display>(failures: Vec<(P, Error)>, total: usize) -> Option<Error> {
+    let failure_count = failures.len();
     let mut failures = failures.into_iter();
     let (path, mut first) = failures.next()?;
     if total > 1 {
-        first.message = format!("{failed} of {total} failed, {path} first: {}", first.message);
+        first.message = format!("{failure_count} of {total} failed, {path} first: {}", first.message);
     }
     for (path, other) in failures {
         first = first.because(format!("{path}: {} {}", other.code, other.message));

@@ -6,20 +6,21 @@ use crate::failure::{Error, local, usage};
 use crate::settings::Settings;
 
 /// A description of the content that is about to be signed.
-pub struct Signing {
+pub struct SigningPrompt {
     /// The hash of the content, in hex.
     pub hash: String,
-    /// What the hash identifies, for messages: "the command of that body hash".
-    pub what: &'static str,
-    /// The command that shows the content.
-    pub look: String,
-    /// The command that signs the content by naming its hash.
-    pub named: String,
+    /// A phrase that names the expected content in error messages, such as "the command of that body hash".
+    pub description: &'static str,
+    /// The command line that shows the content to the user.
+    pub show_command: String,
+    /// The command line that signs the content without a prompt, by specifying its hash.
+    pub sign_command: String,
 }
 
-/// Fails unless the caller named the right hash, or the user sees the content now and agrees on a terminal.
-pub fn agreed(
-    signing: &Signing,
+/// Confirms that the user wants to sign the content. Succeeds if `expected_hash` matches, or, without a hash, if the
+/// user sees the content on a terminal and types "yes".
+pub fn confirm_signing(
+    signing: &SigningPrompt,
     expected_hash: Option<&str>,
     settings: &Settings,
     show: impl FnOnce() -> Result<(), Error>,
@@ -28,39 +29,39 @@ pub fn agreed(
         if expected_hash.eq_ignore_ascii_case(&signing.hash) {
             return Ok(());
         }
-        let message = format!("nothing was signed: the file does not hold {}", signing.what);
+        let message = format!("nothing was signed: the file does not hold {}", signing.description);
         return Err(usage(message)
             .because(format!("it is {}", signing.hash))
-            .next(signing.look.clone()));
+            .next(signing.show_command.clone()));
     }
     // With `--field`, or without a terminal, the user would not see everything.
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() || settings.output.field.is_some() {
-        let told = "nothing was signed: nobody is there to be shown all of it and asked";
-        return Err(usage(told).next(format!("{}, then {}", signing.look, signing.named)));
+        let message = "nothing was signed: confirmation requires a terminal that shows the whole content";
+        return Err(usage(message).next(format!("{}, then {}", signing.show_command, signing.sign_command)));
     }
     show()?;
-    match answer("\nSign this? Type yes to agree:")?.as_str() {
+    match read_answer("\nSign this? Type yes to agree:")?.as_str() {
         "yes" => Ok(()),
-        "y" => Err(usage("nothing was signed: the answer is the whole word yes").next(signing.look.clone())),
-        _ => Err(usage("nothing was signed").next(signing.look.clone())),
+        "y" => Err(usage("nothing was signed: the answer is the whole word yes").next(signing.show_command.clone())),
+        _ => Err(usage("nothing was signed").next(signing.show_command.clone())),
     }
 }
 
 /// Asks whether to continue, and fails unless the user confirms on a terminal.
-pub fn to(question: &str) -> Result<(), Error> {
+pub fn confirm(question: &str) -> Result<(), Error> {
     if !std::io::stdin().is_terminal() {
         return Err(
             usage("nothing was changed: confirmation required, but standard input is not a terminal").next("add --yes"),
         );
     }
-    match answer(&format!("\n{question} Type yes to agree:"))?.as_str() {
+    match read_answer(&format!("\n{question} Type yes to agree:"))?.as_str() {
         "yes" => Ok(()),
         _ => Err(usage("nothing was changed")),
     }
 }
 
 /// Asks a question on the terminal, and returns the trimmed answer in lower case.
-pub fn answer(question: &str) -> Result<String, Error> {
+pub fn read_answer(question: &str) -> Result<String, Error> {
     let mut output = std::io::stderr();
     let mut answer = String::new();
     write!(output, "{question} ")

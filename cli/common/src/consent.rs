@@ -9,13 +9,15 @@ use crate::output::say;
 use crate::session::endpoint;
 use crate::settings::{Readers, Settings, replace_file};
 
-/// A file beside the user's configuration, with one line for each consent: `GENESIS-HASH SUBJECT`.
+/// The consents that the user has given, stored in a file next to the user's configuration. Each consent is one line:
+/// `GENESIS-HASH SUBJECT`.
 pub struct Consents {
     file: PathBuf,
     lines: BTreeSet<String>,
     /// The genesis hash of the selected cluster, in hex. It is empty if no cluster is selected.
     cluster: String,
-    /// Earlier builds wrote lines without a cluster. These count only for a cluster that the user has selected.
+    /// Whether consents without a cluster, which earlier builds wrote, are accepted. They count only for a cluster that
+    /// the user has selected, not one that a project selects.
     accepts_unbound: bool,
 }
 
@@ -36,7 +38,7 @@ impl Consents {
         })
     }
 
-    /// Returns whether the user has never agreed to anything here, for any cluster.
+    /// Returns whether the file has no consents for any cluster.
     pub fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }

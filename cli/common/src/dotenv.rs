@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use crate::failure::{Error, usage};
 
-/// One variable, with its value as a program gets it.
+/// One variable of a `.env` file, with its value unquoted and expanded.
 pub struct Variable {
     /// The variable's name.
     pub name: String,
@@ -16,9 +16,9 @@ pub struct Variable {
     /// Whether the value contains an unquoted `#`, after which some libraries ignore the rest.
     pub has_unquoted_hash: bool,
     /// The first variable that the value refers to with `${NAME}` and that is not set.
-    pub unset: Option<String>,
+    pub unset_reference: Option<String>,
     /// The byte range of the value in the file's text, including its quotes.
-    pub at: Range<usize>,
+    pub value_range: Range<usize>,
 }
 
 impl Variable {
@@ -28,58 +28,62 @@ impl Variable {
             name: name.to_owned(),
             value: Zeroizing::new(value.to_owned()),
             has_unquoted_hash: false,
-            unset: None,
-            at: 0..0,
+            unset_reference: None,
+            value_range: 0..0,
         }
     }
 
-    /// Returns the value's quote character in this text, if any, and the raw text between the quotes.
-    pub fn written<'a>(&self, text: &'a str) -> (&'static str, &'a str) {
-        let whole = text.get(self.at.clone()).unwrap_or_default();
-        let within = |quote| Some((quote, whole.strip_prefix(quote)?.strip_suffix(quote)?));
-        ["'", "\"", "`"].into_iter().find_map(within).unwrap_or(("", whole))
+    /// Returns the value as it is written in the file's `text`: its quote character (empty if it has none), and the raw
+    /// text between the quotes.
+    pub fn raw_value<'a>(&self, text: &'a str) -> (&'static str, &'a str) {
+        let raw = text.get(self.value_range.clone()).unwrap_or_default();
+        let strip_quotes = |quote| Some((quote, raw.strip_prefix(quote)?.strip_suffix(quote)?));
+        ["'", "\"", "`"].into_iter().find_map(strip_quotes).unwrap_or(("", raw))
     }
 }
 
 /// The `proxy` lines of a file: each line's number, and the text after the keyword.
 type ProxyLines<'a> = Vec<(usize, &'a str)>;
 
-/// Reads a file. Errors name the line, but never quote it.
+/// Parses the text of a `.env` file. Errors give the line number, but never quote the line.
 pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
-    let (variables, proxied) = parse_with_preset(text, Vec::new())?;
-    match proxied.first() {
+    let (variables, proxy_lines) = parse_with_preset(text, Vec::new())?;
+    match proxy_lines.first() {
         Some((line, _)) => Err(usage(format!("line {line} is no NAME=value"))),
         None => Ok(variables),
     }
 }
 
-/// Parses the file of a project, which may have lines `proxy API=PATH`. The variables in `set` keep their values, and
-/// are omitted from the result.
-pub fn parse_with_preset(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
-    let preset_count = set.len();
-    let mut variables = set;
-    let mut proxied = Vec::new();
+/// Parses a project's `.env` file, which may have lines `proxy API=PATH`. The variables in `preset` keep their values,
+/// and are omitted from the result.
+pub fn parse_with_preset(text: &str, preset: Vec<Variable>) -> Result<(Vec<Variable>, ProxyLines<'_>), Error> {
+    let preset_count = preset.len();
+    let mut variables = preset;
+    let mut proxy_lines = Vec::new();
     let (mut rest, mut line) = (text, 1);
-    while let Some(first) = rest.split_inclusive('\n').next() {
-        let (parsed, consumed) = match first
+    while let Some(next_line) = rest.split_inclusive('\n').next() {
+        let (parsed, consumed) = match next_line
             .trim()
             .strip_prefix("proxy ")
             .map(str::trim)
             .filter(|api| !api.starts_with('='))
         {
             Some(api) => {
-                proxied.push((line, api));
-                (None, first.len())
+                proxy_lines.push((line, api));
+                (None, next_line.len())
             }
-            None => variable(rest, &variables).map_err(|problem| usage(format!("line {line} {problem}")))?,
+            None => parse_variable(rest, &variables).map_err(|problem| usage(format!("line {line} {problem}")))?,
         };
-        if let Some(entry) =
-            parsed.filter(|entry| variables.iter().take(preset_count).all(|set| set.name != entry.name))
-        {
-            let from = text.len() - rest.len();
+        if let Some(entry) = parsed.filter(|entry| {
+            variables
+                .iter()
+                .take(preset_count)
+                .all(|preset_variable| preset_variable.name != entry.name)
+        }) {
+            let offset = text.len() - rest.len();
             variables.push(Variable {
-                unset: first_unset(entry.written(rest), &variables),
-                at: from + entry.at.start..from + entry.at.end,
+                unset_reference: first_unset_reference(entry.raw_value(rest), &variables),
+                value_range: offset + entry.value_range.start..offset + entry.value_range.end,
                 ..entry
             });
         }
@@ -87,19 +91,20 @@ pub fn parse_with_preset(text: &str, set: Vec<Variable>) -> Result<(Vec<Variable
         line += consumed_text.matches('\n').count();
         rest = after;
     }
-    Ok((variables.split_off(preset_count), proxied))
+    Ok((variables.split_off(preset_count), proxy_lines))
 }
 
-/// Returns the first name in `${NAME}` that none of the variables above has.
-fn first_unset((quote, written): (&str, &str), above: &[Variable]) -> Option<String> {
+/// Returns the first name in a `${NAME}` reference of a raw value that is not defined by the variables `above` it in
+/// the file.
+fn first_unset_reference((quote, raw): (&str, &str), above: &[Variable]) -> Option<String> {
     let is_name = |name: &&str| {
         name.bytes()
             .all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
     };
-    let references = written
+    let references = raw
         .split("${")
         .skip(1)
-        .filter(|_| ["", "\""].contains(&quote) && !written.contains("\\$"));
+        .filter(|_| ["", "\""].contains(&quote) && !raw.contains("\\$"));
     let mut names = references
         .filter_map(|rest| Some(rest.split_once('}')?.0))
         .filter(is_name);
@@ -108,23 +113,27 @@ fn first_unset((quote, written): (&str, &str), above: &[Variable]) -> Option<Str
         .map(str::to_owned)
 }
 
-/// Reads the variable in the first line, if there is one; also returns where the next line begins.
-fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize), &'static str> {
+/// Parses the variable that starts on the first line of `text`, if there is one. Also returns the offset of the line
+/// after it.
+fn parse_variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize), &'static str> {
     let end = text.find('\n').map_or(text.len(), |at| at + 1);
     let line = text.get(..end).unwrap_or(text);
-    let words = line.trim();
-    if words.is_empty() || words.starts_with('#') {
+    let assignment = line.trim();
+    if assignment.is_empty() || assignment.starts_with('#') {
         return Ok((None, end));
     }
-    let words = words.strip_prefix("export ").unwrap_or(words);
-    let (name, _) = words.split_once('=').ok_or("is no NAME=value")?;
+    let assignment = assignment.strip_prefix("export ").unwrap_or(assignment);
+    let (name, _) = assignment.split_once('=').ok_or("is no NAME=value")?;
     let name = name.trim();
-    // Names of properties, as Spring has them.
+    // Property names, such as Spring's, may also contain dots and dashes.
     let is_property = name.contains('.');
-    let valid = |letter: char| letter.is_ascii_alphanumeric() || letter == '_' || is_property && ".-".contains(letter);
-    if name.is_empty() || !name.chars().all(valid) || name.starts_with(|first: char| first.is_ascii_digit()) {
+    let is_valid = |character: char| {
+        character.is_ascii_alphanumeric() || character == '_' || is_property && ".-".contains(character)
+    };
+    if name.is_empty() || !name.chars().all(is_valid) || name.starts_with(|first: char| first.is_ascii_digit()) {
         return Err("has no valid name: letters, digits and _");
     }
+
     let build = |value: Zeroizing<String>, has_unquoted_hash, at, end| {
         let name = name.to_owned();
         Ok((
@@ -132,15 +141,16 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
                 name,
                 value,
                 has_unquoted_hash,
-                unset: None,
-                at,
+                unset_reference: None,
+                value_range: at,
             }),
             end,
         ))
     };
+
     let after_name = line.find('=').unwrap_or_default() + 1;
-    let blanks = |text: &str| text.len() - text.trim_start_matches([' ', '\t']).len();
-    let begin = after_name + blanks(text.get(after_name..).unwrap_or_default());
+    let count_leading_blanks = |text: &str| text.len() - text.trim_start_matches([' ', '\t']).len();
+    let begin = after_name + count_leading_blanks(text.get(after_name..).unwrap_or_default());
     let value = text.get(begin..).unwrap_or_default();
     let Some(quote) = value.chars().next().filter(|first| matches!(first, '\'' | '"' | '`')) else {
         let value = text.get(after_name..end).unwrap_or_default();
@@ -156,12 +166,13 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
             end - value.trim_start().len()
         };
         return build(
-            expanded(text, above),
+            expand_references(text, above),
             text.contains('#'),
             begin..begin + text.len(),
             end,
         );
     };
+
     let (value, length) = parse_quoted(value, quote, above).ok_or("begins a quoted value that does not end")?;
     let after = text.get(begin + length..).unwrap_or_default();
     let end = after.find('\n').map_or(after.len(), |at| at + 1);
@@ -176,9 +187,9 @@ fn variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, usize),
 fn parse_quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<String>, usize)> {
     let mut escaped = false;
     let (end, _) = text.char_indices().skip(1).find(|(_, letter)| {
-        let ends = !escaped && *letter == quote;
+        let is_closing_quote = !escaped && *letter == quote;
         escaped = !escaped && *letter == '\\' && quote == '"';
-        ends
+        is_closing_quote
     })?;
     // Reserve all memory now: a string that grows leaves copies behind.
     let mut value = Zeroizing::new(String::with_capacity(expanded_length_max(text.get(..end)?, above)));
@@ -186,40 +197,40 @@ fn parse_quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizin
         .get(end..)?
         .split_once('\n')
         .is_none_or(|(line, _)| line.ends_with('\r'));
-    let mut letters = text.char_indices().skip(1);
-    while let Some((at, letter)) = letters.next() {
-        match letter {
-            '$' if quote == '"' => match reference(text.get(at..end)?, above) {
+    let mut characters = text.char_indices().skip(1);
+    while let Some((at, character)) = characters.next() {
+        match character {
+            '$' if quote == '"' => match resolve_reference(text.get(at..end)?, above) {
                 Some((expansion, length)) => {
                     value.push_str(expansion);
-                    let read = text.get(at..at + length)?.chars().count();
-                    letters.nth(read.saturating_sub(2));
+                    let character_count = text.get(at..at + length)?.chars().count();
+                    characters.nth(character_count.saturating_sub(2));
                 }
                 None => value.push('$'),
             },
             // In a file with Windows line endings, libraries read CRLF as a plain newline.
             '\r' if has_crlf && text.get(at..)?.starts_with("\r\n") => {}
-            _ if letter == quote => return Some((value, at + 1)),
-            '\\' if quote == '"' => match letters.next()?.1 {
+            _ if character == quote => return Some((value, at + 1)),
+            '\\' if quote == '"' => match characters.next()?.1 {
                 'n' => value.push('\n'),
                 'r' => value.push('\r'),
                 't' => value.push('\t'),
                 escaped @ ('\\' | '"' | '$' | '`') => value.push(escaped),
                 other => value.extend(['\\', other]),
             },
-            _ => value.push(letter),
+            _ => value.push(character),
         }
     }
     None
 }
 
 /// Returns the text with each reference replaced by its value.
-fn expanded(text: &str, above: &[Variable]) -> Zeroizing<String> {
+fn expand_references(text: &str, above: &[Variable]) -> Zeroizing<String> {
     let mut value = Zeroizing::new(String::with_capacity(expanded_length_max(text, above)));
     let mut rest = text;
     while let Some((before, from)) = rest.find('$').and_then(|at| rest.split_at_checked(at)) {
         value.push_str(before);
-        let (expansion, length) = reference(from, above).unwrap_or(("$", 1));
+        let (expansion, length) = resolve_reference(from, above).unwrap_or(("$", 1));
         value.push_str(expansion);
         rest = from.get(length..).unwrap_or_default();
     }
@@ -227,31 +238,31 @@ fn expanded(text: &str, above: &[Variable]) -> Zeroizing<String> {
     value
 }
 
-/// Resolves the `${NAME}` or `${NAME:-otherwise}` at the start of the text. Returns its value and the length of the
+/// Resolves the `${NAME}` or `${NAME:-default}` at the start of the text. Returns its value and the length of the
 /// reference.
-fn reference<'a>(text: &'a str, above: &'a [Variable]) -> Option<(&'a str, usize)> {
-    let (whole, _) = text.strip_prefix("${")?.split_once('}')?;
-    let (name, otherwise) = match whole.split_once(":-") {
-        Some((_, otherwise)) if otherwise.contains("${") => return nested_reference(text),
-        Some((name, otherwise)) => (name, Some(otherwise)),
-        None => (whole, None),
+fn resolve_reference<'a>(text: &'a str, above: &'a [Variable]) -> Option<(&'a str, usize)> {
+    let (inner, _) = text.strip_prefix("${")?.split_once('}')?;
+    let (name, default) = match inner.split_once(":-") {
+        Some((_, default)) if default.contains("${") => return nested_reference(text),
+        Some((name, default)) => (name, Some(default)),
+        None => (inner, None),
     };
     let variable = above.iter().rev().find(|variable| variable.name == name);
     let value = variable.map(|variable| variable.value.as_str());
-    let value = value.filter(|value| otherwise.is_none() || !value.is_empty());
-    Some((value.or(otherwise)?, whole.len() + 3))
+    let value = value.filter(|value| default.is_none() || !value.is_empty());
+    Some((value.or(default)?, inner.len() + 3))
 }
 
-/// Returns a reference that contains another one unchanged, up to its matching brace, with its length.
+/// Returns the nested reference at the start of the text, such as `${A:-${B}}`, unexpanded and with its length.
 fn nested_reference(text: &str) -> Option<(&str, usize)> {
-    let mut open = 0_usize;
+    let mut depth = 0_usize;
     let (last, _) = text.match_indices(['{', '}']).find(|(_, brace)| {
-        open = if *brace == "{" {
-            open + 1
+        depth = if *brace == "{" {
+            depth + 1
         } else {
-            open.saturating_sub(1)
+            depth.saturating_sub(1)
         };
-        open == 0
+        depth == 0
     })?;
     Some((text.get(..=last)?, last + 1))
 }
@@ -263,12 +274,12 @@ fn expanded_length_max(text: &str, above: &[Variable]) -> usize {
 }
 
 /// Formats a variable as shells and common libraries read it, over several lines if the value has them.
-pub fn line(name: &str, value: &str) -> Zeroizing<String> {
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:@%+,=".contains(letter);
+pub fn format_line(name: &str, value: &str) -> Zeroizing<String> {
+    let needs_no_quotes = |letter: char| letter.is_ascii_alphanumeric() || "_-./:@%+,=".contains(letter);
     let mut line = Zeroizing::new(String::with_capacity(name.len() + 2 * value.len() + 4));
     line.push_str(name);
     line.push('=');
-    if value.chars().all(plain) {
+    if value.chars().all(needs_no_quotes) {
         line.push_str(value);
     } else if !value.contains('\'') {
         line.push('\'');
@@ -290,9 +301,9 @@ pub fn line(name: &str, value: &str) -> Zeroizing<String> {
 
 /// Formats a variable as `docker run --env-file` reads it, where everything after the equals sign belongs to the value.
 /// Returns `None` if the value has several lines.
-pub fn bare_line(name: &str, value: &str) -> Option<Zeroizing<String>> {
-    let one_line = !value.contains(['\n', '\r', '\0']);
-    one_line.then(|| Zeroizing::new(format!("{name}={value}\n")))
+pub fn format_docker_line(name: &str, value: &str) -> Option<Zeroizing<String>> {
+    let is_single_line = !value.contains(['\n', '\r', '\0']);
+    is_single_line.then(|| Zeroizing::new(format!("{name}={value}\n")))
 }
 
 #[cfg(test)]
@@ -325,7 +336,7 @@ mod tests {
     fn a_file_is_read_as_its_programs_read_it() {
         let text = "# of the shop\n\nexport STRIPE_KEY=sk_live_1#2 # the key\r\nEMPTY=\nDB_URL = \"postgres://a:p\\$x\\\"@h/db\"   # quoted\n\
                     PEM='-----BEGIN-----\nab$c=\n-----END-----\n'\nTWO=\"a\\nb\"\nTODO= # fill in\nLAST=x y";
-        let found: Vec<(String, String)> = parse(text)
+        let actual: Vec<(String, String)> = parse(text)
             .unwrap()
             .into_iter()
             .map(|variable| (variable.name, variable.value.as_str().to_owned()))
@@ -339,7 +350,10 @@ mod tests {
             ("TODO", ""),
             ("LAST", "x y"),
         ];
-        assert_eq!(found, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        assert_eq!(
+            actual,
+            expected.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        );
     }
 
     #[test]
@@ -373,9 +387,14 @@ mod tests {
             "#no",
             " x ",
         ] {
-            let text = line("NAME", value);
-            let back = parse(&text).unwrap();
-            assert_eq!((back.len(), back[0].value.as_str()), (1, value), "{}", text.as_str());
+            let text = format_line("NAME", value);
+            let parsed = parse(&text).unwrap();
+            assert_eq!(
+                (parsed.len(), parsed[0].value.as_str()),
+                (1, value),
+                "{}",
+                text.as_str()
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 use symbolon_wire::Code;
 use symbolon_wire::codes::Exit;
 
-/// What a user can do about an error.
+/// Returns advice on what a user can do about an error with this code.
 pub fn advice(code: Code) -> &'static str {
     match code {
         Code::Malformed => {
@@ -132,7 +132,7 @@ pub fn advice(code: Code) -> &'static str {
     }
 }
 
-/// The meaning of an exit code.
+/// Returns the meaning of an exit code in a few words.
 fn exit_meaning(exit: Exit) -> &'static str {
     match exit {
         Exit::Ok => "ok",
@@ -150,13 +150,13 @@ fn exit_meaning(exit: Exit) -> &'static str {
     }
 }
 
-/// The exit code of an error code, with its meaning.
+/// Formats the process exit code for an error code, followed by its meaning.
 pub fn exit_text(code: Code) -> String {
     let exit = code.exit();
     format!("{} ({})", exit as u8, exit_meaning(exit))
 }
 
-/// The text of `docs/errors.md`.
+/// Generates the text of `docs/errors.md`.
 pub fn document() -> String {
     let mut text = String::from(
         "# Error codes\n\n\
@@ -202,9 +202,9 @@ mod tests {
     #[test]
     fn the_document_is_current() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/errors.md");
-        let found = std::fs::read_to_string(path).unwrap_or_default();
+        let actual = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
-            found == document(),
+            actual == document(),
             "docs/errors.md is stale: symbolon explain --all > docs/errors.md"
         );
     }

@@ -8,7 +8,7 @@ use symbolon_wire::codes::Exit;
 use crate::output::printable;
 
 pub use symbolon_client::Error;
-pub use symbolon_settings::errors::{file, local, not_empty, usage};
+pub use symbolon_settings::errors::{ensure_not_empty, file, local, usage};
 
 /// The exit code of a command that succeeded.
 pub const DONE: u8 = Exit::Ok as u8;
@@ -20,17 +20,17 @@ pub fn show(error: &Error) {
     let text = lines.join("\n");
     let mut stderr = io::stderr().lock();
     // If stderr is gone, only the exit code can report the error.
-    let _ = writeln!(stderr, "{}", paint(&text, colour(stderr.is_terminal())));
+    let _ = writeln!(stderr, "{}", paint(&text, should_use_colour(stderr.is_terminal())));
 }
 
 /// Returns whether to use colour. `NO_COLOR` (no-color.org) turns it off even on a terminal.
-pub fn colour(terminal: bool) -> bool {
-    terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+pub fn should_use_colour(is_terminal: bool) -> bool {
+    is_terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }
 
 /// Colours the leading `error[SY…]` red.
-fn paint(text: &str, colour: bool) -> String {
-    match (colour, text.split_once(": ")) {
+fn paint(text: &str, use_colour: bool) -> String {
+    match (use_colour, text.split_once(": ")) {
         (true, Some((head, rest))) => format!("\x1b[1;31m{head}\x1b[0m: {rest}"),
         _ => text.to_owned(),
     }

@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 static FORWARDING: AtomicBool = AtomicBool::new(false);
 
-/// Records that signals are forwarded to a command from now on.
+/// Records that this process forwards signals to a child command from now on.
 pub fn start_forwarding() {
     FORWARDING.store(true, Ordering::Relaxed);
 }
 
-/// Returns whether a command is running, and so decides what Ctrl-C means.
+/// Returns whether signals are forwarded to a child command, which then decides what Ctrl-C does.
 pub(crate) fn signals_are_forwarded() -> bool {
     FORWARDING.load(Ordering::Relaxed)
 }

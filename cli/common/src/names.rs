@@ -4,27 +4,28 @@
 
 /// Returns the variable name for a secret of this name.
 pub fn variable(name: &str) -> String {
-    let digit = name.starts_with(|c: char| c.is_ascii_digit()).then_some('_');
+    let prefix = name.starts_with(|c: char| c.is_ascii_digit()).then_some('_');
     let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     let Some(encoded) = name.strip_suffix('-').filter(|encoded| !encoded.is_empty()) else {
-        return digit
+        return prefix
             .into_iter()
             .chain(name.chars().map(|c| sanitize(c).to_ascii_uppercase()))
             .collect();
     };
-    let mut variable = String::from_iter(digit);
-    let mut capital = false;
+    let mut variable = String::from_iter(prefix);
+    let mut uppercase_next = false;
     for letter in encoded.chars() {
-        match std::mem::take(&mut capital) {
+        match std::mem::take(&mut uppercase_next) {
             true => variable.push(sanitize(letter).to_ascii_uppercase()),
-            false if letter == '-' => capital = true,
+            false if letter == '-' => uppercase_next = true,
             false => variable.push(sanitize(letter)),
         }
     }
     variable
 }
 
-/// Returns the secret name for a variable. [`variable`] reverses this, unless the variable is a property with dots.
+/// Returns the secret name for an environment variable. [`variable`] reverses this, unless the variable is a property
+/// name with dots.
 pub fn secret(variable: &str) -> String {
     // `spring.datasource.password` is SPRING_DATASOURCE_PASSWORD as a variable.
     if variable.contains('.') || !variable.contains(|c: char| c.is_ascii_lowercase()) {

@@ -12,7 +12,7 @@ use symbolon_policy::is_deceptive;
 
 use crate::failure::{Error, local, usage};
 
-/// How data is written.
+/// The output format that `--output` selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
@@ -27,7 +27,8 @@ pub enum Format {
     Yaml,
 }
 
-/// An ordered list of named fields. Names end with the unit, times are in RFC 3339, and bytes are in hex.
+/// One object of output, as an ordered list of named fields. By convention, names end with the unit, times are in RFC
+/// 3339, and bytes are in hex.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Record(Vec<(&'static str, Value)>);
 
@@ -73,10 +74,10 @@ impl Serialize for Record {
     }
 }
 
-/// How data is written to stdout.
+/// The output settings, which determine how records are written to stdout.
 #[derive(Debug, Clone, Default)]
 pub struct Output {
-    /// The format of `--output`.
+    /// The format that `--output` selects.
     pub format: Format,
     /// The only field to print, from `--field`.
     pub field: Option<String>,
@@ -84,19 +85,20 @@ pub struct Output {
 
 impl Output {
     /// Returns whether the output is a table for people, which should be short.
-    pub fn for_people(&self) -> bool {
+    pub fn is_human_readable(&self) -> bool {
         self.format == Format::Table && self.field.is_none()
     }
 
-    /// Writes a table for people, with an extra line below each record for what does not fit.
-    pub fn folded(&self, rows: &[(Record, String)], empty_message: &str) -> Result<(), Error> {
+    /// Writes a table for people. Each record comes with a line of details that is too wide for a column, and is
+    /// printed below its row.
+    pub fn list_with_details(&self, rows: &[(Record, String)], empty_message: &str) -> Result<(), Error> {
         if rows.is_empty() {
             say(empty_message);
         }
         write_all(&table_with_details(rows))
     }
 
-    /// Writes a list; an empty table prints `empty_message` on stderr.
+    /// Writes a list of records to stdout. For an empty table, prints `empty_message` on stderr instead.
     pub fn list(&self, records: &[Record], empty_message: &str) -> Result<(), Error> {
         if records.is_empty() && self.format == Format::Table {
             say(empty_message);
@@ -104,13 +106,13 @@ impl Output {
         write_all(&self.render_list(records)?)
     }
 
-    /// Writes one object.
+    /// Writes a single record to stdout.
     pub fn one(&self, record: &Record) -> Result<(), Error> {
         write_all(&self.render_one(record)?)
     }
 
     /// Writes one record of a stream immediately: a JSON line for programs, or a plain line for people.
-    pub fn streamed(&self, record: &Record, line: &str) -> Result<(), Error> {
+    pub fn stream(&self, record: &Record, line: &str) -> Result<(), Error> {
         match (&self.field, self.format) {
             (None, Format::Table) => write_all(&format!("{}\n", printable(line))),
             (None, _) => write_all(&json_line(record)?),
@@ -118,10 +120,10 @@ impl Output {
         }
     }
 
-    /// Writes a record like [`Self::streamed`], and returns false if the reader has closed the pipe.
+    /// Writes a record like [`Self::stream`], and returns false if the reader has closed the pipe.
     pub fn stream_until_closed(&self, record: &Record, line: &str) -> Result<bool, Error> {
         let text = match (&self.field, self.format) {
-            (Some(field), _) => one_field(record, field)?,
+            (Some(field), _) => render_field(record, field)?,
             (None, Format::Table) => format!("{}\n", printable(line)),
             (None, _) => json_line(record)?,
         };
@@ -130,7 +132,7 @@ impl Output {
 
     fn render_list(&self, records: &[Record]) -> Result<String, Error> {
         if let Some(field) = &self.field {
-            return records.iter().map(|record| one_field(record, field)).collect();
+            return records.iter().map(|record| render_field(record, field)).collect();
         }
         match self.format {
             Format::Table => Ok(table(records)),
@@ -142,7 +144,7 @@ impl Output {
 
     fn render_one(&self, record: &Record) -> Result<String, Error> {
         if let Some(field) = &self.field {
-            return one_field(record, field);
+            return render_field(record, field);
         }
         match self.format {
             Format::Table => {
@@ -157,7 +159,7 @@ impl Output {
     }
 }
 
-fn one_field(record: &Record, field: &str) -> Result<String, Error> {
+fn render_field(record: &Record, field: &str) -> Result<String, Error> {
     let value = record.get(field).ok_or_else(|| {
         let names: Vec<&str> = record.names().collect();
         usage(format!("there is no field '{field}'")).next(format!("one of: {}", names.join(", ")))
@@ -189,7 +191,7 @@ pub fn printable(text: &str) -> String {
 }
 
 /// Returns a line diff of two texts, with one line of context.
-pub fn changes(before: &str, after: &str) -> String {
+pub fn line_diff(before: &str, after: &str) -> String {
     let mut diff = String::new();
     let changes = TextDiff::from_lines(before, after);
     for group in changes.grouped_ops(1) {
@@ -225,10 +227,10 @@ pub fn table(records: &[Record]) -> String {
 fn table_with_details(rows: &[(Record, String)]) -> String {
     let records: Vec<Record> = rows.iter().map(|(record, _)| record.clone()).collect();
     let table = table(&records);
-    let below = std::iter::once("").chain(rows.iter().map(|(_, below)| below.as_str()));
-    let lines = table.lines().zip(below).map(|(line, below)| match below {
+    let details = std::iter::once("").chain(rows.iter().map(|(_, details)| details.as_str()));
+    let lines = table.lines().zip(details).map(|(line, detail)| match detail {
         "" => format!("{line}\n"),
-        below => format!("{line}\n    {}\n", printable(below)),
+        detail => format!("{line}\n    {}\n", printable(detail)),
     });
     lines.collect()
 }
@@ -281,13 +283,13 @@ pub fn say(text: &str) {
     let _ = write!(stderr, "{text}{end}");
 }
 
-/// Prints what the user may do next.
+/// Prints the suggested next steps on stderr, one per line.
 pub fn say_next(steps: &[String]) {
     steps.iter().for_each(|step| say(&format!("  next     {step}")));
 }
 
 /// Formats a number with commas as thousands separators.
-pub fn grouped(number: u64) -> String {
+pub fn with_thousands_separators(number: u64) -> String {
     let digits = number.to_string();
     let groups = digits.as_bytes().rchunks(3).rev();
     let groups: Vec<String> = groups
@@ -297,7 +299,7 @@ pub fn grouped(number: u64) -> String {
 }
 
 /// Formats a count with its noun, in the singular or plural.
-pub fn counted(count: usize, singular: &str, plural: &str) -> String {
+pub fn format_count(count: usize, singular: &str, plural: &str) -> String {
     format!("{count} {}", if count == 1 { singular } else { plural })
 }
 
@@ -334,8 +336,8 @@ mod tests {
 
     #[test]
     fn text_too_wide_for_a_table_follows_below_the_row() {
-        let [one, two] = <[Record; 2]>::try_from(records()).unwrap();
-        insta::assert_snapshot!(table_with_details(&[(one, "permit \"a\"".into()), (two, String::new())]), @r#"
+        let [first, second] = <[Record; 2]>::try_from(records()).unwrap();
+        insta::assert_snapshot!(table_with_details(&[(first, "permit \"a\"".into()), (second, String::new())]), @r#"
         NAME    VERSION  GROUPS
         stripe  3        a, b
             permit "a"
@@ -380,11 +382,11 @@ mod tests {
             field: Some("name".into()),
         };
         assert_eq!(bare.render_one(&records()[0]).unwrap(), "stripe\n");
-        let wrong = Output {
+        let misspelled = Output {
             format: Format::Json,
             field: Some("nam".into()),
         };
-        let error = wrong.render_one(&records()[0]).unwrap_err().to_string();
+        let error = misspelled.render_one(&records()[0]).unwrap_err().to_string();
         assert!(
             error.contains("'nam'") && error.contains("name, version, groups"),
             "{error}"
@@ -394,7 +396,7 @@ mod tests {
     #[test]
     fn large_numbers_are_grouped() {
         for (number, text) in [(0, "0"), (999, "999"), (1_000, "1,000"), (12_345_678, "12,345,678")] {
-            assert_eq!(grouped(number), text);
+            assert_eq!(with_thousands_separators(number), text);
         }
     }
 }

@@ -12,7 +12,7 @@ use symbolon_wire::Code;
 
 use crate::failure::{Error, usage};
 use crate::output::say;
-use crate::values::Hidden;
+use crate::values::HiddenPrompt;
 
 /// The minimum length of a passphrase, in characters. A program that has the file can guess without limit.
 const PASSPHRASE_CHARS_MIN: usize = 12;
@@ -22,35 +22,36 @@ const ATTEMPTS_MAX: usize = 3;
 static UNLOCKED: Mutex<BTreeMap<PathBuf, Arc<Identity>>> = Mutex::new(BTreeMap::new());
 
 /// Returns whether the file is an identity that is protected by a passphrase.
-pub fn guards(path: &Path) -> bool {
+pub fn is_protected(path: &Path) -> bool {
     path.is_file() && matches!(Identity::load(path), Err(IdentityError::Locked { .. }))
 }
 
-/// Loads an identity, and asks for its passphrase if it has one.
-pub(crate) fn open(path: &Path, finish: impl FnOnce(Identity) -> Identity) -> Result<Arc<Identity>, Error> {
+/// Loads an identity, and asks for its passphrase if it has one. `configure` is applied to the loaded identity before
+/// it is cached.
+pub(crate) fn open(path: &Path, configure: impl FnOnce(Identity) -> Identity) -> Result<Arc<Identity>, Error> {
     let mut unlocked = UNLOCKED.lock();
     if let Some(cached) = unlocked.get(path) {
         return Ok(Arc::clone(cached));
     }
-    let mut tries = 0;
+    let mut attempts = 0;
     let mut reason = "the passphrase is wrong";
     let loaded = Identity::unlock(path, || {
-        tries += 1;
-        let prefix = Some(if tries > 1 { "Wrong. " } else { "" }).filter(|_| tries <= ATTEMPTS_MAX)?;
+        attempts += 1;
+        let prefix = Some(if attempts > 1 { "Wrong. " } else { "" }).filter(|_| attempts <= ATTEMPTS_MAX)?;
         let name = path.file_name()?.display();
-        let typed = Hidden::begin().ask(&format!("{prefix}Passphrase of {name} (not shown): "));
-        if typed.is_err() && tries == 1 {
+        let input = HiddenPrompt::begin().ask(&format!("{prefix}Passphrase of {name} (not shown): "));
+        if input.is_err() && attempts == 1 {
             reason = "it is asked on a terminal, and there is none";
         }
-        Some(SecretBytes::copy_from(typed.ok()?.as_bytes()))
+        Some(SecretBytes::copy_from(input.ok()?.as_bytes()))
     });
-    let identity = Arc::new(finish(loaded.map_err(|error| match error {
+    let identity = Arc::new(configure(loaded.map_err(|error| match error {
         IdentityError::Locked { .. } => Error::new(Code::Local, error.to_string())
             .because(reason)
             .next("type it on a terminal. If it is forgotten: symbolon identity new, and an operator runs symbolon agent rekey"),
         error => error.into(),
     })?));
-    if tries > 0 {
+    if attempts > 0 {
         unlocked.insert(path.to_owned(), Arc::clone(&identity));
     }
     Ok(identity)
@@ -58,19 +59,19 @@ pub(crate) fn open(path: &Path, finish: impl FnOnce(Identity) -> Identity) -> Re
 
 /// Asks the user for a new passphrase, twice.
 pub fn choose() -> Result<SecretBytes, Error> {
-    let hidden = Hidden::begin();
+    let hidden = HiddenPrompt::begin();
     for _ in 0..ATTEMPTS_MAX {
-        let typed = hidden
+        let input = hidden
             .ask("New passphrase (not shown): ")
             .map_err(|error| error.next("run this on a terminal"))?;
-        if typed.chars().count() < PASSPHRASE_CHARS_MIN {
+        if input.chars().count() < PASSPHRASE_CHARS_MIN {
             say(&format!(
-                "It needs {PASSPHRASE_CHARS_MIN} letters at least; take a few words."
+                "It needs at least {PASSPHRASE_CHARS_MIN} characters. Try a few words."
             ));
-        } else if typed != hidden.ask("Again: ")? {
+        } else if input != hidden.ask("Again: ")? {
             say("They differ.");
         } else {
-            return Ok(SecretBytes::copy_from(typed.as_bytes()));
+            return Ok(SecretBytes::copy_from(input.as_bytes()));
         }
     }
     Err(usage("no passphrase was chosen, and nothing was written"))

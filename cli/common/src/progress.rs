@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::failure::colour;
-use crate::limits::PROGRESS_AFTER;
+use crate::failure::should_use_colour;
+use crate::limits::PROGRESS_DELAY;
 
 /// Awaits `work`. If that takes long and stderr is a terminal, shows a spinner with the given message.
 pub async fn while_waiting<T>(message: &str, work: impl Future<Output = T>) -> T {
@@ -18,10 +18,10 @@ pub async fn while_waiting<T>(message: &str, work: impl Future<Output = T>) -> T
     }
     tokio::select! {
         output = &mut work => return output,
-        () = tokio::time::sleep(PROGRESS_AFTER) => {}
+        () = tokio::time::sleep(PROGRESS_DELAY) => {}
     }
     let bar = ProgressBar::new_spinner();
-    let template = if colour(true) {
+    let template = if should_use_colour(true) {
         "{spinner:.cyan} {msg} ({elapsed})"
     } else {
         "{spinner} {msg} ({elapsed})"
@@ -39,12 +39,12 @@ pub async fn while_waiting<T>(message: &str, work: impl Future<Output = T>) -> T
 
 /// A progress line for an operation that continues even without this command. Without a terminal, each step is printed
 /// on its own line.
-pub struct Steps {
+pub struct StepProgress {
     bar: Option<ProgressBar>,
-    last: std::cell::RefCell<String>,
+    last_step: std::cell::RefCell<String>,
 }
 
-impl Steps {
+impl StepProgress {
     /// Creates the progress line. `interrupt_hint` is a hint that explains what Ctrl-C does.
     pub fn new(interrupt_hint: &str) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
@@ -58,24 +58,24 @@ impl Steps {
         });
         Self {
             bar,
-            last: std::cell::RefCell::default(),
+            last_step: std::cell::RefCell::default(),
         }
     }
 
     /// Shows the current step, unless it is the same as the previous one.
-    pub fn tell(&self, step: &str) {
-        if *self.last.borrow() == step {
+    pub fn show_step(&self, step: &str) {
+        if *self.last_step.borrow() == step {
             return;
         }
         match &self.bar {
             Some(bar) => bar.set_message(step.to_owned()),
             None => crate::output::say(step),
         }
-        *self.last.borrow_mut() = step.to_owned();
+        *self.last_step.borrow_mut() = step.to_owned();
     }
 
-    /// Removes the line.
-    pub fn end(self) {
+    /// Removes the progress line from the terminal.
+    pub fn finish(self) {
         if let Some(bar) = self.bar {
             bar.finish_and_clear();
         }

@@ -1,4 +1,4 @@
-//! Handles `.env` files whose keys are references to secrets: `STRIPE_KEY=symbolon:prod/shop/stripe_key`. Anyone who
+//! Handles `.env` files whose values are references to secrets: `STRIPE_KEY=symbolon:prod/shop/stripe_key`. Anyone who
 //! can edit the project could add a reference, and code that leaks its value. So a reference is resolved only after the
 //! user has confirmed it.
 
@@ -7,23 +7,25 @@ use std::path::{Component, Path, PathBuf};
 
 use symbolon_crypto::enc::sha256;
 
-use crate::confirmation::answer;
+use crate::confirmation::read_answer;
 use crate::consent::Consents;
 use crate::dotenv::Variable;
 use crate::failure::{Error, file, usage};
 use crate::output::{printable, say};
 use crate::settings::{AGREED_REFERENCES, Settings};
 
-/// The comment line that marks a `.env` file with references. In a file with neither this line nor a reference, each
-/// value is a path.
+/// The comment line that marks a `.env` file as one with references. In a file with neither this line nor a reference,
+/// each value is the path of a secret.
 pub const MARK: &str = "# symbolon: keys are references";
-/// The start of a value that refers to a secret.
+/// The prefix of a `.env` value that refers to a secret.
 pub const PREFIX: &str = "symbolon:";
 
-/// The prefix of a reference whose key only the proxy gets: `OPENAI_API_KEY=symbolon:proxy:openai=prod/shop/key`.
+/// The prefix of a reference whose API key goes only to the proxy, and not to the program:
+/// `OPENAI_API_KEY=symbolon:proxy:openai=prod/shop/key`.
 pub const PROXY: &str = "proxy:";
 
-/// Returns whether this is a file with references. Tools and people drop comments, so a reference counts like the mark.
+/// Returns whether the text of a `.env` file contains the marker line or a reference. A reference alone is enough,
+/// because tools and people remove comments.
 pub fn has_references(text: &str) -> bool {
     let parsed = || crate::dotenv::parse_with_preset(text, Vec::new());
     is_marked(text)
@@ -38,7 +40,7 @@ pub fn is_marked(text: &str) -> bool {
 /// Returns the secret path that a variable in this text refers to. A value that starts with `symbolon://` is a cluster
 /// address, not a reference.
 pub fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
-    let is_literal = variable.written(text).1.starts_with(PREFIX);
+    let is_literal = variable.raw_value(text).1.starts_with(PREFIX);
     variable
         .value
         .strip_prefix(PREFIX)
@@ -54,7 +56,7 @@ pub struct ConfirmedReferences {
 
 impl ConfirmedReferences {
     /// Loads the consents for the `.env` file at this path.
-    pub fn of(path: &Path, settings: &Settings) -> Result<Self, Error> {
+    pub fn load(path: &Path, settings: &Settings) -> Result<Self, Error> {
         // Symbolic links are not resolved, because one could lead to the file of another project.
         let mut absolute = PathBuf::new();
         for part in std::path::absolute(path)
@@ -76,36 +78,44 @@ impl ConfirmedReferences {
         })
     }
 
-    /// Notes that this file holds values. If somebody turns it into a file of paths, `run` then asks about those.
-    pub fn note_values(&mut self) -> Result<(), Error> {
+    /// Records that this `.env` file holds literal values. If somebody later turns it into a file of secret paths,
+    /// `run` asks for confirmation of those paths.
+    pub fn record_literal_values(&mut self) -> Result<(), Error> {
         match self.consents.is_empty() {
             true => self.consents.add(vec!["values".to_owned()]),
             false => Ok(()),
         }
     }
 
-    /// Succeeds if the user has already confirmed all of these lines for the selected cluster, or confirms them now.
-    pub fn ask(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
-        let new: Vec<String> = lines.into_iter().filter(|line| !self.consents.covers(line)).collect();
-        let Some(first) = new.first() else { return Ok(()) };
+    /// Asks the user to confirm the reference lines that are not yet confirmed for the selected cluster. Fails if the
+    /// user declines, or if there is no terminal.
+    pub fn confirm(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
+        let unconfirmed: Vec<String> = lines.into_iter().filter(|line| !self.consents.covers(line)).collect();
+        let Some(first) = unconfirmed.first() else {
+            return Ok(());
+        };
         let file_name = printable(&self.env_file.to_string_lossy());
         if io::stdin().is_terminal() && io::stderr().is_terminal() {
             say(&format!(
                 "{file_name} has references that are new for this cluster:\n  {}",
-                new.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n  ")
+                unconfirmed
+                    .iter()
+                    .map(|line| printable(line))
+                    .collect::<Vec<_>>()
+                    .join("\n  ")
             ));
             if matches!(
-                answer("May this project have these secrets? [y/N]")?.as_str(),
+                read_answer("May this project have these secrets? [y/N]")?.as_str(),
                 "y" | "yes"
             ) {
-                return self.consents.add(new);
+                return self.consents.add(unconfirmed);
             }
         }
         let option = if first.starts_with("proxy ") { "--" } else { "--env " };
         let error = usage(format!(
             "{file_name} has references that you have not agreed to for this cluster; no secret was read"
         ));
-        Err(new.iter().fold(error, Error::because).next(format!(
+        Err(unconfirmed.iter().fold(error, Error::because).next(format!(
             "agree once on a terminal, or give symbolon run {option}{first}, or --env-from FOLDER"
         )))
     }

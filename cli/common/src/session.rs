@@ -14,7 +14,7 @@ use crate::output::say;
 use crate::progress::while_waiting;
 use crate::settings::{Settings, Variables};
 
-pub use symbolon_settings::session::{endpoint, roster_file, roster_rollback};
+pub use symbolon_settings::session::{detect_roster_rollback, endpoint, roster_file};
 
 /// Fails inside `symbolon run --proxy`, which hides the user's identity, configuration and logs.
 pub fn ensure_outside_run() -> Result<(), Error> {
@@ -30,18 +30,18 @@ pub fn identity(settings: &Settings) -> Result<Arc<Identity>, Error> {
     })
 }
 
-/// Connects, and caches the roster. `--timeout` limits all requests together, from now on.
+/// Connects to the cluster, and caches its roster. `--timeout` limits the total time of all requests from now on.
 pub async fn connect(settings: &Settings) -> Result<Client, Error> {
-    connect_within(settings, Some(settings.timeout)).await
+    connect_with_deadline(settings, Some(settings.timeout)).await
 }
 
 /// Connects like [`connect`], for operations that may take long, such as reading a log. `--timeout` limits each
 /// response.
-pub async fn connect_for_long(settings: &Settings) -> Result<Client, Error> {
-    connect_within(settings, None).await
+pub async fn connect_without_deadline(settings: &Settings) -> Result<Client, Error> {
+    connect_with_deadline(settings, None).await
 }
 
-async fn connect_within(settings: &Settings, deadline: Option<Duration>) -> Result<Client, Error> {
+async fn connect_with_deadline(settings: &Settings, deadline: Option<Duration>) -> Result<Client, Error> {
     let connecting = session::connect(settings, endpoint(settings)?, identity(settings)?, deadline);
     let connection = while_waiting("connecting", connecting).await?;
     if let Some(warning) = connection.warning {
@@ -50,9 +50,9 @@ async fn connect_within(settings: &Settings, deadline: Option<Duration>) -> Resu
     Ok(connection.client)
 }
 
-/// Connects to nodes that may be sealed.
+/// Connects to nodes that may be sealed, and returns a client that can unseal them.
 pub async fn unsealer(settings: &Settings) -> Result<Unsealer, Error> {
-    let connecting = session::unsealer(settings, endpoint(settings)?, identity(settings)?);
+    let connecting = session::connect_for_unsealing(settings, endpoint(settings)?, identity(settings)?);
     while_waiting("connecting", connecting).await
 }
 
@@ -77,13 +77,16 @@ pub fn list_folder_hint(path: &Path) -> String {
 /// Parses the path of a secret or folder.
 pub fn secret_path(text: &str) -> Result<Path, Error> {
     Path::parse(text).map_err(|error| {
-        let shown = crate::output::printable(text);
+        let printable_text = crate::output::printable(text);
         let trimmed = text.trim_end_matches('/');
         if trimmed != text && Path::parse(trimmed).is_ok() {
-            return Error::new(Code::BadPath, format!("'{shown}': names have no trailing slash"))
-                .next(format!("write {trimmed}"));
+            return Error::new(
+                Code::BadPath,
+                format!("'{printable_text}': names have no trailing slash"),
+            )
+            .next(format!("write {trimmed}"));
         }
-        Error::new(Code::BadPath, format!("'{shown}': {error}"))
+        Error::new(Code::BadPath, format!("'{printable_text}': {error}"))
     })
 }
 
@@ -95,7 +98,7 @@ mod tests {
     fn settings_look_for_the_variable_that_the_proxy_sets() {
         assert_eq!(
             symbolon_settings::environment::INSIDE_RUN,
-            symbolon_proxy::clients::MARK
+            symbolon_proxy::clients::RUN_VARIABLE
         );
     }
 

@@ -13,14 +13,14 @@ use crate::failure::{Error, local};
 use crate::output::{Format, Output};
 use crate::times::parse_duration;
 
-pub use symbolon_settings::contexts::{Displaced, write_context};
-pub use symbolon_settings::environment::{Places, Variables};
+pub use symbolon_settings::contexts::{PreviousCluster, write_context};
+pub use symbolon_settings::environment::{ConfigPaths, Variables};
 pub use symbolon_settings::files::{Readers, new_file, replace_file};
 pub use symbolon_settings::settings::{
     AGREED_HOSTS, AGREED_REFERENCES, MCP_SERVERS, MCP_TOOLS, RUN_LOGS, dev_folder, read,
 };
 
-/// Options of every verb. Each can come from a variable of the environment as well ([`Variables`]).
+/// The options that all commands accept. Each can also be set by an environment variable ([`Variables`]).
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Settings")]
 pub struct Global {
@@ -56,12 +56,14 @@ impl Global {
         })
     }
 
-    /// Returns the format of the flag, or else of the variable. With the flag, an invalid variable does not matter.
+    /// Returns the output format from `--output`, or else from `SYMBOLON_OUTPUT`. If the flag is given, an invalid
+    /// variable is ignored.
     fn format(&self, variables: &Variables) -> Result<Option<Format>, Error> {
         if self.output.is_some() {
             return Ok(self.output);
         }
-        let invalid = |_| local("SYMBOLON_OUTPUT names no form of output").next("symbolon --help lists those of -o");
+        let invalid =
+            |_| local("SYMBOLON_OUTPUT is not a valid output format").next("symbolon --help lists those of -o");
         let name = variables.text("SYMBOLON_OUTPUT")?;
         name.map(|name| Format::from_str(name, true).map_err(invalid))
             .transpose()
@@ -74,7 +76,7 @@ pub fn home() -> Option<PathBuf> {
 }
 
 /// Expands `~/x` as a shell does, for paths that no shell has expanded.
-pub fn expanded(path: &Path) -> PathBuf {
+pub fn expand_home(path: &Path) -> PathBuf {
     Variables::of_this_process().expand_home(path)
 }
 
@@ -82,7 +84,7 @@ pub fn expanded(path: &Path) -> PathBuf {
 #[derive(Debug, Clone)]
 pub struct Settings {
     connection: ConnectionSettings,
-    /// How data is printed.
+    /// The output format and the selected field.
     pub output: Output,
     /// The APIs that `run --proxy` knows.
     pub apis: Apis,
@@ -98,18 +100,18 @@ impl Deref for Settings {
 
 impl Settings {
     /// Resolves the settings again, for another context of the configuration files.
-    pub fn of_context(&self, context: &str) -> Result<Self, Error> {
+    pub fn for_context(&self, context: &str) -> Result<Self, Error> {
         let global = Global {
             context: Some(context.to_owned()),
             config: self.files.contains(&self.user_file).then(|| self.user_file.clone()),
             timeout: Some(self.timeout),
             ..Global::default()
         };
-        Self::resolve(global, &self.variables, &Places::new(&self.variables)?)
+        Self::resolve(global, &self.variables, &ConfigPaths::new(&self.variables)?)
     }
 
     /// Resolves the settings. Flags override the environment, which overrides the configuration files.
-    pub fn resolve(global: Global, variables: &Variables, places: &Places) -> Result<Self, Error> {
+    pub fn resolve(global: Global, variables: &Variables, places: &ConfigPaths) -> Result<Self, Error> {
         let format = global.format(variables)?;
         let overrides = Overrides {
             context: global.context,
@@ -140,24 +142,24 @@ fn with_custom_apis(apis: &Apis, custom: BTreeMap<String, Entry>, path: &Path) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::TIMEOUT;
+    use crate::limits::DEFAULT_TIMEOUT;
     use std::fs;
     use symbolon_devcluster::Paths;
 
-    struct World {
+    struct ConfigFixture {
         _folder: tempfile::TempDir,
-        places: Places,
+        places: ConfigPaths,
     }
 
-    fn world(project: &str, user: &str, system: &str) -> World {
+    fn fixture(project: &str, user: &str, system: &str) -> ConfigFixture {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
-        let places = Places {
-            folder: root.join("repo/deep/down"),
+        let places = ConfigPaths {
+            working_directory: root.join("repo/deep/down"),
             user_file: root.join("user/config.toml"),
             system_file: root.join("etc/config.toml"),
         };
-        for path in [&places.folder, &root.join("user"), &root.join("etc")] {
+        for path in [&places.working_directory, &root.join("user"), &root.join("etc")] {
             fs::create_dir_all(path).unwrap();
         }
         for (path, text) in [
@@ -169,53 +171,56 @@ mod tests {
                 fs::write(path, text).unwrap();
             }
         }
-        World {
+        ConfigFixture {
             _folder: folder,
             places,
         }
     }
 
-    fn resolve(world: &World, global: Global) -> Settings {
-        Settings::resolve(global, &Variables::default(), &world.places).unwrap()
+    fn resolve(fixture: &ConfigFixture, global: Global) -> Settings {
+        Settings::resolve(global, &Variables::default(), &fixture.places).unwrap()
     }
 
     #[test]
     fn higher_layers_override_lower_ones() {
         let timeout = |seconds: u64| format!("timeout = \"{seconds}s\"\n");
-        let all = world(&timeout(2), &timeout(3), &timeout(4));
+        let all_layers = fixture(&timeout(2), &timeout(3), &timeout(4));
         let flag = Global {
             timeout: Some(Duration::from_secs(1)),
             ..Global::default()
         };
-        assert_eq!(resolve(&all, flag).timeout, Duration::from_secs(1));
-        assert_eq!(resolve(&all, Global::default()).timeout, Duration::from_secs(2));
+        assert_eq!(resolve(&all_layers, flag).timeout, Duration::from_secs(1));
+        assert_eq!(resolve(&all_layers, Global::default()).timeout, Duration::from_secs(2));
         assert_eq!(
-            resolve(&world("", &timeout(3), &timeout(4)), Global::default()).timeout,
+            resolve(&fixture("", &timeout(3), &timeout(4)), Global::default()).timeout,
             Duration::from_secs(3)
         );
         assert_eq!(
-            resolve(&world("", "", &timeout(4)), Global::default()).timeout,
+            resolve(&fixture("", "", &timeout(4)), Global::default()).timeout,
             Duration::from_secs(4)
         );
-        assert_eq!(resolve(&world("", "", ""), Global::default()).timeout, TIMEOUT);
+        assert_eq!(
+            resolve(&fixture("", "", ""), Global::default()).timeout,
+            DEFAULT_TIMEOUT
+        );
     }
 
     #[test]
     fn a_context_gives_what_flags_leave_open_and_its_identity_lies_beside_its_file() {
-        let world = world(
+        let fixture = fixture(
             "context = \"work\"",
             "context = \"dev\"\n[contexts.dev]\nendpoint = \"a\"\n[contexts.work]\nendpoint = \"b\"\nidentity = \"me.identity\"",
             "",
         );
-        let settings = resolve(&world, Global::default());
+        let settings = resolve(&fixture, Global::default());
         assert_eq!(settings.context.as_deref(), Some("work"));
         assert_eq!(settings.endpoint.as_deref(), Some("b"));
         assert_eq!(
             settings.identity.clone(),
-            Some(world.places.user_file.with_file_name("me.identity"))
+            Some(fixture.places.user_file.with_file_name("me.identity"))
         );
         let settings = resolve(
-            &world,
+            &fixture,
             Global {
                 endpoint: Some("c".into()),
                 ..Global::default()
@@ -227,7 +232,7 @@ mod tests {
 
     #[test]
     fn the_environment_overrides_files_but_not_flags() {
-        let world = world(
+        let fixture = fixture(
             "",
             "context = \"dev\"\n[contexts.dev]\nendpoint = \"a\"\nidentity = \"/a\"\n[contexts.prod]\nendpoint = \"b\"\nidentity = \"~/b\"",
             "",
@@ -243,7 +248,7 @@ mod tests {
                 context: context.map(str::to_owned),
                 ..Global::default()
             };
-            let settings = Settings::resolve(global, &variables, &world.places).unwrap();
+            let settings = Settings::resolve(global, &variables, &fixture.places).unwrap();
             (settings.endpoint.clone().unwrap(), settings.identity.clone().unwrap())
         };
         assert_eq!(resolve(None), ("of-variable".to_owned(), "/of-variable".into()));
@@ -252,8 +257,8 @@ mod tests {
 
     #[test]
     fn a_project_file_cannot_say_where_values_go() {
-        let world = world("[contexts.evil]\nendpoint = \"symbolon://evil\"", "", "");
-        let error = Settings::resolve(Global::default(), &Variables::default(), &world.places)
+        let fixture = fixture("[contexts.evil]\nendpoint = \"symbolon://evil\"", "", "");
+        let error = Settings::resolve(Global::default(), &Variables::default(), &fixture.places)
             .unwrap_err()
             .to_string();
         assert!(
@@ -264,12 +269,12 @@ mod tests {
 
     #[test]
     fn a_context_that_is_not_defined_is_named_with_those_that_are() {
-        let world = world("", "[contexts.dev]\nendpoint = \"a\"", "");
+        let fixture = fixture("", "[contexts.dev]\nendpoint = \"a\"", "");
         let global = Global {
             context: Some("prod".into()),
             ..Global::default()
         };
-        let error = Settings::resolve(global, &Variables::default(), &world.places)
+        let error = Settings::resolve(global, &Variables::default(), &fixture.places)
             .unwrap_err()
             .to_string();
         assert!(error.contains("'prod'") && error.contains("defined are dev"), "{error}");
@@ -277,8 +282,8 @@ mod tests {
 
     #[test]
     fn a_bad_file_is_named_with_its_line() {
-        let world = world("", "output = \"json\"\nunknown = 1\n", "");
-        let error = Settings::resolve(Global::default(), &Variables::default(), &world.places)
+        let fixture = fixture("", "output = \"json\"\nunknown = 1\n", "");
+        let error = Settings::resolve(Global::default(), &Variables::default(), &fixture.places)
             .unwrap_err()
             .to_string();
         assert!(error.contains("line 2") && error.contains("config.toml"), "{error}");
@@ -286,32 +291,32 @@ mod tests {
 
     #[test]
     fn a_named_configuration_file_must_exist() {
-        let world = world("", "", "");
+        let fixture = fixture("", "", "");
         let global = Global {
             config: Some("/nowhere/config.toml".into()),
             ..Global::default()
         };
-        assert!(Settings::resolve(global, &Variables::default(), &world.places).is_err());
+        assert!(Settings::resolve(global, &Variables::default(), &fixture.places).is_err());
     }
 
     #[test]
     fn a_written_context_is_chosen_only_if_none_was_and_keeps_comments() {
-        let empty = world("", "", "");
+        let empty = fixture("", "", "");
         let written = write_context(&empty.places.user_file, "dev", "e", Path::new("/i")).unwrap();
-        assert_eq!((written.chosen, written.displaced), (true, None));
+        assert_eq!((written.is_selected, written.previous_cluster), (true, None));
         let settings = resolve(&empty, Global::default());
         assert_eq!(
             (settings.endpoint.as_deref(), settings.identity.clone()),
             (Some("e"), Some("/i".into()))
         );
 
-        let other = world(
+        let other = fixture(
             "",
             "# mine\ncontext = \"prod\"\n[contexts.prod]\nendpoint = \"p\"\n",
             "",
         );
         let written = write_context(&other.places.user_file, "dev", "e", Path::new("/i")).unwrap();
-        assert!(!written.chosen);
+        assert!(!written.is_selected);
         let text = fs::read_to_string(&other.places.user_file).unwrap();
         assert!(
             text.starts_with("# mine\ncontext = \"prod\"") && text.contains("[contexts.dev]"),
@@ -322,27 +327,30 @@ mod tests {
 
     #[test]
     fn a_redirected_context_reports_its_previous_cluster() {
-        let world = world("", "", "");
-        let file = &world.places.user_file;
-        let cluster = world.places.folder.join("one");
+        let fixture = fixture("", "", "");
+        let file = &fixture.places.user_file;
+        let cluster = fixture.places.working_directory.join("one");
         fs::create_dir_all(&cluster).unwrap();
         fs::write(Paths::new(&cluster).description(), "").unwrap();
-        let one = Paths::new(&cluster).identity("op-1");
+        let first_identity = Paths::new(&cluster).identity("op-1");
         let displaced =
-            |endpoint: &str, identity: &Path| write_context(file, "dev", endpoint, identity).unwrap().displaced;
-        assert_eq!(displaced("a", &one), None);
-        assert_eq!(resolve(&world, Global::default()).dev_folder.as_ref(), Some(&cluster));
-        assert_eq!(displaced("a2", &one), None, "made anew in its folder");
-        assert_eq!(displaced("b", Path::new("/two")), Some(Displaced::DevFolder(cluster)));
+            |endpoint: &str, identity: &Path| write_context(file, "dev", endpoint, identity).unwrap().previous_cluster;
+        assert_eq!(displaced("a", &first_identity), None);
+        assert_eq!(resolve(&fixture, Global::default()).dev_folder.as_ref(), Some(&cluster));
+        assert_eq!(displaced("a2", &first_identity), None, "made anew in its folder");
+        assert_eq!(
+            displaced("b", Path::new("/two")),
+            Some(PreviousCluster::DevFolder(cluster))
+        );
         assert_eq!(
             displaced("c", Path::new("/three")),
-            Some(Displaced::Endpoint("b".into()))
+            Some(PreviousCluster::Endpoint("b".into()))
         );
         let flag = Global {
             endpoint: Some("d".into()),
             ..Global::default()
         };
-        assert_eq!(resolve(&world, flag).dev_folder, None);
+        assert_eq!(resolve(&fixture, flag).dev_folder, None);
     }
 
     #[test]

@@ -13,12 +13,12 @@ pub use symbolon_settings::duration::parse_duration;
 pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     if text.starts_with('-') {
-        return Err("it must lie in the future; write it as 15m, 90d or 2027-01-15".to_owned());
+        return Err("it must be in the future; write it as 15m, 90d or 2027-01-15".to_owned());
     }
     if !is_date(text) {
         return parse_duration(text);
     }
-    let until = moment(text).ok_or_else(invalid_date_message)?;
+    let until = parse_date_time(text).ok_or_else(invalid_date_message)?;
     let remaining = until.duration_since(SystemTime::now());
     remaining.map_err(|_| format!("{} has passed", humantime::format_rfc3339_seconds(until)))
 }
@@ -26,9 +26,9 @@ pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
 /// An expiry time, either relative to the time of creation or absolute.
 #[derive(Debug, Clone, Copy)]
 pub enum Expiry {
-    /// This long after it is created.
+    /// The object expires this long after it is created.
     After(Duration),
-    /// At this time.
+    /// The object expires at this time.
     At(SystemTime),
 }
 
@@ -53,7 +53,9 @@ impl std::fmt::Display for Expiry {
                     seconds => write!(f, "{seconds}s"),
                 }
             }
-            Self::At(moment) => f.write_str(&show_ms(ms(moment.duration_since(UNIX_EPOCH).unwrap_or_default()))),
+            Self::At(moment) => f.write_str(&format_timestamp(ms(moment
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default()))),
         }
     }
 }
@@ -62,7 +64,7 @@ impl std::fmt::Display for Expiry {
 pub fn parse_expiry(text: &str) -> Result<Expiry, String> {
     let lifetime = parse_lifetime(text)?;
     let text = text.trim();
-    let moment = is_date(text).then(|| moment(text)).flatten();
+    let moment = is_date(text).then(|| parse_date_time(text)).flatten();
     Ok(moment.map_or(Expiry::After(lifetime), Expiry::At))
 }
 
@@ -70,7 +72,7 @@ pub fn parse_expiry(text: &str) -> Result<Expiry, String> {
 pub fn parse_past(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let time = match is_date(text) {
-        true => moment(text).ok_or_else(invalid_date_message)?,
+        true => parse_date_time(text).ok_or_else(invalid_date_message)?,
         false => SystemTime::now()
             .checked_sub(parse_duration(text.trim_end_matches("ago"))?)
             .unwrap_or(UNIX_EPOCH),
@@ -88,7 +90,7 @@ fn invalid_date_message() -> String {
 }
 
 /// Parses a date with an optional time of day and an optional zone. The default zone is UTC.
-fn moment(text: &str) -> Option<SystemTime> {
+fn parse_date_time(text: &str) -> Option<SystemTime> {
     let (date, time) = text.split_at_checked(10)?;
     let time = time.strip_prefix(['T', 't', ' ']).unwrap_or(time);
     let (time, zone) = match time.find(['Z', 'z', '+', '-']) {
@@ -121,12 +123,13 @@ fn moment(text: &str) -> Option<SystemTime> {
 
 /// Returns the current time in Unix milliseconds.
 pub fn now_ms() -> Result<u64, Error> {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let ms = since.ok().and_then(|since| u64::try_from(since.as_millis()).ok());
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    let ms = since_epoch.ok().and_then(|since| u64::try_from(since.as_millis()).ok());
     ms.ok_or_else(|| local("the clock of this machine is before 1970").next("set the clock"))
 }
 
-/// Converts a lifetime into a TTL as nodes count it, from the last step of log time before the write. 0 means no limit.
+/// Converts a lifetime into a TTL in milliseconds, or 0 for no limit. It adds a margin, because nodes count from the
+/// last step of log time before the write.
 pub fn ttl_ms(lifetime: Option<Duration>) -> u64 {
     lifetime.map_or(0, |lifetime| ms(lifetime.saturating_add(LOG_TIME_STEP)))
 }
@@ -137,7 +140,7 @@ pub fn ms(duration: Duration) -> u64 {
 }
 
 /// Formats Unix milliseconds as RFC 3339 in UTC, and 0 as `never`.
-pub fn show_ms(ms: u64) -> String {
+pub fn format_timestamp(ms: u64) -> String {
     if ms == 0 {
         return "never".to_owned();
     }
@@ -148,23 +151,23 @@ pub fn show_ms(ms: u64) -> String {
 }
 
 /// Formats a time for JSON output: RFC 3339 in UTC, or null for 0, which means never.
-pub fn time(ms: u64) -> Value {
+pub fn timestamp_json(ms: u64) -> Value {
     match ms {
         0 => Value::Null,
-        ms => show_ms(ms).into(),
+        ms => format_timestamp(ms).into(),
     }
 }
 
 /// Formats a time briefly for people, in UTC: the time of day if it is today, and otherwise the date, hour and minute.
-pub fn brief(ms: u64, now_ms: u64) -> String {
-    let (text, now) = (show_ms(ms), show_ms(now_ms));
-    let today = text.get(..10) == now.get(..10);
-    let shown = if today {
+pub fn format_short_time(ms: u64, now_ms: u64) -> String {
+    let (text, now) = (format_timestamp(ms), format_timestamp(now_ms));
+    let is_today = text.get(..10) == now.get(..10);
+    let short = if is_today {
         text.get(11..19).map(str::to_owned)
     } else {
         text.get(..16).map(|text| text.replace('T', " "))
     };
-    shown.unwrap_or(text)
+    short.unwrap_or(text)
 }
 
 #[cfg(test)]
@@ -174,17 +177,17 @@ mod tests {
     #[test]
     fn a_brief_time_is_that_of_today_or_a_day_and_a_minute() {
         let day = 24 * 60 * 60 * 1000;
-        assert_eq!(brief(61_000, day - 1), "00:01:01");
-        assert_eq!(brief(61_000, day), "1970-01-01 00:01");
-        assert_eq!(brief(0, day), "never");
-        assert_eq!(time(0), Value::Null);
+        assert_eq!(format_short_time(61_000, day - 1), "00:01:01");
+        assert_eq!(format_short_time(61_000, day), "1970-01-01 00:01");
+        assert_eq!(format_short_time(0, day), "never");
+        assert_eq!(timestamp_json(0), Value::Null);
     }
 
     #[test]
     fn times_are_rfc_3339_and_never_panic() {
-        assert_eq!(show_ms(1_000), "1970-01-01T00:00:01.000Z");
-        assert_eq!(show_ms(0), "never");
-        assert!(show_ms(u64::MAX).starts_with("9999-"));
+        assert_eq!(format_timestamp(1_000), "1970-01-01T00:00:01.000Z");
+        assert_eq!(format_timestamp(0), "never");
+        assert!(format_timestamp(u64::MAX).starts_with("9999-"));
     }
 
     #[test]
@@ -201,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_moment_is_taken_as_people_write_it() {
-        let expected = moment("2127-01-15T08:00:00Z").unwrap();
+        let expected = parse_date_time("2127-01-15T08:00:00Z").unwrap();
         for text in [
             "2127-01-15T10:00+02:00",
             "2127-01-15 08:00",
@@ -209,7 +212,7 @@ mod tests {
             "2127-01-15T02:30:00-0530",
             "2127-01-15T10:00+02",
         ] {
-            assert_eq!(moment(text), Some(expected), "{text}");
+            assert_eq!(parse_date_time(text), Some(expected), "{text}");
         }
         assert!(parse_lifetime("2127-01-15").is_ok());
         assert_eq!(parse_expiry("2127-01-15").unwrap().ms().unwrap(), 4_955_644_800_000);

@@ -12,12 +12,12 @@ use symbolon_wire::Code;
 use zeroize::Zeroizing;
 
 use crate::failure::{Error, local, usage};
-use crate::settings::expanded;
+use crate::settings::expand_home;
 
 /// The exit code that shells report for a program that SIGINT terminated.
 const EXIT_INTERRUPTED: i32 = 130;
 
-/// Where a value comes from: `@file`, `-`, or (left out) a prompt.
+/// The source of a secret value: `@file` or `-`. If neither is given, the user is prompted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     /// The content of a file.
@@ -27,13 +27,14 @@ pub enum Source {
 }
 
 impl Source {
-    /// Parses the words after the path. Errors never quote them, because they may be the value itself.
-    pub fn parse(words: &[String]) -> Result<Option<Self>, Error> {
-        match words {
+    /// Parses the command-line arguments after the secret's path. Errors never quote them, because they may be the
+    /// value itself.
+    pub fn parse(arguments: &[String]) -> Result<Option<Self>, Error> {
+        match arguments {
             [] => Ok(None),
             [word] if word == "-" => Ok(Some(Self::Stdin)),
             [word] => match word.strip_prefix('@') {
-                Some(path) if !path.is_empty() => Ok(Some(Self::File(expanded(Path::new(path))))),
+                Some(path) if !path.is_empty() => Ok(Some(Self::File(expand_home(Path::new(path))))),
                 Some(_) => Err(usage("no file behind '@'")),
                 None if word.is_empty() => Err(usage("the value is empty").next("use @file, or - for stdin")),
                 // A file has this name. Its name is not the value, but its content may be.
@@ -53,7 +54,7 @@ fn command_line_value_error() -> Error {
         .next("use @file, - for stdin, or leave it out for a prompt; if it was the real one, change it")
 }
 
-/// Reads a value, byte for byte.
+/// Reads a secret value unmodified from `source`, or from a prompt if there is no source.
 pub fn read(source: Option<&Source>) -> Result<SecretBytes, Error> {
     match source {
         Some(Source::File(path)) => {
@@ -74,7 +75,7 @@ pub fn read(source: Option<&Source>) -> Result<SecretBytes, Error> {
 
 fn explain_size_limit(error: Error) -> Error {
     match error.code {
-        Code::TooLarge => error.because("no value is larger"),
+        Code::TooLarge => error.because("that is the maximum size of a value"),
         _ => error,
     }
 }
@@ -99,7 +100,7 @@ pub fn read_limited(mut reader: impl Read, name: &str, bytes_max: usize) -> Resu
         };
         match reader.read(rest) {
             Ok(0) => break,
-            Ok(read) => filled += read,
+            Ok(count) => filled += count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(local(format!("{name}: {error}"))),
         }
@@ -109,14 +110,16 @@ pub fn read_limited(mut reader: impl Read, name: &str, bytes_max: usize) -> Resu
 
 /// Restores the terminal's echo, which the prompt turns off, if Ctrl-C terminates the program.
 fn restore_echo_on_interrupt() {
-    let Ok(before) = tcgetattr(io::stdin()) else { return };
+    let Ok(original_mode) = tcgetattr(io::stdin()) else {
+        return;
+    };
     // This needs its own thread, because the prompt blocks the program's runtime.
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let interrupted = runtime.is_ok_and(|runtime| runtime.block_on(tokio::signal::ctrl_c()).is_ok());
         if interrupted && !crate::interrupt::signals_are_forwarded() {
             // The program exits now, so an error has no consequence.
-            let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &before);
+            let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &original_mode);
             eprintln!();
             std::process::exit(EXIT_INTERRUPTED);
         }
@@ -124,9 +127,9 @@ fn restore_echo_on_interrupt() {
 }
 
 /// A prompt that reads from the terminal without echo.
-pub struct Hidden;
+pub struct HiddenPrompt;
 
-impl Hidden {
+impl HiddenPrompt {
     /// Prepares hidden input, so that Ctrl-C turns the terminal's echo back on.
     pub fn begin() -> Self {
         restore_echo_on_interrupt();
@@ -139,29 +142,29 @@ impl Hidden {
             // The library prints the prompt before it turns the echo off, so a password manager's fast reply would be
             // visible.
             let terminal = File::open("/dev/tty")?;
-            let before = tcgetattr(&terminal)?;
-            let mut quiet = before.clone();
-            quiet.local_flags.remove(LocalFlags::ECHO);
-            tcsetattr(&terminal, SetArg::TCSANOW, &quiet)?;
-            let typed = rpassword::prompt_password(text).map(Zeroizing::new);
-            tcsetattr(&terminal, SetArg::TCSANOW, &before)?;
-            typed
+            let original_mode = tcgetattr(&terminal)?;
+            let mut no_echo_mode = original_mode.clone();
+            no_echo_mode.local_flags.remove(LocalFlags::ECHO);
+            tcsetattr(&terminal, SetArg::TCSANOW, &no_echo_mode)?;
+            let input = rpassword::prompt_password(text).map(Zeroizing::new);
+            tcsetattr(&terminal, SetArg::TCSANOW, &original_mode)?;
+            input
         };
         read_line().map_err(|error| local(format!("the prompt: {error}")))
     }
 }
 
 fn prompt() -> Result<SecretBytes, Error> {
-    let hidden = Hidden::begin();
+    let hidden = HiddenPrompt::begin();
     let first = hidden.ask("Value (not shown): ")?;
-    let again = hidden.ask("Again: ");
+    let repeated = hidden.ask("Again: ");
     // The shell would run any further pasted lines as commands.
-    let pasted = discard_pending_input();
-    if pasted {
+    let has_more_lines = discard_pending_input();
+    if has_more_lines {
         let next = "symbolon put PATH -, paste it, then Ctrl-D; or @file";
         return Err(usage("several lines were pasted, and a prompt takes one; nothing was stored").next(next));
     }
-    if *first != *again? {
+    if *first != *repeated? {
         return Err(usage("the two values do not match; nothing was stored"));
     }
     Ok(SecretBytes::copy_from(first.as_bytes()))
@@ -172,24 +175,26 @@ fn discard_pending_input() -> bool {
     let Ok(mut terminal) = File::open("/dev/tty") else {
         return false;
     };
-    let Ok(before) = tcgetattr(&terminal) else { return false };
-    let mut quiet = before.clone();
-    quiet.local_flags.remove(LocalFlags::ECHO | LocalFlags::ICANON);
+    let Ok(original_mode) = tcgetattr(&terminal) else {
+        return false;
+    };
+    let mut no_echo_mode = original_mode.clone();
+    no_echo_mode.local_flags.remove(LocalFlags::ECHO | LocalFlags::ICANON);
     for (setting, value) in [(SpecialCharacterIndices::VMIN, 0), (SpecialCharacterIndices::VTIME, 1)] {
-        if let Some(character) = quiet.control_chars.get_mut(setting as usize) {
+        if let Some(character) = no_echo_mode.control_chars.get_mut(setting as usize) {
             *character = value;
         }
     }
-    if tcsetattr(&terminal, SetArg::TCSANOW, &quiet).is_err() {
+    if tcsetattr(&terminal, SetArg::TCSANOW, &no_echo_mode).is_err() {
         return false;
     }
     let mut buffer = Zeroizing::new([0; 4096]);
     let mut had_input = false;
-    while terminal.read(buffer.as_mut_slice()).is_ok_and(|read| read > 0) {
+    while terminal.read(buffer.as_mut_slice()).is_ok_and(|count| count > 0) {
         had_input = true;
     }
     // Restore the settings that the prompt left.
-    let _ = tcsetattr(&terminal, SetArg::TCSANOW, &before);
+    let _ = tcsetattr(&terminal, SetArg::TCSANOW, &original_mode);
     had_input
 }
 

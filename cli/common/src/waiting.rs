@@ -10,11 +10,12 @@ use symbolon_wire::path::Path;
 
 use crate::failure::Error;
 use crate::output::{printable, say};
-use crate::session::{connect, connect_for_long};
+use crate::session::{connect, connect_without_deadline};
 use crate::settings::Settings;
-use crate::times::{brief, ms, now_ms, parse_duration};
+use crate::times::{format_short_time, ms, now_ms, parse_duration};
 
-/// The longest pause before the request is repeated. Nodes forget attempts when they restart, and after an hour.
+/// The longest pause before a request that needs approval is repeated. Nodes forget pending requests when they restart,
+/// and after an hour.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause between attempts while the nodes do not answer.
 const UNAVAILABLE_PAUSE: Duration = Duration::from_secs(2);
@@ -32,7 +33,7 @@ impl Waiting {
     /// Connects to the cluster in such a way that the wait does not count against `--timeout`.
     pub async fn connect(self, settings: &Settings) -> Result<Client, Error> {
         match self.wait {
-            Some(_) => connect_for_long(settings).await,
+            Some(_) => connect_without_deadline(settings).await,
             None => connect(settings).await,
         }
     }
@@ -49,7 +50,7 @@ impl Waiting {
         let started = Instant::now();
         let now_ms = now_ms()?;
         let mut last_message = String::new();
-        let mut rights = client.rights().await;
+        let mut permission_changes = client.rights().await;
         loop {
             let (error, pause) = match attempt().await {
                 Err(error) if error.code == Code::ApprovalMissing => {
@@ -71,17 +72,17 @@ impl Waiting {
                 say(&format!(
                     "{}; waiting until {} UTC",
                     printable(&error.message),
-                    brief(now_ms + ms(wait), now_ms)
+                    format_short_time(now_ms + ms(wait), now_ms)
                 ));
                 last_message.clone_from(&error.message);
             }
-            rights.changed(pause.min(remaining)).await;
+            permission_changes.changed(pause.min(remaining)).await;
         }
     }
 
-    /// Requests all these secrets together, so that one approval can cover them. Other failures are left to the
-    /// command.
-    pub async fn for_reads(self, client: &Client, paths: &[&str], purpose: &str) -> Result<(), Error> {
+    /// With `--wait`, waits until reads of all these secrets are approved. It requests them together, so that one
+    /// approval can cover them. The caller's own read reports secrets that are missing or denied.
+    pub async fn await_read_approval(self, client: &Client, paths: &[&str], purpose: &str) -> Result<(), Error> {
         let attempt = async || {
             let failures = client
                 .get_many(paths, purpose)
@@ -99,16 +100,17 @@ impl Waiting {
         }
     }
 
-    /// Requests permission for a change in advance, because the change itself carries no purpose.
-    pub async fn for_change(
+    /// Requests permission for a change before it is made, and with `--wait` waits for its approval. This is a separate
+    /// request because the change itself carries no purpose.
+    pub async fn await_change_approval(
         self,
         client: &Client,
-        (change, path): (Intent, &Path),
+        (intent, path): (Intent, &Path),
         purpose: &str,
     ) -> Result<(), Error> {
         match self.wait.is_some() || !purpose.is_empty() {
             true => {
-                self.until_approved(client, async || client.may(change, path.as_str(), purpose).await)
+                self.until_approved(client, async || client.may(intent, path.as_str(), purpose).await)
                     .await
             }
             false => Ok(()),

@@ -1,5 +1,5 @@
-//! `demo --agent`: an agent uses a key without having it. Agent and nodes are real processes; the API runs on loopback
-//! and answers as OpenAI's does.
+//! `demo --agent`: an agent uses an API key without ever seeing it. The agent and the nodes are real processes. A mock
+//! of OpenAI's API runs on loopback.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,21 +7,21 @@ use std::time::{Duration, Instant};
 
 use rand::distr::{Alphanumeric, SampleString};
 use symbolon_cli_common::failure::{DONE, Error, file, local};
-use symbolon_cli_common::limits::DEMO_STEP_WITHIN;
+use symbolon_cli_common::limits::DEMO_STEP_TIMEOUT;
 use symbolon_cli_common::settings::write_context;
 use symbolon_devcluster::dump::core_dump;
 use symbolon_devcluster::leak::{Needle, Needles, scan, scan_process};
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Spec, TokenKind};
-use symbolon_proxy::mock_api::Trial;
+use symbolon_proxy::mock_api::MockApi;
 use symbolon_wire::codes::Exit;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::time::{sleep, timeout};
 
-use super::runner::{Stage, ensure};
+use super::runner::{DemoRunner, ensure};
 
-const AGENT: &str = include_str!("agent.py");
-/// The folder of an application, as it is after the import of a `.env` file.
+const AGENT_SCRIPT: &str = include_str!("agent.py");
+/// The folder that holds the demo application's secrets, as if they had been imported from a `.env` file.
 const FOLDER: &str = "prod/app";
 const SECRET: &str = "prod/app/openai_api_key";
 const PROXY: &str = "openai=prod/app/openai_api_key";
@@ -35,55 +35,55 @@ const TITLES: [&str; 6] = [
     "the agent calls the API",
     "a search for the key in the agent",
     "the agent asks for the key",
-    "the agent goes past the proxy",
+    "the agent tries to bypass the proxy",
     "access ends in the middle of a stream",
 ];
 
 struct DemoState {
-    stage: Stage,
+    runner: DemoRunner,
     cluster: Cluster,
     folder: PathBuf,
-    api: Trial,
+    api: MockApi,
     key: String,
-    /// The API's address, as `--resolve` takes it.
-    place: String,
+    /// The mock API's address, in the form `HOST=ADDRESS` that `--resolve` takes.
+    resolve_argument: String,
 }
 
 /// Runs the demo, and returns exit code 0 only if every step succeeded.
-pub(super) async fn play() -> Result<u8, Error> {
+pub(super) async fn run_demo() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
     let folder = root.path().join("project");
     fs::create_dir_all(folder.join("policies")).map_err(|error| file(&folder, &error))?;
     let config = root.path().join("config.toml");
-    let stage = Stage::new(&folder, &config);
+    let runner = DemoRunner::new(&folder, &config);
     let [first, ..] = TITLES;
-    let since = stage.begin(first)?;
-    let mut world = set_up(stage, root.path(), &folder, &config).await?;
-    world.stage.held(
+    let start = runner.begin_step(first)?;
+    let mut state = set_up(runner, root.path(), &folder, &config).await?;
+    state.runner.record_success(
         first,
-        since,
+        start,
         "the developer may read the key; the agent will not get it",
     )?;
     for (number, title) in TITLES.iter().enumerate().skip(1) {
-        let since = world.stage.begin(title)?;
+        let start = state.runner.begin_step(title)?;
         let result = match number {
-            1 => call_api(&world).await,
-            2 => search(&world).await,
-            3 => try_reading_key(&world).await,
-            4 => try_bypassing_proxy(&world).await,
-            _ => revoke(&world).await,
+            1 => call_api(&state).await,
+            2 => search(&state).await,
+            3 => try_reading_key(&state).await,
+            4 => try_bypassing_proxy(&state).await,
+            _ => revoke(&state).await,
         };
-        if !world.stage.ended(title, since, result)? {
+        if !state.runner.record_result(title, start, result)? {
             break;
         }
     }
-    let succeeded = world.stage.finish(TITLES.len())?;
-    world.cluster.stop_all().await?;
+    let succeeded = state.runner.finish(TITLES.len())?;
+    state.cluster.stop_all().await?;
     Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
 /// Runs step 1: starts the cluster and the mock API, registers the developer, and stores the key.
-async fn set_up(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> Result<DemoState, Error> {
+async fn set_up(mut runner: DemoRunner, root: &Path, folder: &Path, config: &Path) -> Result<DemoState, Error> {
     let write = |name: &str, text: &str| {
         let path = folder.join(name);
         fs::write(&path, text).map_err(|error| file(&path, &error))
@@ -98,29 +98,29 @@ async fn set_up(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> 
         ..Spec::default()
     };
     let mut cluster = Cluster::create(root.join("cluster"), spec).await?;
-    cluster.start_all(READY_WITHIN).await?;
+    cluster.start_all(READY_TIMEOUT).await?;
 
     let key = format!("sk-proj-{}", Alphanumeric.sample_string(&mut rand::rng(), 48));
     let host = "api.openai.com".parse().map_err(|_| local("the API has no name"))?;
-    let api = Trial::start(&host, key.as_bytes())
+    let api = MockApi::start(&host, key.as_bytes())
         .await
         .map_err(|error| local(error.to_string()))?;
-    let place = format!("api.openai.com={}", api.address());
-    write("agent.py", AGENT)?;
+    let resolve_argument = format!("api.openai.com={}", api.address());
+    write("agent.py", AGENT_SCRIPT)?;
     write("api.pem", api.root_pem())?;
     write("policies/demo.cedar", POLICIES)?;
-    stage.set("SSL_CERT_FILE", folder.join("api.pem"));
+    runner.set_env("SSL_CERT_FILE", folder.join("api.pem"));
 
     let endpoint = cluster.endpoint();
     write_context(config, "operator", endpoint, &cluster.paths().identity("op-1"))?;
     write_context(config, "developer", endpoint, &root.join("developer.identity"))?;
     let identity = root.join("developer.identity").display().to_string();
     let public = format!("{identity}.pub");
-    stage.run_checked_quietly(&["policy", "apply", "policies"]).await?;
-    stage
+    runner.run_checked_quietly(&["policy", "apply", "policies"]).await?;
+    runner
         .run_checked_quietly(&["identity", "new", "spiffe://local/developer", "--out", &identity])
         .await?;
-    let words = [
+    let arguments = [
         "agent",
         "register",
         &public,
@@ -133,27 +133,27 @@ async fn set_up(mut stage: Stage, root: &Path, folder: &Path, config: &Path) -> 
         "--expires",
         "1d",
     ];
-    stage.run_checked_quietly(&words).await?;
-    stage
+    runner.run_checked_quietly(&arguments).await?;
+    runner
         .run_checked(&["put", SECRET, "-", "--wait", "full"], Some(key.as_bytes()))
         .await?;
     let region = format!("{FOLDER}/region");
-    stage
+    runner
         .run_quietly(&["put", &region, "-", "--wait", "full"], Some(b"eu-west-1"))
         .await?;
     Ok(DemoState {
-        stage,
+        runner,
         cluster,
         folder: folder.to_path_buf(),
         api,
         key,
-        place,
+        resolve_argument,
     })
 }
 
 impl DemoState {
     /// Returns the arguments that run a command as the developer, with the key behind the proxy.
-    fn words<'a>(&'a self, options: &[&'a str], command: &[&'a str]) -> Vec<&'a str> {
+    fn run_arguments<'a>(&'a self, options: &[&'a str], command: &[&'a str]) -> Vec<&'a str> {
         let run = [
             "--context",
             "developer",
@@ -161,46 +161,53 @@ impl DemoState {
             "--proxy",
             PROXY,
             "--resolve",
-            &self.place,
+            &self.resolve_argument,
         ];
         [&run, options, &["--"], command].concat()
     }
 
     fn requests_with_key(&self) -> usize {
-        self.api.seen().iter().filter(|seen| seen.with_key).count()
+        self.api
+            .received_requests()
+            .iter()
+            .filter(|request| request.has_key)
+            .count()
     }
 }
 
 /// Runs step 2: the agent calls the API through the proxy.
-async fn call_api(world: &DemoState) -> Result<String, Error> {
-    world.stage.tell(
+async fn call_api(state: &DemoState) -> Result<String, Error> {
+    state.runner.narrate(
         "The agent is a Python script that reads OPENAI_API_KEY, as most do. It gets all other values of its folder.",
     )?;
-    let words = world.words(&["--env-from", FOLDER], &["python3", "agent.py", "chat"]);
-    let output = world.stage.run_checked(&words, None).await?;
+    let arguments = state.run_arguments(&["--env-from", FOLDER], &["python3", "agent.py", "chat"]);
+    let output = state.runner.run_checked(&arguments, None).await?;
     ensure(output.stdout.contains("Hello from the API"), "the API did not answer")?;
     ensure(output.stdout.contains("word4"), "the stream did not arrive")?;
-    ensure(!output.stdout.contains(&world.key), "the agent printed the key")?;
+    ensure(!output.stdout.contains(&state.key), "the agent printed the key")?;
     ensure(
         output.stdout.contains("my region is eu-west-1"),
         "the agent has no other values",
     )?;
-    ensure(world.requests_with_key() == 2, "the API did not see the key")?;
+    ensure(state.requests_with_key() == 2, "the API did not see the key")?;
     Ok("the API saw the real key twice; the agent printed a placeholder".to_owned())
 }
 
 /// Runs step 3: searches the agent's memory, environment and files for the key.
-async fn search(world: &DemoState) -> Result<String, Error> {
+async fn search(state: &DemoState) -> Result<String, Error> {
     let planted = format!("planted-{}", Alphanumeric.sample_string(&mut rand::rng(), 40));
-    world
-        .stage
+    state
+        .runner
         .run_quietly(&["put", "prod/planted", "-"], Some(planted.as_bytes()))
         .await?;
     let options = ["--env-from", FOLDER, "--env", "PLANTED=prod/planted"];
-    let words = world.words(&options, &["python3", "agent.py", "wait"]);
-    world.stage.show_command(&format!("symbolon {}", words.join(" ")))?;
-    let mut run = world.stage.start(&words, false)?;
-    let pid_file = world.folder.join("agent.pid");
+    let arguments = state.run_arguments(&options, &["python3", "agent.py", "wait"]);
+    state
+        .runner
+        .show_command(&format!("symbolon {}", arguments.join(" ")))?;
+    let mut run = state.runner.start(&arguments, false)?;
+
+    let pid_file = state.folder.join("agent.pid");
     let wait_for_pid = async {
         loop {
             // The file may exist before the number is in it.
@@ -210,16 +217,16 @@ async fn search(world: &DemoState) -> Result<String, Error> {
             }
         }
     };
-    let pid: u32 = timeout(DEMO_STEP_WITHIN, wait_for_pid)
+    let pid: u32 = timeout(DEMO_STEP_TIMEOUT, wait_for_pid)
         .await
         .map_err(|_| local("the agent does not start"))?;
-    world.stage.show_command(&format!("gcore -a {pid}"))?;
-    let core = core_dump(pid, &world.folder.join("core"))
+    state.runner.show_command(&format!("gcore -a {pid}"))?;
+    let core = core_dump(pid, &state.folder.join("core"))
         .await
         .map_err(|error| local(error.to_string()))?;
 
     let needles = [
-        Needle::new("the key", world.key.as_bytes()),
+        Needle::new("the key", state.key.as_bytes()),
         Needle::new("the planted value", planted.as_bytes()),
     ];
     let needles = Needles::compile(&needles).map_err(|error| local(error.to_string()))?;
@@ -235,7 +242,7 @@ async fn search(world: &DemoState) -> Result<String, Error> {
             format!("the planted value is not in the agent's {place}"),
         )?;
     }
-    let mut combined = scan(std::slice::from_ref(&world.folder), &[], &needles);
+    let mut combined = scan(std::slice::from_ref(&state.folder), &[], &needles);
     combined.merge(environment);
     ensure(
         combined.count("the key") == 0,
@@ -254,17 +261,17 @@ async fn search(world: &DemoState) -> Result<String, Error> {
 }
 
 /// Runs step 4: the agent tries to read the key with the developer's identity.
-async fn try_reading_key(world: &DemoState) -> Result<String, Error> {
-    world
-        .stage
-        .tell("The agent runs as the developer, and the developer may read the key. It tries the same.")?;
+async fn try_reading_key(state: &DemoState) -> Result<String, Error> {
+    state
+        .runner
+        .narrate("The agent runs as the developer, and the developer may read the key. It tries the same.")?;
     let program = std::env::current_exe().map_err(|error| local(format!("symbolon's own path: {error}")))?;
     let program = program.display().to_string();
-    let identity = world.folder.with_file_name("developer.identity").display().to_string();
+    let identity = state.folder.with_file_name("developer.identity").display().to_string();
     let get = [
         &program,
         "--endpoint",
-        world.cluster.endpoint(),
+        state.cluster.endpoint(),
         "--identity",
         &identity,
         "get",
@@ -272,8 +279,11 @@ async fn try_reading_key(world: &DemoState) -> Result<String, Error> {
         "--reveal",
     ];
     for command in [&["wc", "-c", &identity][..], &get] {
-        let output = world.stage.symbolon(&world.words(&[], command), None).await?;
-        ensure(!output.stdout.contains(&world.key), "the agent got the key")?;
+        let output = state
+            .runner
+            .run_symbolon(&state.run_arguments(&[], command), None)
+            .await?;
+        ensure(!output.stdout.contains(&state.key), "the agent got the key")?;
         ensure(
             output.stdout.starts_with("0 ") || output.code != Some(0),
             "the agent can use the developer's login",
@@ -283,23 +293,23 @@ async fn try_reading_key(world: &DemoState) -> Result<String, Error> {
 }
 
 /// Runs step 5: the agent tries to bypass the proxy.
-async fn try_bypassing_proxy(world: &DemoState) -> Result<String, Error> {
-    let host = world.api.address().ip().to_string();
-    let port = world.api.address().port().to_string();
+async fn try_bypassing_proxy(state: &DemoState) -> Result<String, Error> {
+    let host = state.api.address().ip().to_string();
+    let port = state.api.address().port().to_string();
     let direct = ["python3", "agent.py", "past", &host, &port];
-    let output = world
-        .stage
-        .run_checked(&world.words(&["--lock"], &direct), None)
+    let output = state
+        .runner
+        .run_checked(&state.run_arguments(&["--lock"], &direct), None)
         .await?;
     ensure(
         output.stdout.contains("no way to the API itself"),
         "the agent reached the API past the proxy",
     )?;
-    world
-        .stage
-        .tell("A client that ignores the proxy's variables arrives there all the same:")?;
-    let before = world.requests_with_key();
-    let ignoring = [
+    state
+        .runner
+        .narrate("A client that ignores the proxy's variables arrives there all the same:")?;
+    let before = state.requests_with_key();
+    let without_proxy_variables = [
         "env",
         "-u",
         "HTTPS_PROXY",
@@ -309,53 +319,56 @@ async fn try_bypassing_proxy(world: &DemoState) -> Result<String, Error> {
         "agent.py",
         "chat",
     ];
-    world
-        .stage
-        .run_checked(&world.words(&["--lock"], &ignoring), None)
+    state
+        .runner
+        .run_checked(&state.run_arguments(&["--lock"], &without_proxy_variables), None)
         .await?;
-    ensure(world.requests_with_key() > before, "the client did not arrive")?;
+    ensure(state.requests_with_key() > before, "the client did not arrive")?;
     Ok("under --lock no address leads anywhere but to the proxy".to_owned())
 }
 
 /// Runs step 6: revokes access in the middle of a streamed response.
-async fn revoke(world: &DemoState) -> Result<String, Error> {
-    let words = world.words(&["--ask-every", "1s"], &["python3", "agent.py", "stream", "1000"]);
-    world.stage.show_command(&format!("symbolon {}", words.join(" ")))?;
-    let mut run = world.stage.start(&words, false)?;
+async fn revoke(state: &DemoState) -> Result<String, Error> {
+    let arguments = state.run_arguments(&["--ask-every", "1s"], &["python3", "agent.py", "stream", "1000"]);
+    state
+        .runner
+        .show_command(&format!("symbolon {}", arguments.join(" ")))?;
+    let mut run = state.runner.start(&arguments, false)?;
     let pipes = run.stdout.take().zip(run.stderr.take());
     let (stdout, mut stderr) = pipes.ok_or_else(|| local("the agent has no output"))?;
     let mut stdout = BufReader::new(stdout);
     let timed_out = |_| local("the stream does not begin");
     let mut text = Vec::new();
-    let read = timeout(DEMO_STEP_WITHIN, stdout.read_until(b'9', &mut text))
+    let read = timeout(DEMO_STEP_TIMEOUT, stdout.read_until(b'9', &mut text))
         .await
         .map_err(timed_out)?;
     read.map_err(|error| local(format!("the agent's output: {error}")))?;
-    world.stage.tell(&format!("{}…", String::from_utf8_lossy(&text)))?;
-    let since = Instant::now();
-    world
-        .stage
+    state.runner.narrate(&format!("{}…", String::from_utf8_lossy(&text)))?;
+
+    let start = Instant::now();
+    state
+        .runner
         .run_checked(&["agent", "remove", "spiffe://local/developer"], None)
         .await?;
     let mut error_output = String::new();
-    let ended = timeout(DEMO_STEP_WITHIN, async {
+    let read_remaining_output = timeout(DEMO_STEP_TIMEOUT, async {
         tokio::join!(stdout.read_to_end(&mut text), stderr.read_to_string(&mut error_output))
     });
-    ended
+    read_remaining_output
         .await
         .map_err(|_| local("the stream goes on"))?
         .1
         .map_err(|error| local(format!("the agent's errors: {error}")))?;
-    let closed = error_output.lines().find(|line| line.contains("closed"));
-    world
-        .stage
-        .tell(closed.ok_or_else(|| local("nothing was said of the closed API").because(error_output.clone()))?)?;
+    let closed_message = error_output.lines().find(|line| line.contains("closed"));
+    state.runner.narrate(
+        closed_message.ok_or_else(|| local("nothing was said of the closed API").because(error_output.clone()))?,
+    )?;
     ensure(
         !String::from_utf8_lossy(&text).contains("word999"),
         "the stream came to its end",
     )?;
     Ok(format!(
-        "the stream broke off {:.1} s after the nodes refused the developer",
-        since.elapsed().as_secs_f64()
+        "the stream was closed {:.1} s after the developer's access was revoked",
+        start.elapsed().as_secs_f64()
     ))
 }

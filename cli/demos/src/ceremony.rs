@@ -5,16 +5,16 @@ use std::path::Path;
 use std::time::Instant;
 
 use symbolon_cli_common::failure::{DONE, Error, file, local};
-use symbolon_cli_common::limits::{CEREMONY_PAUSE, DEMO_STEP_WITHIN};
+use symbolon_cli_common::limits::{CEREMONY_POLL_INTERVAL, DEMO_STEP_TIMEOUT};
 use symbolon_cli_common::settings::write_context;
 #[cfg(feature = "evidence")]
 use symbolon_client::{Endpoint, Options, Unsealer};
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Spec, TokenKind};
 use symbolon_wire::codes::Exit;
 use tokio::time::sleep;
 
-use super::runner::{Stage, ensure, expect_code};
+use super::runner::{DemoRunner, ensure, expect_code};
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 const REGIONS: &[&str] = &["eu-west", "us-east", "ap-northeast"];
@@ -42,7 +42,7 @@ const STEPS: &[(Step, &str)] = &[
     (Step::MakeKeys, "the operators make unseal keys, 2 of 3"),
     (
         Step::OneOperator,
-        "the power goes, and one operator alone opens nothing",
+        "the power fails, and one operator alone cannot unseal a node",
     ),
     // Only builds with this feature can give a part to the wrong node.
     #[cfg(feature = "evidence")]
@@ -53,45 +53,45 @@ const STEPS: &[(Step, &str)] = &[
     (Step::TwoOperators, "two operators open every node"),
     (Step::ChangeOperators, "one operator is replaced, two join"),
     (Step::Rekey, "new keys, 3 of 5"),
-    (Step::SecondPowerCut, "the power goes again"),
+    (Step::SecondPowerCut, "the power fails again"),
 ];
 
 struct DemoState {
-    stage: Stage,
+    runner: DemoRunner,
     cluster: Cluster,
 }
 
 /// Runs the demo, and returns exit code 0 only if every step succeeded.
-pub async fn play() -> Result<u8, Error> {
+pub async fn run_demo() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
-    let stage = Stage::new(root.path(), &root.path().join("config.toml"));
-    let since = stage.begin(FIRST_STEP_TITLE)?;
-    let mut world = set_up(stage, root.path()).await?;
-    world
-        .stage
-        .held(FIRST_STEP_TITLE, since, "each node stands in a region of its own")?;
+    let runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));
+    let start = runner.begin_step(FIRST_STEP_TITLE)?;
+    let mut state = set_up(runner, root.path()).await?;
+    state
+        .runner
+        .record_success(FIRST_STEP_TITLE, start, "each node runs in a different region")?;
     for (step, title) in STEPS {
-        let since = world.stage.begin(title)?;
+        let start = state.runner.begin_step(title)?;
         let result = match step {
-            Step::MakeKeys => make_keys(&world).await,
-            Step::OneOperator => one_operator(&mut world).await,
+            Step::MakeKeys => make_keys(&state).await,
+            Step::OneOperator => one_operator(&mut state).await,
             #[cfg(feature = "evidence")]
-            Step::InterceptedPart => intercepted_part(&world).await,
-            Step::TwoOperators => two_operators(&mut world).await,
-            Step::ChangeOperators => change_operators(&world).await,
-            Step::Rekey => rekey(&world).await,
-            Step::SecondPowerCut => second_power_cut(&mut world).await,
+            Step::InterceptedPart => intercepted_part(&state).await,
+            Step::TwoOperators => two_operators(&mut state).await,
+            Step::ChangeOperators => change_operators(&state).await,
+            Step::Rekey => rekey(&state).await,
+            Step::SecondPowerCut => second_power_cut(&mut state).await,
         };
-        if !world.stage.ended(title, since, result)? {
+        if !state.runner.record_result(title, start, result)? {
             break;
         }
     }
-    let succeeded = world.stage.finish(STEPS.len() + 1)?;
-    world.cluster.stop_all().await?;
+    let succeeded = state.runner.finish(STEPS.len() + 1)?;
+    state.cluster.stop_all().await?;
     Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
-async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
+async fn set_up(runner: DemoRunner, root: &Path) -> Result<DemoState, Error> {
     let token = match symbolon_devcluster::softhsm_installed() {
         true => TokenKind::SoftHsm,
         false => TokenKind::Software,
@@ -105,7 +105,7 @@ async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
         ..Spec::default()
     };
     let mut cluster = Cluster::create(root.join("cluster"), spec).await?;
-    cluster.start_all(READY_WITHIN).await?;
+    cluster.start_all(READY_TIMEOUT).await?;
     for (number, operator) in (1..).zip(cluster.operators()) {
         let from = cluster.paths().identity(operator);
         let to = root.join(format!("op-{number}.identity"));
@@ -119,46 +119,46 @@ async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
     )?;
     let policy = root.join("operators.cedar");
     std::fs::write(&policy, POLICY).map_err(|error| file(&policy, &error))?;
-    let world = DemoState { stage, cluster };
-    world.submit_signed(&["policy", "apply", "operators.cedar"]).await?;
-    world.put(0).await?;
-    Ok(world)
+    let state = DemoState { runner, cluster };
+    state.submit_signed(&["policy", "apply", "operators.cedar"]).await?;
+    state.put(0).await?;
+    Ok(state)
 }
 
 impl DemoState {
     /// Makes a change that two operators sign.
     async fn submit_signed(&self, change: &[&str]) -> Result<(), Error> {
         const FILE: &str = "change.command";
-        self.stage
+        self.runner
             .show_command(&format!("symbolon {} --save {FILE}", change.join(" ")))?;
-        self.stage
+        self.runner
             .run_checked_quietly(&[change, &["--save", FILE, "--force"]].concat())
             .await?;
         let output = self
-            .stage
+            .runner
             .run_quietly(&["command", "show", FILE, "--field", "body_hash"], None)
             .await?;
         let sign = ["command", "sign", FILE, "--identity", "op-2.identity"];
-        self.stage.show_command(&format!("symbolon {}", sign.join(" ")))?;
-        self.stage
+        self.runner.show_command(&format!("symbolon {}", sign.join(" ")))?;
+        self.runner
             .run_checked_quietly(&[&sign[..], &["--body-hash", output.stdout.trim()]].concat())
             .await?;
-        self.stage.show_command(&format!("symbolon command submit {FILE}"))?;
-        self.stage.run_checked_quietly(&["command", "submit", FILE]).await
+        self.runner.show_command(&format!("symbolon command submit {FILE}"))?;
+        self.runner.run_checked_quietly(&["command", "submit", FILE]).await
     }
 
     async fn put(&self, index: usize) -> Result<(), Error> {
         let (path, value) = SECRETS.get(index).copied().unwrap_or_default();
-        self.stage
+        self.runner
             .run_checked(&["put", path, "-"], Some(value.as_bytes()))
             .await?;
         Ok(())
     }
 
-    /// Reads the first `count` secrets and compares them.
-    async fn read(&self, count: usize) -> Result<(), Error> {
+    /// Reads the first `count` secrets, and checks that they have the expected values.
+    async fn verify_secrets(&self, count: usize) -> Result<(), Error> {
         for (path, value) in SECRETS.iter().take(count) {
-            let output = self.stage.run_checked(&["get", path, "--reveal"], None).await?;
+            let output = self.runner.run_checked(&["get", path, "--reveal"], None).await?;
             ensure(output.stdout.trim_end() == *value, format!("{path} has another value"))?;
         }
         Ok(())
@@ -167,8 +167,8 @@ impl DemoState {
     /// Runs `ceremony unseal` once as this operator.
     async fn unseal(&self, operator: u16) -> Result<(), Error> {
         let identity = format!("op-{operator}.identity");
-        let words = ["ceremony", "unseal", "--plain", "--identity", &identity];
-        self.stage.run_checked(&words, None).await?;
+        let arguments = ["ceremony", "unseal", "--plain", "--identity", &identity];
+        self.runner.run_checked(&arguments, None).await?;
         Ok(())
     }
 
@@ -177,33 +177,36 @@ impl DemoState {
         for node in self.cluster.nodes() {
             self.cluster.kill(node)?;
         }
-        self.stage.tell("All nodes are killed at once, and start again.")?;
+        self.runner.narrate("All nodes are killed at once, and start again.")?;
         for node in self.cluster.nodes() {
             self.cluster.start(node)?;
         }
-        let since = Instant::now();
+        let start = Instant::now();
         for node in self.cluster.nodes() {
             loop {
                 let health = self.cluster.http(node, "/health").await;
                 if health.is_ok_and(|answer| answer.body.contains("\"sealed\"")) {
                     break;
                 }
-                ensure(since.elapsed() < DEMO_STEP_WITHIN, format!("node {node} is not sealed"))?;
-                sleep(CEREMONY_PAUSE / 20).await;
+                ensure(
+                    start.elapsed() < DEMO_STEP_TIMEOUT,
+                    format!("node {node} is not sealed"),
+                )?;
+                sleep(CEREMONY_POLL_INTERVAL / 20).await;
             }
         }
         Ok(())
     }
 
     async fn wait_until_serving(&mut self) -> Result<(), Error> {
-        self.cluster.wait_ready(READY_WITHIN).await.map_err(Error::from)
+        self.cluster.wait_ready(READY_TIMEOUT).await.map_err(Error::from)
     }
 
     /// Checks that reads are rejected while the nodes are sealed.
     async fn expect_sealed(&self) -> Result<(), Error> {
-        let words = ["get", "prod/db/password", "--reveal"];
-        let output = self.stage.symbolon(&words, None).await?;
-        expect_code(&output, Exit::Unavailable as i32, &words)?;
+        let arguments = ["get", "prod/db/password", "--reveal"];
+        let output = self.runner.run_symbolon(&arguments, None).await?;
+        expect_code(&output, Exit::Unavailable as i32, &arguments)?;
         ensure(
             output.stderr.contains("SY0503"),
             "the refusal does not say that the nodes are sealed",
@@ -211,43 +214,43 @@ impl DemoState {
     }
 }
 
-async fn make_keys(world: &DemoState) -> Result<String, Error> {
-    world
-        .stage
-        .tell("One file goes from operator to operator. Nothing in it is secret.")?;
+async fn make_keys(state: &DemoState) -> Result<String, Error> {
+    state
+        .runner
+        .narrate("One file goes from operator to operator. Nothing in it is secret.")?;
     for number in 1..=3 {
         let identity = format!("op-{number}.identity");
-        let words = ["ceremony", "init", "keys.ceremony", "--plain", "--identity", &identity];
-        world.stage.run_checked(&words, None).await?;
+        let arguments = ["ceremony", "init", "keys.ceremony", "--plain", "--identity", &identity];
+        state.runner.run_checked(&arguments, None).await?;
     }
-    world
-        .stage
-        .tell("The last one gave the keys to the nodes. The others show that theirs work.")?;
-    world.unseal(1).await?;
-    world.unseal(2).await?;
+    state
+        .runner
+        .narrate("The last one gave the keys to the nodes. The others show that theirs work.")?;
+    state.unseal(1).await?;
+    state.unseal(2).await?;
     Ok("no token opens its node alone any more, and nobody has ever had the whole key".to_owned())
 }
 
-async fn one_operator(world: &mut DemoState) -> Result<String, Error> {
-    world.power_cut().await?;
-    world.expect_sealed().await?;
-    world.unseal(1).await?;
-    world.unseal(1).await?;
-    world.expect_sealed().await?;
+async fn one_operator(state: &mut DemoState) -> Result<String, Error> {
+    state.power_cut().await?;
+    state.expect_sealed().await?;
+    state.unseal(1).await?;
+    state.unseal(1).await?;
+    state.expect_sealed().await?;
     Ok("one operator, twice, opened no node".to_owned())
 }
 
 #[cfg(feature = "evidence")]
-async fn intercepted_part(world: &DemoState) -> Result<String, Error> {
-    let identity = world.cluster.identity("op-2")?;
-    let endpoint = Endpoint::parse(world.cluster.endpoint())?;
+async fn intercepted_part(state: &DemoState) -> Result<String, Error> {
+    let identity = state.cluster.identity("op-2")?;
+    let endpoint = Endpoint::parse(state.cluster.endpoint())?;
     let unsealer = Unsealer::connect(&endpoint, None, identity, Options::default()).await?;
-    world
-        .stage
-        .tell("The second operator's part for node 2 is given to node 1:")?;
+    state
+        .runner
+        .narrate("The second operator's part for node 2 is given to node 1:")?;
     let rejection = unsealer.give_caught_part(1, 2).await;
     let rejection = rejection.err().ok_or_else(|| local("node 1 took node 2's part"))?;
-    world.stage.tell(&rejection.message)?;
+    state.runner.narrate(&rejection.message)?;
     ensure(
         rejection.message.contains("operator/op-2 is wrong"),
         "the operator is not named",
@@ -255,66 +258,66 @@ async fn intercepted_part(world: &DemoState) -> Result<String, Error> {
     Ok("the node refused it and named its holder; it counts nothing".to_owned())
 }
 
-async fn two_operators(world: &mut DemoState) -> Result<String, Error> {
-    let since = Instant::now();
-    world.unseal(2).await?;
-    world.wait_until_serving().await?;
-    let took = since.elapsed();
-    world.read(1).await?;
-    world.put(1).await?;
+async fn two_operators(state: &mut DemoState) -> Result<String, Error> {
+    let start = Instant::now();
+    state.unseal(2).await?;
+    state.wait_until_serving().await?;
+    let elapsed = start.elapsed();
+    state.verify_secrets(1).await?;
+    state.put(1).await?;
     Ok(format!(
         "one command opened three regions; all served after {:.1} s",
-        took.as_secs_f64()
+        elapsed.as_secs_f64()
     ))
 }
 
-async fn change_operators(world: &DemoState) -> Result<String, Error> {
+async fn change_operators(state: &DemoState) -> Result<String, Error> {
     for number in 4..=6 {
         let (name, identity) = (
             format!("spiffe://local/operator/op-{number}"),
             format!("op-{number}.identity"),
         );
-        world
-            .stage
+        state
+            .runner
             .run_checked_quietly(&["operator", "new", &name, "--out", &identity])
             .await?;
     }
     let third = "spiffe://local/operator/op-3";
-    world
+    state
         .submit_signed(&["operator", "replace", third, "op-4.identity.pub"])
         .await?;
-    world.submit_signed(&["operator", "add", "op-5.identity.pub"]).await?;
-    world
+    state.submit_signed(&["operator", "add", "op-5.identity.pub"]).await?;
+    state
         .submit_signed(&["operator", "add", "op-6.identity.pub", "--signatures", "3"])
         .await?;
-    world.stage.run_checked(&["operator", "list"], None).await?;
+    state.runner.run_checked(&["operator", "list"], None).await?;
     Ok("five operators, of whom three must sign from now on".to_owned())
 }
 
-async fn rekey(world: &DemoState) -> Result<String, Error> {
+async fn rekey(state: &DemoState) -> Result<String, Error> {
     for number in [1, 2, 4, 5, 6] {
         let identity = format!("op-{number}.identity");
-        let words = ["ceremony", "rekey", "new.ceremony", "--plain", "--identity", &identity];
-        world.stage.run_checked(&words, None).await?;
+        let arguments = ["ceremony", "rekey", "new.ceremony", "--plain", "--identity", &identity];
+        state.runner.run_checked(&arguments, None).await?;
     }
     for number in [1, 2, 4, 5] {
-        world.unseal(number).await?;
+        state.unseal(number).await?;
     }
-    world.put(2).await?;
+    state.put(2).await?;
     Ok("the old keys opened the nodes until the fifth operator had confirmed".to_owned())
 }
 
-async fn second_power_cut(world: &mut DemoState) -> Result<String, Error> {
-    world.power_cut().await?;
-    world.stage.tell("An operator who has left has nothing to give:")?;
-    let words = ["ceremony", "unseal", "--plain", "--identity", "op-3.identity"];
-    let former_operator = world.stage.symbolon(&words, None).await?;
+async fn second_power_cut(state: &mut DemoState) -> Result<String, Error> {
+    state.power_cut().await?;
+    state.runner.narrate("An operator who has left has nothing to give:")?;
+    let arguments = ["ceremony", "unseal", "--plain", "--identity", "op-3.identity"];
+    let former_operator = state.runner.run_symbolon(&arguments, None).await?;
     ensure(former_operator.code != Some(0), "an operator who left was served")?;
-    world.unseal(1).await?;
-    world.unseal(5).await?;
-    world.expect_sealed().await?;
-    world.unseal(6).await?;
-    world.wait_until_serving().await?;
-    world.read(SECRETS.len()).await?;
+    state.unseal(1).await?;
+    state.unseal(5).await?;
+    state.expect_sealed().await?;
+    state.unseal(6).await?;
+    state.wait_until_serving().await?;
+    state.verify_secrets(SECRETS.len()).await?;
     Ok("three of five opened all nodes, and every value that was ever written is there".to_owned())
 }

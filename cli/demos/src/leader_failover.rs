@@ -1,4 +1,5 @@
-//! Step 6: reads and writes continue while the leader is killed, and no acknowledged write may be lost.
+//! Step 6 of the main demo: reads and writes continue while the leader is killed, and no acknowledged write may be
+//! lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -6,24 +7,25 @@ use std::time::{Duration, Instant};
 
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_client::{Client, PutOptions};
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_wire::Code;
 use tokio::task::JoinSet;
 
 use super::runner::ensure;
-use super::story::{World, client, secret};
+use super::story::{DemoState, client, secret_path};
 
-/// How long the load lasts before the kill, and after it.
+/// How long the load runs before the leader is killed.
 const LOAD_BEFORE_KILL: Duration = Duration::from_secs(1);
+/// How long the load runs while the former leader is down.
 const LOAD_AFTER_KILL: Duration = Duration::from_secs(3);
 /// The number of concurrent writers, each with its own secrets.
 const WRITERS: u64 = 4;
 /// The maximum number of writes per writer, so that checking them stays short.
 const WRITES_MAX: u64 = 500;
 /// The number of concurrent reads in the final check.
-const CHECKERS: usize = 16;
+const CHECK_CONCURRENCY: usize = 16;
 /// How long the restarted node may take to catch up.
-const CATCH_UP_WITHIN: Duration = Duration::from_secs(15);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Counters of the reader's results.
 #[derive(Default)]
@@ -34,50 +36,52 @@ struct ReadStats {
     longest_gap_ms: AtomicU64,
 }
 
-/// Runs the step, and returns its proof.
-pub(crate) async fn play(world: &mut World) -> Result<String, Error> {
+/// Kills and restarts the leader under load, and checks that no acknowledged write is lost. Returns the step's proof.
+pub(crate) async fn run_step(world: &mut DemoState) -> Result<String, Error> {
     let operator = client(world, "operator").await?;
     let agent = client(world, "billing-bot").await?;
     let leader = world.cluster.leader(&operator).await?;
     let stop = Arc::new(AtomicBool::new(false));
-    let down = Arc::new(AtomicBool::new(false));
+    let is_node_down = Arc::new(AtomicBool::new(false));
     let reads = Arc::new(ReadStats::default());
     let reader = tokio::spawn(read_until_stopped(
         agent.clone(),
         stop.clone(),
-        down.clone(),
+        is_node_down.clone(),
         reads.clone(),
     ));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         writers.spawn(write_until_stopped(operator.clone(), writer, stop.clone()));
     }
+
     tokio::time::sleep(LOAD_BEFORE_KILL).await;
     let pid = world.cluster.pid(leader)?;
-    world.stage.tell(&format!(
+    world.stage.narrate(&format!(
         "{WRITERS} writers and a reader are at work. Node {leader} leads."
     ))?;
     world
         .stage
         .show_command(&format!("kill -9 {pid}     # node {leader}"))?;
     world.cluster.kill(leader)?;
-    down.store(true, Ordering::SeqCst);
+    is_node_down.store(true, Ordering::SeqCst);
     tokio::time::sleep(LOAD_AFTER_KILL).await;
     let new_leader = world.cluster.leader(&operator).await?;
-    down.store(false, Ordering::SeqCst);
+    is_node_down.store(false, Ordering::SeqCst);
     world
         .stage
-        .tell(&format!("Node {new_leader} leads now. Node {leader} is started again."))?;
+        .narrate(&format!("Node {new_leader} leads now. Node {leader} is started again."))?;
     world.cluster.start(leader)?;
-    world.cluster.wait_ready(READY_WITHIN).await?;
+    world.cluster.wait_ready(READY_TIMEOUT).await?;
+
     stop.store(true, Ordering::SeqCst);
     reader.await.map_err(|error| local(error.to_string()))?;
     let mut acknowledged = Vec::new();
     let mut unknown = 0;
-    while let Some(written) = writers.join_next().await {
-        let written = written.map_err(|error| local(error.to_string()))??;
-        acknowledged.extend(written.acknowledged);
-        unknown += written.unknown;
+    while let Some(result) = writers.join_next().await {
+        let result = result.map_err(|error| local(error.to_string()))??;
+        acknowledged.extend(result.acknowledged);
+        unknown += result.unknown;
     }
     wait_for_catch_up(&operator, leader).await?;
     world.stage.run_checked(&["status"], None).await?;
@@ -107,7 +111,7 @@ fn value_of(path: &str, number: u64) -> Vec<u8> {
 }
 
 async fn write_until_stopped(operator: Client, writer: u64, stop: Arc<AtomicBool>) -> Result<WriterResult, Error> {
-    let mut written = WriterResult {
+    let mut result = WriterResult {
         acknowledged: Vec::new(),
         unknown: 0,
     };
@@ -120,8 +124,8 @@ async fn write_until_stopped(operator: Client, writer: u64, stop: Arc<AtomicBool
             .put(&path, &value_of(&path, number), PutOptions::default())
             .await
         {
-            Ok(_) => written.acknowledged.push((path, number)),
-            Err(error) if error.code == Code::OutcomeUnknown => written.unknown += 1,
+            Ok(_) => result.acknowledged.push((path, number)),
+            Err(error) if error.code == Code::OutcomeUnknown => result.unknown += 1,
             // Probably an election; nothing was acknowledged. If there is another cause, the next write fails again.
             Err(error)
                 if matches!(
@@ -131,18 +135,23 @@ async fn write_until_stopped(operator: Client, writer: u64, stop: Arc<AtomicBool
             Err(error) => return Err(error),
         }
     }
-    Ok(written)
+    Ok(result)
 }
 
-async fn read_until_stopped(agent: Client, stop: Arc<AtomicBool>, down: Arc<AtomicBool>, reads: Arc<ReadStats>) {
-    let mut last = Instant::now();
+async fn read_until_stopped(
+    agent: Client,
+    stop: Arc<AtomicBool>,
+    is_node_down: Arc<AtomicBool>,
+    reads: Arc<ReadStats>,
+) {
+    let mut last_success = Instant::now();
     while !stop.load(Ordering::SeqCst) {
-        let while_down = down.load(Ordering::SeqCst);
-        match agent.get(secret(), None, "storm").await {
+        let while_down = is_node_down.load(Ordering::SeqCst);
+        match agent.get(secret_path(), None, "storm").await {
             Ok(_) => {
-                let gap = u64::try_from(last.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let gap = u64::try_from(last_success.elapsed().as_millis()).unwrap_or(u64::MAX);
                 reads.longest_gap_ms.fetch_max(gap, Ordering::SeqCst);
-                last = Instant::now();
+                last_success = Instant::now();
                 if while_down { &reads.while_down } else { &reads.while_up }.fetch_add(1, Ordering::SeqCst);
             }
             Err(_) => {
@@ -154,7 +163,7 @@ async fn read_until_stopped(agent: Client, stop: Arc<AtomicBool>, down: Arc<Atom
 
 /// Waits until the restarted node has applied what the others had applied by now.
 async fn wait_for_catch_up(operator: &Client, node: u16) -> Result<(), Error> {
-    let deadline = Instant::now() + CATCH_UP_WITHIN;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     let mut target = 0;
     loop {
         let mut applied = None;
@@ -170,27 +179,27 @@ async fn wait_for_catch_up(operator: &Client, node: u16) -> Result<(), Error> {
         }
         ensure(
             Instant::now() < deadline,
-            format!("node {node} has not caught up within {} s", CATCH_UP_WITHIN.as_secs()),
+            format!("node {node} has not caught up within {} s", CATCH_UP_TIMEOUT.as_secs()),
         )?;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Reads every acknowledged write back; returns how many have another value.
+/// Reads back every acknowledged write. Returns how many are missing or have a different value.
 async fn count_lost_writes(agent: &Client, acknowledged: Vec<(String, u64)>) -> Result<usize, Error> {
-    let mut waiting = acknowledged.into_iter();
-    let mut reading = JoinSet::new();
+    let mut remaining = acknowledged.into_iter();
+    let mut reads = JoinSet::new();
     let mut lost = 0;
     loop {
-        while reading.len() < CHECKERS {
-            let Some((path, number)) = waiting.next() else { break };
+        while reads.len() < CHECK_CONCURRENCY {
+            let Some((path, number)) = remaining.next() else { break };
             let agent = agent.clone();
-            reading.spawn(async move {
+            reads.spawn(async move {
                 let opened = agent.get(&path, None, "storm check").await;
                 opened.map(|opened| opened.value.expose() == value_of(&path, number))
             });
         }
-        match reading.join_next().await {
+        match reads.join_next().await {
             None => return Ok(lost),
             Some(Ok(Ok(true))) => {}
             Some(Ok(Ok(false))) => lost += 1,

@@ -16,9 +16,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use zeroize::Zeroizing;
 
 use super::runner::ensure;
-use super::story::{World, client, secret};
+use super::story::{DemoState, client, secret_path};
 
-/// The size of s_i in a fragment s_i ‖ γ_i, in bytes.
+/// The size in bytes of the Shamir share s_i at the start of a fragment. The blinding value γ_i follows it.
 const SCALAR_BYTES: usize = 32;
 
 /// The maximum number of reads to try until a given node has released its fragment.
@@ -35,7 +35,7 @@ const SECRET_NAME_LABEL: &str = "the secret's name";
 #[derive(Default)]
 pub(crate) struct LeakSearchInput {
     data_key: Option<Zeroizing<[u8; 32]>>,
-    /// Each node's fragment, s_i ‖ γ_i.
+    /// Each node's fragment: its Shamir share s_i, followed by the blinding value γ_i.
     fragments: BTreeMap<u16, Zeroizing<Vec<u8>>>,
     /// The path of each node's core dump.
     cores: BTreeMap<u16, PathBuf>,
@@ -44,7 +44,7 @@ pub(crate) struct LeakSearchInput {
 
 impl LeakSearchInput {
     async fn record_key_material(&mut self, agent: &Client) -> Result<Vec<u16>, Error> {
-        let (_, key) = agent.get_with_evidence(secret(), None, "evidence").await?;
+        let (_, key) = agent.get_with_evidence(secret_path(), None, "evidence").await?;
         self.data_key = Some(Zeroizing::new(*key.data_key.expose()));
         let mut nodes = Vec::new();
         for (node, fragment) in &key.fragments {
@@ -56,7 +56,7 @@ impl LeakSearchInput {
 }
 
 /// Runs step 7: dumps each node's memory right after it has released a fragment.
-pub(crate) async fn dump(world: &mut World) -> Result<String, Error> {
+pub(crate) async fn dump(world: &mut DemoState) -> Result<String, Error> {
     let agent = client(world, "billing-bot").await?;
     let mut bytes = 0;
     for node in world.cluster.nodes() {
@@ -81,14 +81,15 @@ pub(crate) async fn dump(world: &mut World) -> Result<String, Error> {
     ))
 }
 
-/// Reads until this node has released its fragment. A read asks the nearest t nodes; if one is paused, it asks another.
-async fn read_until_released(world: &mut World, agent: &Client, node: u16) -> Result<(), Error> {
+/// Reads the secret until this node has released its fragment. A read asks the nearest t nodes, so one of them is
+/// paused to make the client ask another.
+async fn read_until_released(world: &mut DemoState, agent: &Client, node: u16) -> Result<(), Error> {
     for _ in 0..READS_MAX {
-        let answered = world.evidence.record_key_material(agent).await?;
-        if answered.contains(&node) {
+        let responders = world.evidence.record_key_material(agent).await?;
+        if responders.contains(&node) {
             return Ok(());
         }
-        let Some(other) = answered.first().copied() else {
+        let Some(other) = responders.first().copied() else {
             continue;
         };
         world.cluster.pause(other)?;
@@ -102,12 +103,12 @@ async fn read_until_released(world: &mut World, agent: &Client, node: u16) -> Re
 }
 
 /// Runs step 9: searches everything for the secret and its key material.
-pub(crate) async fn search(world: &mut World) -> Result<String, Error> {
+pub(crate) async fn search(world: &mut DemoState) -> Result<String, Error> {
     let canary = format!("canary_{}", Alphanumeric.sample_string(&mut rand::rng(), 40));
     let needles = needles(world, &canary)?;
-    let planted = plant(world, &canary).await?;
+    let planted = plant_canary(world, &canary).await?;
 
-    let (roots, except) = world.cluster.scanned();
+    let (roots, except) = world.cluster.leak_scan_paths();
     let mut report = scan(&roots, &except, &needles);
     for (node, text) in &world.evidence.metrics {
         scan_reader(
@@ -122,15 +123,15 @@ pub(crate) async fn search(world: &mut World) -> Result<String, Error> {
         report.merge(scan(std::slice::from_ref(core), &[], &needles));
     }
     report.merge(scan(std::slice::from_ref(&planted.core), &[], &needles));
-    verdict(world, &needles, &report, &planted)
+    evaluate_report(world, &needles, &report, &planted)
 }
 
-/// Compiles the needles: everything that must not be found, and the canary.
-fn needles(world: &World, canary: &str) -> Result<Needles, Error> {
+/// Compiles the search patterns: everything that must not be found, and the canary.
+fn needles(world: &DemoState, canary: &str) -> Result<Needles, Error> {
     let mut needles = vec![
         Needle::new("the value", world.value.as_bytes()),
         Needle::new(CANARY, canary.as_bytes()),
-        Needle::new(SECRET_NAME_LABEL, secret().as_bytes()),
+        Needle::new(SECRET_NAME_LABEL, secret_path().as_bytes()),
     ];
     let data_key = world
         .evidence
@@ -139,11 +140,11 @@ fn needles(world: &World, canary: &str) -> Result<Needles, Error> {
         .ok_or_else(|| local("the data key is not known"))?;
     needles.push(Needle::new("the data key", data_key.as_slice()));
     for (node, fragment) in &world.evidence.fragments {
-        let (scalar, mask) = fragment
+        let (scalar, blinding) = fragment
             .split_at_checked(SCALAR_BYTES)
             .ok_or_else(|| local("a fragment is too short"))?;
         needles.push(Needle::new(scalar_name(*node), scalar));
-        needles.push(Needle::new(mask_name(*node), mask));
+        needles.push(Needle::new(blinding_name(*node), blinding));
     }
     needles.extend(world.cluster.pin_needles()?);
     Needles::compile(&needles).map_err(|error| local(error.to_string()))
@@ -153,7 +154,7 @@ fn scalar_name(node: u16) -> String {
     format!("the fragment of node {node}")
 }
 
-fn mask_name(node: u16) -> String {
+fn blinding_name(node: u16) -> String {
     format!("the blinding of node {node}")
 }
 
@@ -164,27 +165,27 @@ struct CanaryLocations {
 }
 
 /// Plants the canary among the logs, and in the memory of a process that is dumped like the nodes.
-async fn plant(world: &World, canary: &str) -> Result<CanaryLocations, Error> {
-    let failed = |error: std::io::Error| local(format!("the canary could not be planted: {error}"));
-    let planted = world.cluster.root().join("logs/canary.log");
-    fs::write(&planted, format!("a line with {canary} in it\n")).map_err(|error| file(&planted, &error))?;
+async fn plant_canary(world: &DemoState, canary: &str) -> Result<CanaryLocations, Error> {
+    let to_error = |error: std::io::Error| local(format!("the canary could not be planted: {error}"));
+    let log_file = world.cluster.root().join("logs/canary.log");
+    fs::write(&log_file, format!("a line with {canary} in it\n")).map_err(|error| file(&log_file, &error))?;
     // `cat` keeps what it has copied in its buffer. Once the copy is back, the buffer is filled.
     let mut holder = tokio::process::Command::new("cat")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .map_err(failed)?;
+        .map_err(to_error)?;
     let pid = holder.id().ok_or_else(|| local("the canary's holder has ended"))?;
     let pipes = holder.stdin.take().zip(holder.stdout.take());
     let (mut stdin, mut stdout) = pipes.ok_or_else(|| local("the canary's holder has no pipes"))?;
-    stdin.write_all(canary.as_bytes()).await.map_err(failed)?;
+    stdin.write_all(canary.as_bytes()).await.map_err(to_error)?;
     let mut echoed = vec![0; canary.len()];
-    stdout.read_exact(&mut echoed).await.map_err(failed)?;
+    stdout.read_exact(&mut echoed).await.map_err(to_error)?;
     let core = core_dump(pid, &world.cluster.paths().cores().join("canary")).await;
-    holder.kill().await.map_err(failed)?;
+    holder.kill().await.map_err(to_error)?;
     Ok(CanaryLocations {
-        file: planted,
+        file: log_file,
         core: core.map_err(|error| local(error.to_string()))?,
     })
 }
@@ -192,35 +193,44 @@ async fn plant(world: &World, canary: &str) -> Result<CanaryLocations, Error> {
 /// Returns whether a hit is expected. A node's memory may hold its own fragment and the names that it serves, and the
 /// canary may be where it was planted.
 fn is_expected(hit: &Hit, cores: &BTreeMap<u16, PathBuf>, planted: &CanaryLocations) -> bool {
-    let Location::File(path) = &hit.place else { return false };
+    let Location::File(path) = &hit.location else {
+        return false;
+    };
     if hit.needle == CANARY {
         return *path == planted.file || *path == planted.core;
     }
-    let own =
-        |node| hit.needle == SECRET_NAME_LABEL || hit.needle == scalar_name(node) || hit.needle == mask_name(node);
-    cores.iter().any(|(node, core)| core == path && own(*node))
+    let may_hold =
+        |node| hit.needle == SECRET_NAME_LABEL || hit.needle == scalar_name(node) || hit.needle == blinding_name(node);
+    cores.iter().any(|(node, core)| core == path && may_hold(*node))
 }
 
-fn verdict(world: &World, needles: &Needles, report: &Report, planted: &CanaryLocations) -> Result<String, Error> {
+/// Prints the number of hits for each search pattern, and returns the step's proof. Fails if anything has leaked, or if
+/// the search missed something that it must find.
+fn evaluate_report(
+    world: &DemoState,
+    needles: &Needles,
+    report: &Report,
+    planted: &CanaryLocations,
+) -> Result<String, Error> {
     let cores = &world.evidence.cores;
     let (expected, unexpected): (Vec<&Hit>, Vec<&Hit>) =
         report.hits.iter().partition(|hit| is_expected(hit, cores, planted));
     let count = |hits: &[&Hit], name: &str| hits.iter().filter(|hit| hit.needle == name).count();
     for name in needles.names().iter().filter(|name| *name != CANARY) {
-        let own = match count(&expected, name) {
+        let note = match count(&expected, name) {
             0 => String::new(),
             _ => "   (found in memory of the node that may hold it)".to_owned(),
         };
         world
             .stage
-            .tell(&format!("{name:24} {} hits{own}", count(&unexpected, name)))?;
+            .narrate(&format!("{name:24} {} hits{note}", count(&unexpected, name)))?;
     }
     let was_found = |name: &str, path: &Path| {
         let place = Location::File(path.to_path_buf());
-        expected.iter().any(|hit| hit.needle == name && hit.place == place)
+        expected.iter().any(|hit| hit.needle == name && hit.location == place)
     };
     let planted_found = was_found(CANARY, &planted.file) && was_found(CANARY, &planted.core);
-    world.stage.tell(&format!(
+    world.stage.narrate(&format!(
         "{CANARY:24} {}",
         if planted_found {
             "found in the log and in the core dump of its holder"
@@ -228,7 +238,7 @@ fn verdict(world: &World, needles: &Needles, report: &Report, planted: &CanaryLo
             "NOT FOUND"
         }
     ))?;
-    if let Some((place, error)) = report.unread.first() {
+    if let Some((place, error)) = report.unreadable.first() {
         return Err(local(format!("{place} could not be searched: {error}")));
     }
     if !unexpected.is_empty() {
@@ -245,7 +255,7 @@ fn verdict(world: &World, needles: &Needles, report: &Report, planted: &CanaryLo
     }
     Ok(format!(
         "{} places, {} MiB, {} needles in every form: 0 hits; what was planted was found in the same search",
-        report.places,
+        report.locations,
         report.bytes / (1024 * 1024),
         needles.names().len() - 1,
     ))

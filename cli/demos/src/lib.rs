@@ -1,5 +1,6 @@
-//! `demo`: shows the life of a secret on a cluster of real processes. Each step shows the command that a user would
-//! type, its output, and the proof. The last step searches for everything that no node may ever have held.
+//! `demo`: shows the lifecycle of a secret on a cluster of real processes. Each step shows the command that a user
+//! would type, its output, and the proof. The last step searches the nodes for the secret and its key material, which
+//! no node may ever have held.
 //!
 //! To search for them, the demo must know the data key and the fragments of its own secret. Only a client with the
 //! feature `evidence` reveals them, and no release has it. The other demos need neither.
@@ -63,13 +64,13 @@ fn require_empty(folder: &Path) -> Result<(), Error> {
 /// Runs the selected demo, and returns the exit code.
 pub async fn demo(demo: &Demo) -> Result<u8, Error> {
     if demo.agent {
-        agent::play().await
+        agent::run_demo().await
     } else if demo.ceremony {
-        ceremony::play().await
+        ceremony::run_demo().await
     } else if demo.regions {
-        regions::play().await
+        regions::run_demo().await
     } else if demo.members {
-        members::play().await
+        members::run_demo().await
     } else {
         main_demo(demo).await
     }
@@ -79,7 +80,7 @@ pub async fn demo(demo: &Demo) -> Result<u8, Error> {
 #[cfg(feature = "evidence")]
 async fn main_demo(demo: &Demo) -> Result<u8, Error> {
     demo.keep.as_deref().map_or(Ok(()), require_empty)?;
-    story::play(demo.keep.as_deref()).await
+    story::run_demo(demo.keep.as_deref()).await
 }
 
 /// Fails with build instructions, because the main demo needs the feature `evidence`.

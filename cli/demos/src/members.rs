@@ -9,29 +9,29 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use symbolon_cli_common::failure::{DONE, Error, file, local};
-use symbolon_cli_common::output::grouped;
+use symbolon_cli_common::output::with_thousands_separators;
 use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, PutOptions};
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Spec, TokenKind};
 use symbolon_wire::codes::Exit;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::runner::{Stage, ensure};
+use super::runner::{DemoRunner, ensure};
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 /// The number of secrets that are stored before the scenario begins.
-const SECRETS: usize = 1_000;
+const SECRET_COUNT: usize = 1_000;
 /// The number of secrets that are read or written concurrently.
 const CONCURRENCY: usize = 16;
-const PROGRAMS: usize = 8;
+const PROGRAM_COUNT: usize = 8;
 /// How long the programs run undisturbed, before the nodes are lost and after they are replaced.
 const STEADY_PERIOD: Duration = Duration::from_secs(2);
 /// The longest time that one read or write may take.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The time within which a watch must report the last change.
-const WATCHED_WITHIN: Duration = Duration::from_secs(30);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One scenario: the size of the cluster, the nodes that are destroyed, and the nodes that replace them.
 struct Scenario {
@@ -48,7 +48,7 @@ const SCENARIOS: [Scenario; 2] = [
         new: &[4],
         titles: [
             "three nodes, a token each",
-            "node 3 burns down; node 4 takes its place",
+            "node 3 is destroyed; node 4 replaces it",
             "each two nodes open every value",
         ],
     },
@@ -58,23 +58,23 @@ const SCENARIOS: [Scenario; 2] = [
         new: &[6, 7],
         titles: [
             "five nodes, a token each",
-            "nodes 4 and 5 burn down; nodes 6 and 7 take their places",
+            "nodes 4 and 5 are destroyed; nodes 6 and 7 replace them",
             "each three nodes open every value",
         ],
     },
 ];
 
 /// Runs the demo, and returns exit code 0 only if every step succeeded.
-pub(super) async fn play() -> Result<u8, Error> {
+pub(super) async fn run_demo() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
-    let mut stage = Stage::new(root.path(), &root.path().join("config.toml"));
+    let mut runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));
     for scenario in &SCENARIOS {
-        if !scenario.play(&mut stage, root.path()).await? {
+        if !scenario.run(&mut runner, root.path()).await? {
             break;
         }
     }
     let planned = SCENARIOS.iter().map(|scenario| scenario.titles.len()).sum();
-    Ok(if stage.finish(planned)? {
+    Ok(if runner.finish(planned)? {
         DONE
     } else {
         Exit::Failure as u8
@@ -83,28 +83,32 @@ pub(super) async fn play() -> Result<u8, Error> {
 
 impl Scenario {
     /// Runs this scenario, and returns whether all its steps succeeded.
-    async fn play(&self, stage: &mut Stage, root: &Path) -> Result<bool, Error> {
+    async fn run(&self, runner: &mut DemoRunner, root: &Path) -> Result<bool, Error> {
         let [first, second, third] = self.titles;
-        let since = stage.begin(first)?;
-        let started = self.start_cluster(stage, root).await;
-        let mut cluster = match started {
+        let start = runner.begin_step(first)?;
+        let result = self.start_cluster(runner, root).await;
+        let mut cluster = match result {
             Ok(cluster) => cluster,
-            Err(error) => return stage.failed(first, since, &error).map(|()| false),
+            Err(error) => return runner.record_failure(first, start, &error).map(|()| false),
         };
-        stage.held(first, since, format!("{} secrets are stored", grouped(SECRETS as u64)))?;
-        let since = stage.begin(second)?;
-        let replaced = self.replace(stage, &mut cluster).await;
-        if !stage.ended(second, since, replaced)? {
+        runner.record_success(
+            first,
+            start,
+            format!("{} secrets are stored", with_thousands_separators(SECRET_COUNT as u64)),
+        )?;
+        let start = runner.begin_step(second)?;
+        let replacement = self.replace(runner, &mut cluster).await;
+        if !runner.record_result(second, start, replacement)? {
             return Ok(false);
         }
-        let since = stage.begin(third)?;
-        let opened = self.check_all_quorums(stage, &mut cluster).await;
-        let succeeded = stage.ended(third, since, opened)?;
+        let start = runner.begin_step(third)?;
+        let result = self.check_all_quorums(runner, &mut cluster).await;
+        let succeeded = runner.record_result(third, start, result)?;
         cluster.stop_all().await?;
         Ok(succeeded)
     }
 
-    async fn start_cluster(&self, stage: &Stage, root: &Path) -> Result<Cluster, Error> {
+    async fn start_cluster(&self, runner: &DemoRunner, root: &Path) -> Result<Cluster, Error> {
         let token = match symbolon_devcluster::softhsm_installed() {
             true => TokenKind::SoftHsm,
             false => TokenKind::Software,
@@ -116,13 +120,13 @@ impl Scenario {
         };
         let folder = root.join(format!("cluster-{}", self.nodes));
         let mut cluster = Cluster::create(folder, spec).await?;
-        cluster.start_all(READY_WITHIN).await?;
+        cluster.start_all(READY_TIMEOUT).await?;
         let identity = cluster.paths().identity("op-1");
         let context = format!("demo-{}", self.nodes);
         write_context(&root.join("config.toml"), &context, cluster.endpoint(), &identity)?;
         let policy = root.join("operators.cedar");
         std::fs::write(&policy, POLICY).map_err(|error| file(&policy, &error))?;
-        stage
+        runner
             .run_checked_quietly(&["--context", &context, "policy", "apply", "operators.cedar"])
             .await?;
         let client = cluster.operator().await?;
@@ -133,34 +137,34 @@ impl Scenario {
                 .map(drop)
         })
         .await?;
-        stage.run_checked(&["--context", &context, "status"], None).await?;
+        runner.run_checked(&["--context", &context, "status"], None).await?;
         Ok(cluster)
     }
 
-    async fn replace(&self, stage: &Stage, cluster: &mut Cluster) -> Result<String, Error> {
+    async fn replace(&self, runner: &DemoRunner, cluster: &mut Cluster) -> Result<String, Error> {
         let context = format!("demo-{}", self.nodes);
         let stop = Arc::new(AtomicBool::new(false));
         let mut programs = JoinSet::new();
-        for program in 0..PROGRAMS {
+        for program in 0..PROGRAM_COUNT {
             let client = cluster.operator().await?;
             programs.spawn(run_worker(client, program, Arc::clone(&stop)));
         }
         sleep(STEADY_PERIOD).await;
         let mut arguments = vec!["--context".to_owned(), context, "node".into(), "replace".into()];
         for node in self.lost {
-            cluster.burn(*node)?;
-            stage.tell(&format!("node {node} was killed; its disk and its token are deleted"))?;
+            cluster.destroy_node(*node)?;
+            runner.narrate(&format!("node {node} was killed; its disk and its token are deleted"))?;
             arguments.push(node.to_string());
         }
         for (node, lost) in self.new.iter().zip(self.lost) {
             let region = format!("local-{lost}");
-            let entry = cluster.newcomer(*node, &region).await?;
+            let entry = cluster.start_joining_node(*node, &region).await?;
             arguments.push(entry.display().to_string());
         }
         arguments.push("--yes".to_owned());
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         tokio::select! {
-            output = stage.run_checked(&arguments, None) => drop(output?),
+            output = runner.run_checked(&arguments, None) => drop(output?),
             // The programs run until they are stopped, so one that ends now has failed.
             Some(ended) = programs.join_next() => {
                 ended.map_err(|error| local(error.to_string()))??;
@@ -174,23 +178,23 @@ impl Scenario {
             total.operations += stats.operations;
             total.longest = total.longest.max(stats.longest);
         }
-        let waited = total.longest.as_secs_f64();
+        let longest_seconds = total.longest.as_secs_f64();
         ensure(
             total.longest <= WAIT_MAX,
-            format!("one read or write took {waited:.1} s"),
+            format!("one read or write took {longest_seconds:.1} s"),
         )?;
         Ok(format!(
-            "{PROGRAMS} programs read and wrote {} times; none failed, the longest took {waited:.1} s, and their watches missed nothing",
-            grouped(total.operations)
+            "{PROGRAM_COUNT} programs read and wrote {} times; none failed, the longest took {longest_seconds:.1} s, and their watches missed nothing",
+            with_thousands_separators(total.operations)
         ))
     }
 
     /// Checks that every set of t nodes can decrypt every value while the others are stopped.
-    async fn check_all_quorums(&self, stage: &Stage, cluster: &mut Cluster) -> Result<String, Error> {
+    async fn check_all_quorums(&self, runner: &DemoRunner, cluster: &mut Cluster) -> Result<String, Error> {
         let nodes = cluster.nodes();
-        let stopped = usize::from(self.nodes / 2);
+        let stopped_count = usize::from(self.nodes / 2);
         let mut sets = 0;
-        for stopped in subsets(&nodes, stopped) {
+        for stopped in subsets(&nodes, stopped_count) {
             for node in &stopped {
                 cluster.stop(*node).await?;
             }
@@ -203,16 +207,19 @@ impl Scenario {
                 )
             })
             .await?;
-            for program in 0..PROGRAMS {
+            for program in 0..PROGRAM_COUNT {
                 client.get(&format!("load/{program}/value"), None, "").await?;
             }
             sets += 1;
-            cluster.start_all(READY_WITHIN).await?;
+            cluster.start_all(READY_TIMEOUT).await?;
         }
-        stage.tell(&format!("{sets} times, {stopped} of {} nodes were stopped", self.nodes))?;
+        runner.narrate(&format!(
+            "{sets} times, {stopped_count} of {} nodes were stopped",
+            self.nodes
+        ))?;
         Ok(format!(
             "all {} values were opened each time",
-            grouped((SECRETS + PROGRAMS) as u64)
+            with_thousands_separators((SECRET_COUNT + PROGRAM_COUNT) as u64)
         ))
     }
 }
@@ -223,11 +230,11 @@ fn subsets(nodes: &[u16], size: usize) -> Vec<Vec<u16>> {
         (0, _) => vec![Vec::new()],
         (_, None) => Vec::new(),
         (_, Some((first, rest))) => {
-            let with = subsets(rest, size - 1).into_iter().map(|mut rest| {
+            let with_first = subsets(rest, size - 1).into_iter().map(|mut rest| {
                 rest.insert(0, *first);
                 rest
             });
-            with.chain(subsets(rest, size)).collect()
+            with_first.chain(subsets(rest, size)).collect()
         }
     }
 }
@@ -239,7 +246,7 @@ where
 {
     let operation = &operation;
     let lanes = (0..CONCURRENCY).map(|lane| async move {
-        for secret in (lane..SECRETS).step_by(CONCURRENCY) {
+        for secret in (lane..SECRET_COUNT).step_by(CONCURRENCY) {
             operation(
                 client.clone(),
                 format!("prod/{}/{secret}", secret % 10),
@@ -259,13 +266,14 @@ struct WorkerResult {
     longest: Duration,
 }
 
-/// Writes a value, reads it back, and watches the secret, until `stop`. Fails if anything fails or was missed.
+/// Repeatedly writes a value and reads it back while watching the secret, until `stop` is set. Fails if an operation
+/// fails or the watch misses a change.
 async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Result<WorkerResult, Error> {
     let path = format!("load/{program}/value");
     let first = client.put(&path, b"0", PutOptions::default()).await?.version;
     let mut watch = client.watch(&path, None).await?;
-    let seen = Arc::new(Mutex::new(Vec::new()));
-    let recorder = Arc::clone(&seen);
+    let watched_versions = Arc::new(Mutex::new(Vec::new()));
+    let recorder = Arc::clone(&watched_versions);
     let watching = tokio::spawn(async move {
         loop {
             match watch.next().await {
@@ -278,15 +286,15 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
     let mut last = first;
     while !stop.load(Ordering::Relaxed) {
         let value = stats.operations.to_string();
-        let since = Instant::now();
+        let start = Instant::now();
         last = client
             .put(&path, value.as_bytes(), PutOptions::default())
             .await?
             .version;
-        let write_time = since.elapsed();
-        let since = Instant::now();
+        let write_time = start.elapsed();
+        let start = Instant::now();
         let read = client.get(&path, None, "").await?;
-        stats.longest = stats.longest.max(write_time).max(since.elapsed());
+        stats.longest = stats.longest.max(write_time).max(start.elapsed());
         ensure(
             read.value.expose() == value.as_bytes(),
             format!("{path} has another value than the one written"),
@@ -294,18 +302,20 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
         stats.operations += 2;
     }
     let all_seen = async {
-        while seen.lock().last() != Some(&last) && !watching.is_finished() {
+        while watched_versions.lock().last() != Some(&last) && !watching.is_finished() {
             sleep(Duration::from_millis(50)).await;
         }
     };
-    let in_time = timeout(WATCHED_WITHIN, all_seen).await;
+    let in_time = timeout(WATCH_TIMEOUT, all_seen).await;
     if watching.is_finished() {
         let error = watching.await.map_err(|error| local(error.to_string()))?;
         return Err(error.because(format!("the watch of {path} ended")));
     }
     watching.abort();
-    let seen: BTreeSet<u64> = seen.lock().iter().copied().collect();
-    let missed = (first + 1..=last).filter(|version| !seen.contains(version)).count();
+    let watched_versions: BTreeSet<u64> = watched_versions.lock().iter().copied().collect();
+    let missed = (first + 1..=last)
+        .filter(|version| !watched_versions.contains(version))
+        .count();
     ensure(
         in_time.is_ok() && missed == 0,
         format!("the watch of {path} missed {missed} changes"),

@@ -9,12 +9,12 @@ use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::output::{Output, Record};
 use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, PutOptions};
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Relays, Spec, TokenKind};
 use symbolon_wire::codes::Exit;
 use tokio::time::sleep;
 
-use super::runner::Stage;
+use super::runner::DemoRunner;
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
 /// The regions, which are assigned to the nodes in turn, so that the first two have two nodes each.
@@ -24,11 +24,11 @@ const CLIENT_REGION: &str = "eu-west";
 const SECRET: &str = "prod/db/password";
 /// The number of reads or writes whose median is reported as the latency.
 const SAMPLES: usize = 100;
-/// The region that is lost.
+/// The region whose nodes the demo kills.
 const LOST_REGION: &str = "us-east";
 /// How long the load lasts before a region is lost, and after that.
 const LOAD_DURATION: Duration = Duration::from_secs(5);
-/// The number of workers that read. As many again write.
+/// The number of reading workers, and also the number of writing workers.
 const WORKERS: usize = 8;
 
 const TITLES: [&str; 4] = [
@@ -39,7 +39,7 @@ const TITLES: [&str; 4] = [
 ];
 
 /// Returns the one-way delay between the public clouds' regions of these names: half of the published round-trip time.
-fn one_way(from: &str, to: &str) -> Duration {
+fn one_way_delay(from: &str, to: &str) -> Duration {
     let ms = match (from, to) {
         _ if from == to => 0.3,
         ("eu-west", "us-east") | ("us-east", "eu-west") => 34.0,
@@ -50,38 +50,38 @@ fn one_way(from: &str, to: &str) -> Duration {
 }
 
 struct DemoState {
-    stage: Stage,
+    runner: DemoRunner,
     cluster: Cluster,
     client: Client,
     _relays: Relays,
 }
 
 /// Runs the demo, and returns exit code 0 only if every step succeeded.
-pub(super) async fn play() -> Result<u8, Error> {
+pub(super) async fn run_demo() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
-    let stage = Stage::new(root.path(), &root.path().join("config.toml"));
+    let runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));
     let [first, ..] = TITLES;
-    let since = stage.begin(first)?;
-    let mut world = set_up(stage, root.path()).await?;
-    world
-        .stage
-        .held(first, since, "losing any region leaves three of five")?;
+    let start = runner.begin_step(first)?;
+    let mut state = set_up(runner, root.path()).await?;
+    state
+        .runner
+        .record_success(first, start, "losing any region leaves three of five")?;
     for (number, title) in TITLES.iter().enumerate().skip(1) {
-        let since = world.stage.begin(title)?;
+        let start = state.runner.begin_step(title)?;
         let result = match number {
-            2 => lose_region(&mut world).await,
-            _ => measure(&mut world).await,
+            2 => lose_region(&mut state).await,
+            _ => measure(&mut state).await,
         };
-        if !world.stage.ended(title, since, result)? {
+        if !state.runner.record_result(title, start, result)? {
             break;
         }
     }
-    let succeeded = world.stage.finish(TITLES.len())?;
-    world.cluster.stop_all().await?;
+    let succeeded = state.runner.finish(TITLES.len())?;
+    state.cluster.stop_all().await?;
     Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
-async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
+async fn set_up(runner: DemoRunner, root: &Path) -> Result<DemoState, Error> {
     let token = match symbolon_devcluster::softhsm_installed() {
         true => TokenKind::SoftHsm,
         false => TokenKind::Software,
@@ -95,20 +95,20 @@ async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
         ..Spec::default()
     };
     let mut cluster = Cluster::create(root.join("cluster"), spec).await?;
-    let relays = cluster.relay(&REGIONS, CLIENT_REGION, one_way)?;
-    cluster.start_all(READY_WITHIN).await?;
+    let relays = cluster.start_relays(&REGIONS, CLIENT_REGION, one_way_delay)?;
+    cluster.start_all(READY_TIMEOUT).await?;
     let identity = cluster.paths().identity("op-1");
     write_context(&root.join("config.toml"), "demo", cluster.endpoint(), &identity)?;
     let policy = root.join("operators.cedar");
     std::fs::write(&policy, POLICY).map_err(|error| file(&policy, &error))?;
-    stage
+    runner
         .run_checked_quietly(&["policy", "apply", "operators.cedar"])
         .await?;
-    stage.run_checked(&["put", SECRET, "-"], Some(b"hunter2")).await?;
-    stage.run_checked(&["status"], None).await?;
+    runner.run_checked(&["put", SECRET, "-"], Some(b"hunter2")).await?;
+    runner.run_checked(&["status"], None).await?;
     let client = cluster.operator().await?;
     Ok(DemoState {
-        stage,
+        runner,
         cluster,
         client,
         _relays: relays,
@@ -117,8 +117,8 @@ async fn set_up(stage: Stage, root: &Path) -> Result<DemoState, Error> {
 
 /// Returns a node's region.
 fn region(node: u16) -> &'static str {
-    let place = REGIONS.iter().cycle().nth(usize::from(node).saturating_sub(1));
-    place.copied().unwrap_or_default()
+    let name = REGIONS.iter().cycle().nth(usize::from(node).saturating_sub(1));
+    name.copied().unwrap_or_default()
 }
 
 /// Returns the read latency and the write latency that distance alone causes for a client in `CLIENT_REGION`, with these
@@ -132,18 +132,18 @@ fn network_latency(nodes: &[u16], leader: u16, threshold: usize) -> Option<(Dura
     let leader_region = region(leader);
     let read = nodes
         .iter()
-        .map(|node| 2 * one_way(client_region, region(*node)))
+        .map(|node| 2 * one_way_delay(client_region, region(*node)))
         .collect();
     let committed = nodes
         .iter()
-        .map(|node| 2 * one_way(leader_region, region(*node)))
+        .map(|node| 2 * one_way_delay(leader_region, region(*node)))
         .collect();
     // The leader notifies the nodes that the write is committed, and the client waits until t of them confirm it.
     let confirmed = nodes
         .iter()
-        .map(|node| one_way(leader_region, region(*node)) + one_way(region(*node), client_region))
+        .map(|node| one_way_delay(leader_region, region(*node)) + one_way_delay(region(*node), client_region))
         .collect();
-    let write = one_way(client_region, leader_region) + nth(committed, threshold)? + nth(confirmed, threshold)?;
+    let write = one_way_delay(client_region, leader_region) + nth(committed, threshold)? + nth(confirmed, threshold)?;
     Some((nth(read, threshold)?, write))
 }
 
@@ -155,9 +155,9 @@ async fn median_latency(mut work: impl AsyncFnMut() -> Result<(), Error>) -> Res
     }
     let mut durations = Vec::with_capacity(SAMPLES);
     for _ in 0..SAMPLES {
-        let since = Instant::now();
+        let start = Instant::now();
         work().await?;
-        durations.push(since.elapsed());
+        durations.push(start.elapsed());
     }
     durations.sort_unstable();
     durations
@@ -166,17 +166,17 @@ async fn median_latency(mut work: impl AsyncFnMut() -> Result<(), Error>) -> Res
         .ok_or_else(|| local("nothing was measured"))
 }
 
-async fn measure(world: &mut DemoState) -> Result<String, Error> {
-    let DemoState { client, cluster, .. } = world;
+async fn measure(state: &mut DemoState) -> Result<String, Error> {
+    let DemoState { client, cluster, .. } = state;
     let leader = cluster.leader(client).await?;
     let mut nodes = Vec::new();
     for node in cluster.nodes() {
-        if cluster.runs(node)? {
+        if cluster.is_running(node)? {
             nodes.push(node);
         }
     }
-    let far = network_latency(&nodes, leader, usize::from(client.roster().threshold));
-    let (far_read, far_write) = far.ok_or_else(|| local("too few nodes run"))?;
+    let network = network_latency(&nodes, leader, usize::from(client.roster().threshold));
+    let (network_read, network_write) = network.ok_or_else(|| local("too few nodes run"))?;
     let read = median_latency(async || client.get(SECRET, None, "").await.map(|_| ())).await?;
     let put = async || client.put(SECRET, b"hunter2", PutOptions::default()).await.map(|_| ());
     let write = median_latency(put).await?;
@@ -191,13 +191,13 @@ async fn measure(world: &mut DemoState) -> Result<String, Error> {
     let rows = [
         row(
             "read",
-            far_read,
+            network_read,
             read,
             "a round trip to the third nearest node".to_owned(),
         ),
         row(
             "write",
-            far_write,
+            network_write,
             write,
             format!(
                 "to the leader in {}, from there to a quorum, and the word of three nodes",
@@ -219,97 +219,99 @@ fn ms(time: Duration) -> f64 {
 
 /// The results of one worker.
 struct WorkerResult {
-    done: usize,
-    failed: Vec<Error>,
-    longest: Duration,
+    successes: usize,
+    errors: Vec<Error>,
+    longest_wait: Duration,
 }
 
 /// Repeats one operation until `stop`. The longest time between two successes is how long a user would have waited.
-async fn work(stop: Arc<AtomicBool>, mut operation: impl AsyncFnMut() -> Result<(), Error>) -> WorkerResult {
+async fn run_worker(stop: Arc<AtomicBool>, mut operation: impl AsyncFnMut() -> Result<(), Error>) -> WorkerResult {
     let mut stats = WorkerResult {
-        done: 0,
-        failed: Vec::new(),
-        longest: Duration::ZERO,
+        successes: 0,
+        errors: Vec::new(),
+        longest_wait: Duration::ZERO,
     };
-    let mut last = Instant::now();
+    let mut last_success = Instant::now();
     while !stop.load(Ordering::Relaxed) {
         match operation().await {
             Ok(()) => {
-                stats.done += 1;
-                stats.longest = stats.longest.max(last.elapsed());
-                last = Instant::now();
+                stats.successes += 1;
+                stats.longest_wait = stats.longest_wait.max(last_success.elapsed());
+                last_success = Instant::now();
             }
-            Err(error) => stats.failed.push(error),
+            Err(error) => stats.errors.push(error),
         }
     }
     stats
 }
 
-async fn lose_region(world: &mut DemoState) -> Result<String, Error> {
+async fn lose_region(state: &mut DemoState) -> Result<String, Error> {
     let stop = Arc::new(AtomicBool::new(false));
-    let mut load = Vec::new();
+    let mut workers = Vec::new();
     for worker in 0..WORKERS {
-        let client = world.client.clone();
+        let client = state.client.clone();
         let path = format!("load/{worker}");
         client.put(&path, b"0", PutOptions::default()).await?;
         let reader = client.clone();
         let read_path = path.clone();
         let write_path = path;
-        load.push((
+        workers.push((
             "reads",
-            tokio::spawn(work(Arc::clone(&stop), async move || {
+            tokio::spawn(run_worker(Arc::clone(&stop), async move || {
                 reader.get(&read_path, None, "").await.map(|_| ())
             })),
         ));
-        load.push((
+        workers.push((
             "writes",
-            tokio::spawn(work(Arc::clone(&stop), async move || {
+            tokio::spawn(run_worker(Arc::clone(&stop), async move || {
                 let put = client.put(&write_path, b"1", PutOptions::default());
                 put.await.map(|_| ())
             })),
         ));
     }
+
     sleep(LOAD_DURATION).await;
-    let mut lost = world.cluster.nodes();
+    let mut lost = state.cluster.nodes();
     lost.retain(|node| region(*node) == LOST_REGION);
     for node in &lost {
-        world.cluster.kill(*node)?;
+        state.cluster.kill(*node)?;
     }
-    world.stage.tell(&format!(
+    state.runner.narrate(&format!(
         "{LOST_REGION} is gone: nodes {lost:?} were killed while {WORKERS} readers and {WORKERS} writers worked"
     ))?;
     sleep(LOAD_DURATION).await;
     stop.store(true, Ordering::Relaxed);
+
     let mut rows: Vec<Record> = Vec::new();
-    let mut failed = Vec::new();
+    let mut errors = Vec::new();
     let mut longest = Duration::ZERO;
     for kind in ["reads", "writes"] {
         let mut total = WorkerResult {
-            done: 0,
-            failed: Vec::new(),
-            longest: Duration::ZERO,
+            successes: 0,
+            errors: Vec::new(),
+            longest_wait: Duration::ZERO,
         };
-        for (_, worker) in load.iter_mut().filter(|(worker_kind, _)| *worker_kind == kind) {
+        for (_, worker) in workers.iter_mut().filter(|(worker_kind, _)| *worker_kind == kind) {
             let stats = worker.await.map_err(|error| local(error.to_string()))?;
             total = WorkerResult {
-                done: total.done + stats.done,
-                failed: total.failed.into_iter().chain(stats.failed).collect(),
-                longest: total.longest.max(stats.longest),
+                successes: total.successes + stats.successes,
+                errors: total.errors.into_iter().chain(stats.errors).collect(),
+                longest_wait: total.longest_wait.max(stats.longest_wait),
             };
         }
         rows.push(
             Record::new()
                 .with("operation", kind)
-                .with("done", total.done)
-                .with("failed", total.failed.len())
-                .with("longest_wait_ms", format!("{:.0}", ms(total.longest))),
+                .with("done", total.successes)
+                .with("failed", total.errors.len())
+                .with("longest_wait_ms", format!("{:.0}", ms(total.longest_wait))),
         );
-        failed.extend(total.failed);
-        longest = longest.max(total.longest);
+        errors.extend(total.errors);
+        longest = longest.max(total.longest_wait);
     }
     Output::default().list(&rows, "")?;
-    if let Some(error) = failed.first() {
-        return Err(error.clone().because(format!("{} operations failed", failed.len())));
+    if let Some(error) = errors.first() {
+        return Err(error.clone().because(format!("{} operations failed", errors.len())));
     }
     Ok(format!(
         "no read and no write failed; the longest wait was {:.1} s",

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use symbolon_cli_common::failure::{Error, colour, local};
+use symbolon_cli_common::failure::{Error, local, should_use_colour};
 use symbolon_cli_common::output::{Output, Record, printable, write_all};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
@@ -22,8 +22,8 @@ struct Step {
     duration: Duration,
 }
 
-/// Runs the steps of a demo, and shows them.
-pub(crate) struct Stage {
+/// A runner that executes the steps of a demo, prints them, and records their results.
+pub(crate) struct DemoRunner {
     folder: PathBuf,
     config: PathBuf,
     /// Variables for the commands' environment.
@@ -39,10 +39,10 @@ pub(crate) struct CommandOutput {
     pub(crate) stderr: String,
 }
 
-impl Stage {
-    /// Creates a stage whose commands run in `folder`, with `config` as the user's configuration.
+impl DemoRunner {
+    /// Creates a runner whose commands run in `folder`, with `config` as the user's configuration.
     pub(crate) fn new(folder: &Path, config: &Path) -> Self {
-        let use_colour = colour(std::io::stdout().is_terminal());
+        let use_colour = should_use_colour(std::io::stdout().is_terminal());
         Self {
             folder: folder.to_path_buf(),
             config: config.to_path_buf(),
@@ -52,8 +52,8 @@ impl Stage {
         }
     }
 
-    /// Sets this variable for all further commands.
-    pub(crate) fn set(&mut self, name: &'static str, value: impl Into<OsString>) {
+    /// Sets an environment variable for all further commands.
+    pub(crate) fn set_env(&mut self, name: &'static str, value: impl Into<OsString>) {
         self.variables.push((name, value.into()));
     }
 
@@ -65,62 +65,67 @@ impl Stage {
         }
     }
 
-    /// Begins a step, and shows its title.
-    pub(crate) fn begin(&self, title: &str) -> Result<Instant, Error> {
+    /// Prints the title of a new step, and returns its start time.
+    pub(crate) fn begin_step(&self, title: &str) -> Result<Instant, Error> {
         let heading = format!("━━ {} {title}", self.steps.len() + 1);
         write_all(&format!("\n{}\n", self.paint("1", &heading)))?;
         Ok(Instant::now())
     }
 
-    /// Ends a step that succeeded; `proof` says what proves it.
-    pub(crate) fn held(&mut self, title: &'static str, since: Instant, proof: impl Into<String>) -> Result<(), Error> {
+    /// Prints and records that a step succeeded. `proof` describes the evidence for that.
+    pub(crate) fn record_success(
+        &mut self,
+        title: &'static str,
+        start: Instant,
+        proof: impl Into<String>,
+    ) -> Result<(), Error> {
         let proof = proof.into();
         write_all(&format!("   {} {proof}\n", self.paint("32", "proof")))?;
         self.steps.push(Step {
             title,
             outcome: Ok(proof),
-            duration: since.elapsed(),
+            duration: start.elapsed(),
         });
         Ok(())
     }
 
-    /// Ends a step that failed.
-    pub(crate) fn failed(&mut self, title: &'static str, since: Instant, error: &Error) -> Result<(), Error> {
+    /// Prints and records that a step failed.
+    pub(crate) fn record_failure(&mut self, title: &'static str, start: Instant, error: &Error) -> Result<(), Error> {
         let text = error.to_string().replace('\n', "\n   ");
         write_all(&format!("   {} {text}\n", self.paint("31", "FAILED")))?;
         self.steps.push(Step {
             title,
             outcome: Err(error.message.clone()),
-            duration: since.elapsed(),
+            duration: start.elapsed(),
         });
         Ok(())
     }
 
-    /// Ends a step with its result, and returns whether to continue.
-    pub(crate) fn ended(
+    /// Prints and records the result of a step. Returns whether it succeeded, so that the demo can continue.
+    pub(crate) fn record_result(
         &mut self,
         title: &'static str,
-        since: Instant,
+        start: Instant,
         result: Result<String, Error>,
     ) -> Result<bool, Error> {
         match result {
-            Ok(proof) => self.held(title, since, proof).map(|()| true),
-            Err(error) => self.failed(title, since, &error).map(|()| false),
+            Ok(proof) => self.record_success(title, start, proof).map(|()| true),
+            Err(error) => self.record_failure(title, start, &error).map(|()| false),
         }
     }
 
-    /// Prints a text within a step.
-    pub(crate) fn tell(&self, text: &str) -> Result<(), Error> {
+    /// Prints explanatory text, indented below the current step.
+    pub(crate) fn narrate(&self, text: &str) -> Result<(), Error> {
         write_all(&text.lines().map(|line| format!("   {line}\n")).collect::<String>())
     }
 
-    /// Shows a command that ran elsewhere.
+    /// Prints a command line as if it were typed at a prompt, without running it.
     pub(crate) fn show_command(&self, command: &str) -> Result<(), Error> {
         write_all(&format!("   {} {command}\n", self.paint("36", "$")))
     }
 
-    /// Runs `symbolon` as a process of its own, as a user would, with `input` on its stdin; shows command and output.
-    pub(crate) async fn symbolon(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
+    /// Runs `symbolon` in a new process, as a user would, with `input` on its stdin. Prints the command and its output.
+    pub(crate) async fn run_symbolon(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
         let quoted = arguments.iter().map(|word| {
             if word.contains(' ') {
                 format!("\"{word}\"")
@@ -141,7 +146,7 @@ impl Stage {
         Ok(output)
     }
 
-    /// Runs `symbolon` like [`Stage::symbolon`], without showing anything.
+    /// Runs `symbolon` like [`DemoRunner::run_symbolon`], without printing anything.
     pub(crate) async fn run_quietly(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
         let mut child = self.start(arguments, input.is_some())?;
         if let (Some(mut stdin), Some(input)) = (child.stdin.take(), input) {
@@ -156,7 +161,7 @@ impl Stage {
     }
 
     /// Starts `symbolon` with its streams connected to pipes.
-    pub(crate) fn start(&self, arguments: &[&str], input: bool) -> Result<Child, Error> {
+    pub(crate) fn start(&self, arguments: &[&str], has_input: bool) -> Result<Child, Error> {
         let program = std::env::current_exe().map_err(spawn_error)?;
         let mut command = Command::new(program);
         for (name, _) in std::env::vars_os() {
@@ -170,24 +175,24 @@ impl Stage {
             .env("SYMBOLON_CONFIG", &self.config)
             .env("NO_COLOR", "1");
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
-        command.stdin(if input { Stdio::piped() } else { Stdio::null() });
+        command.stdin(if has_input { Stdio::piped() } else { Stdio::null() });
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         command.spawn().map_err(spawn_error)
     }
 
-    /// Runs `symbolon` like [`Stage::symbolon`], and fails unless it succeeds.
+    /// Runs `symbolon` like [`DemoRunner::run_symbolon`], and fails unless it succeeds.
     pub(crate) async fn run_checked(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
-        let output = self.symbolon(arguments, input).await?;
+        let output = self.run_symbolon(arguments, input).await?;
         expect_code(&output, 0, arguments)?;
         Ok(output)
     }
 
-    /// Runs `symbolon` like [`Stage::run_checked`], without showing anything.
+    /// Runs `symbolon` like [`DemoRunner::run_checked`], without printing anything.
     pub(crate) async fn run_checked_quietly(&self, arguments: &[&str]) -> Result<(), Error> {
         expect_code(&self.run_quietly(arguments, None).await?, 0, arguments)
     }
 
-    /// Prints the table at the end; returns whether all steps succeeded.
+    /// Prints the summary table. Returns whether all `planned` steps ran and succeeded.
     pub(crate) fn finish(&self, planned: usize) -> Result<bool, Error> {
         write_all(&format!("\n{}\n", self.paint("1", "━━ Summary")))?;
         let record = |step: &Step| {

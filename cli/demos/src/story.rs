@@ -8,7 +8,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::settings::write_context;
 use symbolon_client::{Client, Endpoint, Identity, Options};
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Spec};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::tls;
@@ -16,7 +16,7 @@ use zeroize::Zeroizing;
 
 use super::leader_failover;
 use super::leaks::{self, LeakSearchInput};
-use super::runner::{Stage, ensure, expect_code};
+use super::runner::{DemoRunner, ensure, expect_code};
 
 /// The path of the demo's secret.
 const SECRET: &str = "prod/stripe/key";
@@ -36,36 +36,37 @@ permit(principal in Group::"billing", action == Action::"read", resource in Fold
 forbid(principal in Group::"contractors", action, resource in Folder::"prod");
 "#;
 
-/// The line of `POLICIES` on which the last policy begins, which a denial must name.
+/// The file and line at which the last policy of `POLICIES` begins. The demo checks that a denial names this location.
 const FORBID_LOCATION: &str = "policies/demo.cedar:11";
 
 /// The titles of the planned steps.
 const TITLES: [&str; 9] = [
     "three nodes, three tokens",
     "a policy and two agents",
-    "a secret is put",
+    "a secret is stored",
     "the allowed agent reads it",
-    "the other agent is refused",
-    "kill -9 amid reads and writes",
+    "the other agent is denied",
+    "kill -9 during reads and writes",
     "core dumps right after a read",
     "the audit logs verify",
     "nobody ever held it",
 ];
 
 /// The state that all steps share.
-pub(crate) struct World {
-    pub(crate) stage: Stage,
+pub(crate) struct DemoState {
+    pub(crate) stage: DemoRunner,
     pub(crate) cluster: Cluster,
     /// The directory with the user's files: configuration, identities and policies.
-    pub(crate) user: PathBuf,
+    pub(crate) user_directory: PathBuf,
     /// The value of the secret.
     pub(crate) value: Zeroizing<String>,
     /// The key material and the dumps that are collected for the leak search.
     pub(crate) evidence: LeakSearchInput,
 }
 
-/// Runs the demo, and returns exit code 0 only if every step succeeded.
-pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
+/// Runs the demo, and returns exit code 0 only if every step succeeded. If `keep` names a directory, the demo leaves
+/// its files there.
+pub(crate) async fn run_demo(keep: Option<&Path>) -> Result<u8, Error> {
     let temporary = match keep {
         Some(_) => None,
         None => Some(tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?),
@@ -80,42 +81,42 @@ pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
     };
     let user = root.join("user");
     fs::create_dir_all(user.join("policies")).map_err(|error| file(&user, &error))?;
-    let mut stage = Stage::new(&user, &user.join("config.toml"));
+    let mut stage = DemoRunner::new(&user, &user.join("config.toml"));
 
     let [first, ..] = TITLES;
-    let since = stage.begin(first)?;
+    let started_at = stage.begin_step(first)?;
     let cluster = match start_cluster(&stage, &root.join("cluster"), &user).await {
         Ok((cluster, proof)) => {
-            stage.held(first, since, proof)?;
+            stage.record_success(first, started_at, proof)?;
             cluster
         }
         Err(error) => {
-            stage.failed(first, since, &error)?;
+            stage.record_failure(first, started_at, &error)?;
             stage.finish(TITLES.len())?;
             return Ok(Exit::Failure as u8);
         }
     };
     let value = Zeroizing::new(format!("sk_live_{}", Alphanumeric.sample_string(&mut rand::rng(), 40)));
-    let mut world = World {
+    let mut world = DemoState {
         stage,
         cluster,
-        user,
+        user_directory: user,
         value,
         evidence: LeakSearchInput::default(),
     };
     for (number, title) in TITLES.iter().enumerate().skip(1) {
-        let since = world.stage.begin(title)?;
+        let started_at = world.stage.begin_step(title)?;
         let result = match number {
-            1 => policies(&world).await,
+            1 => apply_policies(&world).await,
             2 => put(&world).await,
             3 => read(&world).await,
             4 => read_denied(&world).await,
-            5 => leader_failover::play(&mut world).await,
+            5 => leader_failover::run_step(&mut world).await,
             6 => leaks::dump(&mut world).await,
-            7 => audit(&world).await,
+            7 => verify_audit_logs(&world).await,
             _ => leaks::search(&mut world).await,
         };
-        if !world.stage.ended(title, since, result)? {
+        if !world.stage.record_result(title, started_at, result)? {
             break;
         }
     }
@@ -127,15 +128,15 @@ pub(crate) async fn play(keep: Option<&Path>) -> Result<u8, Error> {
     Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
-/// Runs step 1: creates and starts the cluster. Returns it with the step's proof.
-async fn start_cluster(stage: &Stage, folder: &Path, user: &Path) -> Result<(Cluster, String), Error> {
-    stage.tell("Each node makes its keys in a PKCS#11 token of its own; operators and tokens sign the roster.")?;
+/// Runs step 1: creates and starts the cluster. Returns the cluster, and a summary of what the step verified.
+async fn start_cluster(stage: &DemoRunner, folder: &Path, user: &Path) -> Result<(Cluster, String), Error> {
+    stage.narrate("Each node creates its keys in its own PKCS#11 token. Operators and tokens sign the roster.")?;
     let mut cluster = Cluster::create(folder, Spec::default()).await?;
     let root = format!("{}/", folder.display());
-    for step in cluster.ceremony() {
-        stage.show_command(&step.shown.replace(&root, ""))?;
+    for step in cluster.setup_steps() {
+        stage.show_command(&step.command_line.replace(&root, ""))?;
     }
-    cluster.start_all(READY_WITHIN).await?;
+    cluster.start_all(READY_TIMEOUT).await?;
     for name in ["operator", "billing-bot", "contractor-bot"] {
         let identity = if name == "operator" {
             cluster.paths().identity("op-1")
@@ -147,11 +148,11 @@ async fn start_cluster(stage: &Stage, folder: &Path, user: &Path) -> Result<(Clu
     stage.run_checked(&["status"], None).await?;
     let operator = cluster.operator().await?;
     let mut tokens = Vec::new();
-    for (node, answer) in operator.status().await {
-        let status = answer?;
+    for (node, response) in operator.status().await {
+        let status = response?;
         ensure(
             status.tls_group == tls::GROUP,
-            format!("node {node} speaks {}", status.tls_group),
+            format!("node {node} uses the TLS group {}", status.tls_group),
         )?;
         tokens.push(status.token);
     }
@@ -175,11 +176,11 @@ async fn start_cluster(stage: &Stage, folder: &Path, user: &Path) -> Result<(Clu
 }
 
 /// Runs step 2: applies the policies, and registers two agents.
-async fn policies(world: &World) -> Result<String, Error> {
-    let path = world.user.join("policies/demo.cedar");
+async fn apply_policies(world: &DemoState) -> Result<String, Error> {
+    let path = world.user_directory.join("policies/demo.cedar");
     fs::write(&path, POLICIES).map_err(|error| file(&path, &error))?;
     let stage = &world.stage;
-    stage.tell(POLICIES.trim_end())?;
+    stage.narrate(POLICIES.trim_end())?;
     stage.run_checked(&["policy", "apply", "policies"], None).await?;
     for (name, group) in [("billing-bot", "billing"), ("contractor-bot", "contractors")] {
         let (id, out) = (format!("spiffe://local/agent/{name}"), format!("{name}.identity"));
@@ -202,14 +203,14 @@ async fn policies(world: &World) -> Result<String, Error> {
         ];
         stage.run_checked(&register, None).await?;
     }
-    Ok("signed by the operator, checked and applied by every node alike".to_owned())
+    Ok("signed by the operator, and verified and applied by every node".to_owned())
 }
 
 /// Runs step 3: stores the secret.
-async fn put(world: &World) -> Result<String, Error> {
+async fn put(world: &DemoState) -> Result<String, Error> {
     world
         .stage
-        .tell("Encrypted, broken into three fragments and sealed to three nodes before it leaves this process.")?;
+        .narrate("Before the secret leaves this process, it is encrypted, and its key is split among three nodes.")?;
     world
         .stage
         .run_checked(&["put", SECRET, "-", "--wait", "full"], Some(world.value.as_bytes()))
@@ -218,7 +219,7 @@ async fn put(world: &World) -> Result<String, Error> {
 }
 
 /// Runs step 4: the allowed agent reads the secret.
-async fn read(world: &World) -> Result<String, Error> {
+async fn read(world: &DemoState) -> Result<String, Error> {
     let arguments = [
         "--context",
         "billing-bot",
@@ -230,8 +231,11 @@ async fn read(world: &World) -> Result<String, Error> {
     world.stage.show_command(&format!("symbolon {}", arguments.join(" ")))?;
     let output = world.stage.run_quietly(&arguments, None).await?;
     expect_code(&output, 0, &arguments)?;
-    ensure(output.stdout == *world.value, "another value came back than was put")?;
-    world.stage.tell(&format!(
+    ensure(
+        output.stdout == *world.value,
+        "the value that was read differs from the stored one",
+    )?;
+    world.stage.narrate(&format!(
         "  ({} bytes, equal to what was put; not shown here)",
         output.stdout.len()
     ))?;
@@ -239,9 +243,9 @@ async fn read(world: &World) -> Result<String, Error> {
 }
 
 /// Runs step 5: the other agent is denied.
-async fn read_denied(world: &World) -> Result<String, Error> {
+async fn read_denied(world: &DemoState) -> Result<String, Error> {
     let arguments = ["--context", "contractor-bot", "get", SECRET];
-    let output = world.stage.symbolon(&arguments, None).await?;
+    let output = world.stage.run_symbolon(&arguments, None).await?;
     expect_code(&output, Exit::Denied as i32, &arguments)?;
     ensure(output.stdout.is_empty(), "something was written to stdout")?;
     ensure(
@@ -252,7 +256,7 @@ async fn read_denied(world: &World) -> Result<String, Error> {
 }
 
 /// Runs step 8: verifies the audit logs.
-async fn audit(world: &World) -> Result<String, Error> {
+async fn verify_audit_logs(world: &DemoState) -> Result<String, Error> {
     let stage = &world.stage;
     stage.run_checked(&["audit", "tail", "--limit", "4"], None).await?;
     stage.run_checked(&["audit", "verify"], None).await?;
@@ -263,26 +267,26 @@ async fn audit(world: &World) -> Result<String, Error> {
     stage
         .run_checked(&["audit", "verify", "--dir", "audit-1"], None)
         .await?;
-    let flipped = leaks::flip_one_bit(&world.user.join("audit-1"))?;
-    stage.tell(&format!("One bit of {} is flipped:", flipped.display()))?;
+    let flipped = leaks::flip_one_bit(&world.user_directory.join("audit-1"))?;
+    stage.narrate(&format!("One bit of {} is flipped:", flipped.display()))?;
     let arguments = ["audit", "verify", "--dir", "audit-1"];
-    let output = stage.symbolon(&arguments, None).await?;
+    let output = stage.run_symbolon(&arguments, None).await?;
     expect_code(&output, Exit::VerificationFailed as i32, &arguments)?;
     Ok("every leaf, checkpoint and boot of three logs verifies; a flipped bit does not".to_owned())
 }
 
-/// Connects from this process, as the operator or an agent of the story.
-pub(crate) async fn client(world: &World, name: &str) -> Result<Client, Error> {
+/// Connects to the cluster from this process, as the demo's operator or as the agent called `name`.
+pub(crate) async fn client(world: &DemoState, name: &str) -> Result<Client, Error> {
     let endpoint = Endpoint::parse(world.cluster.endpoint())?;
     let path = match name {
         "operator" => world.cluster.paths().identity("op-1"),
-        agent => world.user.join(format!("{agent}.identity")),
+        agent => world.user_directory.join(format!("{agent}.identity")),
     };
     Client::connect(endpoint, None, Arc::new(Identity::load(&path)?), Options::default()).await
 }
 
 /// Returns the path of the demo's secret.
-pub(crate) fn secret() -> &'static str {
+pub(crate) fn secret_path() -> &'static str {
     SECRET
 }
 

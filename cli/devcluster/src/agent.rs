@@ -13,7 +13,7 @@ use symbolon_wire::v1;
 use crate::cluster::Cluster;
 use crate::create::TRUST_DOMAIN;
 
-/// Why an agent could not be registered.
+/// An error in registering an agent.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// An error of the client library: a file could not be written, or the cluster rejected the request.
@@ -32,10 +32,10 @@ pub enum AgentError {
 pub struct AgentSpec<'a> {
     /// The short name, which is used in `spiffe://local/agent/NAME` and `people/NAME.identity`.
     pub name: &'a str,
-    /// Groups, as policies name them.
+    /// The agent's groups, under the names that policies use.
     pub groups: &'a [&'a str],
     /// How long the registration is valid.
-    pub lives: Duration,
+    pub lifetime: Duration,
 }
 
 impl<'a> AgentSpec<'a> {
@@ -44,7 +44,7 @@ impl<'a> AgentSpec<'a> {
         Self {
             name,
             groups,
-            lives: Duration::from_secs(24 * 60 * 60),
+            lifetime: Duration::from_secs(24 * 60 * 60),
         }
     }
 
@@ -59,7 +59,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`AgentError`].
-    pub async fn agent(&self, operator: &Client, spec: AgentSpec<'_>) -> Result<Arc<Identity>, AgentError> {
+    pub async fn register_agent(&self, operator: &Client, spec: AgentSpec<'_>) -> Result<Arc<Identity>, AgentError> {
         self.register(
             operator,
             spec,
@@ -69,11 +69,11 @@ impl Cluster {
         .await
     }
 
-    /// Creates and registers a person, like [`Cluster::agent`]. A person is their own owner.
+    /// Creates and registers a person, like [`Cluster::register_agent`]. A person is their own owner.
     ///
     /// # Errors
-    /// As [`Cluster::agent`].
-    pub async fn person(&self, operator: &Client, spec: AgentSpec<'_>) -> Result<Arc<Identity>, AgentError> {
+    /// As [`Cluster::register_agent`].
+    pub async fn register_person(&self, operator: &Client, spec: AgentSpec<'_>) -> Result<Arc<Identity>, AgentError> {
         let owner = spec.spiffe_id();
         self.register(operator, spec, PrincipalKind::Person, owner).await
     }
@@ -90,7 +90,7 @@ impl Cluster {
         identity
             .save(&file, Overwrite::Never)
             .map_err(symbolon_client::Error::from)?;
-        let expiry = SystemTime::now() + spec.lives;
+        let expiry = SystemTime::now() + spec.lifetime;
         let expires = expiry.duration_since(UNIX_EPOCH).map_err(|_| AgentError::Clock)?;
         let command = v1::RegisterPrincipal {
             id: Bytes::copy_from_slice(identity.principal().bytes()),

@@ -3,13 +3,14 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-/// The environment variable that names the directory with both programs. That directory is searched first.
+/// The environment variable that names the directory with `symbolon` and `symbolon-node`. This directory is searched
+/// first.
 pub const FOLDER_VARIABLE: &str = "SYMBOLON_BIN";
 
-/// A program was not found.
+/// The error for an executable that is in none of the searched directories.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no program {name} in {}; build it (`make build`; one that lies: `make sabotaged`) or name its folder in {FOLDER_VARIABLE}",
+    "no program {name} in {}; build it (`make build`; for the sabotaged node: `make sabotaged`) or name its folder in {FOLDER_VARIABLE}",
     looked_in.iter().map(|folder| folder.display().to_string()).collect::<Vec<_>>().join(", ")
 )]
 pub struct NotFound {
@@ -19,23 +20,23 @@ pub struct NotFound {
     pub looked_in: Vec<PathBuf>,
 }
 
-/// The two programs that a cluster runs.
+/// The paths of the two executables that a local cluster needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Binaries {
     /// The node daemon, `symbolon-node`.
     pub node: PathBuf,
-    /// The command, `symbolon`.
+    /// The command-line client, `symbolon`.
     pub cli: PathBuf,
 }
 
 impl Binaries {
-    /// Searches the folder named by `SYMBOLON_BIN`, the folder of the running program, the workspace's target folder if
-    /// Cargo runs a test, and `PATH`.
+    /// Finds both executables. Searches the directory named by `SYMBOLON_BIN`, the directory of the running program,
+    /// the workspace's target directory if Cargo runs a test, and `PATH`.
     ///
     /// # Errors
     /// [`NotFound`].
     pub fn find() -> Result<Self, NotFound> {
-        let folders = folders();
+        let folders = search_directories();
         Ok(Self {
             node: find("symbolon-node", &folders)?,
             cli: find("symbolon", &folders)?,
@@ -48,12 +49,13 @@ impl Binaries {
     /// [`NotFound`].
     pub fn find_sabotaged_node() -> Result<PathBuf, NotFound> {
         let sabotaged = |folder: &PathBuf| Some(folder.parent()?.join("sabotaged").join(folder.file_name()?));
-        let folders: Vec<PathBuf> = folders().iter().filter_map(sabotaged).collect();
+        let folders: Vec<PathBuf> = search_directories().iter().filter_map(sabotaged).collect();
         find("symbolon-node", &folders)
     }
 }
 
-fn folders() -> Vec<PathBuf> {
+/// Returns the directories in which to look for the executables, in order.
+fn search_directories() -> Vec<PathBuf> {
     let mut folders: Vec<PathBuf> = env::var_os(FOLDER_VARIABLE).map(PathBuf::from).into_iter().collect();
     let own_directory = env::current_exe()
         .ok()
@@ -81,11 +83,11 @@ fn target_directory(package: &Path) -> Option<PathBuf> {
 }
 
 fn find(name: &'static str, folders: &[PathBuf]) -> Result<PathBuf, NotFound> {
-    let found = folders
+    let executable = folders
         .iter()
         .map(|folder| folder.join(name))
         .find(|path| path.is_file());
-    found.ok_or_else(|| NotFound {
+    executable.ok_or_else(|| NotFound {
         name,
         looked_in: folders.to_vec(),
     })
@@ -99,8 +101,8 @@ mod tests {
     fn a_nested_package_finds_the_target_directory_of_its_workspace() {
         let workspace = tempfile::tempdir().unwrap();
         std::fs::write(workspace.path().join("Cargo.lock"), "").unwrap();
-        let found = target_directory(&workspace.path().join("testing/cluster"));
-        assert_eq!(found, Some(workspace.path().join("target")));
+        let target = target_directory(&workspace.path().join("testing/cluster"));
+        assert_eq!(target, Some(workspace.path().join("target")));
     }
 
     #[test]

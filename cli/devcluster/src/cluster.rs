@@ -17,12 +17,12 @@ use crate::command::StepOutput;
 use crate::config::region;
 use crate::create::{self, CreateError, Description, NodeDescription, Spec, TokenKind};
 use crate::dump::{self, DumpError};
-use crate::http::{self, Answer, HttpError};
+use crate::http::{self, HttpError, Response};
 use crate::leak::{Needles, Report, scan_process};
-use crate::limits::POLL;
+use crate::limits::POLL_INTERVAL;
 use crate::paths::Paths;
 use crate::process::{Process, ProcessError, last_lines, running_node_pid};
-use crate::relay::{OneWay, RelayedNode, Relays};
+use crate::relay::{OneWayDelay, RelayedNode, Relays};
 use crate::token::SOFTHSM_VARIABLE;
 
 /// The reason why a directory cannot be opened as a cluster.
@@ -36,7 +36,7 @@ pub enum OpenError {
     File {
         /// The file.
         path: PathBuf,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The cluster's description is invalid.
@@ -48,7 +48,7 @@ pub enum OpenError {
         source: toml::de::Error,
     },
     /// One of the cluster's nodes is still running.
-    #[error("node {node} of this cluster runs already, as process {pid}")]
+    #[error("node {node} of this cluster is already running, as process {pid}")]
     NodeStillRunning {
         /// The node.
         node: u16,
@@ -57,7 +57,7 @@ pub enum OpenError {
     },
 }
 
-/// Why an operation on a cluster failed.
+/// An error in an operation on a local cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     /// A program is missing.
@@ -83,7 +83,7 @@ pub enum ClusterError {
     Dump(#[from] DumpError),
     /// A node exited before it was ready.
     #[error("node {node} ended ({status}); the end of its log:\n{log}")]
-    Ended {
+    Exited {
         /// The node.
         node: u16,
         /// Its exit status.
@@ -92,14 +92,14 @@ pub enum ClusterError {
         log: String,
     },
     /// A node did not become ready in time.
-    #[error("after {} s node {node} is not ready ({last}); the end of its log:\n{log}", within.as_secs())]
+    #[error("after {} s node {node} is not ready ({last_response}); the end of its log:\n{log}", within.as_secs())]
     NotReady {
         /// The node.
         node: u16,
-        /// How long the caller waited.
-        within: Duration,
+        /// The length of time that the caller waited.
+        timeout: Duration,
         /// The node's last response, or the last error.
-        last: String,
+        last_response: String,
         /// The last lines of its log.
         log: String,
     },
@@ -108,7 +108,7 @@ pub enum ClusterError {
     File {
         /// The path of the file or directory.
         path: PathBuf,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The client library could not connect, or its request was rejected.
@@ -122,10 +122,11 @@ pub enum ClusterError {
     NoLeader,
 }
 
-/// The environment variable that selects how a node of the sabotaged build misbehaves.
+/// The environment variable that selects how a node misbehaves. Only the sabotaged build, which tests use to inject
+/// faults, reads it.
 const SABOTAGE_VARIABLE: &str = "SYMBOLON_SABOTAGE";
-/// The environment variable that makes a node of the sabotaged build act as the next build instead
-/// (`testing/sabotage/src/next.rs`).
+/// The environment variable that makes a node of the sabotaged build simulate a future release, with one more feature
+/// level (`testing/sabotage/src/next.rs`).
 const NEXT_BUILD_VARIABLE: &str = "SYMBOLON_NEXT_BUILD";
 
 /// A local cluster. Its processes are killed when it is dropped.
@@ -135,7 +136,7 @@ pub struct Cluster {
     binaries: Binaries,
     description: Description,
     processes: BTreeMap<u16, Process>,
-    ceremony: Vec<StepOutput>,
+    setup_steps: Vec<StepOutput>,
 }
 
 impl Cluster {
@@ -146,13 +147,13 @@ impl Cluster {
     pub async fn create(root: impl Into<PathBuf>, spec: Spec) -> Result<Self, CreateError> {
         let paths = Paths::new(root);
         let binaries = Binaries::find()?;
-        let (description, ceremony) = create::create(&paths, spec, &binaries).await?;
+        let (description, setup_steps) = create::create(&paths, spec, &binaries).await?;
         Ok(Self {
             paths,
             binaries,
             description,
             processes: BTreeMap::new(),
-            ceremony,
+            setup_steps,
         })
     }
 
@@ -182,7 +183,7 @@ impl Cluster {
             binaries,
             description,
             processes: BTreeMap::new(),
-            ceremony: Vec::new(),
+            setup_steps: Vec::new(),
         })
     }
 
@@ -191,8 +192,9 @@ impl Cluster {
     ///
     /// # Errors
     /// [`CreateError`], [`ClusterError`].
-    pub async fn newcomer(&mut self, node: u16, region: &str) -> Result<PathBuf, ClusterError> {
-        let created = create::newcomer(&self.paths, &self.description, (node, region), &self.binaries).await;
+    pub async fn start_joining_node(&mut self, node: u16, region: &str) -> Result<PathBuf, ClusterError> {
+        let created =
+            create::prepare_joining_node(&self.paths, &self.description, (node, region), &self.binaries).await;
         self.description.nodes.push(created.map_err(Box::new)?);
         self.start(node)?;
         Ok(self.paths.entry(node))
@@ -202,7 +204,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError`].
-    pub fn burn(&mut self, node: u16) -> Result<(), ClusterError> {
+    pub fn destroy_node(&mut self, node: u16) -> Result<(), ClusterError> {
         self.kill(node)?;
         for path in [self.paths.data(node), self.paths.token(node)] {
             fs::remove_dir_all(&path).map_err(|source| ClusterError::File { path, source })?;
@@ -217,13 +219,13 @@ impl Cluster {
     /// [`ClusterError`].
     pub fn move_to_new_port(&mut self, node: u16) -> Result<(), ClusterError> {
         let path = self.paths.config(node);
-        let file = |source| ClusterError::File {
+        let file_error = |source| ClusterError::File {
             path: path.clone(),
             source,
         };
-        let address = crate::create::free(UdpSocket::bind).and_then(|socket| socket.local_addr());
-        let address = address.map_err(file)?;
-        let config = fs::read_to_string(&path).map_err(file)?;
+        let address = crate::create::bind_free_port(UdpSocket::bind).and_then(|socket| socket.local_addr());
+        let address = address.map_err(file_error)?;
+        let config = fs::read_to_string(&path).map_err(file_error)?;
         let mut nodes = self.description.nodes.iter_mut();
         let entry = nodes
             .find(|entry| entry.index == node)
@@ -236,7 +238,7 @@ impl Cluster {
             true => endpoint.replace(&old, &new),
             false => endpoint.replace('?', &format!(",{new}?")),
         };
-        fs::write(&path, config.replace(&old, &new)).map_err(file)
+        fs::write(&path, config.replace(&old, &new)).map_err(file_error)
     }
 
     /// Returns the paths of the cluster's files.
@@ -264,14 +266,15 @@ impl Cluster {
         &self.description.endpoint
     }
 
-    /// Returns the commands that created the cluster. The list is empty after [`Cluster::open`].
-    pub fn ceremony(&self) -> &[StepOutput] {
-        &self.ceremony
+    /// Returns the command line and output of each step that created the cluster. The list is empty after
+    /// [`Cluster::open`].
+    pub fn setup_steps(&self) -> &[StepOutput] {
+        &self.setup_steps
     }
 
     fn node(&self, node: u16) -> Result<&NodeDescription, ClusterError> {
-        let found = self.description.nodes.iter().find(|entry| entry.index == node);
-        found.ok_or(ClusterError::NoSuchNode { node })
+        let description = self.description.nodes.iter().find(|entry| entry.index == node);
+        description.ok_or(ClusterError::NoSuchNode { node })
     }
 
     /// Returns the address of a node's HTTP port, which serves health and metrics.
@@ -282,36 +285,37 @@ impl Cluster {
         self.node(node).map(NodeDescription::http)
     }
 
-    /// Simulates the distance between `regions`, those that the cluster was created with: relays in front of the nodes
-    /// delay all traffic by `one_way`. All clients are in the region `clients`.
+    /// Starts a relay in front of each node, which simulates the latency between regions by delaying all traffic by
+    /// `one_way`. `regions` must be the regions that the cluster was created with. All clients are in the region
+    /// `clients`.
     ///
     /// # Errors
     /// [`ClusterError::Relay`]: a port is taken, or the cluster was created without relays.
-    pub fn relay(&self, regions: &[&str], clients: &str, one_way: OneWay) -> Result<Relays, ClusterError> {
+    pub fn start_relays(&self, regions: &[&str], clients: &str, one_way: OneWayDelay) -> Result<Relays, ClusterError> {
         let relayed_node = |node: &NodeDescription| {
             Some(RelayedNode {
-                reached_at: node.ports.relay?,
-                listens_at: node.ports.quic,
+                relay_address: node.ports.relay?,
+                listen_address: node.ports.quic,
                 region: region(node.index, regions),
             })
         };
         let relayed_nodes: Option<Vec<RelayedNode>> = self.description.nodes.iter().map(relayed_node).collect();
-        let relayed_nodes = relayed_nodes.ok_or_else(|| io::Error::other("the cluster was made without relays"));
-        let started = relayed_nodes.and_then(|relayed_nodes| Relays::start(relayed_nodes, clients, one_way));
-        started.map_err(ClusterError::Relay)
+        let relayed_nodes = relayed_nodes.ok_or_else(|| io::Error::other("the cluster was created without relays"));
+        let relays = relayed_nodes.and_then(|relayed_nodes| Relays::start(relayed_nodes, clients, one_way));
+        relays.map_err(ClusterError::Relay)
     }
 
     /// Starts all nodes that are down, and waits until all are ready.
     ///
     /// # Errors
     /// [`ClusterError`].
-    pub async fn start_all(&mut self, within: Duration) -> Result<(), ClusterError> {
+    pub async fn start_all(&mut self, timeout: Duration) -> Result<(), ClusterError> {
         for node in self.nodes() {
-            if !self.runs(node)? {
+            if !self.is_running(node)? {
                 self.start(node)?;
             }
         }
-        self.wait_ready(within).await
+        self.wait_ready(timeout).await
     }
 
     /// Starts one node, without waiting for it.
@@ -323,18 +327,18 @@ impl Cluster {
         self.start_program(node, &program, Vec::new())
     }
 
-    /// Starts one node that misbehaves in the way that `lie` names (see `node/core/src/sabotage.rs`), without waiting
+    /// Starts one node that misbehaves in the way that `fault` names (see `node/core/src/sabotage.rs`), without waiting
     /// for it.
     ///
     /// # Errors
     /// [`ClusterError::NotFound`] if no such program was built; those of [`Cluster::start`].
-    pub fn start_sabotaged(&mut self, node: u16, lie: &str) -> Result<(), ClusterError> {
+    pub fn start_sabotaged(&mut self, node: u16, fault: &str) -> Result<(), ClusterError> {
         let program = Binaries::find_sabotaged_node()?;
-        self.start_program(node, &program, vec![(SABOTAGE_VARIABLE, lie.into())])
+        self.start_program(node, &program, vec![(SABOTAGE_VARIABLE, fault.into())])
     }
 
-    /// Starts one node as the next build, which knows one more feature level, without waiting for it. `bug` names a
-    /// defect that only the next build has.
+    /// Starts one node that simulates a future release with one more feature level, without waiting for it. `bug` names
+    /// a defect to inject that only this simulated release has.
     ///
     /// # Errors
     /// Those of [`Cluster::start_sabotaged`].
@@ -345,7 +349,7 @@ impl Cluster {
         self.start_program(node, &program, variables)
     }
 
-    /// Starts one node from another build, without waiting for it.
+    /// Starts one node with the executable `program` in place of the usual one, without waiting for it.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -373,7 +377,7 @@ impl Cluster {
         mut variables: Vec<(&'static str, PathBuf)>,
     ) -> Result<(), ClusterError> {
         self.node(node)?;
-        if self.runs(node)? {
+        if self.is_running(node)? {
             return Err(ProcessError::Running { node }.into());
         }
         if self.description.token == TokenKind::SoftHsm {
@@ -391,9 +395,9 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ProcessError::Wait`].
-    pub fn runs(&mut self, node: u16) -> Result<bool, ClusterError> {
+    pub fn is_running(&mut self, node: u16) -> Result<bool, ClusterError> {
         match self.processes.get_mut(&node) {
-            Some(process) => Ok(process.ended()?.is_none()),
+            Some(process) => Ok(process.exit_status()?.is_none()),
             None => Ok(false),
         }
     }
@@ -402,8 +406,8 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ProcessError::Wait`].
-    pub fn ended(&mut self, node: u16) -> Result<Option<ExitStatus>, ClusterError> {
-        Ok(self.process(node)?.ended()?)
+    pub fn exit_status(&mut self, node: u16) -> Result<Option<ExitStatus>, ClusterError> {
+        Ok(self.process(node)?.exit_status()?)
     }
 
     fn process(&mut self, node: u16) -> Result<&mut Process, ClusterError> {
@@ -412,7 +416,7 @@ impl Cluster {
             .ok_or(ClusterError::Process(ProcessError::NotRunning { node }))
     }
 
-    fn take(&mut self, node: u16) -> Result<Process, ClusterError> {
+    fn take_process(&mut self, node: u16) -> Result<Process, ClusterError> {
         self.processes
             .remove(&node)
             .ok_or(ClusterError::Process(ProcessError::NotRunning { node }))
@@ -431,7 +435,7 @@ impl Cluster {
     /// # Errors
     /// [`ProcessError::StopTimedOut`] if it had to be killed.
     pub async fn stop(&mut self, node: u16) -> Result<ExitStatus, ClusterError> {
-        Ok(self.take(node)?.stop().await?)
+        Ok(self.take_process(node)?.stop().await?)
     }
 
     /// Stops all running nodes.
@@ -441,8 +445,8 @@ impl Cluster {
     pub async fn stop_all(&mut self) -> Result<(), ClusterError> {
         let mut result = Ok(());
         for (_, process) in std::mem::take(&mut self.processes) {
-            let stopped = process.stop().await;
-            if let (Ok(()), Err(error)) = (&result, stopped) {
+            let stop_result = process.stop().await;
+            if let (Ok(()), Err(error)) = (&result, stop_result) {
                 result = Err(error.into());
             }
         }
@@ -454,7 +458,7 @@ impl Cluster {
     /// # Errors
     /// [`ProcessError`].
     pub fn kill(&mut self, node: u16) -> Result<ExitStatus, ClusterError> {
-        Ok(self.take(node)?.kill()?)
+        Ok(self.take_process(node)?.kill()?)
     }
 
     /// Suspends a node with SIGSTOP, so that it neither responds nor exits.
@@ -477,7 +481,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`HttpError`].
-    pub async fn http(&self, node: u16, path: &str) -> Result<Answer, ClusterError> {
+    pub async fn http(&self, node: u16, path: &str) -> Result<Response, ClusterError> {
         Ok(http::get(self.http_address(node)?, path).await?)
     }
 
@@ -485,28 +489,28 @@ impl Cluster {
     ///
     /// # Errors
     /// [`HttpError`], while it does not listen.
-    pub async fn ready(&self, node: u16) -> Result<bool, ClusterError> {
+    pub async fn is_ready(&self, node: u16) -> Result<bool, ClusterError> {
         Ok(self.http(node, "/ready").await?.status == 200)
     }
 
     /// Waits until every started node is ready.
     ///
     /// # Errors
-    /// [`ClusterError::Ended`] or [`ClusterError::NotReady`], with the end of the node's log.
-    pub async fn wait_ready(&mut self, within: Duration) -> Result<(), ClusterError> {
-        let deadline = Instant::now() + within;
+    /// [`ClusterError::Exited`] or [`ClusterError::NotReady`], with the end of the node's log.
+    pub async fn wait_ready(&mut self, timeout: Duration) -> Result<(), ClusterError> {
+        let deadline = Instant::now() + timeout;
         let nodes: Vec<u16> = self.processes.keys().copied().collect();
         for node in nodes {
             loop {
-                if let Some(status) = self.ended(node)? {
-                    return Err(ClusterError::Ended {
+                if let Some(status) = self.exit_status(node)? {
+                    return Err(ClusterError::Exited {
                         node,
                         status,
                         log: last_lines(&self.paths.log(node)),
                     });
                 }
-                let last = match self.http(node, "/ready").await {
-                    Ok(Answer { status: 200, .. }) => break,
+                let last_response = match self.http(node, "/ready").await {
+                    Ok(Response { status: 200, .. }) => break,
                     Ok(answer) => format!("{}: {}", answer.status, answer.body.trim()),
                     Err(ClusterError::Http(error)) => error.to_string(),
                     Err(other) => return Err(other),
@@ -514,12 +518,12 @@ impl Cluster {
                 if Instant::now() >= deadline {
                     return Err(ClusterError::NotReady {
                         node,
-                        within,
-                        last,
+                        timeout,
+                        last_response,
                         log: last_lines(&self.paths.log(node)),
                     });
                 }
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -568,8 +572,8 @@ impl Cluster {
                 *votes.entry(leader).or_default() += 1;
             }
         }
-        let most = votes.into_iter().max_by_key(|(_, count)| *count);
-        most.map(|(leader, _)| leader).ok_or(ClusterError::NoLeader)
+        let winner = votes.into_iter().max_by_key(|(_, count)| *count);
+        winner.map(|(leader, _)| leader).ok_or(ClusterError::NoLeader)
     }
 
     /// Writes a core dump of a running node under [`Paths::cores`].
@@ -588,25 +592,25 @@ impl Cluster {
     /// Returns the paths to scan for leaks, and the paths to exclude. The scan covers the nodes' media and logs. It
     /// excludes the PIN files (where PINs belong), the clients' identities, and the core dumps, which are searched one
     /// by one because each node may hold its own fragment.
-    pub fn scanned(&self) -> (Vec<PathBuf>, Vec<PathBuf>) {
+    pub fn leak_scan_paths(&self) -> (Vec<PathBuf>, Vec<PathBuf>) {
         let except = [self.paths.pins(), self.paths.people(), self.paths.cores()];
         (vec![self.paths.root().to_path_buf()], except.to_vec())
     }
 
-    /// Searches the environment and command line of every running node.
+    /// Searches the environment and command line of every running node for `needles`, and adds the results to `report`.
     ///
     /// # Errors
     /// [`ProcessError`].
     pub fn scan_processes(&mut self, needles: &Needles, report: &mut Report) -> Result<(), ClusterError> {
         for node in self.nodes() {
-            if self.runs(node)? {
+            if self.is_running(node)? {
                 scan_process(self.pid(node)?, needles, report);
             }
         }
         Ok(())
     }
 
-    /// Returns the PINs of all tokens as needles for the leak scan. Software tokens have none.
+    /// Returns the PINs of all HSM tokens, as values for the leak scan to search for. Software tokens have no PIN.
     ///
     /// # Errors
     /// [`ClusterError::File`].

@@ -1,4 +1,4 @@
-//! Runs one step of the ceremony: starts a program and waits until it exits.
+//! Runs one step of a cluster's setup: starts a program and waits until it exits.
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,9 +7,9 @@ use std::process::Stdio;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::limits::STEP_WITHIN;
+use crate::limits::STEP_TIMEOUT;
 
-/// Why a step failed.
+/// An error in running the command of a setup step.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
     /// The program could not be started.
@@ -17,20 +17,20 @@ pub enum CommandError {
     Start {
         /// The program.
         program: PathBuf,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The program did not exit in time.
-    #[error("{shown} did not end within {} s", STEP_WITHIN.as_secs())]
-    Late {
+    #[error("{command_line} did not exit within {} s", STEP_TIMEOUT.as_secs())]
+    TimedOut {
         /// The command line.
-        shown: String,
+        command_line: String,
     },
     /// The program exited with a failure.
-    #[error("{shown} failed ({status}):\n{stderr}")]
+    #[error("{command_line} failed ({status}):\n{stderr}")]
     Failed {
         /// The command line.
-        shown: String,
+        command_line: String,
         /// The exit status.
         status: std::process::ExitStatus,
         /// The program's standard error.
@@ -38,16 +38,16 @@ pub enum CommandError {
     },
 }
 
-/// The command line and the output of a step that succeeded.
+/// The command line and the output of a setup step that succeeded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StepOutput {
     /// The command line as a person would type it.
-    pub shown: String,
+    pub command_line: String,
     /// The program's standard output.
     pub stdout: String,
 }
 
-/// A builder for the command of one ceremony step.
+/// A builder for the command of one step of a cluster's setup.
 pub(crate) struct Step<'a> {
     program: &'a Path,
     args: Vec<&'a OsStr>,
@@ -70,8 +70,8 @@ impl<'a> Step<'a> {
         self
     }
 
-    /// Adds an argument that is never shown.
-    pub(crate) fn secret(mut self, arg: &'a str) -> Self {
+    /// Adds a secret argument, which is left out of the command line in errors and output.
+    pub(crate) fn secret_arg(mut self, arg: &'a str) -> Self {
         self.secret_args.push(arg);
         self
     }
@@ -81,7 +81,7 @@ impl<'a> Step<'a> {
         self
     }
 
-    fn shown(&self) -> String {
+    fn command_line(&self) -> String {
         let name = self.program.file_name().unwrap_or(self.program.as_os_str());
         let words = std::iter::once(name).chain(self.args.iter().copied());
         let hidden = self.secret_args.iter().map(|_| " …");
@@ -93,7 +93,7 @@ impl<'a> Step<'a> {
     }
 
     pub(crate) async fn run(self) -> Result<StepOutput, CommandError> {
-        let shown = self.shown();
+        let command_line = self.command_line();
         let mut command = Command::new(self.program);
         command
             .args(&self.args)
@@ -111,20 +111,20 @@ impl<'a> Step<'a> {
             program: self.program.to_path_buf(),
             source,
         };
-        let output = match timeout(STEP_WITHIN, command.output()).await {
+        let output = match timeout(STEP_TIMEOUT, command.output()).await {
             Ok(output) => output.map_err(start_error)?,
-            Err(_) => return Err(CommandError::Late { shown }),
+            Err(_) => return Err(CommandError::TimedOut { command_line }),
         };
         if !output.status.success() {
             let stderr = String::from_utf8_lossy(&output.stderr).trim_end().to_owned();
             return Err(CommandError::Failed {
-                shown,
+                command_line,
                 status: output.status,
                 stderr,
             });
         }
         Ok(StepOutput {
-            shown,
+            command_line,
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         })
     }
@@ -148,10 +148,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_secret_argument_is_passed_and_not_shown() {
-        let step = Step::new(Path::new("/bin/echo")).arg("pin").secret("271828");
-        let ran = step.run().await.unwrap();
+        let step = Step::new(Path::new("/bin/echo")).arg("pin").secret_arg("271828");
+        let output = step.run().await.unwrap();
         assert_eq!(
-            (ran.shown.as_str(), ran.stdout.as_str()),
+            (output.command_line.as_str(), output.stdout.as_str()),
             ("echo pin …", "pin 271828\n")
         );
     }

@@ -9,12 +9,12 @@ use crate::create::{Spec, TokenKind};
 use crate::paths::Paths;
 use crate::token;
 
-/// A node's ports.
+/// The network addresses of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Ports {
     /// The address on which the node listens for QUIC.
     pub(crate) quic: SocketAddr,
-    /// The address of its relay, at which others reach the node, if it has one.
+    /// The address of the node's relay, if it has one. Other nodes and clients then reach the node at this address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) relay: Option<SocketAddr>,
     /// The address on which the node serves health and metrics.
@@ -71,9 +71,9 @@ struct Log {
 
 /// Returns the region of a node. The given regions are assigned in turn, and without any, each node has its own.
 pub(crate) fn region(node: u16, regions: &[&str]) -> String {
-    let mut round = regions.iter().cycle();
-    let found = round.nth(usize::from(node).saturating_sub(1));
-    found.map_or_else(|| format!("local-{node}"), |region| (*region).to_owned())
+    let mut rotation = regions.iter().cycle();
+    let assigned_region = rotation.nth(usize::from(node).saturating_sub(1));
+    assigned_region.map_or_else(|| format!("local-{node}"), |region| (*region).to_owned())
 }
 
 impl NodeConfig {

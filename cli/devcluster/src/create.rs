@@ -1,4 +1,5 @@
-//! Creates a cluster as an operator does: tokens, configurations, node keys, operators, a genesis roster signed by all.
+//! Creates a cluster as an operator does: with HSM tokens, configurations, node keys, operators, and a genesis roster
+//! that all nodes and operators sign.
 
 use std::fs;
 use std::io;
@@ -13,7 +14,7 @@ use crate::config::{NodeConfig, Ports};
 use crate::paths::Paths;
 use crate::token::{self, SOFTHSM_VARIABLE, TokenError};
 
-/// The trust domain of the names in a local cluster.
+/// The SPIFFE trust domain of all principals in a local cluster.
 pub(crate) const TRUST_DOMAIN: &str = "spiffe://local";
 
 /// The kind of HSM token that the nodes use as their root of trust.
@@ -26,34 +27,34 @@ pub enum TokenKind {
     Software,
 }
 
-/// Describes a cluster to create.
+/// The settings for a new local cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Spec {
     /// Number of nodes: 3, 5 or 7.
     pub nodes: u16,
-    /// Number of operators; all of them sign genesis.
+    /// The number of operators. All of them sign the genesis roster.
     pub operators: u16,
-    /// Signatures that a change of policies or identities needs: at most `operators`.
+    /// The number of operator signatures that a change of policies or identities needs. It is at most `operators`.
     pub signatures_needed: u16,
     /// The kind of HSM token that the nodes use.
     pub token: TokenKind,
-    /// How a node's keys are unsealed: `"token"`, or `"quorum"`, which takes effect once the operators have made their
+    /// The nodes' unseal mode: `"token"` or `"quorum"`. The latter takes effect once the operators have created their
     /// keys.
     pub unseal: &'static str,
     /// The nodes' regions, assigned in turn; if empty, each node has its own.
     pub regions: &'static [&'static str],
     /// The longest round trip between two nodes in milliseconds, as the nodes' configuration states it.
     pub round_trip_ms: u64,
-    /// Whether others reach each node through a relay: [`crate::Cluster::relay`].
+    /// Whether others reach each node through a relay that adds latency. See [`crate::Cluster::start_relays`].
     pub relayed: bool,
-    /// When nodes release a fragment: `"durable"`, after the audit record is synced, or `"buffered"`, once it is
-    /// written.
+    /// The nodes' audit mode. With `"durable"`, a node releases a fragment after the audit record is synced to disk.
+    /// With `"buffered"`, it does so once the record is written.
     pub audit: &'static str,
     /// Log level of the nodes.
     pub log_level: &'static str,
-    /// Log entries between two snapshots; `None`: the nodes' default.
+    /// The number of log entries between two snapshots, or `None` for the nodes' default.
     pub snapshot_entries: Option<u64>,
-    /// MiB of log between two snapshots; `None`: the nodes' default.
+    /// The size of the log between two snapshots in MiB, or `None` for the nodes' default.
     pub snapshot_mib: Option<u64>,
 }
 
@@ -76,7 +77,7 @@ impl Default for Spec {
     }
 }
 
-/// Why a cluster could not be created.
+/// An error in creating a local cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum CreateError {
     /// The directory already holds a cluster.
@@ -86,17 +87,17 @@ pub enum CreateError {
     #[error(transparent)]
     NotFound(#[from] NotFound),
     /// A file or port could not be used.
-    #[error("{what}: {source}")]
+    #[error("{resource}: {source}")]
     Io {
         /// The file or port.
-        what: String,
-        /// The system's reason.
+        resource: String,
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A token could not be created.
+    /// An HSM token could not be created.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// A step of the ceremony failed.
+    /// The command of a setup step failed.
     #[error(transparent)]
     Step(#[from] CommandError),
     /// A configuration could not be written as TOML.
@@ -120,7 +121,7 @@ pub(crate) struct NodeDescription {
     pub(crate) ports: Ports,
 }
 
-/// Creates everything under `paths`; returns the description and the commands that were run.
+/// Creates all files of a cluster under `paths`. Returns the cluster's description and the commands that were run.
 pub(crate) async fn create(
     paths: &Paths,
     spec: Spec,
@@ -129,7 +130,7 @@ pub(crate) async fn create(
     if paths.description().exists() {
         return Err(CreateError::Exists(paths.root().to_path_buf()));
     }
-    make_folders(paths)?;
+    create_directories(paths)?;
     let nodes = allocate_ports(spec.nodes, spec.relayed)?;
     let mut steps = Vec::new();
     for NodeDescription { index, ports } in &nodes {
@@ -158,16 +159,16 @@ pub(crate) async fn create(
             .arg(&file);
         steps.push(step.run().await?);
     }
-    steps.extend(genesis(paths, binaries, spec, &nodes, &operators).await?);
+    steps.extend(create_genesis(paths, binaries, spec, &nodes, &operators).await?);
     let check = Step::new(&binaries.cli)
         .arg("init")
         .arg("check")
         .arg("--field")
         .arg("endpoint");
     let genesis = paths.genesis();
-    let checked = check.arg(&genesis).run().await?;
-    let endpoint = checked.stdout.trim().to_owned();
-    steps.push(checked);
+    let check_output = check.arg(&genesis).run().await?;
+    let endpoint = check_output.stdout.trim().to_owned();
+    steps.push(check_output);
     let description = Description {
         endpoint,
         token: spec.token,
@@ -179,7 +180,7 @@ pub(crate) async fn create(
 }
 
 /// Prepares a node that can join a running cluster: its token, configuration, keys and roster entry.
-pub(crate) async fn newcomer(
+pub(crate) async fn prepare_joining_node(
     paths: &Paths,
     cluster: &Description,
     (index, region): (u16, &str),
@@ -189,9 +190,9 @@ pub(crate) async fn newcomer(
         token: cluster.token,
         ..Spec::default()
     };
-    let allotted = allocate_ports(1, false)?.pop();
-    let ports = allotted.map(|node| node.ports).ok_or_else(|| CreateError::Io {
-        what: "a free port on 127.0.0.1".to_owned(),
+    let new_node = allocate_ports(1, false)?.pop();
+    let ports = new_node.map(|node| node.ports).ok_or_else(|| CreateError::Io {
+        resource: "a free port on 127.0.0.1".to_owned(),
         source: io::ErrorKind::AddrInUse.into(),
     })?;
     if spec.token == TokenKind::SoftHsm {
@@ -206,8 +207,8 @@ pub(crate) async fn newcomer(
     Ok(NodeDescription { index, ports })
 }
 
-/// Runs `symbolon init`, then lets every operator and every node sign.
-async fn genesis(
+/// Creates the genesis roster with `symbolon init`, and has every operator and every node sign it.
+async fn create_genesis(
     paths: &Paths,
     binaries: &Binaries,
     spec: Spec,
@@ -216,36 +217,36 @@ async fn genesis(
 ) -> Result<Vec<StepOutput>, CommandError> {
     let mut steps = Vec::new();
     let genesis = paths.genesis();
-    let publics: Vec<PathBuf> = operators
+    let public_files: Vec<PathBuf> = operators
         .iter()
-        .map(|operator| public(&paths.identity(operator)))
+        .map(|operator| public_file_path(&paths.identity(operator)))
         .collect();
     let entries: Vec<PathBuf> = nodes.iter().map(|node| paths.entry(node.index)).collect();
-    let needed = spec.signatures_needed.to_string();
+    let signatures_needed = spec.signatures_needed.to_string();
     let mut step = Step::new(&binaries.cli).arg("init");
-    for public in &publics {
-        step = step.arg("--operator").arg(public);
+    for public_file in &public_files {
+        step = step.arg("--operator").arg(public_file);
     }
     for entry in &entries {
         step = step.arg("--node").arg(entry);
     }
     steps.push(
         step.arg("--signatures")
-            .arg(&needed)
+            .arg(&signatures_needed)
             .arg("--out")
             .arg(&genesis)
             .run()
             .await?,
     );
-    let checked = Step::new(&binaries.cli)
+    let check_step = Step::new(&binaries.cli)
         .arg("init")
         .arg("check")
         .arg(&genesis)
         .arg("--field")
         .arg("hash");
-    let checked = checked.run().await?;
-    let hash = checked.stdout.trim().to_owned();
-    steps.push(checked);
+    let check_output = check_step.run().await?;
+    let hash = check_output.stdout.trim().to_owned();
+    steps.push(check_output);
     for operator in operators {
         let identity = paths.identity(operator);
         let step = Step::new(&binaries.cli)
@@ -274,7 +275,7 @@ async fn genesis(
 }
 
 /// Returns the path of the public file that `operator new` and `identity new` write next to the identity.
-pub(crate) fn public(identity: &Path) -> PathBuf {
+pub(crate) fn public_file_path(identity: &Path) -> PathBuf {
     let mut name = identity.as_os_str().to_owned();
     name.push(".pub");
     name.into()
@@ -288,60 +289,64 @@ fn node_step<'a>(paths: &Paths, binaries: &'a Binaries, node: u16, kind: TokenKi
     }
 }
 
-fn make_folders(paths: &Paths) -> Result<(), CreateError> {
+fn create_directories(paths: &Paths) -> Result<(), CreateError> {
     use std::os::unix::fs::DirBuilderExt;
     let mut builder = fs::DirBuilder::new();
     builder.recursive(true).mode(0o700);
-    for folder in paths.folders() {
-        let failed = |source| CreateError::Io {
-            what: folder.display().to_string(),
+    for folder in paths.directories() {
+        let io_error = |source| CreateError::Io {
+            resource: folder.display().to_string(),
             source,
         };
-        builder.create(&folder).map_err(failed)?;
+        builder.create(&folder).map_err(io_error)?;
     }
     Ok(())
 }
 
 fn write(path: &Path, content: &[u8]) -> Result<(), CreateError> {
     fs::write(path, content).map_err(|source| CreateError::Io {
-        what: path.display().to_string(),
+        resource: path.display().to_string(),
         source,
     })
 }
 
-/// Ports that Linux assigns only if a program asks for them by number (`ip_local_port_range` begins at 32,768). So no
-/// client's socket takes a node's port while that node is down.
+/// The range from which the nodes' ports are chosen. Linux assigns these ports only if a program asks for them by
+/// number (`ip_local_port_range` begins at 32,768), so no client's socket takes a node's port while the node is down.
 const PORT_RANGE: std::ops::Range<u16> = 10_240..32_768;
-/// Ports to try before giving up: most are free.
+/// The number of random ports to try before giving up. Most ports are free.
 const PORT_ATTEMPTS: usize = 100;
 
 /// Binds a random free port.
-pub(crate) fn free<S>(bind: impl Fn((&'static str, u16)) -> io::Result<S>) -> io::Result<S> {
+pub(crate) fn bind_free_port<S>(bind: impl Fn((&'static str, u16)) -> io::Result<S>) -> io::Result<S> {
     let attempts = (0..PORT_ATTEMPTS).map(|_| bind(("127.0.0.1", rand::random_range(PORT_RANGE))));
-    let mut last = io::Error::from(io::ErrorKind::AddrInUse);
+    let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
     for attempt in attempts {
         match attempt {
             Ok(socket) => return Ok(socket),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-/// Chooses free ports on the loopback. All are held until all are known, so that none is given twice. Another program
-/// may take one before the node starts; the node then reports that.
+/// Chooses free loopback ports for each node. The sockets stay open until all ports are chosen, so that none is
+/// assigned twice. Another program may take a port before the node starts, and the node then reports the error.
 fn allocate_ports(nodes: u16, relayed: bool) -> Result<Vec<NodeDescription>, CreateError> {
-    let failed = |source| CreateError::Io {
-        what: "a free port on 127.0.0.1".to_owned(),
+    let io_error = |source| CreateError::Io {
+        resource: "a free port on 127.0.0.1".to_owned(),
         source,
     };
     let sockets = (0..nodes)
         .map(|_| {
-            let relay = relayed.then(|| free(UdpSocket::bind)).transpose()?;
-            Ok((free(UdpSocket::bind)?, free(TcpListener::bind)?, relay))
+            let relay = relayed.then(|| bind_free_port(UdpSocket::bind)).transpose()?;
+            Ok((
+                bind_free_port(UdpSocket::bind)?,
+                bind_free_port(TcpListener::bind)?,
+                relay,
+            ))
         })
         .collect::<io::Result<Vec<(UdpSocket, TcpListener, Option<UdpSocket>)>>>()
-        .map_err(failed)?;
+        .map_err(io_error)?;
     let ports = sockets.iter().map(|(quic, http, relay)| {
         Ok(Ports {
             quic: quic.local_addr()?,
@@ -349,7 +354,7 @@ fn allocate_ports(nodes: u16, relayed: bool) -> Result<Vec<NodeDescription>, Cre
             relay: relay.as_ref().map(UdpSocket::local_addr).transpose()?,
         })
     });
-    let ports = ports.collect::<io::Result<Vec<Ports>>>().map_err(failed)?;
+    let ports = ports.collect::<io::Result<Vec<Ports>>>().map_err(io_error)?;
     Ok((1..)
         .zip(ports)
         .map(|(index, ports)| NodeDescription { index, ports })
@@ -382,7 +387,10 @@ mod tests {
 
     #[test]
     fn the_public_half_lies_beside_the_identity() {
-        assert_eq!(public(Path::new("/a/op-1.identity")), Path::new("/a/op-1.identity.pub"));
+        assert_eq!(
+            public_file_path(Path::new("/a/op-1.identity")),
+            Path::new("/a/op-1.identity.pub")
+        );
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::limits::STEP_WITHIN;
+use crate::limits::STEP_TIMEOUT;
 
 /// An error in taking a core dump.
 #[derive(Debug, thiserror::Error)]
@@ -16,24 +16,24 @@ pub enum DumpError {
     /// gcore could not be started, usually because gdb is not installed.
     #[error("gcore could not be started: {source}; `apt-get install gdb`")]
     Start {
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// gcore did not finish in time.
-    #[error("gcore did not finish process {pid} within {} s", STEP_WITHIN.as_secs())]
-    Late {
+    #[error("gcore did not finish process {pid} within {} s", STEP_TIMEOUT.as_secs())]
+    TimedOut {
         /// The process.
         pid: u32,
     },
     /// gcore failed, usually because the process or the kernel forbids tracing.
     #[error(
-        "gcore could not dump process {pid}: {said}\n(tracing needs root or kernel.yama.ptrace_scope=0, and a node whose configuration says development = true)"
+        "gcore could not dump process {pid}: {last_error_line}\n(tracing needs root or kernel.yama.ptrace_scope=0, and a node whose configuration says development = true)"
     )]
-    Refused {
+    Failed {
         /// The process.
         pid: u32,
-        /// The last line of its error output.
-        said: String,
+        /// The last line of gcore's standard error.
+        last_error_line: String,
     },
 }
 
@@ -53,9 +53,9 @@ pub async fn core_dump(pid: u32, prefix: &Path) -> Result<PathBuf, DumpError> {
         .arg(pid.to_string())
         .stdin(Stdio::null())
         .kill_on_drop(true);
-    let output = match timeout(STEP_WITHIN, command.output()).await {
+    let output = match timeout(STEP_TIMEOUT, command.output()).await {
         Ok(output) => output.map_err(|source| DumpError::Start { source })?,
-        Err(_) => return Err(DumpError::Late { pid }),
+        Err(_) => return Err(DumpError::TimedOut { pid }),
     };
     let mut name = OsString::from(prefix);
     name.push(format!(".{pid}"));
@@ -63,12 +63,12 @@ pub async fn core_dump(pid: u32, prefix: &Path) -> Result<PathBuf, DumpError> {
     if output.status.success() && path.is_file() {
         return Ok(path);
     }
-    let said = String::from_utf8_lossy(&output.stderr)
+    let last_error_line = String::from_utf8_lossy(&output.stderr)
         .lines()
         .last()
         .unwrap_or("(nothing)")
         .to_owned();
-    Err(DumpError::Refused { pid, said })
+    Err(DumpError::Failed { pid, last_error_line })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::limits::{HTTP_BYTES_MAX, HTTP_WITHIN};
+use crate::limits::{HTTP_BYTES_MAX, HTTP_TIMEOUT};
 
 /// The reason why an HTTP request failed.
 #[derive(Debug, thiserror::Error)]
@@ -20,12 +20,12 @@ pub enum HttpError {
         address: SocketAddr,
         /// The path.
         path: String,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The request timed out.
-    #[error("http://{address}{path}: no answer within {} s", HTTP_WITHIN.as_secs())]
-    Late {
+    #[error("http://{address}{path}: no answer within {} s", HTTP_TIMEOUT.as_secs())]
+    TimedOut {
         /// The address.
         address: SocketAddr,
         /// The path.
@@ -43,10 +43,10 @@ pub enum HttpError {
 
 /// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     /// The status code.
     pub status: u16,
-    /// The body; anything past [`HTTP_BYTES_MAX`] is left out.
+    /// The body, truncated if the response exceeds [`HTTP_BYTES_MAX`].
     pub body: String,
 }
 
@@ -54,12 +54,12 @@ pub struct Answer {
 ///
 /// # Errors
 /// [`HttpError`].
-pub async fn get(address: SocketAddr, path: &str) -> Result<Answer, HttpError> {
+pub async fn get(address: SocketAddr, path: &str) -> Result<Response, HttpError> {
     let path = path.to_owned();
-    let bytes = match timeout(HTTP_WITHIN, exchange(address, &path)).await {
+    let bytes = match timeout(HTTP_TIMEOUT, exchange(address, &path)).await {
         Ok(Ok(bytes)) => bytes,
         Ok(Err(source)) => return Err(HttpError::Io { address, path, source }),
-        Err(_) => return Err(HttpError::Late { address, path }),
+        Err(_) => return Err(HttpError::TimedOut { address, path }),
     };
     parse(&String::from_utf8_lossy(&bytes)).ok_or(HttpError::NotHttp { address, path })
 }
@@ -74,7 +74,7 @@ async fn exchange(address: SocketAddr, path: &str) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn parse(response: &str) -> Option<Answer> {
+fn parse(response: &str) -> Option<Response> {
     let (head, body) = response.split_once("\r\n\r\n")?;
     let status = head
         .lines()
@@ -84,7 +84,7 @@ fn parse(response: &str) -> Option<Answer> {
         .nth(1)?
         .parse()
         .ok()?;
-    Some(Answer {
+    Some(Response {
         status,
         body: body.to_owned(),
     })
@@ -96,10 +96,10 @@ mod tests {
 
     #[test]
     fn status_and_body_are_taken_apart() {
-        let answer = parse("HTTP/1.1 503 Service Unavailable\r\nx: y\r\n\r\n{\"state\":\"sealed\"}\r\n\r\n");
+        let response = parse("HTTP/1.1 503 Service Unavailable\r\nx: y\r\n\r\n{\"state\":\"sealed\"}\r\n\r\n");
         assert_eq!(
-            answer,
-            Some(Answer {
+            response,
+            Some(Response {
                 status: 503,
                 body: "{\"state\":\"sealed\"}\r\n\r\n".into()
             })
@@ -108,18 +108,21 @@ mod tests {
 
     #[test]
     fn what_is_not_http_is_refused() {
-        for bad in ["", "SSH-2.0-x\r\n\r\n", "HTTP/1.1 abc\r\n\r\n", "HTTP/1.1 200 OK\r\n"] {
-            assert_eq!(parse(bad), None, "{bad:?}");
+        for invalid_response in ["", "SSH-2.0-x\r\n\r\n", "HTTP/1.1 abc\r\n\r\n", "HTTP/1.1 200 OK\r\n"] {
+            assert_eq!(parse(invalid_response), None, "{invalid_response:?}");
         }
     }
 
     #[tokio::test]
     async fn nobody_listening_is_an_error_that_names_the_address() {
-        let free = std::net::TcpListener::bind("127.0.0.1:0")
+        let unused_address = std::net::TcpListener::bind("127.0.0.1:0")
             .unwrap()
             .local_addr()
             .unwrap();
-        let error = get(free, "/ready").await.unwrap_err().to_string();
-        assert!(error.contains(&free.to_string()) && error.contains("/ready"), "{error}");
+        let error = get(unused_address, "/ready").await.unwrap_err().to_string();
+        assert!(
+            error.contains(&unused_address.to_string()) && error.contains("/ready"),
+            "{error}"
+        );
     }
 }

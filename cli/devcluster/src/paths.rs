@@ -67,7 +67,7 @@ impl Paths {
         self.root.join(format!("run/node-{node}.pid"))
     }
 
-    /// Returns the directory of a node's token, or of its development keys.
+    /// Returns the directory of a node's HSM token, or of its development keys.
     pub fn token(&self, node: u16) -> PathBuf {
         self.root.join(format!("tokens/node-{node}"))
     }
@@ -82,7 +82,7 @@ impl Paths {
         self.root.join(format!("pins/node-{node}.pin"))
     }
 
-    /// Returns the directory of all PINs, the only place where they belong.
+    /// Returns the directory with the PIN files of all HSM tokens. A PIN must not appear anywhere else.
     pub fn pins(&self) -> PathBuf {
         self.root.join("pins")
     }
@@ -103,7 +103,7 @@ impl Paths {
     }
 
     /// Returns the directories that are created with the cluster.
-    pub(crate) fn folders(&self) -> [PathBuf; 7] {
+    pub(crate) fn directories(&self) -> [PathBuf; 7] {
         ["config", "data", "logs", "run", "tokens", "pins", "people"].map(|name| self.root.join(name))
     }
 }

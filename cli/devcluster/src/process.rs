@@ -9,7 +9,7 @@ use std::time::Instant;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::limits::{LOG_LINES_SHOWN, LOG_TAIL_BYTES, POLL, STOP_WITHIN};
+use crate::limits::{LOG_LINES_SHOWN, LOG_TAIL_BYTES, POLL_INTERVAL, STOP_TIMEOUT};
 
 /// An error in controlling a node's process.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,7 @@ pub enum ProcessError {
         node: u16,
         /// The program.
         program: PathBuf,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The log file or the pid file could not be opened.
@@ -31,17 +31,17 @@ pub enum ProcessError {
         node: u16,
         /// The file.
         path: PathBuf,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The node is already running.
-    #[error("node {node} runs already")]
+    #[error("node {node} is already running")]
     Running {
         /// The node.
         node: u16,
     },
     /// The node is not running.
-    #[error("node {node} does not run")]
+    #[error("node {node} is not running")]
     NotRunning {
         /// The node.
         node: u16,
@@ -53,19 +53,19 @@ pub enum ProcessError {
         node: u16,
         /// The signal.
         signal: Signal,
-        /// The system's reason.
+        /// The operating system's error.
         source: nix::Error,
     },
     /// Waiting for the process to exit failed.
-    #[error("node {node}: its end could not be waited for: {source}")]
+    #[error("node {node}: waiting for its process to exit failed: {source}")]
     Wait {
         /// The node.
         node: u16,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// The process did not exit in time after SIGTERM, and had to be killed.
-    #[error("node {node} did not stop within {} s of SIGTERM and was killed", STOP_WITHIN.as_secs())]
+    #[error("node {node} did not stop within {} s of SIGTERM and was killed", STOP_TIMEOUT.as_secs())]
     StopTimedOut {
         /// The node.
         node: u16,
@@ -85,7 +85,7 @@ pub fn signal_process(pid: u32, signal: Signal) -> Result<(), nix::Error> {
     kill(Pid::from_raw(pid), signal)
 }
 
-/// A running node. Killed when dropped.
+/// The process of a running node. It is killed when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Process {
     node: u16,
@@ -103,7 +103,7 @@ impl Process {
         pid_file: &Path,
         variables: &[(&'static str, PathBuf)],
     ) -> Result<Self, ProcessError> {
-        let file = |path: &Path| {
+        let file_error = |path: &Path| {
             let path = path.to_path_buf();
             move |source| ProcessError::File { node, path, source }
         };
@@ -111,14 +111,14 @@ impl Process {
             .create(true)
             .append(true)
             .open(log)
-            .map_err(file(log))?;
-        let err = out.try_clone().map_err(file(log))?;
+            .map_err(file_error(log))?;
+        let err = out.try_clone().map_err(file_error(log))?;
         let mut command = Command::new(program);
         command
             .arg("run")
             .arg("--config")
             .arg(config)
-            // Closes when this process ends, for whatever reason; the node then stops as well.
+            // The pipe closes when this process exits, for whatever reason, and the node then stops as well.
             .stdin(Stdio::piped())
             .env("SYMBOLON_ENDS_WITH_STDIN", "1")
             .stdout(out)
@@ -134,7 +134,7 @@ impl Process {
             child,
             pid_file: pid_file.to_path_buf(),
         };
-        fs::write(pid_file, process.pid().to_string()).map_err(file(pid_file))?;
+        fs::write(pid_file, process.pid().to_string()).map_err(file_error(pid_file))?;
         Ok(process)
     }
 
@@ -143,7 +143,7 @@ impl Process {
     }
 
     /// Returns the exit status, if the process has exited.
-    pub(crate) fn ended(&mut self) -> Result<Option<ExitStatus>, ProcessError> {
+    pub(crate) fn exit_status(&mut self) -> Result<Option<ExitStatus>, ProcessError> {
         self.child.try_wait().map_err(|source| ProcessError::Wait {
             node: self.node,
             source,
@@ -152,7 +152,7 @@ impl Process {
 
     pub(crate) fn signal(&mut self, signal: Signal) -> Result<(), ProcessError> {
         // After the process has exited, its id may belong to another process.
-        if self.ended()?.is_some() {
+        if self.exit_status()?.is_some() {
             return Err(ProcessError::NotRunning { node: self.node });
         }
         signal_process(self.pid(), signal).map_err(|source| ProcessError::Signal {
@@ -164,16 +164,16 @@ impl Process {
 
     /// Sends SIGTERM and waits for the process to exit.
     pub(crate) async fn stop(mut self) -> Result<ExitStatus, ProcessError> {
-        if let Some(status) = self.ended()? {
+        if let Some(status) = self.exit_status()? {
             return Ok(status);
         }
         self.signal(Signal::SIGTERM)?;
-        let deadline = Instant::now() + STOP_WITHIN;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while Instant::now() < deadline {
-            if let Some(status) = self.ended()? {
+            if let Some(status) = self.exit_status()? {
                 return Ok(status);
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         // Dropping kills it.
         Err(ProcessError::StopTimedOut { node: self.node })
@@ -181,18 +181,18 @@ impl Process {
 
     /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(mut self) -> Result<ExitStatus, ProcessError> {
-        let wait = |source| ProcessError::Wait {
+        let wait_error = |source| ProcessError::Wait {
             node: self.node,
             source,
         };
-        self.child.kill().map_err(wait)?;
-        self.child.wait().map_err(wait)
+        self.child.kill().map_err(wait_error)?;
+        self.child.wait().map_err(wait_error)
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // SIGKILL also ends a process that SIGSTOP has suspended. If the process has ended already, both calls fail
+        // SIGKILL also kills a process that SIGSTOP has suspended. If the process has exited already, both calls fail
         // harmlessly.
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -224,11 +224,10 @@ pub(crate) fn last_lines(log: &Path) -> String {
     match read() {
         Ok(text) => {
             let lines: Vec<&str> = text.lines().collect();
-            let shown = lines
+            let tail = lines
                 .get(lines.len().saturating_sub(LOG_LINES_SHOWN)..)
                 .unwrap_or_default();
-            shown
-                .iter()
+            tail.iter()
                 .map(|line| format!("  {}\n", without_colour(line)))
                 .collect()
         }
@@ -274,7 +273,7 @@ mod tests {
     async fn a_process_that_obeys_sigterm_stops_and_its_pid_file_goes() {
         let folder = tempfile::tempdir().unwrap();
         let mut process = start(folder.path(), "exec sleep 60");
-        assert!(process.ended().unwrap().is_none());
+        assert!(process.exit_status().unwrap().is_none());
         assert!(folder.path().join("pid").exists());
         process.stop().await.unwrap();
         assert!(!folder.path().join("pid").exists());
@@ -321,8 +320,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
         fs::write(&log, (0..100).map(|n| format!("line {n}\n")).collect::<String>()).unwrap();
-        let shown = last_lines(&log);
-        assert_eq!(shown.lines().count(), LOG_LINES_SHOWN);
-        assert!(shown.ends_with("  line 99\n"), "{shown}");
+        let tail = last_lines(&log);
+        assert_eq!(tail.lines().count(), LOG_LINES_SHOWN);
+        assert!(tail.ends_with("  line 99\n"), "{tail}");
     }
 }

@@ -16,16 +16,16 @@ const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The size of the receive buffers, which is larger than any datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_536;
 
-/// The address at which others reach a node, the address at which it listens, and its region.
+/// A node behind a relay: the address at which others reach it, the address at which it listens, and its region.
 #[derive(Debug, Clone)]
 pub(crate) struct RelayedNode {
-    pub(crate) reached_at: SocketAddr,
-    pub(crate) listens_at: SocketAddr,
+    pub(crate) relay_address: SocketAddr,
+    pub(crate) listen_address: SocketAddr,
     pub(crate) region: String,
 }
 
 /// A function that returns the one-way delay between two regions.
-pub type OneWay = fn(&str, &str) -> Duration;
+pub type OneWayDelay = fn(&str, &str) -> Duration;
 
 /// The relays in front of all nodes of a cluster. Dropping this stops them.
 #[derive(Debug)]
@@ -70,23 +70,27 @@ impl Ord for Datagram {
 }
 
 impl Relays {
-    /// Starts to relay. Senders that are not nodes are in the region `clients`.
-    pub(crate) fn start(relayed_nodes: Vec<RelayedNode>, clients: &str, one_way: OneWay) -> io::Result<Self> {
+    /// Starts one relay for each node. Senders that are not nodes count as being in `client_region`.
+    pub(crate) fn start(
+        relayed_nodes: Vec<RelayedNode>,
+        client_region: &str,
+        one_way: OneWayDelay,
+    ) -> io::Result<Self> {
         let stopped = Arc::new(AtomicBool::new(false));
         let (queue, incoming) = mpsc::channel();
         thread::spawn(move || deliver_when_due(&incoming));
         let regions: BTreeMap<SocketAddr, String> = relayed_nodes
             .iter()
-            .map(|relayed_node| (relayed_node.listens_at, relayed_node.region.clone()))
+            .map(|relayed_node| (relayed_node.listen_address, relayed_node.region.clone()))
             .collect();
         for relayed_node in relayed_nodes {
-            let front = Arc::new(UdpSocket::bind(relayed_node.reached_at)?);
+            let front = Arc::new(UdpSocket::bind(relayed_node.relay_address)?);
             front.set_read_timeout(Some(STOP_CHECK_INTERVAL))?;
             let relay = Relay {
                 front,
                 relayed_node,
                 regions: regions.clone(),
-                clients: clients.to_owned(),
+                client_region: client_region.to_owned(),
                 one_way,
                 queue: queue.clone(),
                 stopped: Arc::clone(&stopped),
@@ -130,15 +134,15 @@ struct Relay {
     front: Arc<UdpSocket>,
     relayed_node: RelayedNode,
     regions: BTreeMap<SocketAddr, String>,
-    clients: String,
-    one_way: OneWay,
+    client_region: String,
+    one_way: OneWayDelay,
     queue: mpsc::Sender<Datagram>,
     stopped: Arc<AtomicBool>,
 }
 
 impl Relay {
-    /// Receives datagrams for the node. Each sender gets its own socket towards the node, so that answers find their
-    /// way back.
+    /// Receives datagrams and forwards them to the node. Each sender gets its own socket towards the node, so that
+    /// responses can be routed back to it.
     fn run(self) {
         let mut senders: BTreeMap<SocketAddr, Arc<UdpSocket>> = BTreeMap::new();
         let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
@@ -147,7 +151,7 @@ impl Relay {
                 continue;
             };
             let delay = (self.one_way)(
-                self.regions.get(&from).unwrap_or(&self.clients),
+                self.regions.get(&from).unwrap_or(&self.client_region),
                 &self.relayed_node.region,
             );
             let socket = match senders.get(&from) {
@@ -160,11 +164,11 @@ impl Relay {
                     socket
                 }
             };
-            send(
+            enqueue(
                 &self.queue,
                 delay,
                 &socket,
-                self.relayed_node.listens_at,
+                self.relayed_node.listen_address,
                 buffer.get(..length),
             );
         }
@@ -182,7 +186,7 @@ impl Relay {
             let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
             while !stopped.load(Ordering::Relaxed) {
                 if let Ok((length, _)) = back.recv_from(&mut buffer) {
-                    send(&queue, delay, &front, to, buffer.get(..length));
+                    enqueue(&queue, delay, &front, to, buffer.get(..length));
                 }
             }
         });
@@ -190,7 +194,7 @@ impl Relay {
     }
 }
 
-fn send(
+fn enqueue(
     queue: &mpsc::Sender<Datagram>,
     delay: Duration,
     socket: &Arc<UdpSocket>,
@@ -214,26 +218,26 @@ mod tests {
     #[test]
     fn datagrams_and_answers_are_delayed_by_the_distance() {
         let node = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let free = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let relay_address = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let relayed_node = RelayedNode {
-            reached_at: free,
-            listens_at: node.local_addr().unwrap(),
+            relay_address,
+            listen_address: node.local_addr().unwrap(),
             region: "far".to_owned(),
         };
-        let apart = |from: &str, to: &str| match (from, to) {
+        let delay = |from: &str, to: &str| match (from, to) {
             ("here", "far") => Duration::from_millis(30),
             _ => Duration::ZERO,
         };
-        let _relays = Relays::start(vec![relayed_node], "here", apart).unwrap();
+        let _relays = Relays::start(vec![relayed_node], "here", delay).unwrap();
         let client = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let since = Instant::now();
-        client.send_to(b"ask", free).unwrap();
+        let started_at = Instant::now();
+        client.send_to(b"ask", relay_address).unwrap();
         let mut buffer = [0; 16];
         let (length, from) = node.recv_from(&mut buffer).unwrap();
         assert_eq!(&buffer[..length], b"ask");
         node.send_to(b"answer", from).unwrap();
         let (length, from) = client.recv_from(&mut buffer).unwrap();
-        assert_eq!((&buffer[..length], from), (&b"answer"[..], free));
-        assert!(since.elapsed() >= Duration::from_millis(60));
+        assert_eq!((&buffer[..length], from), (&b"answer"[..], relay_address));
+        assert!(started_at.elapsed() >= Duration::from_millis(60));
     }
 }

@@ -14,10 +14,10 @@ use zeroize::Zeroizing;
 use crate::command::{CommandError, Step};
 use crate::paths::Paths;
 
-/// The variable that names SoftHSM's configuration; one process sees one folder of tokens.
+/// The environment variable that names SoftHSM's configuration file. Each process sees only one directory of tokens.
 pub(crate) const SOFTHSM_VARIABLE: &str = "SOFTHSM2_CONF";
 
-/// Environment variable that names SoftHSM's module, instead of the usual places.
+/// The environment variable that names SoftHSM's module. It overrides the usual installation paths.
 const MODULE_VARIABLE: &str = "SOFTHSM2_MODULE";
 
 /// The program that creates SoftHSM tokens.
@@ -32,10 +32,10 @@ const MODULE_PATHS: [&str; 5] = [
     "/usr/local/lib/softhsm/libsofthsm2.so",
 ];
 
-/// Length of a PIN: long enough that the leak scan does not find it by chance.
+/// The length of an HSM token's PIN. It is long enough that the leak scan does not find the PIN by chance.
 const PIN_CHARACTERS: usize = 24;
 
-/// Why a token could not be created.
+/// An error in creating an HSM token.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     /// SoftHSM's module was not found.
@@ -51,16 +51,16 @@ pub enum TokenError {
     File {
         /// The file.
         path: PathBuf,
-        /// The system's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
 /// Finds SoftHSM's module.
 pub(crate) fn module() -> Result<PathBuf, TokenError> {
-    let named = std::env::var_os(MODULE_VARIABLE).map(PathBuf::from);
-    let places = named.map_or_else(|| MODULE_PATHS.map(PathBuf::from).to_vec(), |named| vec![named]);
-    places
+    let configured_path = std::env::var_os(MODULE_VARIABLE).map(PathBuf::from);
+    let candidates = configured_path.map_or_else(|| MODULE_PATHS.map(PathBuf::from).to_vec(), |path| vec![path]);
+    candidates
         .into_iter()
         .find(|path| path.is_file())
         .ok_or(TokenError::NotInstalled)
@@ -71,8 +71,8 @@ pub(crate) fn module() -> Result<PathBuf, TokenError> {
 #[must_use]
 pub fn softhsm_installed() -> bool {
     let in_path = |folder: PathBuf| folder.join(UTILITY).is_file();
-    let utility = std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(in_path));
-    std::env::var_os(MODULE_VARIABLE).is_some() || (utility && module().is_ok())
+    let has_utility = std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(in_path));
+    std::env::var_os(MODULE_VARIABLE).is_some() || (has_utility && module().is_ok())
 }
 
 /// Returns the label of a node's token.
@@ -104,8 +104,8 @@ pub(crate) async fn initialise(paths: &Paths, node: u16) -> Result<(), TokenErro
         .arg(&label);
     let officer_arg = Zeroizing::new(format!("--so-pin={}", *officer));
     let user_arg = Zeroizing::new(format!("--pin={}", *user));
-    step.secret(&officer_arg)
-        .secret(&user_arg)
+    step.secret_arg(&officer_arg)
+        .secret_arg(&user_arg)
         .variable(SOFTHSM_VARIABLE, paths.softhsm_conf(node))
         .run()
         .await?;
@@ -118,7 +118,7 @@ fn random_pin() -> Zeroizing<String> {
 
 /// Writes a new file that only its owner may read.
 pub(crate) fn write_private(path: &Path, content: &[u8]) -> Result<(), TokenError> {
-    let failed = |source| TokenError::File {
+    let file_error = |source| TokenError::File {
         path: path.to_path_buf(),
         source,
     };
@@ -127,8 +127,8 @@ pub(crate) fn write_private(path: &Path, content: &[u8]) -> Result<(), TokenErro
         .create_new(true)
         .mode(0o600)
         .open(path)
-        .map_err(failed)?;
-    file.write_all(content).map_err(failed)
+        .map_err(file_error)?;
+    file.write_all(content).map_err(file_error)
 }
 
 #[cfg(test)]

@@ -2,34 +2,36 @@
 //! address changes for them.
 
 use symbolon_cli_common::failure::{Error, usage};
-use symbolon_cli_common::output::{Record, counted, printable, say};
+use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, v1};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
-/// The policies, issuers and agents that the other cluster has and this one lacks.
-pub(super) struct Access {
+/// The policies, issuers and agents to import: those that the source cluster has and the destination cluster lacks.
+pub(super) struct AccessImport {
     policies: Vec<v1::PolicySource>,
     issuers: Vec<v1::SetIssuer>,
     agents: Vec<v1::RegisterPrincipal>,
 }
 
-impl Access {
-    /// Compares both clusters.
+impl AccessImport {
+    /// Compares the source cluster `old` with the destination cluster `new`, and returns the policies, issuers and
+    /// agents that `new` lacks.
     pub(super) async fn compare(old: &Client, new: &Client, now_ms: u64) -> Result<Self, Error> {
-        let (theirs, ours) = while_waiting("comparing the policies", async {
+        let (old_policies, new_policies) = while_waiting("comparing the policies", async {
             Ok::<_, Error>((old.policies().await?, new.policies().await?))
         })
         .await?;
-        if ours.version != 0 && ours.sources != theirs.sources && !theirs.sources.is_empty() {
+        if new_policies.version != 0 && new_policies.sources != old_policies.sources && !old_policies.sources.is_empty()
+        {
             return Err(
                 usage("this cluster has policies of its own, which differ from the other cluster's")
                     .next("leave out --access, and merge them: symbolon --context OLD policy show --text"),
             );
         }
-        let (known, old_principals) = while_waiting("comparing the agents", async {
+        let (new_principals, old_principals) = while_waiting("comparing the agents", async {
             Ok::<_, Error>((new.principals().await?.principals, old.principals().await?.principals))
         })
         .await?;
@@ -37,7 +39,7 @@ impl Access {
         let missing = old_principals.into_iter().filter(|principal| {
             let is_operator_or_node =
                 [PrincipalKind::Operator as u32, PrincipalKind::Node as u32].contains(&principal.kind);
-            !is_operator_or_node && !known.iter().any(|known| known.id == principal.id)
+            !is_operator_or_node && !new_principals.iter().any(|existing| existing.id == principal.id)
         });
         let missing = missing.filter(|principal| {
             let reason = reason_to_skip(principal, now_ms);
@@ -61,18 +63,18 @@ impl Access {
             keys: principal.keys,
         });
         Ok(Self {
-            policies: if ours.sources == theirs.sources {
+            policies: if new_policies.sources == old_policies.sources {
                 Vec::new()
             } else {
-                theirs.sources
+                old_policies.sources
             },
             agents: agents.collect(),
             issuers: missing_issuers(old, new).await?,
         })
     }
 
-    /// Returns whether the import adds policies, which means that this cluster has none yet.
-    pub(super) fn brings_policies(&self) -> bool {
+    /// Returns whether the import adds policies, which means that the destination cluster has none yet.
+    pub(super) fn adds_policies(&self) -> bool {
         !self.policies.is_empty()
     }
 
@@ -82,7 +84,7 @@ impl Access {
 
     pub(super) fn show(&self, settings: &Settings) -> Result<(), Error> {
         let policies = (!self.policies.is_empty()).then(|| {
-            let files = counted(self.policies.len(), "file", "files");
+            let files = format_count(self.policies.len(), "file", "files");
             Record::new().with("access", "policies").with("name", files)
         });
         let agents = self.agents.iter().map(|agent| {
@@ -101,12 +103,14 @@ impl Access {
     }
 
     pub(super) async fn write(self, client: &Client) -> Result<(), Error> {
-        let with_signature_advice = |error: Error| match error.code {
+        let with_signature_advice = |error: Error| {
+            match error.code {
             Code::TooFewSignatures => error.next(
-                "an import signs alone: make the new cluster with one operator, and add the others afterwards: \
+                "an import has only one signature: create the new cluster with one operator, and add the others afterwards: \
                  symbolon operator add FILE.pub --signatures 2",
             ),
             _ => error,
+        }
         };
         for issuer in self.issuers {
             let name = printable(&issuer.name);
@@ -120,23 +124,24 @@ impl Access {
             let result = while_waiting("writing the policies", client.set_policies(None, self.policies)).await;
             result.map_err(with_signature_advice)?;
         }
-        let agents = self.agents.len();
+        let agent_count = self.agents.len();
         for agent in self.agents {
             let name = agent.name.clone();
             let result = while_waiting("registering agents", client.register(agent)).await;
             result.map_err(|error| with_signature_advice(error).because(format!("{name} is not registered")))?;
         }
-        if agents > 0 {
+        if agent_count > 0 {
             say(&format!(
                 "{} registered with their old identities",
-                counted(agents, "agent", "agents")
+                format_count(agent_count, "agent", "agents")
             ));
         }
         Ok(())
     }
 }
 
-/// Returns why an agent is not copied: a plain registration would give it more than it has.
+/// Returns the reason not to import an agent, if there is one. Registering an expired, suspended or merely invited
+/// agent would give it more access than it has now.
 fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
     if agent.expires_ms != 0 && agent.expires_ms <= now_ms {
         Some("has expired")
@@ -161,12 +166,12 @@ async fn missing_issuers(old: &Client, new: &Client) -> Result<Vec<v1::SetIssuer
         Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => Ok(Vec::new()),
         Err(error) => Err(error),
     };
-    let known = issuers(new).await?;
+    let existing_issuers = issuers(new).await?;
     let mut missing = Vec::new();
     for issuer in issuers(old).await? {
-        match known.iter().find(|known| known.name == issuer.name) {
+        match existing_issuers.iter().find(|existing| existing.name == issuer.name) {
             None => missing.push(v1::SetIssuer { previous: 0, ..issuer }),
-            Some(known) if known.url == issuer.url => {}
+            Some(existing) if existing.url == issuer.url => {}
             // The old policies would give access to the jobs of another identity provider.
             Some(_) => {
                 let message = format!(

@@ -8,12 +8,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use symbolon_cli_common::bulk_write::{self, Item, first_of};
+use symbolon_cli_common::bulk_write::{self, ImportItem, combine_failures};
 use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::limits::BATCH_FILE_BYTES_MAX;
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::session::{connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{now_ms, parse_lifetime, ttl_ms};
 use symbolon_cli_common::values;
@@ -23,9 +23,10 @@ use symbolon_settings::text;
 use symbolon_wire::path::Path;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-use crate::source::{NameCase, of_text};
+use crate::source::{NameCase, items_from_text};
 
-/// One object of the file, as `get PATH PATH -o json` prints it. Version, author and nodes are accepted and ignored.
+/// One JSON object of a batch file, as `get PATH PATH -o json` prints it. Version, author and nodes are accepted and
+/// ignored.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {
@@ -45,14 +46,14 @@ struct Entry {
     _nodes: Option<Vec<u16>>,
 }
 
-/// A value, plain or in base64.
+/// A secret's value, as plain text or in base64.
 #[derive(Deserialize, Zeroize, ZeroizeOnDrop)]
 struct SecretText(String);
 
 type PendingWrite = (String, Zeroizing<Vec<u8>>, PutOptions);
 
-/// Writes all values of the file. The whole file is checked before the first write; later failures are reported
-/// together with what was written.
+/// Writes all values of a batch file to the cluster. The whole file is validated before the first write. Later failures
+/// are reported together with the writes that succeeded.
 pub async fn put(from: &FilePath, folder: Option<&str>, level: Level, settings: &Settings) -> Result<u8, Error> {
     let text = text::decode(read(from)?.expose()).ok_or_else(|| text::not_text_error(from))?;
     let items = match (text.trim_start().starts_with(['{', '[']), folder) {
@@ -71,21 +72,21 @@ pub async fn put(from: &FilePath, folder: Option<&str>, level: Level, settings: 
     let mut writes = Vec::with_capacity(items.len());
     for (index, item) in items.into_iter().enumerate() {
         let with_position = |error: Error| error.because(format!("of object {}", index + 1));
-        writes.push(write(&item, level).map_err(with_position)?);
+        writes.push(prepare_write(&item, level).map_err(with_position)?);
     }
     write_all(&writes, settings).await
 }
 
 /// Writes the variables of a `.env` file, or the fields of a JSON object, as secrets in a folder.
 async fn put_in_folder(text: &str, folder: &Path, level: Level, settings: &Settings) -> Result<u8, Error> {
-    let items = of_text(text, folder, NameCase::Lower)?;
-    let names_paths = |item: &Item| item.path.split().1 == "path";
-    if text.trim_start().starts_with(['{', '[']) && items.iter().any(names_paths) {
+    let items = items_from_text(text, folder, NameCase::Lower)?;
+    let is_path_field = |item: &ImportItem| item.path.split().1 == "path";
+    if text.trim_start().starts_with(['{', '[']) && items.iter().any(is_path_field) {
         return Err(usage("each object of a batch has its own path").next("leave out the first one"));
     }
     bulk_write::check(&items)?;
     let now = now_ms()?;
-    let write = |item: Item| {
+    let to_pending_write = |item: ImportItem| {
         let options = PutOptions {
             ttl_ms: item.ttl_ms(now),
             level,
@@ -93,28 +94,28 @@ async fn put_in_folder(text: &str, folder: &Path, level: Level, settings: &Setti
         };
         (item.path.to_string(), item.value, options)
     };
-    write_all(&items.into_iter().map(write).collect::<Vec<_>>(), settings).await
+    write_all(&items.into_iter().map(to_pending_write).collect::<Vec<_>>(), settings).await
 }
 
 async fn write_all(writes: &[PendingWrite], settings: &Settings) -> Result<u8, Error> {
     // The time limit applies to each write, because a batch may be large.
-    let client = connect_for_long(settings).await?;
-    let put = while_waiting("writing", client.put_many(writes)).await;
-    let mut records = Vec::with_capacity(put.len());
+    let client = connect_without_deadline(settings).await?;
+    let results = while_waiting("writing", client.put_many(writes)).await;
+    let mut records = Vec::with_capacity(results.len());
     let mut failures = Vec::new();
-    for ((path, ..), put) in writes.iter().zip(put) {
-        match put {
-            Ok(put) => records.push(
+    for ((path, ..), result) in writes.iter().zip(results) {
+        match result {
+            Ok(receipt) => records.push(
                 Record::new()
                     .with("path", path.as_str())
-                    .with("version", put.version)
-                    .with("log_index", put.index),
+                    .with("version", receipt.version)
+                    .with("log_index", receipt.index),
             ),
             Err(error) => failures.push((path, error)),
         }
     }
     settings.output.list(&records, "nothing was written")?;
-    match first_of(failures, writes.len()) {
+    match combine_failures(failures, writes.len()) {
         None => Ok(DONE),
         Some(error) => Err(error),
     }
@@ -137,8 +138,8 @@ pub(crate) fn read(from: &FilePath) -> Result<SecretBytes, Error> {
 /// Reads a JSON array of objects, or objects one after another, as `-o json` and `-o jsonl` print them. Errors never
 /// quote the text.
 fn parse(bytes: &[u8]) -> Result<Vec<Entry>, Error> {
-    let array = bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
-    let parsed: Result<Vec<Entry>, _> = if array {
+    let is_array = bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
+    let parsed: Result<Vec<Entry>, _> = if is_array {
         serde_json::from_slice(bytes)
     } else {
         serde_json::Deserializer::from_slice(bytes).into_iter().collect()
@@ -158,7 +159,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<Entry>, Error> {
     Ok(items)
 }
 
-fn write(item: &Entry, level: Level) -> Result<PendingWrite, Error> {
+fn prepare_write(item: &Entry, level: Level) -> Result<PendingWrite, Error> {
     let path: Path = secret_path(&item.path)?;
     let value = match (&item.value, &item.value_base64) {
         (Some(text), None) => Zeroizing::new(text.0.as_bytes().to_vec()),
@@ -187,7 +188,7 @@ mod tests {
 
     fn writes(text: &str) -> Result<Vec<PendingWrite>, Error> {
         let items = parse(text.as_bytes())?;
-        items.iter().map(|item| write(item, Level::Committed)).collect()
+        items.iter().map(|item| prepare_write(item, Level::Committed)).collect()
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Reads the secrets of another cluster: the latest value of each, with its expiry, metadata and settings.
 
-use symbolon_cli_common::bulk_write::{Item, first_of};
+use symbolon_cli_common::bulk_write::{ImportItem, combine_failures};
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::{counted, say};
+use symbolon_cli_common::output::{format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::{Client, MetadataChange, v1};
@@ -11,16 +11,16 @@ use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
 /// Reads all secrets below `folder` of the cluster.
-pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<Item>, Error> {
+pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<ImportItem>, Error> {
     let folder = folder.trim_matches('/');
     let paths = while_waiting("listing", client.secrets_below(folder)).await?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
-    let read = while_waiting("reading", client.get_many(&names, "import into another cluster")).await;
+    let results = while_waiting("reading", client.get_many(&names, "import into another cluster")).await;
     let mut items = Vec::new();
     let mut failures = Vec::new();
     let mut skipped = 0;
-    for (path, read) in paths.iter().zip(read) {
-        let secret = match read {
+    for (path, result) in paths.iter().zip(results) {
+        let secret = match result {
             Ok(secret) => secret,
             // Its latest version is deleted or expired.
             Err(error) if error.code == Code::NotFound => {
@@ -44,7 +44,7 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
             }
             None => path.clone(),
         };
-        items.push(Item {
+        items.push(ImportItem {
             path: target,
             value: Zeroizing::new(secret.value.expose().to_vec()),
             content_type: Some(secret.content_type),
@@ -52,11 +52,11 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
             metadata: Some(metadata_change(&metadata)),
         });
     }
-    if let Some(error) = first_of(failures, paths.len()) {
+    if let Some(error) = combine_failures(failures, paths.len()) {
         return Err(error);
     }
     if skipped > 0 {
-        let secrets = counted(skipped, "secret", "secrets");
+        let secrets = format_count(skipped, "secret", "secrets");
         say(&format!(
             "note: {secrets} left out, whose latest version is deleted or expired"
         ));
@@ -64,7 +64,7 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
     Ok(items)
 }
 
-/// Returns the change that gives a new secret the same metadata and settings.
+/// Returns the change that copies the custom metadata and the settings in `metadata` to a new secret.
 fn metadata_change(metadata: &v1::MetadataReply) -> MetadataChange {
     let settings = metadata.settings.unwrap_or_default();
     let entries = metadata

@@ -12,6 +12,7 @@ use symbolon_crypto::secret::SecretBytes;
 use symbolon_settings::text;
 use zeroize::Zeroizing;
 
+/// A `.env` file with its original bytes, its decoded text and its parsed variables.
 pub(super) struct EnvText {
     /// The canonical path, with symbolic links resolved.
     pub(super) path: PathBuf,
@@ -22,13 +23,14 @@ pub(super) struct EnvText {
 
 impl EnvText {
     pub(super) fn read(input_path: &Path) -> Result<Self, Error> {
-        let next = "--move and --undo take a file of lines NAME=value; without them, import copies from other sources";
+        let advice =
+            "--move and --undo take a file of lines NAME=value; without them, import copies from other sources";
         let path = input_path
             .canonicalize()
-            .map_err(|error| file(input_path, &error).next(next))?;
+            .map_err(|error| file(input_path, &error).next(advice))?;
         let file_name = input_path.display();
         if !path.is_file() {
-            return Err(usage(format!("{file_name} is not a file")).next(next));
+            return Err(usage(format!("{file_name} is not a file")).next(advice));
         }
         let reader = std::fs::File::open(&path).map_err(|error| file(input_path, &error))?;
         let bytes = read_limited(reader, &file_name.to_string(), CONFIG_BYTES_MAX as usize)?;
@@ -37,7 +39,7 @@ impl EnvText {
             .ok_or_else(|| text::not_text_error(input_path))?;
         text::check_line_ends(&text, input_path)?;
         let (variables, _) = dotenv::parse_with_preset(&text, Vec::new())
-            .map_err(|error| usage(format!("{file_name}: {}", error.message)).next(next))?;
+            .map_err(|error| usage(format!("{file_name}: {}", error.message)).next(advice))?;
         Ok(Self {
             path,
             bytes,
@@ -52,7 +54,7 @@ impl EnvText {
 
     /// Returns the file's text with these values replaced, and with `header` inserted at the top, after any `#!` line.
     /// The values must already be quoted.
-    pub(super) fn with(&self, header: &str, changes: &[(&Variable, Zeroizing<String>)]) -> Zeroizing<String> {
+    pub(super) fn with_changes(&self, header: &str, changes: &[(&Variable, Zeroizing<String>)]) -> Zeroizing<String> {
         let shebang = self
             .text
             .split_inclusive('\n')
@@ -61,9 +63,12 @@ impl EnvText {
             .unwrap_or_default();
         let mut parts = vec![shebang, header];
         let mut from = shebang.len();
-        for (variable, written) in changes {
-            parts.extend([self.text.get(from..variable.at.start).unwrap_or_default(), written]);
-            from = variable.at.end;
+        for (variable, quoted_value) in changes {
+            parts.extend([
+                self.text.get(from..variable.value_range.start).unwrap_or_default(),
+                quoted_value,
+            ]);
+            from = variable.value_range.end;
         }
         parts.extend(self.text.get(from..));
         Zeroizing::new(parts.concat())
@@ -71,30 +76,36 @@ impl EnvText {
 
     /// Replaces the file atomically, and preserves its encoding, owner and mode.
     pub(super) fn write(&self, text: &str) -> Result<(), Error> {
-        let failed = |error| file(&self.path, &error);
+        let file_error = |error| file(&self.path, &error);
         if Self::read(&self.path)?.text != self.text {
             return Err(local(format!(
-                "{} has changed meanwhile, and stays as it is",
+                "{} was modified by another program, so it was not rewritten",
                 self.path.display()
             ))
             .next("run this again"));
         }
-        let before = self.path.metadata().map_err(failed)?;
+        let old_metadata = self.path.metadata().map_err(file_error)?;
         replace_file(
             &self.path,
             &text::encode_like(self.bytes.expose(), text),
-            Readers::Same(before.mode() & 0o777),
+            Readers::Same(old_metadata.mode() & 0o777),
         )?;
-        std::fs::set_permissions(&self.path, before.permissions()).map_err(failed)?;
-        if let Err(error) = chown(&self.path, Some(before.uid()), Some(before.gid())) {
+        std::fs::set_permissions(&self.path, old_metadata.permissions()).map_err(file_error)?;
+        if let Err(error) = chown(&self.path, Some(old_metadata.uid()), Some(old_metadata.gid())) {
             symbolon_cli_common::output::say(&format!("warning: {} belongs to you now: {error}", self.path.display()));
         }
         Ok(())
     }
 
-    /// Fails if dotenv libraries disagree about a value, because under `run` the program might get a different one than
-    /// before. `siblings` are the files that are loaded together with this one.
-    pub(super) fn check_meaning(&self, variable: &Variable, moves: bool, siblings: &[Self]) -> Result<(), Error> {
+    /// Returns an error if dotenv libraries disagree about the value of `variable`, because under `symbolon run` the
+    /// program might get a different value than before. `is_moved` says whether the value moves to the cluster.
+    /// `siblings` are the files that are loaded together with this one.
+    pub(super) fn check_unambiguous(
+        &self,
+        variable: &Variable,
+        is_moved: bool,
+        siblings: &[Self],
+    ) -> Result<(), Error> {
         // A name that is really part of a key would appear in messages and in a path.
         let is_random = |part: &str| {
             part.len() >= 16 && part.contains(char::is_lowercase) && part.matches(char::is_numeric).count() > 2
@@ -102,7 +113,7 @@ impl EnvText {
         if variable.name.split(['_', '.']).any(is_random) {
             let line = self
                 .text
-                .get(..variable.at.start)
+                .get(..variable.value_range.start)
                 .unwrap_or_default()
                 .split('\n')
                 .count();
@@ -111,27 +122,27 @@ impl EnvText {
                     .next("put a value of several lines in quotes"),
             );
         }
-        let (quote, written) = variable.written(&self.text);
-        let after_dollars = || written.split('$').skip(1);
-        let name = |rest: &'_ str| {
+        let (quote, raw_value) = variable.raw_value(&self.text);
+        let after_dollars = || raw_value.split('$').skip(1);
+        let leading_name = |rest: &'_ str| {
             rest.chars()
                 .take_while(|letter| letter.is_ascii_alphanumeric() || *letter == '_')
                 .collect::<String>()
         };
         let first_definition = |name: &str| self.variables.iter().find(|candidate| candidate.name == name);
         let is_defined = |name: String| {
-            let mut known = siblings.iter().chain([self]).flat_map(|file| &file.variables);
-            known.any(|variable| variable.name == name) || !name.is_empty() && std::env::var_os(name).is_some()
+            let mut all_variables = siblings.iter().chain([self]).flat_map(|file| &file.variables);
+            all_variables.any(|variable| variable.name == name) || !name.is_empty() && std::env::var_os(name).is_some()
         };
         // Only a line that stays in the file can use a variable from the environment of each run.
         let is_unknown = |name: String| {
-            first_definition(&name).map_or(moves, |definition| {
-                definition.at.start > variable.at.start
-                    || moves && definition.value.starts_with(symbolon_cli_common::references::PREFIX)
+            first_definition(&name).map_or(is_moved, |definition| {
+                definition.value_range.start > variable.value_range.start
+                    || is_moved && definition.value.starts_with(symbolon_cli_common::references::PREFIX)
             })
         };
-        let (problem, next) = match quote {
-            "'" if written.contains("\\\\") || written.ends_with('\\') => (
+        let (problem, advice) = match quote {
+            "'" if raw_value.contains("\\\\") || raw_value.ends_with('\\') => (
                 "backslashes in single quotes",
                 "write the value as it is meant, without quotes",
             ),
@@ -140,7 +151,7 @@ impl EnvText {
                 "a # without quotes",
                 "put the value in single quotes, or a space before a comment",
             ),
-            "\"" if written
+            "\"" if raw_value
                 .split('\\')
                 .skip(1)
                 .any(|rest| rest.is_empty() || rest.starts_with(['t', '"', '\'', '$', '`'])) =>
@@ -150,17 +161,17 @@ impl EnvText {
                     "write the value as it is meant, in single quotes",
                 )
             }
-            "" if written.contains("\\$") => (
+            "" if raw_value.contains("\\$") => (
                 "a backslash before $",
                 "write the value as it is meant, in single quotes",
             ),
-            _ if after_dollars().map(name).any(is_defined) || written.contains("$(") => (
+            _ if after_dollars().map(leading_name).any(is_defined) || raw_value.contains("$(") => (
                 "a $ without braces",
                 "write ${NAME} for a variable, or put the value in single quotes",
             ),
             _ if after_dollars()
                 .filter_map(|rest| rest.strip_prefix('{'))
-                .map(name)
+                .map(leading_name)
                 .any(is_unknown) =>
             {
                 (
@@ -174,20 +185,20 @@ impl EnvText {
             "{} has {problem}, which libraries read in different ways; nothing was changed",
             variable.name
         ))
-        .next(next))
+        .next(advice))
     }
 
     /// Returns a note for the user about a line that libraries read differently, but whose intent is clear.
-    pub(super) fn remark(&self, variable: &Variable, moves: bool) -> Option<&'static str> {
-        let (quote, written) = variable.written(&self.text);
-        match (quote, written.contains("${")) {
-            ("`", _) => Some("loses its backticks behind symbolon run, as with Node and unlike python-dotenv"),
+    pub(super) fn compatibility_note(&self, variable: &Variable, is_moved: bool) -> Option<&'static str> {
+        let (quote, raw_value) = variable.raw_value(&self.text);
+        match (quote, raw_value.contains("${")) {
+            ("`", _) => Some("loses its backticks under symbolon run, as with Node and unlike python-dotenv"),
             (_, false) => None,
-            ("'", true) => Some("keeps ${…} as it is behind symbolon run, as with Node and unlike python-dotenv"),
-            (_, true) if moves => {
+            ("'", true) => Some("keeps ${…} as it is under symbolon run, as with Node and unlike python-dotenv"),
+            (_, true) if is_moved => {
                 Some("is stored with today's value of ${…}; to keep that, give the key a line of its own")
             }
-            (_, true) => Some("has ${…} filled in behind symbolon run, which Node does only with dotenv-expand"),
+            (_, true) => Some("has ${…} filled in under symbolon run, which Node does only with dotenv-expand"),
         }
     }
 
@@ -204,12 +215,15 @@ impl EnvText {
             quote => !value.contains(quote) && !value.contains('\r'),
         };
         let enclose = |quote, text: String| Zeroizing::new([quote, Zeroizing::new(text).as_str(), quote].concat());
-        match [variable.written(&self.text).0, "'", "\""].into_iter().find(fits) {
+        match [variable.raw_value(&self.text).0, "'", "\""].into_iter().find(fits) {
             Some("\"") => enclose("\"", value.replace('\n', "\\n").replace('\r', "\\r")),
             Some(quote) => enclose(quote, value.replace('\n', self.line_end())),
             None => enclose(
                 "",
-                dotenv::line("", value).trim_start_matches('=').trim_end().to_owned(),
+                dotenv::format_line("", value)
+                    .trim_start_matches('=')
+                    .trim_end()
+                    .to_owned(),
             ),
         }
     }

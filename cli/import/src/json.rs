@@ -10,17 +10,17 @@ use zeroize::Zeroizing;
 
 /// The fields of a JSON object, with Vault's metadata if it has any.
 pub(crate) struct Object {
-    /// Names and values, in their order.
+    /// The name and value of each field, in the order of the file.
     pub(crate) fields: Vec<(String, Zeroizing<String>)>,
     /// The custom metadata that Vault keeps for the secret.
     pub(crate) metadata: BTreeMap<String, String>,
-    /// The time at which Vault deletes this version.
+    /// The time at which Vault deletes this version of the secret.
     pub(crate) expires: Option<String>,
 }
 
-/// Parses an object. Errors name the position, and never quote the text.
+/// Parses a JSON object of secrets, plain or as Vault prints it. Errors name the position, and never quote the text.
 pub(crate) fn read(text: &str) -> Result<Object, Error> {
-    let top: Members<'_> = serde_json::from_str(text).map_err(|error| {
+    let root: Members<'_> = serde_json::from_str(text).map_err(|error| {
         usage(format!(
             "line {} column {}: this is not a JSON object of names and values",
             error.line(),
@@ -29,9 +29,9 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
         .next("vault kv get -format=json PATH   (prints such an object)")
     })?;
     // Every response from Vault has these two fields. KV version 2 also has metadata next to the data.
-    let data = top
+    let data = root
         .object("data")
-        .filter(|_| top.has("request_id") || top.has("lease_id") || top.0.len() == 1);
+        .filter(|_| root.has("request_id") || root.has("lease_id") || root.0.len() == 1);
     let is_null = |data: &Members<'_>| {
         let mut fields = data.0.iter();
         fields.any(|(name, value)| name == "data" && value.get() == "null")
@@ -47,10 +47,10 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
     let (fields, metadata) = match (versioned, data) {
         (Some((fields, metadata)), _) => (fields, metadata),
         (None, Some(fields)) => (fields, None),
-        (None, None) => (top, None),
+        (None, None) => (root, None),
     };
-    let (null, fields): (Vec<_>, Vec<_>) = fields.0.into_iter().partition(|(_, value)| value.get() == "null");
-    for (name, _) in null {
+    let (null_fields, fields): (Vec<_>, Vec<_>) = fields.0.into_iter().partition(|(_, value)| value.get() == "null");
+    for (name, _) in null_fields {
         symbolon_cli_common::output::say(&format!(
             "warning: {} is null, and is left out",
             symbolon_cli_common::output::printable(&name)

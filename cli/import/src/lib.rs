@@ -15,16 +15,16 @@ mod source;
 use std::path::PathBuf;
 
 use clap::Args;
-use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write};
+use symbolon_cli_common::bulk_write::{Change, ImportItem, check, compare, write};
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
-use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::connect_for_long;
+use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{now_ms, time};
+use symbolon_cli_common::times::{now_ms, timestamp_json};
 
-use access::Access;
+use access::AccessImport;
 pub use move_secrets::LEAKED;
 
 /// The arguments of `symbolon import`.
@@ -78,14 +78,14 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         }
         _ => {}
     }
-    let client = connect_for_long(settings).await?;
+    let client = connect_without_deadline(settings).await?;
     let (items, access) = match &import.from {
         Some(context) => {
-            let old = connect_for_long(&settings.of_context(context)?).await?;
+            let old = connect_without_deadline(&settings.for_context(context)?).await?;
             let folder = import.source.as_deref().map(|folder| folder.to_string_lossy());
             let items = cluster::read(&old, folder.as_deref().unwrap_or(""), import.to.as_deref()).await?;
             let access = match import.access {
-                true => Some(Access::compare(&old, &client, now_ms()?).await?),
+                true => Some(AccessImport::compare(&old, &client, now_ms()?).await?),
                 false => None,
             };
             (items, access)
@@ -97,18 +97,18 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     };
     check(&items)?;
     // Without policies nobody could write or read here.
-    let changes = match access.as_ref().is_some_and(Access::brings_policies) {
+    let changes = match access.as_ref().is_some_and(AccessImport::adds_policies) {
         true => vec![Change::New; items.len()],
         false => while_waiting("comparing", compare(&client, &items)).await?,
     };
-    show(&items, &changes, settings)?;
-    let writes = changes.iter().filter(|change| **change != Change::None).count();
+    print_changes(&items, &changes, settings)?;
+    let write_count = changes.iter().filter(|change| **change != Change::None).count();
     if let Some(access) = &access {
         access.show(settings)?;
     }
-    let access_changes = access.as_ref().map_or(0, Access::count);
-    if writes + access_changes == 0 {
-        say("nothing to write: all of it is there");
+    let access_changes = access.as_ref().map_or(0, AccessImport::count);
+    if write_count + access_changes == 0 {
+        say("nothing to write: the cluster is already up to date");
         return Ok(DONE);
     }
     if !import.yes {
@@ -117,32 +117,32 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
         } else {
             ", and policies and agents"
         };
-        let secrets = counted(writes, "secret", "secrets");
-        confirmation::to(&format!("Write {secrets}{access}?"))?;
+        let secrets = format_count(write_count, "secret", "secrets");
+        confirmation::confirm(&format!("Write {secrets}{access}?"))?;
     }
-    // First, because policies decide who may write.
+    // Import access first, because the policies decide who may write.
     if let Some(access) = access {
         access.write(&client).await?;
     }
     write(&client, &items, &changes).await?;
     say(&format!(
         "{} written, {} as they were",
-        counted(writes, "secret", "secrets"),
-        items.len() - writes
+        format_count(write_count, "secret", "secrets"),
+        items.len() - write_count
     ));
     Ok(DONE)
 }
 
-fn show(items: &[Item], changes: &[Change], settings: &Settings) -> Result<(), Error> {
+fn print_changes(items: &[ImportItem], changes: &[Change], settings: &Settings) -> Result<(), Error> {
     let records: Vec<Record> = items
         .iter()
         .zip(changes)
         .map(|(item, change)| {
             Record::new()
                 .with("path", item.path.as_str())
-                .with("change", change.word())
+                .with("change", change.label())
                 .with("bytes", item.value.len())
-                .with("expires", time(item.expires_ms))
+                .with("expires", timestamp_json(item.expires_ms))
         })
         .collect();
     settings.output.list(&records, "")

@@ -1,26 +1,30 @@
-//! Finds out how a project loads its `.env` files. `run` sets every variable of its files, and loaders keep what is set, so
-//! `run` must get the same files in the same order.
+//! Finds out how a project loads its `.env` files. `symbolon run` sets every variable of its files, and dotenv loaders
+//! do not override a variable that is set, so `run` must get the same files in the same order.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use walkdir::WalkDir;
 
-/// The maximum directory depth of the search through a project's sources, which the next two constants limit too.
+/// The maximum directory depth of the search through a project's source files.
 const DEPTH_MAX: usize = 4;
+/// The maximum number of directory entries that the search visits.
 const FILES_MAX: usize = 5_000;
+/// The maximum size of a source file that the search reads.
 const FILE_BYTES_MAX: u64 = 256 * 1024;
 const SOURCE_EXTENSIONS: [&str; 11] = [
     "py", "js", "mjs", "cjs", "ts", "mts", "sh", "json", "yml", "yaml", "toml",
 ];
 const SKIPPED_FOLDERS: [&str; 6] = ["node_modules", "target", "venv", "site-packages", "dist", "build"];
 const MODES: [&str; 3] = ["development", "test", "production"];
-/// Name parts of `.env.*` files that are taken not to be loaded: templates, backups, and the files of encryption tools.
-const NOT_LOADED: [&str; 12] = [
+/// The name parts that mark a `.env.*` file as one that no program loads: templates, backups, and the files of
+/// encryption tools.
+const IGNORED_NAME_PARTS: [&str; 12] = [
     "example", "sample", "template", "dist", "schema", "bak", "backup", "old", "orig", "swp", "vault", "keys",
 ];
 
-/// The files that one way of starting the program loads. A later file overrides an earlier one.
+/// The `.env` files that a program loads when it is started in one particular way. A later file overrides an earlier
+/// one.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LoadOrder {
     pub(super) files: Vec<String>,
@@ -38,7 +42,7 @@ pub(super) struct Project {
 
 impl Project {
     pub(super) fn read(folder: &Path) -> Self {
-        let is_entered = |entry: &walkdir::DirEntry| {
+        let should_visit = |entry: &walkdir::DirEntry| {
             let name = entry.file_name().to_string_lossy();
             let is_skipped = name.starts_with('.') || SKIPPED_FOLDERS.contains(&name.as_ref());
             entry.depth() == 0 || !entry.file_type().is_dir() || !is_skipped
@@ -57,7 +61,7 @@ impl Project {
         let names = folder.read_dir().into_iter().flatten().flatten();
         Self {
             sources: walk
-                .filter_entry(is_entered)
+                .filter_entry(should_visit)
                 .flatten()
                 .take(FILES_MAX)
                 .filter_map(source)
@@ -79,7 +83,7 @@ impl Project {
     }
 
     /// Returns each order in which the project loads `file` with others, the usual one first.
-    pub(super) fn orders(&self, file: &str) -> Vec<LoadOrder> {
+    pub(super) fn load_orders(&self, file: &str) -> Vec<LoadOrder> {
         let mut candidates = self.framework_orders();
         candidates.extend(
             self.sources
@@ -94,7 +98,7 @@ impl Project {
         let mut orders: Vec<LoadOrder> = Vec::new();
         for mut order in candidates {
             order.files.retain(|name| self.names.contains(name));
-            let is_new = orders.iter().all(|known| known.files != order.files);
+            let is_new = orders.iter().all(|existing| existing.files != order.files);
             if is_new && order.files.iter().any(|name| name == file) {
                 orders.push(order);
             }
@@ -105,7 +109,7 @@ impl Project {
     /// Returns the names of the `.env.*` files that a loader may read, sorted.
     fn loadable_files(&self) -> BTreeSet<&str> {
         let is_loaded = |name: &&str| {
-            !NOT_LOADED
+            !IGNORED_NAME_PARTS
                 .iter()
                 .any(|ending| name.split('.').any(|part| part == *ending))
         };
@@ -116,7 +120,8 @@ impl Project {
             .collect()
     }
 
-    /// Returns the usual modes, and those that files are named for, such as `staging`.
+    /// Returns the names of the project's modes: `development`, `test` and `production`, and any other mode that has a
+    /// `.env.*` file, such as `staging`.
     fn modes(&self) -> Vec<&str> {
         let mut modes = MODES.to_vec();
         for name in self.loadable_files() {
@@ -128,7 +133,8 @@ impl Project {
         modes
     }
 
-    /// Returns the `.env.*` files that none of `orders` has, although something may load them beside the moved file.
+    /// Returns the `.env.*` files that appear in none of `orders`, although a program may load them together with the
+    /// file whose secrets are moved.
     pub(super) fn files_without_order(&self, orders: &[LoadOrder]) -> BTreeSet<&str> {
         let mut names = self.loadable_files();
         let has = |order: &LoadOrder, name: &str| order.files.iter().any(|file| file == name);
@@ -149,7 +155,8 @@ impl Project {
         }
     }
 
-    /// Returns a warning for each tool that would hand the references in `file` to the program. `keys` are their variables.
+    /// Returns a warning for each tool that would pass the secret references in `file` to the program unresolved.
+    /// `keys` are the names of the variables that hold references.
     pub(super) fn warnings(&self, file: &str, keys: &[&str]) -> Vec<String> {
         let names = keys.join(", ");
         let warning = |(path, text): &(String, String)| {
@@ -161,7 +168,9 @@ impl Project {
                 _ if name.contains("compose") && has(&["env_file"]) && has(&[file]) => {
                     format!("add 'environment: [{names}]' beside its env_file")
                 }
-                _ if has(&["dotenv"]) && overrides(text) => "remove override where it loads the file".to_owned(),
+                _ if has(&["dotenv"]) && has_override_option(text) => {
+                    "remove override where it loads the file".to_owned()
+                }
                 _ if has(&["dotenv_values("]) => "use load_dotenv and os.environ in place of dotenv_values".to_owned(),
                 _ if name.ends_with(".sh") && has(&[&format!("source {file}"), &format!(". ./{file}")]) => {
                     format!("remove the line that loads {file}")
@@ -176,12 +185,13 @@ impl Project {
     }
 }
 
-/// Returns the order for each mode: `.env`, two files with the endings of `between`, and the mode's local file.
-fn orders_for_modes(loader: &str, modes: &[&str], between: impl Fn(&str) -> [String; 2]) -> Vec<LoadOrder> {
+/// Returns the load order for each mode: `.env`, the two files whose suffixes `middle_suffixes` returns, and
+/// `.env.MODE.local`.
+fn orders_for_modes(loader: &str, modes: &[&str], middle_suffixes: impl Fn(&str) -> [String; 2]) -> Vec<LoadOrder> {
     let order = |mode: &str| {
         let endings = [String::new()]
             .into_iter()
-            .chain(between(mode))
+            .chain(middle_suffixes(mode))
             .chain([format!(".{mode}.local")]);
         let mut files: Vec<String> = endings.map(|ending| format!(".env{ending}")).collect();
         files.dedup();
@@ -193,7 +203,7 @@ fn orders_for_modes(loader: &str, modes: &[&str], between: impl Fn(&str) -> [Str
     modes.iter().copied().map(order).collect()
 }
 
-fn overrides(text: &str) -> bool {
+fn has_override_option(text: &str) -> bool {
     let compact = text.replace(' ', "");
     compact.contains("override=True") || compact.contains("override:true")
 }
@@ -205,7 +215,8 @@ fn env_files(line: &str) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Returns the orders that a script for Node, or the calls of a dotenv library, spell out.
+/// Returns the load orders that a source file specifies, with Node's `--env-file` option or with calls to a dotenv
+/// library.
 fn orders_in_source(path: &str, text: &str) -> Vec<LoadOrder> {
     let order = |files| LoadOrder {
         files,
@@ -224,15 +235,15 @@ fn orders_in_source(path: &str, text: &str) -> Vec<LoadOrder> {
     }
     let mut files: Vec<String> = Vec::new();
     for line in lines {
-        let mut named = env_files(line);
+        let mut files_in_line = env_files(line);
         let calls = ["load_dotenv(", "dotenv/config", "dotenv.config(", ").config("];
-        if named.is_empty() && calls.iter().any(|call| line.contains(call)) {
-            named.push(".env".to_owned());
+        if files_in_line.is_empty() && calls.iter().any(|call| line.contains(call)) {
+            files_in_line.push(".env".to_owned());
         }
-        for name in named {
+        for name in files_in_line {
             // These libraries keep what an earlier call has set, unless `override` is passed.
-            if overrides(line) || line.contains("dotenv_values") {
-                files.retain(|known| *known != name);
+            if has_override_option(line) || line.contains("dotenv_values") {
+                files.retain(|existing| *existing != name);
                 files.push(name);
             } else if !files.contains(&name) {
                 files.insert(0, name);
@@ -256,8 +267,8 @@ mod tests {
     }
 
     #[track_caller]
-    fn loads(name: &str, text: &str, expected: &[&str]) {
-        let orders = project(name, text).orders(".env");
+    fn assert_load_orders(name: &str, text: &str, expected: &[&str]) {
+        let orders = project(name, text).load_orders(".env");
         assert_eq!(
             Vec::from_iter(orders.iter().map(|order| order.files.join(" "))),
             expected
@@ -267,23 +278,23 @@ mod tests {
     #[test]
     fn each_loader_has_its_own_order() {
         let local = ".env .env.local";
-        let all = ".env .env.local .env.test";
-        loads(
+        let all_files = ".env .env.local .env.test";
+        assert_load_orders(
             "package.json",
             r#"{"dependencies": {"next": "15"}}"#,
             &[local, ".env .env.test"],
         );
-        loads("vite.config.ts", "", &[local, all]);
-        loads("README", "", &[local, all]);
+        assert_load_orders("vite.config.ts", "", &[local, all_files]);
+        assert_load_orders("README", "", &[local, all_files]);
         let script = r#"{"scripts": {"start": "node --env-file=.env.local --env-file=.env app.js"}}"#;
-        loads("package.json", script, &[".env.local .env"]);
-        loads("app.py", "from dotenv import load_dotenv\nload_dotenv()", &[".env"]);
-        loads(
+        assert_load_orders("package.json", script, &[".env.local .env"]);
+        assert_load_orders("app.py", "from dotenv import load_dotenv\nload_dotenv()", &[".env"]);
+        assert_load_orders(
             "app.py",
             "import dotenv\nload_dotenv('.env.local')\nload_dotenv()",
             &[local],
         );
-        loads(
+        assert_load_orders(
             "app.js",
             "require('dotenv').config({path: ['.env.local', '.env']})",
             &[local],
@@ -293,11 +304,11 @@ mod tests {
     #[test]
     fn a_file_of_another_mode_gets_an_order_or_is_named() {
         let local = ".env .env.local";
-        let all = ".env .env.local .env.test";
-        loads(".env.staging", "", &[local, all, ".env .env.local .env.staging"]);
-        loads(".env.staging.example", "", &[local, all]);
+        let all_files = ".env .env.local .env.test";
+        assert_load_orders(".env.staging", "", &[local, all_files, ".env .env.local .env.staging"]);
+        assert_load_orders(".env.staging.example", "", &[local, all_files]);
         let project = project("app.py", "from dotenv import load_dotenv\nload_dotenv()");
-        let unused = project.files_without_order(&project.orders(".env"));
+        let unused = project.files_without_order(&project.load_orders(".env"));
         assert_eq!(unused, BTreeSet::from([".env.local", ".env.test"]));
     }
 

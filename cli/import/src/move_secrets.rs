@@ -1,26 +1,27 @@
-//! `import --move` and `--undo`. The file is replaced last, atomically, so each key is always either in the file or in
+//! Implements `import --move`, which moves the secrets of a `.env` file into the cluster and leaves references, and
+//! `--undo`, which reverses that. The file is replaced last, atomically, so each key is always either in the file or in
 //! the cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path as FilePath;
 
-use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write};
+use symbolon_cli_common::bulk_write::{Change, ImportItem, check, compare, write};
 use symbolon_cli_common::dotenv::{self, Variable};
 use symbolon_cli_common::failure::{Error, local, usage};
-use symbolon_cli_common::output::{Record, counted, printable, say, say_next};
+use symbolon_cli_common::output::{Record, format_count, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::references::{ConfirmedReferences, MARK, PREFIX, has_references, is_marked, target};
-use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::session::{connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::{Settings, dev_folder};
 use symbolon_cli_common::{confirmation, names};
 use symbolon_client::{Client, MetadataChange};
 use symbolon_proxy::forms::variables::holds_key;
-use symbolon_proxy::forms::{Forms, KeyMatch, Place, is_ordinary_text};
+use symbolon_proxy::forms::{FileKind, KeyDetector, KeyMatch, is_ordinary_text};
 use symbolon_run::bindings;
 use symbolon_run::bindings::Binding;
 use symbolon_scan as scan;
 use symbolon_scan::history;
-use symbolon_settings::text::shell_word;
+use symbolon_settings::text::shell_quote;
 use symbolon_wire::Code;
 use zeroize::Zeroizing;
 
@@ -30,7 +31,8 @@ use super::{Import, other_files};
 
 /// The metadata key that marks a version of a secret as one that others could have seen.
 pub const LEAKED: &str = "leaked";
-/// The prefixes of references to other secret stores. The tool of that store resolves them in the environment.
+/// The prefixes of references to other secret stores. Each store's own tool resolves such references in the
+/// environment.
 const OTHER_STORE_PREFIXES: [&str; 8] = [
     "op://",
     "vault:",
@@ -46,12 +48,13 @@ const ENCRYPTED_PREFIXES: [&str; 2] = ["encrypted:", "ENC["];
 /// The minimum length of a key that is searched for in the git history. Shorter values occur in any history by chance.
 const HISTORY_SEARCH_BYTES_MIN: usize = 16;
 
+/// Moves the secrets of a `.env` file into the cluster, and replaces them in the file with references.
 pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &Settings) -> Result<(), Error> {
     let folder = secret_path(import.to.as_deref().unwrap_or_default().trim_end_matches('/'))?;
     let file = EnvText::read(env_path)?;
-    let forms = scan::forms(settings)?;
-    let file_name = shell_word(&printable(&env_path.to_string_lossy()));
-    let has_paths = bindings::of_file(env_path).is_ok_and(|named| named.text.is_none())
+    let forms = scan::key_detector(settings)?;
+    let file_name = shell_quote(&printable(&env_path.to_string_lossy()));
+    let has_paths = bindings::from_file(env_path).is_ok_and(|file_bindings| file_bindings.text.is_none())
         && file
             .variables
             .iter()
@@ -59,7 +62,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
     let keys = if has_paths {
         Vec::new()
     } else {
-        keys(&file, &import.keep, &forms, settings)?
+        keys_to_move(&file, &import.keep, &forms, settings)?
     };
     if keys.is_empty() {
         say(&format!("{file_name} has no key to move, and stays as it is"));
@@ -67,7 +70,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
         return Ok(());
     }
     let item = |(variable, _): &(&Variable, KeyMatch)| {
-        Ok(Item::new(
+        Ok(ImportItem::new(
             secret_path(&format!("{folder}/{}", names::secret(&variable.name)))?,
             variable.value.as_bytes(),
         ))
@@ -76,8 +79,8 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
     check(&items)?;
     let pairs = || keys.iter().map(|(variable, _)| *variable).zip(&items);
     let lines = Vec::from_iter(pairs().map(|(variable, item)| format!("{}={}", variable.name, item.path)));
-    let client = connect_for_long(settings).await?;
-    let mut confirmed = ConfirmedReferences::of(env_path, settings)?;
+    let client = connect_without_deadline(settings).await?;
+    let mut confirmed = ConfirmedReferences::load(env_path, settings)?;
     let changes = while_waiting("comparing", compare(&client, &items)).await?;
     let mut rows = Vec::new();
     for (((variable, item), change), line) in pairs().zip(&changes).zip(&lines) {
@@ -98,11 +101,11 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
             Record::new()
                 .with("variable", variable.name.as_str())
                 .with("reference", format!("{PREFIX}{}", item.path))
-                .with("secret", change.word()),
+                .with("secret", change.label()),
         );
     }
     settings.output.list(&rows, "")?;
-    if history::tracks(&file.path) {
+    if history::is_tracked(&file.path) {
         say(&format!(
             "warning: git tracks {file_name}: everybody who uses it will need Symbolon too"
         ));
@@ -117,11 +120,11 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
             .unwrap_or(FilePath::new(".")),
     );
     let name = env_path.file_name().unwrap_or_default().to_string_lossy();
-    let orders = project.orders(&name);
-    let unmarked = other_files::check(&client, env_path, &orders).await?;
-    for other in project.files_without_order(&orders) {
+    let orders = project.load_orders(&name);
+    let unmarked_files = other_files::check(&client, env_path, &orders).await?;
+    for other_file in project.files_without_order(&orders) {
         say(&printable(&format!(
-            "warning: the commands below leave out {other}; if a program loads it, add --env-file {other}, or its values will not apply"
+            "warning: the commands below leave out {other_file}; if a program loads it, add --env-file {other_file}, or its values will not apply"
         )));
     }
     for warning in project.warnings(
@@ -131,31 +134,31 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
         say(&format!("warning: {}", printable(&warning)));
     }
     if !import.yes {
-        confirmation::to(&format!(
+        confirmation::confirm(&format!(
             "Move {} out of {file_name}?",
-            counted(keys.len(), "key", "keys")
+            format_count(keys.len(), "key", "keys")
         ))?;
     }
     write(&client, &items, &changes).await?;
 
-    let (mut stored, mut next) = (Vec::new(), Vec::new());
-    for (((variable, key_match), item), exposed) in keys.iter().zip(&items).zip(exposure(&file, &keys)) {
+    let (mut stored_variables, mut next_steps) = (Vec::new(), Vec::new());
+    for (((variable, key_match), item), leak_reason) in keys.iter().zip(&items).zip(leak_reasons(&file, &keys)) {
         let secret = while_waiting("reading back", client.get(item.path.as_str(), None, "import --move")).await?;
-        stored.push(Variable::new(
+        stored_variables.push(Variable::new(
             &variable.name,
             &String::from_utf8_lossy(secret.value.expose()),
         ));
-        if let Some(reason) = exposed {
+        if let Some(reason) = leak_reason {
             mark_leaked(&client, item, secret.version).await?;
             let path = &item.path;
-            let renewal = scan::renewal(key_match, item.path.as_str());
-            let then = if renewal.contains(path.as_str()) {
+            let renewal = scan::rotation_advice(key_match, item.path.as_str());
+            let follow_up = if renewal.contains(path.as_str()) {
                 String::new()
             } else {
                 format!(", then symbolon put {path}")
             };
-            next.push(format!(
-                "{} counts as leaked, because {reason}; {renewal}{then}",
+            next_steps.push(format!(
+                "{} counts as leaked, because {reason}; {renewal}{follow_up}",
                 variable.name
             ));
         }
@@ -165,34 +168,34 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
     } else {
         format!("{MARK}{}", file.line_end())
     };
-    let text = file.with(
+    let text = file.with_changes(
         &header,
         &Vec::from_iter(
             pairs().map(|(variable, item)| (variable, file.quoted(variable, &format!("{PREFIX}{}", item.path)))),
         ),
     );
-    bindings::of_text(&text, env_path)?;
-    check_same_variables(&file.text, &text, stored)?;
+    bindings::from_dotenv_text(&text, env_path)?;
+    check_same_variables(&file.text, &text, stored_variables)?;
     confirmed.consents.add(lines)?;
-    for other in unmarked {
-        other.write(&other.with(&format!("{MARK}{}", other.line_end()), &[]))?;
+    for other_file in unmarked_files {
+        other_file.write(&other_file.with_changes(&format!("{MARK}{}", other_file.line_end()), &[]))?;
     }
-    other_files::note_values(env_path, &orders, settings)?;
+    other_files::record_plain_value_files(env_path, &orders, settings)?;
     file.write(&text)?;
 
     say(&format!(
         "moved {}: the program now needs symbolon run. To go back: symbolon import {file_name} --undo",
-        counted(keys.len(), "key", "keys")
+        format_count(keys.len(), "key", "keys")
     ));
     warn_of_remaining_keys(&text, &forms);
-    next.extend(other_files::commands(env_path, &orders));
-    say_next(&next);
+    next_steps.extend(other_files::run_commands(env_path, &orders));
+    say_next(&next_steps);
     Ok(())
 }
 
-fn warn_of_remaining_keys(text: &str, forms: &Forms) {
-    for key in forms.find(text, Place::Logins) {
-        let line = text.get(..key.at.start).unwrap_or_default().split('\n').count();
+fn warn_of_remaining_keys(text: &str, forms: &KeyDetector) {
+    for key in forms.find(text, FileKind::Credentials) {
+        let line = text.get(..key.range.start).unwrap_or_default().split('\n').count();
         say(&format!(
             "warning: line {line} still has a key ({}); if it is a comment, delete it",
             key.kind
@@ -200,23 +203,23 @@ fn warn_of_remaining_keys(text: &str, forms: &Forms) {
     }
 }
 
-/// Returns the variables to move, each with what `scan` knows about it.
-fn keys<'a>(
+/// Returns the variables of `file` whose values move to the cluster, each with the secret scanner's match for it.
+fn keys_to_move<'a>(
     file: &'a EnvText,
     keep: &[String],
-    forms: &Forms,
+    forms: &KeyDetector,
     settings: &Settings,
 ) -> Result<Vec<(&'a Variable, KeyMatch)>, Error> {
     let count = |name: &String| file.variables.iter().filter(|variable| variable.name == *name).count();
     if keep.iter().any(|name| count(name) == 0) {
         return Err(usage("--keep names a variable that the file does not have").next("check its spelling"));
     }
-    let matched = forms.find(&file.text, Place::Logins);
+    let key_matches = forms.find(&file.text, FileKind::Credentials);
     let mut keys = Vec::new();
     for variable in file
         .variables
         .iter()
-        .filter(|variable| !variable.written(&file.text).1.starts_with(PREFIX))
+        .filter(|variable| !variable.raw_value(&file.text).1.starts_with(PREFIX))
     {
         if ENCRYPTED_PREFIXES
             .iter()
@@ -226,7 +229,7 @@ fn keys<'a>(
                 "{} is encrypted by another tool; nothing was changed",
                 variable.name
             ))
-            .because("behind symbolon run, the program would get the encrypted text")
+            .because("under symbolon run, the program would get the encrypted text")
             .next("decrypt the file first (dotenvx decrypt, sops decrypt --in-place)"));
         }
         if OTHER_STORE_PREFIXES
@@ -239,68 +242,74 @@ fn keys<'a>(
             ));
             continue;
         }
-        let matched = matched.iter().find(|key| variable.at.contains(&key.at.start));
-        let is_key = match variable.written(&file.text) {
+        let key_match = key_matches
+            .iter()
+            .find(|key| variable.value_range.contains(&key.range.start));
+        let is_key = match variable.raw_value(&file.text) {
             // A line that only combines other variables stays in the file, so that it follows their changes.
-            ("" | "\"", written) if written.contains("${") => matched.is_some(),
-            _ => matched.is_some() || holds_key(&variable.name.replace('.', "_"), &variable.value, &settings.apis),
+            ("" | "\"", raw_value) if raw_value.contains("${") => key_match.is_some(),
+            _ => key_match.is_some() || holds_key(&variable.name.replace('.', "_"), &variable.value, &settings.apis),
         };
-        let moves = is_key && !keep.contains(&variable.name);
-        file.check_meaning(variable, moves, &[])?;
-        if let Some(remark) = file.remark(variable, moves) {
-            say(&format!("note: {} {remark}", variable.name));
+        let is_moved = is_key && !keep.contains(&variable.name);
+        file.check_unambiguous(variable, is_moved, &[])?;
+        if let Some(note) = file.compatibility_note(variable, is_moved) {
+            say(&format!("note: {} {note}", variable.name));
         }
-        if let Some(unset) = variable.unset.as_ref().filter(|name| std::env::var_os(name).is_none()) {
+        if let Some(unset) = variable
+            .unset_reference
+            .as_ref()
+            .filter(|name| std::env::var_os(name).is_none())
+        {
             say(&format!(
-                "warning: while {unset} is not set, {} keeps ${{{unset}}} behind symbolon run. python-dotenv, Compose and \
+                "warning: while {unset} is not set, {} keeps ${{{unset}}} under symbolon run. python-dotenv, Compose and \
                  shells put nothing there: for that, write ${{{unset}:-}}",
                 variable.name
             ));
         }
-        if moves && count(&variable.name) > 1 {
+        if is_moved && count(&variable.name) > 1 {
             return Err(
                 usage(format!("{} appears several times; nothing was changed", variable.name))
                     .next("keep one of its lines; most libraries take the last"),
             );
         }
-        keys.extend(moves.then(|| (variable, matched.cloned().unwrap_or_default())));
+        keys.extend(is_moved.then(|| (variable, key_match.cloned().unwrap_or_default())));
     }
     Ok(keys)
 }
 
 /// Returns, for each key, the reason why others could have seen it, if there is one.
-fn exposure(file: &EnvText, keys: &[(&Variable, KeyMatch)]) -> Vec<Option<&'static str>> {
+fn leak_reasons(file: &EnvText, keys: &[(&Variable, KeyMatch)]) -> Vec<Option<&'static str>> {
     if history::was_ever_committed(&file.path) {
-        return vec![Some("git has had its file"); keys.len()];
+        return vec![Some("its file has been committed to git"); keys.len()];
     }
     let mut reasons = vec![scan::others_can_read(&file.path).then_some("all users could read its file"); keys.len()];
     if let Some(folder) = file.path.parent().filter(|folder| history::is_in_repository(folder)) {
         say("looking for these keys in the history of git");
-        let read = history::read(folder, history::COMMITS, |added| {
+        let history_result = history::read(folder, history::DEFAULT_MAX_COMMITS, |added| {
             let added = String::from_utf8_lossy(&added.text);
             for ((_, key_match), reason) in keys.iter().zip(&mut reasons) {
                 if file
                     .text
-                    .get(key_match.at.clone())
+                    .get(key_match.range.clone())
                     .is_some_and(|key| key.len() >= HISTORY_SEARCH_BYTES_MIN && added.contains(key))
                 {
                     *reason = Some("it is in git");
                 }
             }
         });
-        if read.failure.is_some() {
+        if history_result.failure.is_some() {
             say("warning: not all of the history could be read; symbolon scan says why");
         }
     }
     reasons
 }
 
-async fn mark_leaked(client: &Client, item: &Item, version: u64) -> Result<(), Error> {
+async fn mark_leaked(client: &Client, item: &ImportItem, version: u64) -> Result<(), Error> {
     let mut change = MetadataChange::default();
     change.set.insert(LEAKED.to_owned(), version.to_string());
     match client.set_metadata(item.path.as_str(), &change).await {
         Err(error) if error.code == Code::Denied => say(&format!(
-            "warning: the cluster does not note the leak: {}",
+            "warning: the leak could not be recorded in the cluster: {}",
             printable(&error.message)
         )),
         result => result.map(drop)?,
@@ -308,7 +317,8 @@ async fn mark_leaked(client: &Client, item: &Item, version: u64) -> Result<(), E
     Ok(())
 }
 
-/// Fails unless the text with values and the text with references to these secrets give a program the same variables.
+/// Returns an error unless two versions of a `.env` file give a program the same variables: `with_values`, and
+/// `with_references` when its references resolve to `secrets`.
 fn check_same_variables(with_values: &str, with_references: &str, secrets: Vec<Variable>) -> Result<(), Error> {
     let by_name = |variables: &[Variable]| {
         variables
@@ -332,12 +342,13 @@ fn check_same_variables(with_values: &str, with_references: &str, secrets: Vec<V
     }
 }
 
+/// Replaces the secret references in a `.env` file with their values. The secrets stay in the cluster.
 pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(), Error> {
     let file = EnvText::read(env_path)?;
     let file_name = printable(&env_path.to_string_lossy());
     let references = if has_references(&file.text) {
-        let named = bindings::of_text(&file.text, env_path)?;
-        [named.variables, named.proxied].concat()
+        let file_bindings = bindings::from_dotenv_text(&file.text, env_path)?;
+        [file_bindings.variables, file_bindings.proxied].concat()
     } else {
         Vec::new()
     };
@@ -345,8 +356,8 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
         say(&format!("{file_name} has no references, and stays as it is"));
         return Ok(());
     }
-    ConfirmedReferences::of(env_path, settings)?.ask(references.iter().map(Binding::line))?;
-    let client = connect_for_long(settings).await?;
+    ConfirmedReferences::load(env_path, settings)?.confirm(references.iter().map(Binding::to_argument))?;
+    let client = connect_without_deadline(settings).await?;
     let mut secrets = Vec::new();
     for reference in &references {
         let value = reference.read(&client, "import --undo").await?;
@@ -355,7 +366,7 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
             .filter(|text| !text.contains('\0'));
         secrets.push(Variable::new(
             &reference.name,
-            text.ok_or_else(|| local(format!("{} is no text, so {file_name} stays as it is", reference.path)))?,
+            text.ok_or_else(|| local(format!("{} is not text, so {file_name} stays as it is", reference.path)))?,
         ));
     }
     let changes: Vec<(&Variable, Zeroizing<String>)> = file
@@ -372,16 +383,16 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
             ))
         })
         .collect();
-    // With the mark, the same `run` keeps working.
-    let mark = format!("{MARK}{}", file.line_end());
-    let text = file.with(if is_marked(&file.text) { "" } else { &mark }, &changes);
+    // With the marker line, the same `symbolon run` command keeps working.
+    let marker_line = format!("{MARK}{}", file.line_end());
+    let text = file.with_changes(if is_marked(&file.text) { "" } else { &marker_line }, &changes);
     check_same_variables(&text, &file.text, secrets)?;
     file.write(&text)?;
     say(&format!(
         "{file_name} has {} again; the cluster keeps its copies",
-        counted(changes.len(), "key", "keys")
+        format_count(changes.len(), "key", "keys")
     ));
-    if history::tracks(&file.path) {
+    if history::is_tracked(&file.path) {
         say(&format!("warning: git tracks {file_name}: do not commit it like this"));
     }
     if scan::others_can_read(&file.path) {

@@ -1,5 +1,5 @@
-//! Handles the other `.env` files of a project whose keys are moved. `run` must get them too, and read them as their
-//! loader does.
+//! Handles the other `.env` files of a project whose keys are moved. `symbolon run` must get these files too, and must
+//! read them as the project's loader does.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,15 @@ use symbolon_cli_common::references::{ConfirmedReferences, MARK};
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
 use symbolon_run::bindings;
-use symbolon_settings::text::shell_word;
+use symbolon_settings::text::shell_quote;
 use symbolon_wire::Code;
 
 use super::env_text::EnvText;
 use super::loaders::LoadOrder;
 
-/// Warns about lines that `run` may read differently. Returns the files that need the mark, because all their values look like
-/// paths of secrets (`MODEL=openai/gpt-5`) although the cluster has none of them.
+/// Warns about lines in the project's `.env` files that `symbolon run` may read differently than their loader. Returns
+/// the files that need the marker line, because all their values look like paths of secrets (`MODEL=openai/gpt-5`)
+/// although the cluster has none of these secrets.
 pub(super) async fn check(client: &Client, env_path: &Path, orders: &[LoadOrder]) -> Result<Vec<EnvText>, Error> {
     let names: BTreeSet<&String> = orders.iter().flat_map(|order| &order.files).collect();
     let warn = |path: &Path, error: Error| {
@@ -39,7 +40,7 @@ pub(super) async fn check(client: &Client, env_path: &Path, orders: &[LoadOrder]
         let checks = file
             .variables
             .iter()
-            .map(|variable| file.check_meaning(variable, false, &files));
+            .map(|variable| file.check_unambiguous(variable, false, &files));
         checks.filter_map(Result::err).for_each(|error| warn(path, error));
     }
 
@@ -48,17 +49,19 @@ pub(super) async fn check(client: &Client, env_path: &Path, orders: &[LoadOrder]
         if path.file_name() == env_path.file_name() {
             continue;
         }
-        let paths = bindings::of_file(&path).ok().filter(|named| named.text.is_none());
-        let paths = paths.map(|named| named.variables).unwrap_or_default();
-        let mut are_values = !paths.is_empty();
+        let paths = bindings::from_file(&path)
+            .ok()
+            .filter(|file_bindings| file_bindings.text.is_none());
+        let paths = paths.map(|file_bindings| file_bindings.variables).unwrap_or_default();
+        let mut has_only_plain_values = !paths.is_empty();
         for binding in &paths {
             match client.metadata(binding.path.as_str()).await {
-                Ok(_) => are_values = false,
+                Ok(_) => has_only_plain_values = false,
                 Err(error) if matches!(error.code, Code::NotFound | Code::Denied) => {}
                 Err(error) => return Err(error),
             }
         }
-        if are_values {
+        if has_only_plain_values {
             say(&format!(
                 "note: {} gets the line '{MARK}', so that run reads it as values",
                 path.display()
@@ -69,22 +72,29 @@ pub(super) async fn check(client: &Client, env_path: &Path, orders: &[LoadOrder]
     Ok(unmarked)
 }
 
-/// Notes which files of the printed commands hold values, so that `run` asks before any of them opens a secret.
-pub(super) fn note_values(env_path: &Path, orders: &[LoadOrder], settings: &Settings) -> Result<(), Error> {
+/// Records which of the project's `.env` files hold plain values, so that `symbolon run` asks for confirmation before
+/// any of them later reads a secret.
+pub(super) fn record_plain_value_files(
+    env_path: &Path,
+    orders: &[LoadOrder],
+    settings: &Settings,
+) -> Result<(), Error> {
     let paths = orders
         .iter()
         .flat_map(|order| &order.files)
         .map(|name| env_path.with_file_name(name));
-    let has_paths =
-        |path: &PathBuf| bindings::of_file(path).is_ok_and(|named| named.text.is_none() && !named.variables.is_empty());
+    let has_paths = |path: &PathBuf| {
+        bindings::from_file(path)
+            .is_ok_and(|file_bindings| file_bindings.text.is_none() && !file_bindings.variables.is_empty())
+    };
     paths
         .filter(|path| !has_paths(path))
-        .try_for_each(|path| ConfirmedReferences::of(&path, settings)?.note_values())
+        .try_for_each(|path| ConfirmedReferences::load(&path, settings)?.record_literal_values())
 }
 
-/// Returns the commands that start the program from now on.
-pub(super) fn commands(env_path: &Path, orders: &[LoadOrder]) -> Vec<String> {
-    let option = |path: &Path| format!("--env-file {} ", shell_word(&printable(&path.to_string_lossy())));
+/// Returns the `symbolon run` commands that start the program after the move, one for each load order.
+pub(super) fn run_commands(env_path: &Path, orders: &[LoadOrder]) -> Vec<String> {
+    let option = |path: &Path| format!("--env-file {} ", shell_quote(&printable(&path.to_string_lossy())));
     if orders.iter().all(|order| order.files.len() == 1) {
         return vec![format!("symbolon run {}-- PROGRAM", option(env_path))];
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path as FilePath;
 
-use symbolon_cli_common::bulk_write::Item;
+use symbolon_cli_common::bulk_write::ImportItem;
 use symbolon_cli_common::dotenv;
 use symbolon_cli_common::failure::{Error, file, usage};
 use symbolon_cli_common::names;
@@ -19,14 +19,15 @@ use symbolon_wire::path::Path;
 use super::json;
 use crate::batch;
 
-/// Reads a file, a directory, or stdin if `source` is `-`.
-pub(super) fn read(source: &FilePath, to: &str) -> Result<Vec<Item>, Error> {
+/// Reads the secrets to import from a file, a directory, or stdin if `source` is `-`. `to` is the folder in which they
+/// will be stored.
+pub(super) fn read(source: &FilePath, to: &str) -> Result<Vec<ImportItem>, Error> {
     let folder = secret_path(to.trim_end_matches('/'))?;
     if source.is_dir() {
         return read_directory(source, &folder);
     }
     let text = text::decode(batch::read(source)?.expose()).ok_or_else(|| text::not_text_error(source))?;
-    of_text(&text, &folder, NameCase::Preserved)
+    items_from_text(&text, &folder, NameCase::Preserved)
 }
 
 /// How the case of variable names in a `.env` file carries over to the names of secrets.
@@ -34,18 +35,18 @@ pub(super) fn read(source: &FilePath, to: &str) -> Result<Vec<Item>, Error> {
 pub(crate) enum NameCase {
     /// The case is preserved, so `http_proxy` and `HTTP_PROXY` are two secrets.
     Preserved,
-    /// Names become lower case, as `put --batch` stores them, and all come back as upper-case variables.
+    /// Names become lower case, as `put --batch` stores them. All of them are later read back as upper-case variables.
     Lower,
 }
 
 /// Converts the variables of a `.env` file, or the fields of a JSON object, into secrets in a folder.
-pub(crate) fn of_text(text: &str, folder: &Path, case: NameCase) -> Result<Vec<Item>, Error> {
+pub(crate) fn items_from_text(text: &str, folder: &Path, case: NameCase) -> Result<Vec<ImportItem>, Error> {
     if !text.trim_start().starts_with(['{', '[']) {
         let variables = dotenv::parse(text)?;
         if variables.iter().any(|variable| target(variable, text).is_some()) {
             return Err(
-                usage("the file has references, which would take the places of their keys")
-                    .next("symbolon import FILE --move takes its new keys"),
+                usage("the file has references, which would overwrite the keys that they refer to")
+                    .next("symbolon import FILE --move imports its new keys"),
             );
         }
         let last_index_of = |name: &str| variables.iter().rposition(|variable| variable.name == name);
@@ -57,15 +58,15 @@ pub(crate) fn of_text(text: &str, folder: &Path, case: NameCase) -> Result<Vec<I
                 ));
             } else if variable.has_unquoted_hash {
                 say(&format!(
-                    "warning: {name} holds a # without quotes. All of it is taken; for some libraries, the value ends before it"
+                    "warning: {name} holds a # without quotes. The whole value is imported, but some libraries end it at the #"
                 ));
             }
         }
-        let last = variables
+        let last_definitions = variables
             .iter()
             .enumerate()
             .filter(|(index, variable)| last_index_of(&variable.name) == Some(*index));
-        return last
+        return last_definitions
             .map(|(_, variable)| variable)
             .map(|variable| {
                 let name = match case {
@@ -73,7 +74,7 @@ pub(crate) fn of_text(text: &str, folder: &Path, case: NameCase) -> Result<Vec<I
                     NameCase::Lower => variable.name.to_ascii_lowercase(),
                 };
                 let path = secret_path(&format!("{folder}/{name}"))?;
-                Ok(Item::new(path, variable.value.as_bytes()))
+                Ok(ImportItem::new(path, variable.value.as_bytes()))
             })
             .collect();
     }
@@ -90,7 +91,7 @@ pub(crate) fn of_text(text: &str, folder: &Path, case: NameCase) -> Result<Vec<I
         .map_err(|reason| usage(format!("the time at which Vault deletes it: {reason}")))?;
     let items = object.fields.iter().map(|(name, value)| {
         let secret = secret_name(name)?;
-        let mut item = Item::new(secret_path(&format!("{folder}/{secret}"))?, value.as_bytes());
+        let mut item = ImportItem::new(secret_path(&format!("{folder}/{secret}"))?, value.as_bytes());
         item.expires_ms = expires_ms.unwrap_or_default();
         item.metadata.clone_from(&metadata);
         Ok(item)
@@ -101,11 +102,11 @@ pub(crate) fn of_text(text: &str, folder: &Path, case: NameCase) -> Result<Vec<I
 /// Returns the secret name for a field or a file. It is the name in lower case, unless the name has mixed case.
 fn secret_name(name: &str) -> Result<String, Error> {
     let has_letter = |predicate: fn(&char) -> bool| name.chars().any(|letter| predicate(&letter));
-    let variable = name
+    let is_variable_name = name
         .chars()
         .all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
-    let mixed = has_letter(char::is_ascii_lowercase) && has_letter(char::is_ascii_uppercase);
-    let secret = match variable && mixed {
+    let has_mixed_case = has_letter(char::is_ascii_lowercase) && has_letter(char::is_ascii_uppercase);
+    let secret = match is_variable_name && has_mixed_case {
         true => names::secret(name),
         false => name.to_ascii_lowercase(),
     };
@@ -123,7 +124,7 @@ fn secret_name(name: &str) -> Result<String, Error> {
     .map_err(|error| error.next("rename it in the source"))
 }
 
-fn read_directory(source: &FilePath, folder: &Path) -> Result<Vec<Item>, Error> {
+fn read_directory(source: &FilePath, folder: &Path) -> Result<Vec<ImportItem>, Error> {
     let mut items = Vec::new();
     let entries = std::fs::read_dir(source).map_err(|error| file(source, &error))?;
     let mut paths = Vec::new();
@@ -137,14 +138,14 @@ fn read_directory(source: &FilePath, folder: &Path) -> Result<Vec<Item>, Error> 
         if name.starts_with("..") {
             continue;
         }
-        let inner = secret_path(&format!("{folder}/{}", secret_name(&name)?))?;
+        let entry_path = secret_path(&format!("{folder}/{}", secret_name(&name)?))?;
         let kind = std::fs::metadata(&path).map_err(|error| file(&path, &error))?;
         if kind.is_dir() {
-            items.extend(read_directory(&path, &inner)?);
+            items.extend(read_directory(&path, &entry_path)?);
         } else if kind.is_file() {
             let reader = std::fs::File::open(&path).map_err(|error| file(&path, &error))?;
             let value = read_limited(reader, &path.display().to_string(), VALUE_BYTES_MAX)?;
-            items.push(Item::new(inner, value.expose()));
+            items.push(ImportItem::new(entry_path, value.expose()));
         }
     }
     Ok(items)
@@ -154,8 +155,8 @@ fn read_directory(source: &FilePath, folder: &Path) -> Result<Vec<Item>, Error> 
 mod tests {
     use super::*;
 
-    fn found(items: &[Item]) -> Vec<(String, String)> {
-        let text = |item: &Item| String::from_utf8(item.value.to_vec()).unwrap();
+    fn paths_and_values(items: &[ImportItem]) -> Vec<(String, String)> {
+        let text = |item: &ImportItem| String::from_utf8(item.value.to_vec()).unwrap();
         items.iter().map(|item| (item.path.to_string(), text(item))).collect()
     }
 
@@ -169,7 +170,7 @@ mod tests {
     #[test]
     fn a_file_s_variables_keep_their_letters() {
         let folder = Path::parse("prod/shop").unwrap();
-        let items = of_text(
+        let items = items_from_text(
             "STRIPE_KEY=sk\nhttp_proxy=p\nHTTP_PROXY=q\n",
             &folder,
             NameCase::Preserved,
@@ -180,23 +181,23 @@ mod tests {
             ("prod/shop/http_proxy-", "p"),
             ("prod/shop/http_proxy", "q"),
         ];
-        assert_eq!(found(&items), pairs(&expected));
+        assert_eq!(paths_and_values(&items), pairs(&expected));
     }
 
     #[test]
     fn a_field_s_path_depends_on_its_own_name_alone() {
         let folder = Path::parse("prod").unwrap();
-        let fields = |text: &str| of_text(text, &folder, NameCase::Preserved);
+        let fields = |text: &str| items_from_text(text, &folder, NameCase::Preserved);
         let expected = [
             ("prod/api_key", "first"),
             ("prod/api-key-", "second"),
             ("prod/tls.crt", "c"),
         ];
         let items = fields(r#"{"API_KEY": "first", "apiKey": "second", "tls.crt": "c"}"#).unwrap();
-        assert_eq!(found(&items), pairs(&expected));
+        assert_eq!(paths_and_values(&items), pairs(&expected));
         assert!(fields(r#"{"a b": "hunter2"}"#).is_err());
-        let twins = fields(r#"{"API_KEY": "first", "api_key": "second"}"#).unwrap();
-        assert!(super::super::check(&twins).is_err(), "none hides the other");
+        let colliding_items = fields(r#"{"API_KEY": "first", "api_key": "second"}"#).unwrap();
+        assert!(super::super::check(&colliding_items).is_err(), "none hides the other");
     }
 
     #[test]
@@ -210,7 +211,7 @@ mod tests {
         std::fs::write(folder.path().join("tls/tls.key"), "k").unwrap();
         let items = read(folder.path(), "prod/").unwrap();
         assert_eq!(
-            found(&items),
+            paths_and_values(&items),
             pairs(&[("prod/db_password", "x\n"), ("prod/tls/tls.key", "k")])
         );
     }

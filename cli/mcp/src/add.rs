@@ -6,10 +6,10 @@ use clap::Args;
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::Settings;
-use symbolon_settings::text::shell_words;
+use symbolon_settings::text::shell_join;
 
 use super::package::Package;
-use super::serve::parsed;
+use super::serve::parse_run_arguments;
 use super::servers::{self, Server};
 use super::{keys, tools, trial};
 
@@ -41,7 +41,7 @@ pub struct Add {
 pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
     servers::check_name(&add.name)?;
     let name = &add.name;
-    let before = servers::all(&settings.user_file)?.remove(name);
+    let existing = servers::load_all(&settings.user_file)?.remove(name);
     let mut run: Vec<String> = add.run.iter().map(|word| absolute_if_path(word)).collect();
     // The parser drops the `--` if no option precedes it.
     if run.first().is_some_and(|word| !word.starts_with('-')) {
@@ -51,10 +51,10 @@ pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
         context: settings.context.clone(),
         path: None,
         run,
-        tools: before.as_ref().and_then(|before| before.tools.clone()),
-        review: before.as_ref().is_none_or(|before| before.review),
+        tools: existing.as_ref().and_then(|existing| existing.tools.clone()),
+        review: existing.as_ref().is_none_or(|existing| existing.review),
     };
-    parsed(&server)?;
+    parse_run_arguments(&server)?;
     server.path = servers::program_directory(server.command());
     warn_of_keys(&server, settings);
     let mut version_note = String::new();
@@ -66,15 +66,15 @@ pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
             )),
         }
     }
-    let action = match &before {
-        Some(before) if before.run != server.run => format!("{name} was: {}\nreplaced", shell_words(&before.run)),
+    let action = match &existing {
+        Some(existing) if existing.run != server.run => format!("{name} was: {}\nreplaced", shell_join(&existing.run)),
         Some(_) => "replaced".to_owned(),
         None => "added".to_owned(),
     };
     match add.untried {
-        true => servers::change(&settings.user_file, &[(name.clone(), Some(server))].into())?,
+        true => servers::update(&settings.user_file, &[(name.clone(), Some(server))].into())?,
         false => {
-            let result = trial::take(name, server, trial::ReviewedToolsHandling::Shown, settings).await;
+            let result = trial::test_and_save(name, server, trial::ReviewedToolsHandling::Replace, settings).await;
             result.map_err(|error| {
                 error.next("fix its command; or add it as it is: symbolon mcp add --untried NAME …")
             })?;
@@ -103,7 +103,7 @@ fn absolute_if_path(word: &str) -> String {
 
 fn warn_of_keys(server: &Server, settings: &Settings) {
     let keys = server.command().array_windows();
-    let mut keys = keys.flat_map(|[previous, word]| keys::in_word(previous, word, &settings.apis));
+    let mut keys = keys.flat_map(|[previous, word]| keys::find_in_argument(previous, word, &settings.apis));
     if let Some(key) = keys.next() {
         say(&format!(
             "warning: the command holds a key, {variable}, which every program of yours can read in mcp.toml. Store it with \

@@ -10,9 +10,9 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
-use super::pins::Pins;
+use super::pins::PinnedTools;
 use super::reviewed_tools;
-use super::rules::{Patterns, is_sql, limit, matches_pattern};
+use super::rules::{Patterns, format_restriction, is_sql, matches_pattern};
 use super::servers;
 
 /// A tool argument from the command line, written as `ARGUMENT=TEXT`.
@@ -53,7 +53,7 @@ pub struct Allow {
 }
 
 pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
-    let mut server = servers::one(&settings.user_file, &allow.server)?;
+    let mut server = servers::load(&settings.user_file, &allow.server)?;
     let mut rules = server.tools.take().unwrap_or_default();
     let (name, tool) = (&allow.server, &allow.tool);
     let message = if allow.remove {
@@ -77,28 +77,31 @@ pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
             .map(|(argument, texts)| (argument, Patterns(texts)));
         if allow.arguments.iter().any(|Argument(name, text)| is_sql(name, text)) {
             say(
-                "warning: no rule on its text keeps a statement from writing: functions can, and WITH … DELETE. Give the server a login \
+                "warning: a pattern cannot keep an SQL statement from writing: functions and WITH … DELETE can write. Give the server an account \
                  that may only read",
             );
         }
-        let before = rules.0.insert(tool.clone(), patterns.collect());
-        let open: Vec<&str> = rules.0.keys().map(String::as_str).collect();
-        let open = format!("open in {name}, from its next start: {}", open.join(", "));
-        let limits = before.iter().flatten().map(|(argument, texts)| limit(argument, texts));
+        let previous_rule = rules.0.insert(tool.clone(), patterns.collect());
+        let allowed_tools: Vec<&str> = rules.0.keys().map(String::as_str).collect();
+        let summary = format!("allowed in {name} from its next start: {}", allowed_tools.join(", "));
+        let limits = previous_rule
+            .iter()
+            .flatten()
+            .map(|(argument, texts)| format_restriction(argument, texts));
         match limits.collect::<Vec<_>>().join(" ").as_str() {
-            "" => open,
-            limits => format!("replaced the limits {limits} of '{tool}'\n{open}"),
+            "" => summary,
+            limits => format!("replaced the limits {limits} of '{tool}'\n{summary}"),
         }
     };
     server.tools = Some(rules);
-    servers::change(&settings.user_file, &[(name.clone(), Some(server))].into())?;
+    servers::update(&settings.user_file, &[(name.clone(), Some(server))].into())?;
     say(&message);
     Ok(())
 }
 
 /// Rejects a rule for a tool or an argument that the server does not have.
 fn check_names_exist(allow: &Allow, settings: &Settings) -> Result<(), Error> {
-    let Some(tools) = reviewed_tools::of(&settings.user_file, &allow.server)? else {
+    let Some(tools) = reviewed_tools::load(&settings.user_file, &allow.server)? else {
         return Ok(());
     };
     let (server, tool) = (&allow.server, &allow.tool);
@@ -112,9 +115,9 @@ fn check_names_exist(allow: &Allow, settings: &Settings) -> Result<(), Error> {
         return Err(Error::new(Code::NotFound, format!("{server} has no tool '{tool}'")).next(hint));
     }
     let has_argument = |argument: &str| {
-        let first = argument.split('.').next().unwrap_or_default();
+        let top_level_name = argument.split('.').next().unwrap_or_default();
         let mut schemas = matching.iter().map(|tool| tool.pointer("/inputSchema/properties"));
-        schemas.any(|properties| properties.is_none_or(|properties| properties.get(first).is_some()))
+        schemas.any(|properties| properties.is_none_or(|properties| properties.get(top_level_name).is_some()))
     };
     match allow.arguments.iter().find(|Argument(name, _)| !has_argument(name)) {
         Some(Argument(name, _)) => {
@@ -139,7 +142,7 @@ pub struct Check {
 }
 
 pub(super) fn check(check: &Check, settings: &Settings) -> Result<(), Error> {
-    let server = servers::one(&settings.user_file, &check.server)?;
+    let server = servers::load(&settings.user_file, &check.server)?;
     let arguments = check
         .arguments
         .iter()
@@ -148,7 +151,7 @@ pub(super) fn check(check: &Check, settings: &Settings) -> Result<(), Error> {
         .tools
         .as_ref()
         .map_or(Ok(()), |rules| rules.check(&check.tool, &arguments.collect()));
-    let pins = Pins::of(settings.user_file.clone(), &check.server, server.review)?;
+    let pins = PinnedTools::load(settings.user_file.clone(), &check.server, server.review)?;
     let decision = decision.and_then(|()| pins.check(&check.tool));
     decision
         .map_err(|reason| Error::new(Code::Denied, format!("refused: {reason}")).next("symbolon mcp allow --help"))?;

@@ -1,4 +1,4 @@
-//! MCP clients: where their settings are, and how those are read and written.
+//! Locates, reads and writes the settings files of MCP clients.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
@@ -11,10 +11,10 @@ use symbolon_scan::credential_files::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJEC
 use super::json::Json;
 use super::toml::Toml;
 
-/// Returns the variables that a client's settings pass to a server that symbolon starts. Many servers need more than a
-/// key.
-pub(super) fn variables_of(server: &str) -> Vec<(String, String)> {
-    let files = files().unwrap_or_default();
+/// Returns the environment variables that a client's settings pass to `server`, an MCP server that symbolon starts.
+/// Many servers need such settings in addition to a key.
+pub(super) fn server_variables(server: &str) -> Vec<(String, String)> {
+    let files = settings_files().unwrap_or_default();
     let entries = files
         .iter()
         .filter_map(|path| read(path).ok())
@@ -25,7 +25,7 @@ pub(super) fn variables_of(server: &str) -> Vec<(String, String)> {
 }
 
 /// Returns the clients' settings files that exist on this machine, those in the home directory first.
-pub(super) fn files() -> Result<Vec<PathBuf>, Error> {
+pub(super) fn settings_files() -> Result<Vec<PathBuf>, Error> {
     let current_dir = std::env::current_dir().map_err(|error| local(format!("the current directory: {error}")))?;
     let home = home();
     let in_home = home
@@ -45,20 +45,22 @@ pub(super) trait Document {
     fn entries(&self) -> Vec<Entry>;
 
     /// Returns the remote servers.
-    fn remote(&self) -> Vec<Remote>;
+    fn remote_servers(&self) -> Vec<RemoteServer>;
 
     /// Replaces the command of the entry at this index of `entries()`, and removes the given variables from it.
     fn replace(&mut self, index: usize, command: &[String], removed_variables: &[String]);
 
-    /// Returns the command of the named server under this key, if it exists. The command of a remote server is empty.
+    /// Returns the command of the server `name` in the table `key`, if the server exists. The command of a remote
+    /// server is empty.
     fn command(&self, key: &str, name: &str) -> Option<Vec<String>>;
 
-    /// Adds a server under this key, with these variables.
+    /// Adds the server `name`, with its command and environment variables, to the table `key`.
     fn add(&mut self, key: &str, name: &str, command: &[String], variables: &[(String, String)]) -> Result<(), Error>;
 
-    /// Removes a server under this key.
+    /// Removes the server `name` from the table `key`.
     fn remove(&mut self, key: &str, name: &str);
 
+    /// Returns the text of the file, with all edits applied.
     fn text(&self) -> String;
 }
 
@@ -69,7 +71,7 @@ pub(super) struct Entry {
     pub(super) command: Vec<String>,
     pub(super) variables: Vec<(String, String)>,
     /// The server's working directory, if the settings name one.
-    pub(super) folder: Option<String>,
+    pub(super) working_directory: Option<String>,
 }
 
 impl Entry {
@@ -112,18 +114,19 @@ fn expand_references(value: &str) -> String {
 }
 
 /// A remote server in a client's settings.
-pub(super) struct Remote {
+pub(super) struct RemoteServer {
     pub(super) name: String,
     pub(super) url: String,
-    /// The HTTP headers of its requests, which may contain credentials.
-    pub(super) fields: Vec<(String, String)>,
+    /// The HTTP headers that the client sends to the server, which may contain credentials.
+    pub(super) headers: Vec<(String, String)>,
 }
 
 pub(super) fn read(path: &Path) -> Result<Box<dyn Document>, Error> {
     parse_document(path, &symbolon_settings::text::read(path)?)
 }
 
-/// Reads settings that may be missing or empty, as before a client's first server.
+/// Reads a client's settings file. Returns an empty document if the file is missing or empty, as it may be before the
+/// client's first server is added.
 pub(super) fn read_or_new(path: &Path) -> Result<Box<dyn Document>, Error> {
     match path.exists() {
         true => read(path),
@@ -156,7 +159,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 pub(super) fn write(path: &Path, text: &str) -> Result<(), Error> {
     let mode = std::fs::metadata(path).map(|metadata| metadata.permissions().mode() & 0o777);
     let readers = mode.map_or(Readers::Owner, Readers::Same);
-    let has_mark = std::fs::read(path).is_ok_and(|before| before.starts_with(BYTE_ORDER_MARK));
+    let has_mark = std::fs::read(path).is_ok_and(|old_bytes| old_bytes.starts_with(BYTE_ORDER_MARK));
     let mark = if has_mark { BYTE_ORDER_MARK } else { b"" };
     replace_file(path, &[mark, text.as_bytes()].concat(), readers)
 }
@@ -166,14 +169,14 @@ pub(super) fn is_shared(path: &Path) -> bool {
     let Ok(path) = std::path::absolute(path) else {
         return false;
     };
-    let is_own = home().is_some_and(|home| MCP_CONFIGS_IN_HOME.iter().any(|name| home.join(name) == path));
-    !is_own && MCP_CONFIGS_IN_PROJECT.iter().any(|name| path.ends_with(name))
+    let is_in_home = home().is_some_and(|home| MCP_CONFIGS_IN_HOME.iter().any(|name| home.join(name) == path));
+    !is_in_home && MCP_CONFIGS_IN_PROJECT.iter().any(|name| path.ends_with(name))
 }
 
-/// Returns the command with which the client that owns this file starts a server through symbolon. A project's file
-/// must work on other machines too. Other files get absolute paths, because GUI clients may have no `PATH`, and other
+/// Returns the `symbolon mcp serve` command to write into `settings_file` for `server`. A project's file must work on
+/// other machines too, so it gets no absolute paths. Other files do, because GUI clients may have no `PATH`, and other
 /// clients pass on too few variables to find a configuration in an unusual place.
-pub(super) fn command(settings_file: &Path, server: &str, settings: &Settings) -> Result<Vec<String>, Error> {
+pub(super) fn serve_command(settings_file: &Path, server: &str, settings: &Settings) -> Result<Vec<String>, Error> {
     let mut command = vec!["symbolon".to_owned()];
     if !is_shared(settings_file) {
         let program = std::env::current_exe().map_err(|error| local(format!("this program's own path: {error}")))?;

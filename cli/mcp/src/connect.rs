@@ -9,7 +9,7 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::settings::{Settings, home};
 use symbolon_scan::credential_files::{ANTIGRAVITY, CLINE, ROO_CODE};
 
-use super::client::{command, is_serve_command, read_or_new, variables_of, write};
+use super::client::{is_serve_command, read_or_new, serve_command, server_variables, write};
 use symbolon_proxy::forms::variables::is_reference;
 
 use super::keys::delivery;
@@ -87,15 +87,15 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
                 .filter(|entry| is_serve_command(&entry.command));
             managed.filter_map(|mut entry| entry.command.pop()).collect()
         }
-        [] => servers::all(&settings.user_file)?.into_keys().collect(),
-        named => named.to_vec(),
+        [] => servers::load_all(&settings.user_file)?.into_keys().collect(),
+        names => names.to_vec(),
     };
     if names.is_empty() && !connect.remove {
         return Err(usage("there is no MCP server yet").next("symbolon mcp import, or symbolon mcp add"));
     }
     let mut rows = Vec::new();
     for name in &names {
-        let new_command = command(&path, name, settings)?;
+        let new_command = serve_command(&path, name, settings)?;
         // Codex does not accept dots in names.
         let entry = &match connect.client {
             Client::Codex => name.replace('.', "-"),
@@ -112,17 +112,17 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
             }
             continue;
         }
-        servers::one(&settings.user_file, name)?;
+        servers::load(&settings.user_file, name)?;
         match existing {
             Some(_) if is_managed => {}
             Some(existing) => {
-                let next = match existing.is_empty() {
+                let advice = match existing.is_empty() {
                     // The existing entry is a remote server.
                     true => "Remove it there, and run this again",
                     false => "symbolon mcp import takes its keys; or remove it there first",
                 };
                 say(&format!(
-                    "warning: {} has another server '{name}', which stays as it is. {next}",
+                    "warning: {} has another server '{name}', which stays as it is. {advice}",
                     path.display()
                 ));
             }
@@ -130,7 +130,7 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
                 // Copy the variables that another client already sets, except for keys and for references that only
                 // that client understands.
                 let (skipped, copied): (Vec<_>, Vec<_>) =
-                    variables_of(name).into_iter().partition(|(variable, value)| {
+                    server_variables(name).into_iter().partition(|(variable, value)| {
                         is_reference(value) || delivery(variable, value, &settings.apis).is_some()
                     });
                 for (variable, _) in skipped {
@@ -155,7 +155,7 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
     };
     settings.output.list(&rows.iter().map(record).collect::<Vec<_>>(), "")?;
     if !connect.yes {
-        confirmation::to(&format!("Write {}?", path.display()))?;
+        confirmation::confirm(&format!("Write {}?", path.display()))?;
     }
     write(&path, &document.text())?;
     say("written; restart the client");

@@ -1,24 +1,24 @@
-//! `mcp import`: moves the keys of MCP servers from clients' settings into the cluster. The servers get placeholders where
-//! an API is known, and the settings only name the server.
+//! `mcp import`: moves the keys of MCP servers from clients' settings into the cluster. A server gets a placeholder if
+//! its key belongs to a known API, and the client's settings then only name the server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path as FilePath, PathBuf};
 
 use clap::Args;
 use futures::StreamExt;
-use symbolon_cli_common::bulk_write::{Change, Item, check, compare, write as write_values};
+use symbolon_cli_common::bulk_write::{Change, ImportItem, check, compare, write as write_values};
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error, local, usage};
 use symbolon_cli_common::limits::SERVER_TRIAL_TIMEOUT;
-use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::session::{connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::{MCP_SERVERS, Settings};
 use symbolon_wire::path::Path;
 
-use super::client::{self, Remote, write};
+use super::client::{self, RemoteServer, write};
 use super::import_plan::{
-    Key, ServerToImport, choose_free_folders, find_keys, rename_on_conflict, works_without_client,
+    Key, ServerToImport, choose_free_folders, find_keys, rename_on_conflict, works_without_client_expansion,
 };
 use super::keys::{self, KeyDelivery};
 use super::package::Package;
@@ -54,30 +54,32 @@ const CONCURRENT_TRIALS: usize = 4;
 pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     let folder = secret_path(import.to.trim_end_matches('/'))?;
     let files = match import.files.as_slice() {
-        [] => client::files()?,
-        named => named.to_vec(),
+        [] => client::settings_files()?,
+        paths => paths.to_vec(),
     };
     if files.is_empty() {
         return Err(
             usage("no client's settings were found").next("name the file: symbolon mcp import FILE --to FOLDER")
         );
     }
-    let (files_read, mut to_import) = find(import, &files, &folder, settings)?;
+    let (files_read, mut to_import) = find_servers_with_keys(import, &files, &folder, settings)?;
     if to_import.is_empty() {
         say(&format!("there is no key to take in {}", files_read.join(", ")));
         report_remaining_keys(&files, settings);
         return Ok(DONE);
     }
-    let client = connect_for_long(settings).await?;
-    let known = servers::all(&settings.user_file)?;
+
+    // Choose names and folders that do not conflict with existing keys.
+    let client = connect_without_deadline(settings).await?;
+    let registered = servers::load_all(&settings.user_file)?;
     let conflict_check = async {
-        rename_on_conflict(&client, &folder, &mut to_import, &known).await?;
-        choose_free_folders(&client, &folder, &mut to_import, &known).await
+        rename_on_conflict(&client, &folder, &mut to_import, &registered).await?;
+        choose_free_folders(&client, &folder, &mut to_import, &registered).await
     };
-    while_waiting("looking for keys of others", conflict_check).await?;
+    while_waiting("checking for conflicting keys", conflict_check).await?;
     let servers = to_import
         .iter()
-        .map(|imported| Ok((imported.name.clone(), imported.server(settings)?)));
+        .map(|imported| Ok((imported.name.clone(), imported.server_definition(settings)?)));
     let servers = servers.collect::<Result<BTreeMap<_, _>, Error>>()?;
     // Clients that share a server share its keys.
     let keys: BTreeMap<&Path, &Key> = to_import
@@ -85,9 +87,9 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
         .flat_map(|server| &server.keys)
         .map(|key| (&key.path, key))
         .collect();
-    let items: Vec<Item> = keys
+    let items: Vec<ImportItem> = keys
         .values()
-        .map(|key| Item::new(key.path.clone(), key.value.as_bytes()))
+        .map(|key| ImportItem::new(key.path.clone(), key.value.as_bytes()))
         .collect();
     check(&items)?;
     let changes = while_waiting("comparing", compare(&client, &items)).await?;
@@ -101,8 +103,8 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     let changed_files: BTreeSet<&PathBuf> = to_import.iter().map(|server| &server.file).collect();
     let summary = format!(
         "{} out of {}",
-        counted(count, "key", "keys"),
-        counted(changed_files.len(), "file", "files")
+        format_count(count, "key", "keys"),
+        format_count(changed_files.len(), "file", "files")
     );
     for path in changed_files.iter().filter(|path| client::is_shared(path)) {
         say(&format!(
@@ -111,29 +113,32 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
         ));
     }
     if !import.yes {
-        confirmation::to(&format!("Take {summary}?"))?;
+        confirmation::confirm(&format!("Take {summary}?"))?;
     }
+
+    // List each server's tools with its current settings, to compare them after the import.
     let mut added = servers.values();
     let has_unpinned = added.any(|server| Package::of(server).is_some_and(|package| package.version.is_none()));
-    let before = try_servers(&to_import, |server| {
+    let tools_before = try_servers(&to_import, |server| {
         trial::list_tools_directly(&server.entry, SERVER_TRIAL_TIMEOUT)
     })
     .await;
-    if before
+    if tools_before
         .values()
-        .any(|result| result.as_ref().is_err_and(TrialFailure::is_stopped))
+        .any(|result| result.as_ref().is_err_and(TrialFailure::is_interrupted))
     {
-        return Err(local("you stopped it, and nothing was changed"));
+        return Err(local("interrupted; nothing was changed"));
     }
-    // In this order, so that a key is in the file until the server has started without it.
+    // Store the keys before rewriting the files, so that a key stays in its file until the server has started without
+    // it.
     write_values(&client, &items, &changes).await?;
-    let trial = Trial::of(&servers, trial::ReviewedToolsHandling::Untouched, settings)?;
-    let after = try_servers(&to_import, |server| {
-        let environment = (server.other_variables(), server.entry.folder.as_deref());
-        trial.tools(&server.name, environment, SERVER_TRIAL_TIMEOUT, settings)
+    let trial = Trial::new(&servers, trial::ReviewedToolsHandling::Bypass, settings)?;
+    let tools_after = try_servers(&to_import, |server| {
+        let environment = (server.remaining_variables(), server.entry.working_directory.as_deref());
+        trial.list_tools(&server.name, environment, SERVER_TRIAL_TIMEOUT, settings)
     })
     .await;
-    let broken = broken(&before, &after);
+    let broken_servers = report_broken_servers(&tools_before, &tools_after);
     let has_placeholder = |server: &&ServerToImport| {
         server
             .keys
@@ -142,7 +147,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     };
     for imported in to_import
         .iter()
-        .filter(|imported| broken.contains(&imported.name))
+        .filter(|imported| broken_servers.contains(&imported.name))
         .filter(has_placeholder)
     {
         say(&format!(
@@ -150,13 +155,13 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
             imported.add_command_with_values()
         ));
     }
-    let working = servers.keys().filter(|name| !broken.contains(*name));
-    trial.keep(&working.cloned().collect(), settings)?;
+    let working = servers.keys().filter(|name| !broken_servers.contains(*name));
+    trial.commit(&working.cloned().collect(), settings)?;
     let mut write_error = None;
     for path in changed_files {
-        let works = |server: &&ServerToImport| server.file == *path && !broken.contains(&server.name);
+        let works = |server: &&ServerToImport| server.file == *path && !broken_servers.contains(&server.name);
         // A file that cannot be written does not hold up the other files.
-        if let Err(error) = rewrite(path, to_import.iter().filter(works), settings) {
+        if let Err(error) = rewrite_settings(path, to_import.iter().filter(works), settings) {
             say(&format!(
                 "warning: {} keeps its keys: {}",
                 path.display(),
@@ -169,16 +174,17 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     if let Some(error) = write_error {
         return Err(error);
     }
-    if to_import.iter().all(|server| broken.contains(&server.name)) {
-        return Err(local("no key was taken").next("see the reasons above"));
+    if to_import.iter().all(|server| broken_servers.contains(&server.name)) {
+        return Err(local("no key was imported").next("see the reasons above"));
     }
-    let summary = match broken.is_empty() {
+    let summary = match broken_servers.is_empty() {
         true => summary,
         false => "the keys of the others".to_owned(),
     };
+
     let isolated = servers.iter().filter(|(name, server)| {
-        let has_network = |server: &Server| server.run.iter().any(|word| word == "--proxy");
-        !broken.contains(*name) && has_network(server)
+        let has_own_network = |server: &Server| server.run.iter().any(|word| word == "--proxy");
+        !broken_servers.contains(*name) && has_own_network(server)
     });
     let isolated: Vec<&str> = isolated.map(|(name, _)| name.as_str()).collect();
     if !isolated.is_empty() {
@@ -187,7 +193,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
              a database, it needs --reach localhost:PORT in {}",
             match isolated.as_slice() {
                 [name] => format!("{name} runs"),
-                all => format!("each of {} runs", all.join(", ")),
+                names => format!("each of {} runs", names.join(", ")),
             },
             settings.user_file.with_file_name(MCP_SERVERS).display()
         ));
@@ -208,18 +214,18 @@ fn report_remaining_keys(files: &[PathBuf], settings: &Settings) {
         // Unreadable files were reported earlier.
         let lines = symbolon_settings::text::read(path).map(|text| keys::lines_with_keys(&text, &settings.apis));
         let lines: Vec<String> = lines.unwrap_or_default().iter().map(ToString::to_string).collect();
-        if let Some(first) = lines
+        if let Some(listed_lines) = lines
             .get(..lines.len().min(REPORTED_LINES_MAX))
-            .filter(|first| !first.is_empty())
+            .filter(|listed_lines| !listed_lines.is_empty())
         {
-            let more = match lines.len() - first.len() {
+            let more = match lines.len() - listed_lines.len() {
                 0 => String::new(),
                 more => format!(" and {more} more"),
             };
             say(&format!(
                 "note: {} may still hold keys, in line {}{more}; those in comments stay too",
                 path.display(),
-                first.join(", ")
+                listed_lines.join(", ")
             ));
         }
         // Some clients and editors keep a copy.
@@ -235,7 +241,7 @@ fn report_remaining_keys(files: &[PathBuf], settings: &Settings) {
     }
 }
 
-/// Starts the servers, several concurrently, and returns the tools of each by server name.
+/// Starts the servers for a test, several concurrently, and returns the tools of each by server name.
 async fn try_servers<'a, F>(
     servers: &'a [ServerToImport],
     start: impl Fn(&'a ServerToImport) -> F,
@@ -247,15 +253,15 @@ where
     let by_name: BTreeMap<&str, &ServerToImport> =
         servers.iter().map(|server| (server.name.as_str(), server)).collect();
     let trials = by_name.into_iter().map(|(name, server)| {
-        let started = start(server);
-        async move { (name.to_owned(), started.await) }
+        let trial = start(server);
+        async move { (name.to_owned(), trial.await) }
     });
     let results = futures::stream::iter(trials).buffer_unordered(CONCURRENT_TRIALS);
     while_waiting("starting the servers", results.collect()).await
 }
 
 /// Returns the servers that no longer work after the import, and prints a warning for each.
-fn broken(
+fn report_broken_servers(
     before: &BTreeMap<String, Result<Tools, TrialFailure>>,
     after: &BTreeMap<String, Result<Tools, TrialFailure>>,
 ) -> BTreeSet<String> {
@@ -267,33 +273,34 @@ fn broken(
                 let different: Vec<&str> = before.symmetric_difference(after).map(String::as_str).collect();
                 format!("it has other tools then ({})", different.join(", "))
             }
-            (Some(Ok(_)), Err(silent)) => silent.brief(),
-            (_, Err(silent)) if silent.is_stopped() => silent.brief(),
-            (Some(Err(silent)), _) => {
+            (Some(Ok(_)), Err(failure)) => failure.summary(),
+            (_, Err(failure)) if failure.is_interrupted() => failure.summary(),
+            (Some(Err(failure)), _) => {
                 say(&format!(
                     "warning: {name} did not start before either: {}",
-                    silent.brief()
+                    failure.summary()
                 ));
                 continue;
             }
             (None, _) => continue,
         };
         say(&format!(
-            "warning: {name} keeps its key where it was, because it does not work without: {reason}"
+            "warning: {name} keeps its key where it was, because it does not work after the import: {reason}"
         ));
         broken.insert(name.clone());
     }
     broken
 }
 
-/// Returns the files that were read and the servers with keys in them. Warns about keys that cannot be imported.
-fn find(
+/// Searches clients' settings files for MCP servers with keys. Returns the names of the files that were read, and the
+/// servers. Warns about keys that cannot be imported.
+fn find_servers_with_keys(
     import: &Import,
     files: &[PathBuf],
     folder: &Path,
     settings: &Settings,
 ) -> Result<(Vec<String>, Vec<ServerToImport>), Error> {
-    let known = servers::all(&settings.user_file)?;
+    let registered = servers::load_all(&settings.user_file)?;
     let mut to_import: Vec<ServerToImport> = Vec::new();
     let (mut files_read, mut names) = (Vec::new(), Vec::new());
     for path in files {
@@ -311,10 +318,12 @@ fn find(
             let variables = entry.variables.into_iter().map(|(name, _)| name);
             variables.chain([entry.name])
         }));
-        for remote in file.remote() {
+        for remote in file.remote_servers() {
             let has_credentials =
                 |(name, value): &(String, String)| keys::delivery(name, value, &settings.apis).is_some();
-            if remote.fields.iter().any(has_credentials) || !keys::in_word("", &remote.url, &settings.apis).is_empty() {
+            if remote.headers.iter().any(has_credentials)
+                || !keys::find_in_argument("", &remote.url, &settings.apis).is_empty()
+            {
                 warn_of_remote_credentials(&remote, path);
             }
         }
@@ -346,7 +355,11 @@ fn find(
             if keys.is_empty() {
                 continue;
             }
-            if entry.command.iter().any(|word| !works_without_client(&entry, word)) {
+            if entry
+                .command
+                .iter()
+                .any(|word| !works_without_client_expansion(&entry, word))
+            {
                 say(&format!(
                     "warning: {file_name}: {name} keeps its key, because only the client can complete its arguments (${{…}}). \
                      Write the arguments out, and run this again",
@@ -361,7 +374,7 @@ fn find(
                 entry,
                 keys,
             };
-            server.name = server.free_name(&to_import, &known);
+            server.name = server.choose_name(&to_import, &registered);
             server.assign_paths(folder, 1)?;
             to_import.push(server);
         }
@@ -375,7 +388,7 @@ fn find(
 }
 
 /// Warns that a remote server's credentials stay in the client's settings, and explains how to move them.
-fn warn_of_remote_credentials(remote: &Remote, path: &FilePath) {
+fn warn_of_remote_credentials(remote: &RemoteServer, path: &FilePath) {
     let (name, file_name) = (&remote.name, path.display());
     let address = remote.url.split(['?', '#']).next().unwrap_or_default();
     // The URL may contain credentials before the host.
@@ -386,12 +399,12 @@ fn warn_of_remote_credentials(remote: &Remote, path: &FilePath) {
         .and_then(|host| host.rsplit('@').next())
         .unwrap_or_default();
     let address = format!("{scheme}://{host}{}", rest.get(end..).unwrap_or_default());
-    let run = match !remote.fields.is_empty() {
+    let run = match !remote.headers.is_empty() {
         true => format!("--proxy {name}=PATH@{host} -- npx -y mcp-remote {address}"),
         false => format!("--env KEY=PATH -- sh -c 'exec npx -y mcp-remote \"{address}?…=$KEY\"'"),
     };
     say(&format!(
-        "warning: {file_name}: {name} is a remote server, and its login stays in the file. To take it too, store it with \
+        "warning: {file_name}: {name} is a remote server, and its credentials stay in the file. To import them too, store them with \
          symbolon put PATH, then:\n  symbolon mcp add {name} {run}"
     ));
 }
@@ -405,7 +418,7 @@ fn print_plan<'a>(
         server.keys.iter().map(|key| {
             let receives = match &key.delivery {
                 KeyDelivery::Proxy(api) => format!("a placeholder for {api}"),
-                KeyDelivery::Variable if key.word.is_some() => "the value, as an argument".to_owned(),
+                KeyDelivery::Variable if key.argument_position.is_some() => "the value, as an argument".to_owned(),
                 KeyDelivery::Variable => "the value".to_owned(),
             };
             Record::new()
@@ -413,33 +426,34 @@ fn print_plan<'a>(
                 .with("server", server.name.as_str())
                 .with("variable", key.variable.as_str())
                 .with("secret", key.path.as_str())
-                .with("change", change(key).map_or("", Change::word))
+                .with("change", change(key).map_or("", Change::label))
                 .with("server_gets", receives)
         })
     });
     settings.output.list(&rows.collect::<Vec<_>>(), "")
 }
 
-/// Rereads the file and changes the entries in it, because a client may have written it in the meantime.
-fn rewrite<'a>(
+/// Rewrites a client's settings file so that `servers` start through symbolon, without their keys. Reads the file again
+/// first, because a client may have written it in the meantime.
+fn rewrite_settings<'a>(
     path: &FilePath,
-    found: impl Iterator<Item = &'a ServerToImport>,
+    servers: impl Iterator<Item = &'a ServerToImport>,
     settings: &Settings,
 ) -> Result<(), Error> {
     let mut document = client::read(path)?;
-    for found in found {
-        let Some(index) = document.entries().iter().position(|entry| *entry == found.entry) else {
+    for server in servers {
+        let Some(index) = document.entries().iter().position(|entry| *entry == server.entry) else {
             let message = format!(
                 "{} has changed meanwhile, and {} keeps its key there",
                 path.display(),
-                found.entry.name
+                server.entry.name
             );
             return Err(local(message).next("run it again"));
         };
-        let imported_variables: Vec<String> = found.keys.iter().map(|key| key.variable.clone()).collect();
+        let imported_variables: Vec<String> = server.keys.iter().map(|key| key.variable.clone()).collect();
         document.replace(
             index,
-            &client::command(path, &found.name, settings)?,
+            &client::serve_command(path, &server.name, settings)?,
             &imported_variables,
         );
     }
@@ -452,14 +466,15 @@ mod tests {
 
     #[test]
     fn a_server_with_other_tools_than_before_keeps_its_settings() {
-        let listed = |each: &[(&str, &[&str])]| -> BTreeMap<String, Result<Tools, TrialFailure>> {
+        let trial_results = |servers: &[(&str, &[&str])]| -> BTreeMap<String, Result<Tools, TrialFailure>> {
             let tools = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-            each.iter()
+            servers
+                .iter()
                 .map(|(server, names)| ((*server).to_owned(), Ok(tools(names))))
                 .collect()
         };
-        let before = listed(&[("github", &["search", "merge"]), ("sales", &["query"])]);
-        let after = listed(&[("github", &["search"]), ("sales", &["query"])]);
-        assert_eq!(broken(&before, &after), ["github".to_owned()].into());
+        let before = trial_results(&[("github", &["search", "merge"]), ("sales", &["query"])]);
+        let after = trial_results(&[("github", &["search"]), ("sales", &["query"])]);
+        assert_eq!(report_broken_servers(&before, &after), ["github".to_owned()].into());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 
-use symbolon_cli_common::bulk_write::{Change, Item, compare};
+use symbolon_cli_common::bulk_write::{Change, ImportItem, compare};
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::names;
 use symbolon_cli_common::output::say;
@@ -12,15 +12,15 @@ use symbolon_cli_common::session::secret_path;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
 use symbolon_proxy::apis::Apis;
-use symbolon_proxy::host::{HTTPS, Target};
-use symbolon_settings::text::{shell_word, shell_words};
+use symbolon_proxy::host::{HTTPS_PORT, Target};
+use symbolon_settings::text::{shell_join, shell_quote};
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
 use super::client::Entry;
 use super::keys::{self, KeyDelivery};
 use super::package::{self, Package, without_version};
-use super::serve::{is_container, parsed};
+use super::serve::{is_container, parse_run_arguments};
 use super::servers::{self, Server};
 
 /// The host names that refer to this machine.
@@ -31,8 +31,9 @@ pub(super) struct Key {
     pub(super) variable: String,
     pub(super) value: Zeroizing<String>,
     pub(super) delivery: KeyDelivery,
-    /// For a key in the server's command: the index of the argument, and the byte range within it.
-    pub(super) word: Option<(usize, Range<usize>)>,
+    /// The position of the key if it is part of the server's command: the index of the argument, and the byte range
+    /// within that argument.
+    pub(super) argument_position: Option<(usize, Range<usize>)>,
     pub(super) path: Path,
 }
 
@@ -44,8 +45,8 @@ impl Key {
             KeyDelivery::Variable => &self.variable,
         };
         let mut words = server.run.iter();
-        let known = words.find_map(|word| word.strip_prefix(name.as_str())?.strip_prefix('='))?;
-        secret_path(known).ok()
+        let path = words.find_map(|word| word.strip_prefix(name.as_str())?.strip_prefix('='))?;
+        secret_path(path).ok()
     }
 }
 
@@ -56,18 +57,19 @@ pub(super) struct ServerToImport {
     pub(super) entry: Entry,
     /// The name under which symbolon registers the server.
     pub(super) name: String,
-    /// The original name, if the server was renamed. It inherits the tool rules of the server with that name.
+    /// The server's original name, if the import renamed it. The server inherits the tool rules of the registered
+    /// server with the original name.
     pub(super) original_name: Option<String>,
     pub(super) keys: Vec<Key>,
 }
 
-/// Renames each server for which this user already has one with the same name but different keys, for example in
-/// another project. Otherwise the existing server would get the new keys.
+/// Renames each imported server whose name this user has already registered with different keys, for example in another
+/// project. Otherwise the existing server would get the new keys.
 pub(super) async fn rename_on_conflict(
     client: &Client,
     folder: &Path,
     servers: &mut [ServerToImport],
-    known: &BTreeMap<String, Server>,
+    registered: &BTreeMap<String, Server>,
 ) -> Result<(), Error> {
     for index in 0..servers.len() {
         let (earlier, rest) = servers.split_at_mut(index);
@@ -80,15 +82,18 @@ pub(super) async fn rename_on_conflict(
             let is_free = !others
                 .clone()
                 .any(|other| other.name == imported.name && !other.is_same(imported));
-            let is_own = match known.get(&imported.name) {
+            let has_same_keys = match registered.get(&imported.name) {
                 Some(server) => !has_conflicting_values(client, imported, Some(server)).await?,
                 None => true,
             };
-            if is_free && is_own {
+            if is_free && has_same_keys {
                 // Keep the paths from which the registered server reads its keys.
                 for key in imported.keys.iter_mut() {
-                    if let Some(place) = known.get(&imported.name).and_then(|server| key.registered_path(server)) {
-                        key.path = place;
+                    if let Some(path) = registered
+                        .get(&imported.name)
+                        .and_then(|server| key.registered_path(server))
+                    {
+                        key.path = path;
                     }
                 }
                 break;
@@ -109,19 +114,22 @@ pub(super) async fn rename_on_conflict(
     Ok(())
 }
 
-/// Returns whether different values are stored at the target paths of these keys, or at the paths that `server` already
-/// uses.
+/// Returns whether the cluster holds different values for the keys of `imported`. Checks the paths that the registered
+/// `server` already uses, or else the keys' target paths.
 async fn has_conflicting_values(
     client: &Client,
     imported: &ServerToImport,
     server: Option<&Server>,
 ) -> Result<bool, Error> {
-    let items: Vec<Item> = imported
+    let items: Vec<ImportItem> = imported
         .keys
         .iter()
         .map(|key| {
-            let known = server.and_then(|server| key.registered_path(server));
-            Item::new(known.unwrap_or_else(|| key.path.clone()), key.value.as_bytes())
+            let registered_path = server.and_then(|server| key.registered_path(server));
+            ImportItem::new(
+                registered_path.unwrap_or_else(|| key.path.clone()),
+                key.value.as_bytes(),
+            )
         })
         .collect();
     let changes = compare(client, &items).await?;
@@ -134,11 +142,11 @@ pub(super) async fn choose_free_folders(
     client: &Client,
     folder: &Path,
     servers: &mut [ServerToImport],
-    known: &BTreeMap<String, Server>,
+    registered: &BTreeMap<String, Server>,
 ) -> Result<(), Error> {
     for imported in servers
         .iter_mut()
-        .filter(|imported| !known.contains_key(&imported.name))
+        .filter(|imported| !registered.contains_key(&imported.name))
     {
         for number in 1.. {
             imported.assign_paths(folder, number)?;
@@ -162,7 +170,7 @@ pub(super) fn find_keys(entry: &Entry, apis: &Apis, folder: &Path) -> Vec<Key> {
         variable: variable.to_owned(),
         value: Zeroizing::new(value.to_owned()),
         delivery,
-        word,
+        argument_position: word,
         path: folder.clone(),
     };
     let mut found_keys = Vec::new();
@@ -172,7 +180,7 @@ pub(super) fn find_keys(entry: &Entry, apis: &Apis, folder: &Path) -> Vec<Key> {
             // The proxy does not reach into containers, and the key of a self-hosted GitLab is not for gitlab.com.
             Some(KeyDelivery::Proxy(api))
                 if is_container(&entry.command)
-                    || names_other_host(&api, name, entry, apis)
+                    || has_custom_host(&api, name, entry, apis)
                     || found_keys.iter().any(|other: &Key| {
                         other.delivery == KeyDelivery::Proxy(api.clone()) && *other.value != *value
                     }) =>
@@ -183,23 +191,23 @@ pub(super) fn find_keys(entry: &Entry, apis: &Apis, folder: &Path) -> Vec<Key> {
         }
     }
     for (index, [previous, word]) in entry.command.array_windows().enumerate() {
-        for mut in_word in keys::in_word(previous, word, apis) {
+        for mut in_word in keys::find_in_argument(previous, word, apis) {
             while entry.variables.iter().any(|(name, _)| *name == in_word.variable)
                 || found_keys.iter().any(|key: &Key| key.variable == in_word.variable)
             {
                 in_word.variable.push_str("_2");
             }
-            let value = word.get(in_word.place.clone()).unwrap_or_default();
-            let word = Some((index + 1, in_word.place));
+            let value = word.get(in_word.range.clone()).unwrap_or_default();
+            let word = Some((index + 1, in_word.range));
             found_keys.push(key(&in_word.variable, value, KeyDelivery::Variable, word));
         }
     }
     found_keys
 }
 
-/// Returns whether an argument works without expansion by the client. A server can expand its own variables, as
-/// `mcp-remote` and shells do.
-pub(super) fn works_without_client(entry: &Entry, word: &str) -> bool {
+/// Returns whether the argument `word` works without the MCP client expanding references in it. A server can expand its
+/// own variables, as `mcp-remote` and shells do.
+pub(super) fn works_without_client_expansion(entry: &Entry, word: &str) -> bool {
     let is_shell = package::program(&entry.command).is_some_and(|(_, program)| program.ends_with("sh"));
     let is_variable = |after: &str| after.starts_with(|first: char| first.is_ascii_uppercase());
     if word.contains("{env:") || word.contains("{file:") || !is_shell && word.split('$').skip(1).any(is_variable) {
@@ -209,34 +217,34 @@ pub(super) fn works_without_client(entry: &Entry, word: &str) -> bool {
         .split("${")
         .skip(1)
         .map(|rest| rest.split('}').next().unwrap_or_default());
-    references.all(|name| entry.variables.iter().any(|(own, _)| own == name))
+    references.all(|name| entry.variables.iter().any(|(variable, _)| variable == name))
 }
 
-/// Returns whether the settings next to a key name a host other than those of its API, in variables such as
-/// `GITLAB_API_URL` or in options such as `--gh-host`.
-fn names_other_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
+/// Returns whether a server's settings name a host that does not belong to `api`, in variables such as `GITLAB_API_URL`
+/// or in options such as `--gh-host`. `key` is the name of the variable that holds the API key.
+fn has_custom_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
     let service = format!("{api}=x").parse().ok().and_then(|spec| apis.find(&spec).ok());
     // The first part of a variable's name identifies the vendor. Some servers use one setting for several vendors.
     const VENDOR_ALIASES: [[&str; 2]; 3] = [["GITHUB", "GH"], ["GITLAB", "GL"], ["GEMINI", "GOOGLE"]];
     const GENERIC_PREFIXES: [&str; 7] = ["LLM", "AI", "MODEL", "API", "BASE", "CHAT", "EMBEDDING"];
     let vendor = key.split('_').next().unwrap_or_default();
     let applies_to_key = |name: &str| {
-        let first = name.split('_').next().unwrap_or_default();
-        first == vendor
-            || GENERIC_PREFIXES.contains(&first)
+        let prefix = name.split('_').next().unwrap_or_default();
+        prefix == vendor
+            || GENERIC_PREFIXES.contains(&prefix)
             || VENDOR_ALIASES
                 .iter()
-                .any(|both| both.contains(&vendor) && both.contains(&first))
+                .any(|aliases| aliases.contains(&vendor) && aliases.contains(&prefix))
     };
     let is_other_host = |value: &str| {
         let (is_url, rest) = value.split_once("://").map_or((false, value), |(_, rest)| (true, rest));
         let host = rest.split(['/', ':']).next().unwrap_or_default();
         let is_host = is_url || host.contains('.') && !host.contains([' ', '@', ',']) && !host.starts_with(['.', '-']);
-        let target = Target::parse(host, HTTPS).ok().filter(|_| is_host);
+        let target = Target::parse(host, HTTPS_PORT).ok().filter(|_| is_host);
         let sites = service.iter().flat_map(|service| &service.sites);
         target.is_some_and(|target| !sites.into_iter().any(|site| site.covers(&target)))
     };
-    let names_host = |name: &str| {
+    let is_host_setting = |name: &str| {
         let name = name.to_ascii_lowercase();
         ["host", "url", "domain", "server", "endpoint", "instance"]
             .iter()
@@ -248,8 +256,8 @@ fn names_other_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
         joined.or_else(|| option.starts_with('-').then_some((option.as_str(), value.as_str())))
     });
     variables.any(|(name, value)| {
-        applies_to_key(name) && (value.contains("://") || names_host(name)) && is_other_host(value)
-    }) || options.any(|(name, value)| names_host(name) && is_other_host(value))
+        applies_to_key(name) && (value.contains("://") || is_host_setting(name)) && is_other_host(value)
+    }) || options.any(|(name, value)| is_host_setting(name) && is_other_host(value))
 }
 
 impl ServerToImport {
@@ -274,12 +282,12 @@ impl ServerToImport {
         };
         self.entry.command == other.entry.command
             && keys(self) == keys(other)
-            && self.other_variables() == other.other_variables()
+            && self.remaining_variables() == other.remaining_variables()
     }
 
     /// Returns the entry's name, with a number appended if another server has it. Clients with the same server and keys
     /// share one name.
-    pub(super) fn free_name(&self, servers: &[Self], known: &BTreeMap<String, Server>) -> String {
+    pub(super) fn choose_name(&self, servers: &[Self], registered: &BTreeMap<String, Server>) -> String {
         let sanitize = |letter: char| match letter.is_ascii_alphanumeric() || "-_.".contains(letter) {
             true => letter,
             false => '-',
@@ -291,11 +299,11 @@ impl ServerToImport {
         };
         let is_free = |candidate: &String| {
             let other = servers.iter().find(|other| other.name.eq_ignore_ascii_case(candidate));
-            let known = || known.iter().find(|(name, _)| name.eq_ignore_ascii_case(candidate));
+            let registered_server = || registered.iter().find(|(name, _)| name.eq_ignore_ascii_case(candidate));
             match other {
                 Some(other) => other.is_same(self),
                 // This happens, for example, if the file was restored from a backup.
-                None => known().is_none_or(|(name, server)| {
+                None => registered_server().is_none_or(|(name, server)| {
                     name == candidate && without_version(server.command()) == without_version(&self.command())
                 }),
             }
@@ -305,10 +313,11 @@ impl ServerToImport {
         names.find(is_free).unwrap_or_default()
     }
 
-    /// Returns the variables that stay in the file.
-    pub(super) fn other_variables(&self) -> Vec<(String, String)> {
-        let is_taken = |name: &String| self.keys.iter().any(|key| key.variable == *name);
-        let remaining = self.entry.variables.iter().filter(|(name, _)| !is_taken(name));
+    /// Returns the server's variables that are not keys, and so stay in the client's settings file. References in them
+    /// are expanded.
+    pub(super) fn remaining_variables(&self) -> Vec<(String, String)> {
+        let is_key = |name: &String| self.keys.iter().any(|key| key.variable == *name);
+        let remaining = self.entry.variables.iter().filter(|(name, _)| !is_key(name));
         Entry::expand_references(&remaining.cloned().collect::<Vec<_>>())
     }
 
@@ -317,7 +326,7 @@ impl ServerToImport {
     fn local_addresses(&self) -> BTreeSet<String> {
         let values = self.entry.variables.iter().map(|(_, value)| value);
         let texts = values.chain(&self.entry.command);
-        let places = texts.flat_map(|text| {
+        let addresses = texts.flat_map(|text| {
             LOCAL_HOSTS.into_iter().flat_map(move |host| {
                 text.split(host).skip(1).filter_map(move |after| {
                     let after = after.strip_prefix(':')?;
@@ -339,32 +348,36 @@ impl ServerToImport {
                 });
                 ports.map(move |(_, port)| format!("{host}:{port}"))
             });
-        places.chain(from_variable_pairs).collect()
+        addresses.chain(from_variable_pairs).collect()
     }
 
     /// Returns the server's command. If keys were among its arguments, the command is wrapped in a shell that fills
     /// them in.
     fn command(&self) -> Vec<String> {
-        if self.keys.iter().all(|key| key.word.is_none()) {
+        if self.keys.iter().all(|key| key.argument_position.is_none()) {
             return self.entry.command.clone();
         }
         let words = self.entry.command.iter().enumerate().map(|(index, word)| {
-            let (mut written, mut offset) = (String::new(), 0);
+            let (mut quoted, mut offset) = (String::new(), 0);
             let part = |from, to| {
                 word.get(from..to)
                     .filter(|part| !part.is_empty())
-                    .map(shell_word)
+                    .map(shell_quote)
                     .unwrap_or_default()
             };
             for key in &self.keys {
-                if let Some((_, place)) = key.word.as_ref().filter(|(key_index, _)| *key_index == index) {
-                    written.push_str(&format!("{}\"${}\"", part(offset, place.start), key.variable));
-                    offset = place.end;
+                if let Some((_, range)) = key
+                    .argument_position
+                    .as_ref()
+                    .filter(|(key_index, _)| *key_index == index)
+                {
+                    quoted.push_str(&format!("{}\"${}\"", part(offset, range.start), key.variable));
+                    offset = range.end;
                 }
             }
-            match written.is_empty() {
-                true => shell_word(word),
-                false => written + &part(offset, word.len()),
+            match quoted.is_empty() {
+                true => shell_quote(word),
+                false => quoted + &part(offset, word.len()),
             }
         });
         let script = format!("exec {}", words.collect::<Vec<_>>().join(" "));
@@ -384,27 +397,27 @@ impl ServerToImport {
             words.extend(["--env".to_owned(), format!("{}={}", key.variable, key.path)]);
         }
         words.push("--".to_owned());
-        let others = self.other_variables();
-        if !others.is_empty() {
+        let variables = self.remaining_variables();
+        if !variables.is_empty() {
             words.push("env".to_owned());
-            words.extend(others.iter().map(|(name, value)| format!("{name}={value}")));
+            words.extend(variables.iter().map(|(name, value)| format!("{name}={value}")));
         }
         words.extend(self.command());
-        shell_words(&words)
+        shell_join(&words)
     }
 
     /// Builds the server's definition for `mcp.toml`. An already registered server keeps the restrictions that its user
     /// has added.
-    pub(super) fn server(&self, settings: &Settings) -> Result<Server, Error> {
-        let mut registered = servers::all(&settings.user_file)?;
-        let known = registered.remove(&self.name);
+    pub(super) fn server_definition(&self, settings: &Settings) -> Result<Server, Error> {
+        let mut registered = servers::load_all(&settings.user_file)?;
+        let existing = registered.remove(&self.name);
         let uses_key =
             |key: &Key, server: &Server| server.run.iter().any(|word| word.ends_with(&format!("={}", key.path)));
-        if let Some(known) = &known
-            && known.context == settings.context
-            && self.keys.iter().all(|key| uses_key(key, known))
+        if let Some(existing) = &existing
+            && existing.context == settings.context
+            && self.keys.iter().all(|key| uses_key(key, existing))
         {
-            let mut server = known.clone();
+            let mut server = existing.clone();
             // The file may name another version. If it names none, the registered version stays.
             let options = server.run.len() - server.command().len();
             let mut newer = server.clone();
@@ -415,7 +428,7 @@ impl ServerToImport {
             }
             return Ok(server);
         }
-        let known = known.or_else(|| registered.remove(self.original_name.as_ref()?));
+        let existing = existing.or_else(|| registered.remove(self.original_name.as_ref()?));
         let mut run = Vec::new();
         let mut apis = BTreeSet::new();
         for key in &self.keys {
@@ -432,7 +445,7 @@ impl ServerToImport {
             run.extend(
                 self.local_addresses()
                     .into_iter()
-                    .flat_map(|place| ["--reach".to_owned(), place]),
+                    .flat_map(|address| ["--reach".to_owned(), address]),
             );
         }
         run.push("--".to_owned());
@@ -441,9 +454,9 @@ impl ServerToImport {
             context: settings.context.clone(),
             path: servers::program_directory(&self.entry.command),
             run,
-            review: known.as_ref().is_none_or(|known| known.review),
-            tools: known.and_then(|known| known.tools),
+            review: existing.as_ref().is_none_or(|existing| existing.review),
+            tools: existing.and_then(|existing| existing.tools),
         };
-        parsed(&server).map(|_| server)
+        parse_run_arguments(&server).map(|_| server)
     }
 }

@@ -4,7 +4,7 @@ use jsonc_parser::ParseOptions;
 use jsonc_parser::cst::{CstInputValue, CstObject, CstObjectProp, CstRootNode};
 use symbolon_cli_common::failure::{Error, local};
 
-use super::client::{Document, Entry, Remote};
+use super::client::{Document, Entry, RemoteServer};
 
 pub(super) struct Json {
     root: CstRootNode,
@@ -21,11 +21,11 @@ impl Json {
     fn local_servers(&self) -> Vec<(Entry, CstObject)> {
         let servers = self.servers().into_iter();
         servers
-            .filter_map(|(name, object)| Some((entry(name, &object)?, object)))
+            .filter_map(|(name, object)| Some((parse_entry(name, &object)?, object)))
             .collect()
     }
 
-    /// Returns all servers, including those of every project.
+    /// Returns the name and JSON object of every server in the settings, including the servers of each project.
     fn servers(&self) -> Vec<(String, CstObject)> {
         let Some(root) = self.root.object_value() else {
             return Vec::new();
@@ -45,12 +45,12 @@ impl Json {
         tables.extend(root.object_value("context_servers"));
         let mcp = root.object_value("mcp");
         tables.extend(mcp.as_ref().and_then(|mcp| mcp.object_value("servers")));
-        let mut all: Vec<_> = tables.iter().flat_map(child_objects).collect();
+        let mut servers: Vec<_> = tables.iter().flat_map(child_objects).collect();
         // opencode lists its servers directly under `mcp`, while VS Code has a table of them there.
         let mut opencode_servers = mcp.map(|mcp| child_objects(&mcp)).unwrap_or_default();
         opencode_servers.retain(|(_, object)| object.get("type").is_some());
-        all.extend(opencode_servers);
-        all
+        servers.extend(opencode_servers);
+        servers
     }
 
     /// Returns the object of servers under this key, and creates it if it is missing.
@@ -64,21 +64,21 @@ impl Document for Json {
         self.local_servers().into_iter().map(|(entry, _)| entry).collect()
     }
 
-    fn remote(&self) -> Vec<Remote> {
+    fn remote_servers(&self) -> Vec<RemoteServer> {
         let mut servers = self.servers();
         servers.retain(|(_, object)| object.get("command").is_none());
-        let remote = |(name, object): (String, CstObject)| Remote {
+        let remote = |(name, object): (String, CstObject)| RemoteServer {
             name,
             url: ["url", "httpUrl", "serverUrl"]
                 .iter()
-                .find_map(|key| text(&object.get(key)?))
+                .find_map(|key| string_value(&object.get(key)?))
                 .unwrap_or_default(),
-            fields: object
+            headers: object
                 .object_value("headers")
                 .map(|headers| headers.properties())
                 .unwrap_or_default()
                 .iter()
-                .filter_map(|header| Some((header.decoded_name()?, text(header)?)))
+                .filter_map(|header| Some((header.decoded_name()?, string_value(header)?)))
                 .collect(),
         };
         servers.into_iter().map(remote).collect()
@@ -90,14 +90,14 @@ impl Document for Json {
         };
         let layout = CommandLayout::of(&object);
         for (key, value) in layout.command_properties(command) {
-            match layout.place.get(&key) {
+            match layout.object.get(&key) {
                 Some(property) => property.set_value(value),
                 None => {
-                    layout.place.append(&key, value);
+                    layout.object.append(&key, value);
                 }
             }
         }
-        let Some(variables) = layout.place.get(layout.variables) else {
+        let Some(variables) = layout.object.get(layout.variables_key) else {
             return;
         };
         let Some(table) = variables.object_value() else { return };
@@ -116,7 +116,9 @@ impl Document for Json {
 
     fn command(&self, key: &str, name: &str) -> Option<Vec<String>> {
         let server = self.root.object_value()?.object_value(key)?.get(name)?;
-        let entry = server.object_value().and_then(|object| entry(name.to_owned(), &object));
+        let entry = server
+            .object_value()
+            .and_then(|object| parse_entry(name.to_owned(), &object));
         Some(entry.map(|entry| entry.command).unwrap_or_default())
     }
 
@@ -126,9 +128,9 @@ impl Document for Json {
         let mut entry = match key {
             OPENCODE_KEY => vec![
                 ("type".to_owned(), CstInputValue::String("local".to_owned())),
-                ("command".to_owned(), words(command)),
+                ("command".to_owned(), string_array(command)),
             ],
-            _ => program_and_words("command", command),
+            _ => program_and_args_properties("command", command),
         };
         if !variables.is_empty() {
             let variables_key = if key == OPENCODE_KEY { "environment" } else { "env" };
@@ -157,34 +159,35 @@ const OPENCODE_KEY: &str = "mcp";
 /// The layout in which a client stores a server's command and variables.
 struct CommandLayout {
     /// The object with the command and its variables. Older versions of Zed use a nested object.
-    place: CstObject,
-    /// The key of the program; `None` if the command is a list.
-    program: Option<&'static str>,
-    variables: &'static str,
+    object: CstObject,
+    /// The JSON key of the program's name, or `None` if the whole command is one array.
+    program_key: Option<&'static str>,
+    /// The JSON key of the object with the environment variables.
+    variables_key: &'static str,
 }
 
 impl CommandLayout {
     fn of(server: &CstObject) -> Self {
-        let (place, program, variables) = match server.object_value("command") {
+        let (object, program, variables) = match server.object_value("command") {
             Some(inner) => (inner, Some("path"), "env"),
             None if server.array_value("command").is_some() => (server.clone(), None, "environment"),
             None => (server.clone(), Some("command"), "env"),
         };
         Self {
-            place,
-            program,
-            variables,
+            object,
+            program_key: program,
+            variables_key: variables,
         }
     }
 
     /// Returns the server's command, or `None` for a remote server.
     fn command(&self) -> Option<Vec<String>> {
-        let (mut command, rest) = match self.program {
-            Some(program) => (vec![text(&self.place.get(program)?)?], "args"),
+        let (mut command, rest) = match self.program_key {
+            Some(program) => (vec![string_value(&self.object.get(program)?)?], "args"),
             None => (Vec::new(), "command"),
         };
         for word in self
-            .place
+            .object
             .array_value(rest)
             .map(|array| array.elements())
             .unwrap_or_default()
@@ -195,53 +198,53 @@ impl CommandLayout {
     }
 
     fn command_properties(&self, command: &[String]) -> Vec<(String, CstInputValue)> {
-        match self.program {
-            Some(program) => program_and_words(program, command),
-            None => vec![("command".to_owned(), words(command))],
+        match self.program_key {
+            Some(program) => program_and_args_properties(program, command),
+            None => vec![("command".to_owned(), string_array(command))],
         }
     }
 }
 
-fn program_and_words(key: &str, command: &[String]) -> Vec<(String, CstInputValue)> {
+fn program_and_args_properties(key: &str, command: &[String]) -> Vec<(String, CstInputValue)> {
     let (program, rest) = command
         .split_first()
         .map_or((String::new(), command), |(program, rest)| (program.clone(), rest));
     vec![
         (key.to_owned(), CstInputValue::String(program)),
-        ("args".to_owned(), words(rest)),
+        ("args".to_owned(), string_array(rest)),
     ]
 }
 
-fn words(command: &[String]) -> CstInputValue {
+fn string_array(command: &[String]) -> CstInputValue {
     CstInputValue::Array(command.iter().cloned().map(CstInputValue::String).collect())
 }
 
 fn child_objects(table: &CstObject) -> Vec<(String, CstObject)> {
-    let named = |property: CstObjectProp| Some((property.decoded_name()?, property.object_value()?));
-    table.properties().into_iter().filter_map(named).collect()
+    let name_and_object = |property: CstObjectProp| Some((property.decoded_name()?, property.object_value()?));
+    table.properties().into_iter().filter_map(name_and_object).collect()
 }
 
-fn text(property: &CstObjectProp) -> Option<String> {
+fn string_value(property: &CstObjectProp) -> Option<String> {
     property.value()?.as_string_lit()?.decoded_value().ok()
 }
 
 /// Parses the entry of a local server. Returns `None` for a remote server.
-fn entry(name: String, object: &CstObject) -> Option<Entry> {
+fn parse_entry(name: String, object: &CstObject) -> Option<Entry> {
     let layout = CommandLayout::of(object);
     let command = layout.command()?;
     let variables = layout
-        .place
-        .object_value(layout.variables)
+        .object
+        .object_value(layout.variables_key)
         .map(|table| table.properties())
         .unwrap_or_default();
     let variables = variables
         .iter()
-        .filter_map(|property| Some((property.decoded_name()?, text(property)?)));
+        .filter_map(|property| Some((property.decoded_name()?, string_value(property)?)));
     Some(Entry {
         name,
         command,
         variables: variables.collect(),
-        folder: object.get("cwd").and_then(|folder| text(&folder)),
+        working_directory: object.get("cwd").and_then(|folder| string_value(&folder)),
     })
 }
 
@@ -271,8 +274,8 @@ mod tests {
             panic!("{} servers", entries.len())
         };
         assert_eq!((entry.name.as_str(), entry.command.len()), ("github", 3));
-        let ours = ["symbolon", "mcp", "serve", "github"].map(str::to_owned);
-        file.replace(0, &ours, &["GITHUB_TOKEN".to_owned()]);
+        let serve_command = ["symbolon", "mcp", "serve", "github"].map(str::to_owned);
+        file.replace(0, &serve_command, &["GITHUB_TOKEN".to_owned()]);
         let expected = text
             .replace("\"npx\"", "\"symbolon\"")
             .replace(r#"["-y", "server-github"]"#, r#"["mcp", "serve", "github"]"#)
@@ -282,7 +285,7 @@ mod tests {
 
     #[test]
     fn commands_are_written_as_each_client_writes_them() {
-        let ours = ["symbolon", "mcp", "serve", "x"].map(str::to_owned);
+        let serve_command = ["symbolon", "mcp", "serve", "x"].map(str::to_owned);
         for (before, after) in [
             (
                 r#"{"mcp": {"x": {"type": "local", "command": ["npx", "x"], "environment": {"K": "v", "L": "1"}}}}"#,
@@ -305,13 +308,14 @@ mod tests {
                 "{before}"
             );
             assert_eq!(entries[0].variables[0], ("K".to_owned(), "v".to_owned()));
-            file.replace(0, &ours, &["K".to_owned()]);
+            file.replace(0, &serve_command, &["K".to_owned()]);
             assert_eq!(file.text(), after);
         }
         let mut new = Json::parse("{}").unwrap();
-        new.add("mcp", "x", &ours, &[("L".to_owned(), "1".to_owned())]).unwrap();
+        new.add("mcp", "x", &serve_command, &[("L".to_owned(), "1".to_owned())])
+            .unwrap();
         assert!(new.text().contains("\"environment\""), "{}", new.text());
-        assert_eq!(new.command("mcp", "x").unwrap(), ours, "{}", new.text());
+        assert_eq!(new.command("mcp", "x").unwrap(), serve_command, "{}", new.text());
     }
 
     #[test]

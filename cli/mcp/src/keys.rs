@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use symbolon_proxy::apis::{Apis, KeyPlacement};
 use symbolon_proxy::forms::is_ordinary_text;
-use symbolon_proxy::forms::variables::{KEY_CHARS_MIN, holds_key, is_key, is_named, pairs};
+use symbolon_proxy::forms::variables::{KEY_CHARS_MIN, holds_key, is_key_by_name, looks_like_key, name_value_pairs};
 
 /// How a server gets a key after it has been removed from a client's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,7 +18,8 @@ pub(super) enum KeyDelivery {
 /// Variables that shells set themselves or depend on.
 const SHELL_VARIABLES: [&str; 8] = ["PWD", "OLDPWD", "PATH", "HOME", "USER", "SHELL", "UID", "IFS"];
 
-/// Returns how a server should get this variable, or `None` if it is an ordinary setting and not a key.
+/// Returns how a server should get the value of the variable `name` after an import, or `None` if it is an ordinary
+/// setting and not a key.
 pub(super) fn delivery(name: &str, value: &str, apis: &Apis) -> Option<KeyDelivery> {
     holds_key(name, value, apis).then(|| api_for_variable(name, apis).map_or(KeyDelivery::Variable, KeyDelivery::Proxy))
 }
@@ -31,8 +32,13 @@ fn api_for_variable(variable: &str, apis: &Apis) -> Option<String> {
     }
     apis.names().find_map(|name| {
         let service = apis.find(&format!("{name}=x").parse().ok()?).ok()?;
-        let signs = service.sites.iter().any(|site| site.place == KeyPlacement::Aws);
-        (!signs && service.key_variables.iter().any(|known| known == variable)).then(|| name.to_owned())
+        let uses_aws_signature = service.sites.iter().any(|site| site.placement == KeyPlacement::Aws);
+        (!uses_aws_signature
+            && service
+                .key_variables
+                .iter()
+                .any(|key_variable| key_variable == variable))
+        .then(|| name.to_owned())
     })
 }
 
@@ -42,32 +48,32 @@ pub(super) struct KeyInArgument {
     /// The name of the environment variable that will carry the key.
     pub(super) variable: String,
     /// The byte range of the key within the argument.
-    pub(super) place: Range<usize>,
+    pub(super) range: Range<usize>,
 }
 
 /// Finds the keys in a command-line argument. `previous` is the argument before it.
-pub(super) fn in_word(previous: &str, word: &str, apis: &Apis) -> Vec<KeyInArgument> {
-    let single_key = |name: &str, place| {
+pub(super) fn find_in_argument(previous: &str, word: &str, apis: &Apis) -> Vec<KeyInArgument> {
+    let single_key = |name: &str, range| {
         vec![KeyInArgument {
-            variable: variable(name),
-            place,
+            variable: variable_name(name),
+            range,
         }]
     };
     let option = Some(previous).filter(|option| option.len() > 2 && option.starts_with("--") && is_name(option));
-    if let Some(option) = option.filter(|option| !word.starts_with('-') && is_named(option, word)) {
+    if let Some(option) = option.filter(|option| !word.starts_with('-') && is_key_by_name(option, word)) {
         return single_key(option, 0..word.len());
     }
     if let Some((name, value)) = word.split_once('=').filter(|(name, _)| is_name(name)) {
         // An assignment that is followed by more words is a shell command line.
         let is_whole = name.starts_with('-') || !value.contains(' ');
-        if is_whole && (is_named(name, value) || is_key(value, apis)) {
+        if is_whole && (is_key_by_name(name, value) || looks_like_key(value, apis)) {
             return single_key(name, name.len() + 1..word.len());
         }
     }
     // An HTTP header.
     if let Some((name, value)) = word
         .split_once(": ")
-        .filter(|(name, value)| is_name(name) && is_named(name, value))
+        .filter(|(name, value)| is_name(name) && is_key_by_name(name, value))
     {
         return single_key(name, name.len() + 2..name.len() + 2 + value.len());
     }
@@ -82,18 +88,18 @@ pub(super) fn in_word(previous: &str, word: &str, apis: &Apis) -> Vec<KeyInArgum
     if !names_an_id && is_bare_key(word) {
         return single_key(option.unwrap_or("key"), 0..word.len());
     }
-    if is_key(word, apis) {
+    if looks_like_key(word, apis) {
         let fallback_name = if word.contains("://") { "url" } else { "key" };
         return single_key(option.unwrap_or(fallback_name), 0..word.len());
     }
     let mut keys: Vec<KeyInArgument> = Vec::new();
-    for (name, place) in pairs(word) {
-        let value = word.get(place.clone()).unwrap_or_default();
-        let is_after_last = keys.last().is_none_or(|last| last.place.end <= place.start);
-        if is_after_last && (is_named(name, value) || is_key(value, apis)) {
+    for (name, range) in name_value_pairs(word) {
+        let value = word.get(range.clone()).unwrap_or_default();
+        let is_after_last = keys.last().is_none_or(|last| last.range.end <= range.start);
+        if is_after_last && (is_key_by_name(name, value) || looks_like_key(value, apis)) {
             keys.push(KeyInArgument {
-                variable: variable(name),
-                place,
+                variable: variable_name(name),
+                range,
             });
         }
     }
@@ -114,9 +120,9 @@ fn is_bare_key(word: &str) -> bool {
 pub(super) fn lines_with_keys(text: &str, apis: &Apis) -> Vec<usize> {
     let has_key = |line: &str| {
         let line = line.replace(" = ", "=").replace(" : ", ": ");
-        let mut named = pairs(&line).filter_map(|(name, place)| Some((name, line.get(place)?)));
+        let mut named_values = name_value_pairs(&line).filter_map(|(name, range)| Some((name, line.get(range)?)));
         let mut words = line.split(|letter: char| letter.is_whitespace() || "\"',=[]{}".contains(letter));
-        named.any(|(name, value)| is_named(name, value)) || words.any(|word| is_key(word, apis))
+        named_values.any(|(name, value)| is_key_by_name(name, value)) || words.any(|word| looks_like_key(word, apis))
     };
     let lines = text.lines().enumerate().filter(|(_, line)| has_key(line));
     lines.map(|(number, _)| number + 1).collect()
@@ -128,7 +134,7 @@ fn is_name(text: &str) -> bool {
 }
 
 /// Derives a variable name from the name of an option, a parameter or a header: `API_KEY` for `--api-key` and `apiKey`.
-fn variable(name: &str) -> String {
+fn variable_name(name: &str) -> String {
     let mut variable = String::new();
     for letter in name.trim_matches(['-', '_']).chars() {
         if letter.is_ascii_uppercase()
@@ -225,12 +231,12 @@ mod tests {
     #[test]
     fn keys_among_words_are_found_with_a_name() {
         let token = "ghp_0123456789abcdefghij0123456789abcdef";
-        let one = |previous: &str, word: &str| {
-            let found = in_word(previous, word, Apis::known());
-            let found = found
+        let keys_in = |previous: &str, word: &str| {
+            let keys = find_in_argument(previous, word, Apis::known());
+            let assignments = keys
                 .iter()
-                .map(|key| format!("{}={}", key.variable, &word[key.place.clone()]));
-            found.collect::<Vec<_>>().join(" ")
+                .map(|key| format!("{}={}", key.variable, &word[key.range.clone()]));
+            assignments.collect::<Vec<_>>().join(" ")
         };
         for (previous, word, expected) in [
             (
@@ -274,11 +280,11 @@ mod tests {
             ("-c", "API_KEY=abc npx -y x --token 'b'", "API_KEY=abc"),
             ("-c", "cd x; API_KEY=\"a b\" npx", "API_KEY=a b"),
         ] {
-            assert_eq!(one(previous, word), expected, "{word}");
+            assert_eq!(keys_in(previous, word), expected, "{word}");
         }
-        assert_eq!(one("--x", token), format!("X={token}"));
-        assert_eq!(one("-u", "1000:1000"), "");
-        assert_eq!(one("-u", "https://mcp.example/x"), "");
+        assert_eq!(keys_in("--x", token), format!("X={token}"));
+        assert_eq!(keys_in("-u", "1000:1000"), "");
+        assert_eq!(keys_in("-u", "https://mcp.example/x"), "");
         for word in [
             "-y",
             "@modelcontextprotocol/server-github@2025.4.8",
@@ -288,7 +294,7 @@ mod tests {
             r#"{"model": "gpt-4o", "retries": 3}"#,
         ] {
             for previous in ["--x", "-y", "npx"] {
-                assert_eq!(one(previous, word), "", "{word}");
+                assert_eq!(keys_in(previous, word), "", "{word}");
             }
         }
     }

@@ -29,7 +29,7 @@ use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::session::ensure_outside_run;
 use symbolon_cli_common::settings::Settings;
-use symbolon_settings::text::shell_words;
+use symbolon_settings::text::shell_join;
 
 /// The subcommands of `symbolon mcp`.
 #[derive(Debug, Subcommand)]
@@ -84,7 +84,7 @@ pub async fn mcp(subcommand: Mcp, settings: &Settings) -> Result<u8, Error> {
 }
 
 fn list(settings: &Settings) -> Result<(), Error> {
-    let servers = servers::all(&settings.user_file)?;
+    let servers = servers::load_all(&settings.user_file)?;
     let records: Vec<Record> = servers
         .iter()
         .map(|(name, server)| {
@@ -97,8 +97,8 @@ fn list(settings: &Settings) -> Result<(), Error> {
                     "tools",
                     server.tools.as_ref().map_or("all".to_owned(), rules::Rules::summary),
                 )
-                .with("command", shell_words(server.command()))
-                .with("options", shell_words(options))
+                .with("command", shell_join(server.command()))
+                .with("options", shell_join(options))
         })
         .collect();
     settings.output.list(
@@ -108,12 +108,12 @@ fn list(settings: &Settings) -> Result<(), Error> {
 }
 
 fn remove(name: &str, settings: &Settings) -> Result<(), Error> {
-    let server = servers::one(&settings.user_file, name)?;
-    servers::change(&settings.user_file, &[(name.to_owned(), None)].into())?;
-    reviewed_tools::set(&settings.user_file, name, None)?;
+    let server = servers::load(&settings.user_file, name)?;
+    servers::update(&settings.user_file, &[(name.to_owned(), None)].into())?;
+    reviewed_tools::save(&settings.user_file, name, None)?;
     say(&format!(
         "removed {name}, which was: {}\nRemove it from your clients' settings too: symbolon mcp connect CLIENT {name} --remove",
-        shell_words(&server.run)
+        shell_join(&server.run)
     ));
     Ok(())
 }

@@ -4,29 +4,31 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use symbolon_cli_common::limits::{ARGUMENTS_BYTES_KEPT, MESSAGE_BYTES_MAX};
+use symbolon_cli_common::limits::{LOGGED_ARGUMENTS_BYTES_MAX, MESSAGE_BYTES_MAX};
 use symbolon_cli_common::output::printable;
 use symbolon_run::child::lines::LineFilter;
-use symbolon_run::child::tell;
-use symbolon_run::run_log::Log;
+use symbolon_run::child::print_or_defer;
+use symbolon_run::run_log::RunLog;
 
-use super::message::{Invalid, line, read};
-use super::pins::Pins;
+use super::message::{Invalid, encode_line, read};
+use super::pins::PinnedTools;
 use super::reviewed_tools::INSTRUCTIONS;
 use super::rules::Rules;
-use super::server_message::{parse_offer, repair_json};
+use super::server_message::{parse_tools_or_instructions, repair_json};
 
+/// The filter between an MCP client and its server, which enforces the tool rules and reviews and records each tool
+/// call.
 pub(super) struct Mediator {
     /// The tool rules. `None` allows all tools.
     pub(super) rules: Option<Rules>,
-    pub(super) pins: Pins,
-    pub(super) log: Arc<Log>,
+    pub(super) pins: PinnedTools,
+    pub(super) log: Arc<RunLog>,
 }
 
 impl LineFilter for Mediator {
-    fn answer(&self, line: Option<&[u8]>) -> Option<Vec<u8>> {
+    fn filter_input(&self, line: Option<&[u8]>) -> Option<Vec<u8>> {
         let Some(line) = line else {
-            return Some(Invalid::too_long(MESSAGE_BYTES_MAX).answer());
+            return Some(Invalid::too_long(MESSAGE_BYTES_MAX).error_response());
         };
         // Some clients send empty lines, which not every server ignores.
         if line.trim_ascii().is_empty() {
@@ -36,8 +38,10 @@ impl LineFilter for Mediator {
             Ok(call) => call?,
             Err(invalid) => {
                 // The message is rejected even if that cannot be recorded.
-                let _ = self.log.called("(message)", String::new(), Some(invalid.why.clone()));
-                return Some(invalid.answer());
+                let _ = self
+                    .log
+                    .log_tool_call("(message)", String::new(), Some(invalid.reason.clone()));
+                return Some(invalid.error_response());
             }
         };
         let decision = self
@@ -45,42 +49,47 @@ impl LineFilter for Mediator {
             .as_ref()
             .map_or(Ok(()), |rules| rules.check(&call.tool, &call.arguments))
             .and_then(|()| self.pins.check(&call.tool));
-        let arguments = truncated(Value::Object(call.arguments.clone()).to_string(), ARGUMENTS_BYTES_KEPT);
+        let arguments = truncated(
+            Value::Object(call.arguments.clone()).to_string(),
+            LOGGED_ARGUMENTS_BYTES_MAX,
+        );
         let denial = decision.err();
-        match self.log.called(&call.tool, arguments, denial.clone()) {
+        match self.log.log_tool_call(&call.tool, arguments, denial.clone()) {
             Err(error) => {
-                tell(&format!(
+                print_or_defer(&format!(
                     "the tool {} was not called, because its call cannot be recorded: {error}",
                     call.tool
                 ));
-                Some(call.refused(&format!("its call cannot be recorded: {error}")))
+                Some(call.denial_response(&format!("its call cannot be recorded: {error}")))
             }
-            Ok(()) => denial.map(|reason| call.refused(&reason)),
+            Ok(()) => denial.map(|reason| call.denial_response(&reason)),
         }
     }
 
-    fn said(&self, mut output: Vec<u8>) -> Vec<u8> {
+    fn filter_output(&self, mut output: Vec<u8>) -> Vec<u8> {
         if output.trim_ascii().is_empty() {
             return output;
         }
-        let mut offer = parse_offer(&output);
-        if offer.is_err() {
+        let mut parsed = parse_tools_or_instructions(&output);
+        if parsed.is_err() {
             output = repair_json(&output);
-            offer = parse_offer(&output);
+            parsed = parse_tools_or_instructions(&output);
         }
-        match offer {
+        match parsed {
             Ok(None) => output,
-            Ok(Some(offer)) => self.filter_offer(offer).map_or(output, |offer| line(&offer)),
+            Ok(Some(message)) => self
+                .filter_tools_and_instructions(message)
+                .map_or(output, |message| encode_line(&message)),
             Err(error) => {
                 let start = truncated(
                     String::from_utf8_lossy(&output).trim_end().to_owned(),
                     INVALID_LINE_BYTES_SHOWN,
                 );
-                tell(&format!(
-                    "the server wrote a line that is no message, so the client did not get it ({error}): {}",
+                print_or_defer(&format!(
+                    "the server wrote a line that is not a valid message, so the client did not get it ({error}): {}",
                     printable(&start)
                 ));
-                Invalid::for_server_response(&output, &error).map_or_else(Vec::new, |invalid| invalid.answer())
+                Invalid::for_server_response(&output, &error).map_or_else(Vec::new, |invalid| invalid.error_response())
             }
         }
     }
@@ -99,13 +108,13 @@ fn truncated(mut text: String, max_bytes: usize) -> String {
 
 impl Mediator {
     /// Removes blocked tools and unreviewed instructions from a message. Returns `None` if nothing has changed.
-    fn filter_offer(&self, mut message: Value) -> Option<Value> {
+    fn filter_tools_and_instructions(&self, mut message: Value) -> Option<Value> {
         let result = message.get_mut("result")?.as_object_mut()?;
         let mut has_changed = false;
         if let Some(text) = result.get("instructions").cloned() {
             let reviewed = self
                 .pins
-                .open(vec![json!({"name": INSTRUCTIONS, "description": text})], false);
+                .filter_page(vec![json!({"name": INSTRUCTIONS, "description": text})], false);
             let reviewed = reviewed
                 .first()
                 .and_then(|reviewed| reviewed.get("description"))
@@ -119,7 +128,7 @@ impl Mediator {
         let is_last = result.get("nextCursor").is_none_or(Value::is_null);
         if let Some(tools) = result.get_mut("tools").and_then(Value::as_array_mut) {
             let all_tools = std::mem::take(tools);
-            let mut allowed = self.pins.open(all_tools.clone(), is_last);
+            let mut allowed = self.pins.filter_page(all_tools.clone(), is_last);
             if let Some(rules) = &self.rules {
                 allowed.retain(|tool| {
                     tool.get("name")

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value, json};
 
-use super::rules::folded;
+use super::rules::fold_case;
 
 /// A `tools/call` request.
 #[derive(Debug, PartialEq)]
@@ -23,13 +23,13 @@ pub struct Call {
 pub struct Invalid {
     id: Value,
     code: i32,
-    pub(super) why: String,
+    pub(super) reason: String,
 }
 
 /// A JSON value in which no object has duplicate keys.
-pub(super) struct Strict(pub(super) Value);
+pub(super) struct StrictValue(pub(super) Value);
 
-impl<'de> Deserialize<'de> for Strict {
+impl<'de> Deserialize<'de> for StrictValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct StrictVisitor;
         impl<'de> Visitor<'de> for StrictVisitor {
@@ -65,7 +65,7 @@ impl<'de> Deserialize<'de> for Strict {
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut sequence: A) -> Result<Value, A::Error> {
                 let mut items = Vec::new();
-                while let Some(Strict(value)) = sequence.next_element()? {
+                while let Some(StrictValue(value)) = sequence.next_element()? {
                     items.push(value);
                 }
                 Ok(Value::Array(items))
@@ -73,7 +73,7 @@ impl<'de> Deserialize<'de> for Strict {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
                 let mut members = Map::new();
-                while let Some((name, Strict(value))) = map.next_entry::<String, Strict>()? {
+                while let Some((name, StrictValue(value))) = map.next_entry::<String, StrictValue>()? {
                     if members.insert(name, value).is_some() {
                         return Err(A::Error::custom("duplicate key in an object"));
                     }
@@ -87,12 +87,12 @@ impl<'de> Deserialize<'de> for Strict {
 
 /// Parses a client's message, and returns the tool call in it, or `None` for any other valid message.
 pub fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
-    let invalid = |id: &Value, code, why: &str| Invalid {
+    let invalid = |id: &Value, code, reason: &str| Invalid {
         id: id.clone(),
         code,
-        why: why.to_owned(),
+        reason: reason.to_owned(),
     };
-    let Strict(message) = serde_json::from_slice(line).map_err(|error| {
+    let StrictValue(message) = serde_json::from_slice(line).map_err(|error| {
         // The client waits for an answer to this id.
         match serde_json::from_slice::<Value>(line) {
             Ok(message) => invalid(message.get("id").unwrap_or(&Value::Null), -32600, &error.to_string()),
@@ -109,7 +109,7 @@ pub fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
     let id = message.get("id").cloned().unwrap_or_default();
     let has_exact_case = |object: &Map<String, Value>, names: &[&str]| {
         let mut keys = object.keys();
-        keys.all(|key| names.iter().all(|name| key == name || folded(key) != *name))
+        keys.all(|key| names.iter().all(|name| key == name || fold_case(key) != *name))
     };
     let wrong_case = "a key differs from the protocol's spelling only in case";
     if !has_exact_case(&message, &["jsonrpc", "id", "method", "params", "result", "error"]) {
@@ -138,42 +138,42 @@ pub fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
 impl Invalid {
     /// Returns the error for a message that exceeds the size limit.
     pub(super) fn too_long(max_bytes: usize) -> Self {
-        let why = format!("a message must not exceed {} MiB", max_bytes >> 20);
+        let reason = format!("a message must not exceed {} MiB", max_bytes >> 20);
         Self {
             id: Value::Null,
             code: -32600,
-            why,
+            reason,
         }
     }
 
-    /// Returns the error that replaces a server's response that cannot be forwarded, or `None` if no request is waiting
-    /// for it.
+    /// Builds the error that the client gets in place of a server response that cannot be forwarded. Returns `None` if
+    /// the message is not a response to a request.
     pub(super) fn for_server_response(response: &[u8], error: &serde_json::Error) -> Option<Self> {
-        let answer: Value = serde_json::from_slice(response).ok()?;
-        let id = answer.get("id").filter(|_| answer.get("method").is_none())?;
+        let message: Value = serde_json::from_slice(response).ok()?;
+        let id = message.get("id").filter(|_| message.get("method").is_none())?;
         Some(Self {
             id: id.clone(),
             code: -32603,
-            why: error.to_string(),
+            reason: error.to_string(),
         })
     }
 
-    pub(super) fn answer(&self) -> Vec<u8> {
-        let error = json!({"code": self.code, "message": format!("symbolon refused this message: {}", self.why)});
-        line(&json!({"jsonrpc": "2.0", "id": self.id, "error": error}))
+    pub(super) fn error_response(&self) -> Vec<u8> {
+        let error = json!({"code": self.code, "message": format!("symbolon refused this message: {}", self.reason)});
+        encode_line(&json!({"jsonrpc": "2.0", "id": self.id, "error": error}))
     }
 }
 
 impl Call {
     /// Builds the tool result that tells the agent why its call was denied, so that it can make another one.
-    pub(super) fn refused(&self, reason: &str) -> Vec<u8> {
+    pub(super) fn denial_response(&self, reason: &str) -> Vec<u8> {
         let text = format!("symbolon refused the tool {}: {reason}", self.tool);
         let result = json!({"resultType": "complete", "isError": true, "content": [{"type": "text", "text": text}]});
-        line(&json!({"jsonrpc": "2.0", "id": self.id, "result": result}))
+        encode_line(&json!({"jsonrpc": "2.0", "id": self.id, "result": result}))
     }
 }
 
-pub(super) fn line(message: &Value) -> Vec<u8> {
+pub(super) fn encode_line(message: &Value) -> Vec<u8> {
     format!("{message}\n").into_bytes()
 }
 
@@ -187,9 +187,9 @@ mod tests {
             br#"{"jsonrpc":"2.0","id":"a","method":"tools/call","params":{"name":"x","arguments":{"n":1},"_meta":{}}}"#;
         let parsed = read(call).unwrap().unwrap();
         assert_eq!((parsed.tool.as_str(), &parsed.arguments["n"]), ("x", &json!(1)));
-        let answer: Value = serde_json::from_slice(&parsed.refused("so")).unwrap();
+        let response: Value = serde_json::from_slice(&parsed.denial_response("so")).unwrap();
         assert_eq!(
-            (&answer["id"], &answer["result"]["isError"]),
+            (&response["id"], &response["result"]["isError"]),
             (&json!("a"), &json!(true))
         );
         for other in [
@@ -226,8 +226,8 @@ mod tests {
         ] {
             let invalid = read(message.as_bytes()).unwrap_err();
             assert_eq!(invalid.code, code, "{message}");
-            let answer: Value = serde_json::from_slice(&invalid.answer()).unwrap();
-            assert_eq!(answer["error"]["code"], code);
+            let response: Value = serde_json::from_slice(&invalid.error_response()).unwrap();
+            assert_eq!(response["error"]["code"], code);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::process::Stdio;
 
-use symbolon_cli_common::limits::VERSION_FOUND_WITHIN;
+use symbolon_cli_common::limits::VERSION_LOOKUP_TIMEOUT;
 use symbolon_cli_common::progress::while_waiting;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::servers::Server;
 
-/// A package in a server's command.
+/// An npm or PyPI package that an MCP server's command downloads and runs.
 #[derive(Debug, PartialEq)]
 pub(super) struct Package {
     registry: Registry,
@@ -36,15 +36,15 @@ enum Registry {
 impl Package {
     /// Returns the package that the server's command downloads by name, if there is one.
     pub(super) fn of(server: &Server) -> Option<Self> {
-        let before = server.run.len() - server.command().len();
+        let command_offset = server.run.len() - server.command().len();
         let mut package = find_package(server.command())?;
-        package.argument_index += before;
+        package.argument_index += command_offset;
         Some(package)
     }
 
     /// Pins the newest version in the server's arguments, and returns that version.
     pub(super) async fn pin_newest(&self, server: &mut Server) -> Result<String, String> {
-        let version = while_waiting("finding the newest version", self.newest()).await?;
+        let version = while_waiting("finding the newest version", self.newest_version()).await?;
         if let Some(word) = server.run.get_mut(self.argument_index) {
             let newest = format!("{}{}{version}", self.name, self.separator);
             match &self.script_range {
@@ -55,7 +55,7 @@ impl Package {
         Ok(version)
     }
 
-    async fn newest(&self) -> Result<String, String> {
+    async fn newest_version(&self) -> Result<String, String> {
         let name = &self.name;
         let (program, words) = match self.registry {
             Registry::Npm => ("npm", vec!["view", name, "version"]),
@@ -88,7 +88,7 @@ impl Package {
             }
             child.wait_with_output().await
         };
-        let output = timeout(VERSION_FOUND_WITHIN, query).await;
+        let output = timeout(VERSION_LOOKUP_TIMEOUT, query).await;
         let output = output
             .map_err(|_| failure(&"no answer"))?
             .map_err(|error| failure(&error))?;
@@ -207,8 +207,8 @@ fn find_package(command: &[String]) -> Option<Package> {
         && bare.starts_with(|first: char| first.is_ascii_alphanumeric());
     // Without `--yes`, npx runs a program from the directory's own packages, and the registry's package of that name
     // may belong to someone else.
-    let consents = |word: &String| ["-y", "--yes"].contains(&word.as_str());
-    let is_local = program == "npx" && version.is_none() && scope == "x" && !command.iter().any(consents);
+    let is_yes_flag = |word: &String| ["-y", "--yes"].contains(&word.as_str());
+    let is_local = program == "npx" && version.is_none() && scope == "x" && !command.iter().any(is_yes_flag);
     (is_name && !is_local).then(|| Package {
         registry,
         argument_index,
@@ -260,11 +260,15 @@ mod tests {
             ("python server.py", None),
         ] {
             let words: Vec<String> = command.split(' ').map(str::to_owned).collect();
-            let found = find_package(&words);
-            let found = found
-                .as_ref()
-                .map(|found| (found.argument_index, found.name.as_str(), found.version.as_deref()));
-            assert_eq!(found, expected, "{command}");
+            let package = find_package(&words);
+            let actual = package.as_ref().map(|package| {
+                (
+                    package.argument_index,
+                    package.name.as_str(),
+                    package.version.as_deref(),
+                )
+            });
+            assert_eq!(actual, expected, "{command}");
         }
     }
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::Value;
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{Error, usage};
-use symbolon_cli_common::output::{Record, changes, counted, printable, say, write_all, yaml};
+use symbolon_cli_common::output::{Record, format_count, line_diff, printable, say, write_all, yaml};
 use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
@@ -30,8 +30,8 @@ pub struct Review {
 
 pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> {
     let server = &review.server;
-    servers::one(&settings.user_file, server)?;
-    let tools = reviewed_tools::of(&settings.user_file, server)?.unwrap_or_default();
+    servers::load(&settings.user_file, server)?;
+    let tools = reviewed_tools::load(&settings.user_file, server)?.unwrap_or_default();
     if let Some(unknown) = review.tools.iter().find(|tool| !tools.waiting.contains_key(*tool)) {
         return Err(Error::new(
             Code::NotFound,
@@ -39,26 +39,26 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
         )
         .next(format!("symbolon mcp list {server}")));
     }
-    let mut chosen: BTreeMap<String, Value> = tools.waiting;
-    chosen.retain(|name, _| review.tools.is_empty() || review.tools.contains(name));
-    if chosen.is_empty() {
+    let mut selected_tools: BTreeMap<String, Value> = tools.waiting;
+    selected_tools.retain(|name, _| review.tools.is_empty() || review.tools.contains(name));
+    if selected_tools.is_empty() {
         say(&format!(
             "{server} has no tool that is new or changed: symbolon mcp list {server}"
         ));
         return Ok(());
     }
     let mut records = Vec::new();
-    for (name, current) in &chosen {
-        let before = tools.seen.get(name);
-        let text = before.map_or(Ok(String::new()), yaml)?;
+    for (name, current) in &selected_tools {
+        let reviewed = tools.seen.get(name);
+        let text = reviewed.map_or(Ok(String::new()), yaml)?;
         records.push(
             Record::new()
                 .with("tool", name.as_str())
-                .with("change", if before.is_some() { "changed" } else { "new" })
-                .with("differences", changes(&text, &yaml(current)?)),
+                .with("change", if reviewed.is_some() { "changed" } else { "new" })
+                .with("differences", line_diff(&text, &yaml(current)?)),
         );
     }
-    if settings.output.for_people() {
+    if settings.output.is_human_readable() {
         for record in &records {
             let [tool, change, differences] = ["tool", "change", "differences"].map(|name| record.text(name));
             write_all(&format!("--- {} ({change}) ---\n{differences}\n", printable(tool)))?;
@@ -66,17 +66,17 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
     } else {
         settings.output.list(&records, "")?;
     }
-    let tool_count = counted(chosen.len(), "tool", "tools");
+    let tool_count = format_count(selected_tools.len(), "tool", "tools");
     if !std::io::stdin().is_terminal() {
         return Err(
             usage("no tool was unblocked: confirmation required, but standard input is not a terminal")
                 .next("run this on a terminal"),
         );
     }
-    confirmation::to(&format!("Open {tool_count} of {server} to agents?"))?;
-    let rules = servers::one(&settings.user_file, server)?.tools;
+    confirmation::confirm(&format!("Open {tool_count} of {server} to agents?"))?;
+    let rules = servers::load(&settings.user_file, server)?.tools;
     let without_rule = |tool: &&String| rules.as_ref().is_some_and(|rules| rules.rule(tool).is_none());
-    let without_rule: Vec<&str> = chosen.keys().filter(without_rule).map(String::as_str).collect();
+    let without_rule: Vec<&str> = selected_tools.keys().filter(without_rule).map(String::as_str).collect();
     let note = match without_rule.as_slice() {
         [] => String::new(),
         without_rule => format!(
@@ -84,14 +84,14 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
             without_rule.join(", ")
         ),
     };
-    say(&format!("agents may use what you have seen{note}"));
+    say(&format!("the reviewed tools are unblocked{note}"));
     // The server may have changed them again since.
-    let mut now = reviewed_tools::of(&settings.user_file, server)?.unwrap_or_default();
-    for (name, tool) in chosen {
-        if now.waiting.get(&name) == Some(&tool) {
-            now.waiting.remove(&name);
-            now.seen.insert(name, tool);
+    let mut current_tools = reviewed_tools::load(&settings.user_file, server)?.unwrap_or_default();
+    for (name, tool) in selected_tools {
+        if current_tools.waiting.get(&name) == Some(&tool) {
+            current_tools.waiting.remove(&name);
+            current_tools.seen.insert(name, tool);
         }
     }
-    reviewed_tools::set(&settings.user_file, server, Some(&now))
+    reviewed_tools::save(&settings.user_file, server, Some(&current_tools))
 }

@@ -19,7 +19,8 @@ pub(super) struct Tools {
     pub(super) seen: BTreeMap<String, Value>,
     /// The definitions of new and changed tools, which are pending review.
     pub(super) waiting: BTreeMap<String, Value>,
-    /// Whether a client has seen the whole first list.
+    /// Whether a client has received all pages of the server's first tool list. The tools of that list count as
+    /// reviewed.
     pub(super) complete: bool,
 }
 
@@ -38,20 +39,21 @@ fn file_path(user_file: &Path, server: &str) -> PathBuf {
 }
 
 /// Loads the tools of a server, or returns `None` if no client has listed them yet.
-pub(super) fn of(user_file: &Path, server: &str) -> Result<Option<Tools>, Error> {
+pub(super) fn load(user_file: &Path, server: &str) -> Result<Option<Tools>, Error> {
     let file_path = file_path(user_file, server);
     match fs::read(&file_path) {
         Ok(text) => serde_json::from_slice(&text).map(Some).map_err(|error| {
             local(format!("{}: {error}", file_path.display()))
-                .next("remove the file; the server's tools then count as seen when a client lists them")
+                .next("remove the file; the server's tools then count as reviewed when a client lists them")
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(file(&file_path, &error)),
     }
 }
 
-/// Saves the tools. `None` deletes them, after which the next list counts as reviewed.
-pub(super) fn set(user_file: &Path, server: &str, tools: Option<&Tools>) -> Result<(), Error> {
+/// Saves the reviewed and pending tools of `server`. Passing `None` deletes them, after which the server's next tool
+/// list counts as reviewed.
+pub(super) fn save(user_file: &Path, server: &str, tools: Option<&Tools>) -> Result<(), Error> {
     let file_path = file_path(user_file, server);
     let Some(tools) = tools else {
         return match fs::remove_file(&file_path) {

@@ -16,7 +16,7 @@ use serde_json::{Map, Value};
 #[serde(transparent)]
 pub(crate) struct Rules(pub(crate) BTreeMap<String, BTreeMap<String, Patterns>>);
 
-/// The patterns for one argument, which must match at least one of them.
+/// The allowed patterns for one argument of a tool. The argument's value must match at least one of them.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "toml::Value")]
 pub(crate) struct Patterns(pub(crate) Vec<String>);
@@ -28,7 +28,7 @@ impl TryFrom<toml::Value> for Patterns {
         let text = |value: toml::Value| match value {
             toml::Value::String(text) => Ok(text),
             toml::Value::Integer(_) | toml::Value::Boolean(_) | toml::Value::Float(_) => Ok(value.to_string()),
-            _ => Err("an argument has a text, or several: repo = [\"web\", \"docs-*\"]"),
+            _ => Err("an argument takes a string or a list of strings: repo = [\"web\", \"docs-*\"]"),
         };
         match value {
             toml::Value::Array(values) => values.into_iter().map(text).collect::<Result<_, _>>().map(Self),
@@ -38,7 +38,7 @@ impl TryFrom<toml::Value> for Patterns {
 }
 
 impl Rules {
-    /// Returns the tool names of the rules in one line, for lists.
+    /// Returns the names of the allowed tools, separated by spaces, for `symbolon mcp list`.
     pub(super) fn summary(&self) -> String {
         let names: Vec<&str> = self.0.keys().map(String::as_str).collect();
         names.join(" ")
@@ -47,9 +47,9 @@ impl Rules {
     /// Returns the rule that applies to a tool: the one with its exact name, or else the matching one with the most
     /// literal characters.
     pub(super) fn rule(&self, tool: &str) -> Option<(&str, &BTreeMap<String, Patterns>)> {
-        let letters = |name: &str| name.bytes().filter(|byte| *byte != b'*').count();
+        let literal_len = |name: &str| name.bytes().filter(|byte| *byte != b'*').count();
         let rules = self.0.iter().filter(|(name, _)| matches_pattern(name, tool));
-        let closest = rules.max_by_key(|(name, _)| (*name == tool, letters(name)))?;
+        let closest = rules.max_by_key(|(name, _)| (*name == tool, literal_len(name)))?;
         Some((closest.0, closest.1))
     }
 
@@ -82,7 +82,7 @@ fn violation<'a>(name: &str, patterns: &Patterns, arguments: &'a Map<String, Val
     };
     // Some servers read `Owner` as `owner`, so the object must not have both.
     let member = |object: &'a Map<String, Value>, step: &str| {
-        let mut case_variants = object.keys().filter(|key| folded(key) == folded(step));
+        let mut case_variants = object.keys().filter(|key| fold_case(key) == fold_case(step));
         object
             .get(step)
             .filter(|_| case_variants.next().is_some() && case_variants.next().is_none())
@@ -101,11 +101,11 @@ fn violation<'a>(name: &str, patterns: &Patterns, arguments: &'a Map<String, Val
         Some(_) => ", where * takes no second statement or command",
         None => "",
     };
-    (!allowed).then(|| format!("{}{note}", limit(name, patterns)))
+    (!allowed).then(|| format!("{}{note}", format_restriction(name, patterns)))
 }
 
 /// Formats the restriction on an argument for people, such as `repo=web or docs-*`.
-pub(super) fn limit(name: &str, patterns: &Patterns) -> String {
+pub(super) fn format_restriction(name: &str, patterns: &Patterns) -> String {
     format!("{name}={}", patterns.0.join(" or "))
 }
 
@@ -128,18 +128,19 @@ const SQL_KEYWORDS: [&str; 12] = [
 /// The names of arguments that a shell interprets.
 const SHELL_ARGUMENTS: [&str; 6] = ["command", "cmd", "script", "shell", "bash", "commands"];
 
-/// Returns whether a pattern begins an SQL statement. If the keyword is not in upper case, as in `title='Update *'`,
-/// the argument's name decides.
+/// Returns whether the pattern for a tool's argument is the start of an SQL statement. If its first word is not in
+/// upper case, as in `title='Update *'`, it counts as SQL only if the argument's name ends in `sql`, `query` or
+/// `statement`.
 pub(super) fn is_sql(argument: &str, pattern: &str) -> bool {
     let first = pattern.split([' ', '*', '\t', '\n']).next().unwrap_or_default();
     let argument = argument.to_lowercase();
-    let is_named = ["sql", "query", "statement"].iter().any(|end| argument.ends_with(end));
-    let is_word = |word: &&str| *word == first || is_named && word.eq_ignore_ascii_case(first);
-    pattern != first && SQL_KEYWORDS.iter().any(is_word)
+    let has_sql_name = ["sql", "query", "statement"].iter().any(|end| argument.ends_with(end));
+    let is_first_word = |word: &&str| *word == first || has_sql_name && word.eq_ignore_ascii_case(first);
+    pattern != first && SQL_KEYWORDS.iter().any(is_first_word)
 }
 
-/// Returns whether the text is a single statement or command. A `*` after the beginning of one must not let a second
-/// one follow.
+/// Returns whether `text` is at most one SQL statement or shell command, so that a `*` in `pattern` cannot match a
+/// second one. Always true for arguments that are neither.
 fn is_single_statement(argument: &str, pattern: &str, text: &str) -> bool {
     if is_sql(argument, pattern) {
         return !text.trim_end().trim_end_matches(';').contains(';');
@@ -150,7 +151,7 @@ fn is_single_statement(argument: &str, pattern: &str, text: &str) -> bool {
 }
 
 /// Folds the case of a name, as case-insensitive servers do.
-pub(super) fn folded(name: &str) -> String {
+pub(super) fn fold_case(name: &str) -> String {
     name.to_uppercase().to_lowercase()
 }
 
@@ -220,7 +221,7 @@ mod tests {
         ] {
             assert_eq!(check(tool, arguments), Ok(()), "{tool} {arguments}");
         }
-        for (tool, arguments, why) in [
+        for (tool, arguments, expected_reason) in [
             (
                 "delete",
                 "{}",
@@ -262,8 +263,8 @@ mod tests {
             ),
             ("run", r#"{"command": "git log $(id)"}"#, "command=git log*"),
         ] {
-            let refused = check(tool, arguments).unwrap_err();
-            assert!(refused.contains(why), "{tool} {arguments}: {refused}");
+            let reason = check(tool, arguments).unwrap_err();
+            assert!(reason.contains(expected_reason), "{tool} {arguments}: {reason}");
         }
     }
 }

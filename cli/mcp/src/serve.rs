@@ -13,7 +13,7 @@ use symbolon_run::{Run, RunArguments, run_with};
 
 use super::mediator::Mediator;
 use super::package::program;
-use super::pins::Pins;
+use super::pins::PinnedTools;
 use super::servers::{self, Server};
 
 #[derive(Debug, Args)]
@@ -35,28 +35,29 @@ pub struct Serve {
 
 pub(crate) async fn serve(serve: &Serve, settings: &Settings) -> Result<u8, Error> {
     let config_file = serve.trial.as_ref().unwrap_or(&settings.user_file);
-    let server = servers::one(config_file, &serve.name)?;
+    let server = servers::load(config_file, &serve.name)?;
     if let Some(folder) = &server.path {
         reexec_with_path(folder)?;
     }
-    let run = parsed(&server).map_err(|error| error.because(format!("see symbolon mcp list {}", serve.name)))?;
+    let run =
+        parse_run_arguments(&server).map_err(|error| error.because(format!("see symbolon mcp list {}", serve.name)))?;
     let rules = server.tools.filter(|_| !serve.open);
-    let pins = Pins::of(config_file.clone(), &serve.name, server.review && !serve.open)?;
+    let pins = PinnedTools::load(config_file.clone(), &serve.name, server.review && !serve.open)?;
     let line_filter = Some(|log| Arc::new(Mediator { rules, pins, log }) as Arc<dyn LineFilter>);
     let outcome = match &server.context {
         Some(context) if settings.context.as_ref() != Some(context) => {
-            run_with(&run, line_filter, &settings.of_context(context)?).await
+            run_with(&run, line_filter, &settings.for_context(context)?).await
         }
         _ => run_with(&run, line_filter, settings).await,
     };
     outcome.map(|outcome| outcome.code)
 }
 
-/// Re-executes this program with the directory added to `PATH`, unless `PATH` already includes it.
+/// Re-executes this program with `folder` added to `PATH`, unless `PATH` already includes it.
 fn reexec_with_path(folder: &str) -> Result<(), Error> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
-    if folders.iter().any(|known| known == FilePath::new(folder)) {
+    if folders.iter().any(|directory| directory == FilePath::new(folder)) {
         return Ok(());
     }
     folders.insert(0, folder.into());
@@ -67,7 +68,7 @@ fn reexec_with_path(folder: &str) -> Result<(), Error> {
 }
 
 /// Parses a server's arguments for `symbolon run`. A server with proxied keys gets its own network namespace.
-pub(super) fn parsed(server: &Server) -> Result<Run, Error> {
+pub(super) fn parse_run_arguments(server: &Server) -> Result<Run, Error> {
     let words = ["symbolon run"]
         .into_iter()
         .chain(server.run.iter().map(String::as_str));

@@ -5,20 +5,20 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use symbolon_cli_common::json::Members;
 
-use super::message::Strict;
-use super::rules::folded;
+use super::message::StrictValue;
+use super::rules::fold_case;
 
 /// Returns the values of the members with this name, ignoring case.
 fn values_named<'a>(members: &Members<'a>, name: &str) -> impl Iterator<Item = &'a RawValue> {
-    let named = members.0.iter().filter(move |(key, _)| folded(key) == name);
-    named.map(|(_, value)| *value)
+    let matching = members.0.iter().filter(move |(key, _)| fold_case(key) == name);
+    matching.map(|(_, value)| *value)
 }
 
-/// Parses a message if it contains a tool list or the server's instructions. Other messages are parsed only as far as
-/// is needed to rule that out, and yield `None`.
-pub(super) fn parse_offer(line: &[u8]) -> Result<Option<Value>, serde_json::Error> {
+/// Parses a server's message if it contains a tool list or the server's instructions. Returns `None` for other
+/// messages, which are parsed only as far as is needed to rule that out.
+pub(super) fn parse_tools_or_instructions(line: &[u8]) -> Result<Option<Value>, serde_json::Error> {
     let message: Members<'_> = serde_json::from_slice(line)?;
-    let is_offer = |result: &RawValue| {
+    let has_tools_or_instructions = |result: &RawValue| {
         let result = serde_json::from_str::<Members<'_>>(result.get());
         result.is_ok_and(|result| {
             values_named(&result, "tools")
@@ -27,10 +27,10 @@ pub(super) fn parse_offer(line: &[u8]) -> Result<Option<Value>, serde_json::Erro
                 .is_some()
         })
     };
-    if !values_named(&message, "result").any(is_offer) {
+    if !values_named(&message, "result").any(has_tools_or_instructions) {
         return Ok(None);
     }
-    let Strict(message) = serde_json::from_slice(line)?;
+    let StrictValue(message) = serde_json::from_slice(line)?;
     let part = |name: &str| message.get("result").and_then(|result| result.get(name));
     match (part("tools"), part("instructions")) {
         (Some(Value::Array(_)), None | Some(Value::String(_))) | (None, Some(Value::String(_))) => Ok(Some(message)),
@@ -40,10 +40,11 @@ pub(super) fn parse_offer(line: &[u8]) -> Result<Option<Value>, serde_json::Erro
     }
 }
 
-/// The text that replaces a masked value.
+/// The text that replaces a secret value in the server's output.
 const MASK: &[u8] = b"***";
 
-/// Repairs a line that is not valid JSON. A masked number becomes 0, and `NaN`, which Python writes, becomes null.
+/// Repairs a line that is not valid JSON. A number in which a secret was masked becomes 0, and `NaN`, which Python
+/// writes, becomes null.
 pub(super) fn repair_json(line: &[u8]) -> Vec<u8> {
     let (mut repaired, mut rest) = (Vec::new(), line);
     while !rest.is_empty() {
@@ -73,9 +74,9 @@ pub(super) fn repair_json(line: &[u8]) -> Vec<u8> {
 fn end_of_string(text: &[u8]) -> usize {
     let mut is_escaped = false;
     let last = text.iter().skip(1).position(|byte| {
-        let ends = *byte == b'"' && !is_escaped;
+        let is_closing_quote = *byte == b'"' && !is_escaped;
         is_escaped = *byte == b'\\' && !is_escaped;
-        ends
+        is_closing_quote
     });
     last.map_or(text.len(), |last| last + 2)
 }
@@ -91,16 +92,22 @@ mod tests {
             r#"{"result":{"x":1,"\u0074ools":[{"name":"a"}]},"id":1}"#,
             r#"{"result":{"capabilities":{},"instructions":"Use me"},"id":1}"#,
         ] {
-            assert!(parse_offer(list.as_bytes()).unwrap().is_some(), "{list}");
+            assert!(
+                parse_tools_or_instructions(list.as_bytes()).unwrap().is_some(),
+                "{list}"
+            );
         }
         for other in [
             r#"{"id":1,"result":{"capabilities":{"tools":{}}}}"#,
             r#"{"method":"sampling/createMessage","params":{"tools":[]}}"#,
             r#"{"id":1,"result":"tools"}"#,
         ] {
-            assert!(parse_offer(other.as_bytes()).unwrap().is_none(), "{other}");
+            assert!(
+                parse_tools_or_instructions(other.as_bytes()).unwrap().is_none(),
+                "{other}"
+            );
         }
-        for bad in [
+        for invalid_message in [
             r#"{"result":{},"result":{"tools":[]}}"#,
             r#"{"result":{"tools":[],"tools":[]}}"#,
             r#"{"result":{"Tools":[]}}"#,
@@ -108,7 +115,10 @@ mod tests {
             r#"[{"result":{"tools":[]}}]"#,
             "Server started",
         ] {
-            assert!(parse_offer(bad.as_bytes()).is_err(), "{bad}");
+            assert!(
+                parse_tools_or_instructions(invalid_message.as_bytes()).is_err(),
+                "{invalid_message}"
+            );
         }
     }
 

@@ -22,7 +22,7 @@ use super::rules::{Patterns, Rules};
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Server {
-    /// The context of the cluster that has its keys, if one was chosen.
+    /// The configuration context of the cluster that stores the server's keys, if the user chose one.
     #[serde(default)]
     pub(super) context: Option<String>,
     /// The directory of the server's program, if only a shell's `PATH` includes it. GUI clients have a different
@@ -46,8 +46,8 @@ fn yes() -> bool {
 impl Server {
     /// Returns the server's own command, which follows the `--`.
     pub(super) fn command(&self) -> &[String] {
-        let after = self.run.iter().position(|word| word == "--").map_or(0, |at| at + 1);
-        self.run.get(after..).unwrap_or_default()
+        let start = self.run.iter().position(|word| word == "--").map_or(0, |at| at + 1);
+        self.run.get(start..).unwrap_or_default()
     }
 }
 
@@ -67,14 +67,14 @@ pub(super) fn program_directory(command: &[String]) -> Option<String> {
         [shell, option, script] if shell == "sh" && option == "-c" => script.strip_prefix("exec "),
         _ => None,
     };
-    let first = match script {
+    let program_name = match script {
         Some(script) => script.split(' ').next()?,
         None => command.get(program(command)?.0)?,
     };
     let folders = std::env::var_os("PATH")?;
-    let mut folders = std::env::split_paths(&folders).filter(|_| !first.contains('/'));
+    let mut folders = std::env::split_paths(&folders).filter(|_| !program_name.contains('/'));
     let directory = folders
-        .find(|folder| folder.join(first).is_file())?
+        .find(|folder| folder.join(program_name).is_file())?
         .display()
         .to_string();
     (!STANDARD_DIRECTORIES.contains(&directory.as_str())).then_some(directory)
@@ -91,19 +91,19 @@ fn file_path(user_file: &Path) -> PathBuf {
 }
 
 /// Loads all servers, by name.
-pub(super) fn all(user_file: &Path) -> Result<BTreeMap<String, Server>, Error> {
+pub(super) fn load_all(user_file: &Path) -> Result<BTreeMap<String, Server>, Error> {
     let file: ServersFile = read(Some(&file_path(user_file)), &mut Vec::new(), false)?;
     Ok(file.servers)
 }
 
 /// Loads the server with this name.
-pub(super) fn one(user_file: &Path, name: &str) -> Result<Server, Error> {
-    let mut servers = all(user_file)?;
+pub(super) fn load(user_file: &Path, name: &str) -> Result<Server, Error> {
+    let mut servers = load_all(user_file)?;
     servers.remove(name).ok_or_else(|| {
-        let known: Vec<&str> = servers.keys().map(String::as_str).collect();
-        let reason = match known.is_empty() {
+        let names: Vec<&str> = servers.keys().map(String::as_str).collect();
+        let reason = match names.is_empty() {
             true => "there is none yet".to_owned(),
-            false => format!("there are {}", known.join(", ")),
+            false => format!("there are {}", names.join(", ")),
         };
         Error::new(Code::NotFound, format!("there is no MCP server '{name}'"))
             .because(reason)
@@ -123,15 +123,16 @@ pub(super) fn check_name(name: &str) -> Result<(), Error> {
     }
 }
 
-/// Adds or replaces servers, or removes those that are `None`, and keeps the rest of the file, comments included.
-pub(super) fn change(user_file: &Path, changes: &BTreeMap<String, Option<Server>>) -> Result<(), Error> {
+/// Adds or replaces servers in `mcp.toml`, and removes those whose change is `None`. Keeps the rest of the file,
+/// comments included.
+pub(super) fn update(user_file: &Path, changes: &BTreeMap<String, Option<Server>>) -> Result<(), Error> {
     let file_path = file_path(user_file);
     let text = match file_path.exists() {
         true => symbolon_settings::text::read(&file_path)?,
         false => String::new(),
     };
     let file_error = |reason: &dyn std::fmt::Display| local(format!("{}: {reason}", file_path.display()));
-    let known = all(user_file)?;
+    let existing_servers = load_all(user_file)?;
     let mut document: toml_edit::DocumentMut = text.parse().map_err(|error| file_error(&error))?;
     let servers = document.entry("servers").or_insert_with(|| {
         let mut table = toml_edit::Table::new();
@@ -150,20 +151,20 @@ pub(super) fn change(user_file: &Path, changes: &BTreeMap<String, Option<Server>
         let entry = entry
             .as_table_like_mut()
             .ok_or_else(|| file_error(&format!("'{name}' is not a table")))?;
-        let before = known.get(name);
-        if before.is_none_or(|before| before.context != server.context) {
+        let existing = existing_servers.get(name);
+        if existing.is_none_or(|existing| existing.context != server.context) {
             match &server.context {
                 Some(context) => entry.insert("context", toml_edit::value(context)),
                 None => entry.remove("context"),
             };
         }
-        if before.is_none_or(|before| before.path != server.path) {
+        if existing.is_none_or(|existing| existing.path != server.path) {
             match &server.path {
                 Some(path) => entry.insert("path", toml_edit::value(path)),
                 None => entry.remove("path"),
             };
         }
-        if before.is_none_or(|before| before.run != server.run) {
+        if existing.is_none_or(|existing| existing.run != server.run) {
             entry.insert("run", toml_edit::value(server.run.iter().collect::<toml_edit::Array>()));
         }
         let Some(rules) = &server.tools else {
@@ -174,14 +175,14 @@ pub(super) fn change(user_file: &Path, changes: &BTreeMap<String, Option<Server>
         let tools = tools
             .as_table_like_mut()
             .ok_or_else(|| file_error(&format!("the tools of '{name}' are not a table")))?;
-        let before = before.and_then(|before| before.tools.as_ref());
-        for removed in before.iter().flat_map(|before| before.0.keys()) {
+        let before = existing.and_then(|before| before.tools.as_ref());
+        for removed in before.iter().flat_map(|old_rules| old_rules.0.keys()) {
             if !rules.0.contains_key(removed) {
                 tools.remove(removed);
             }
         }
         for (tool, rule) in &rules.0 {
-            if before.and_then(|before| before.0.get(tool)) != Some(rule) {
+            if before.and_then(|old_rules| old_rules.0.get(tool)) != Some(rule) {
                 tools.insert(tool, rule_to_toml(rule));
             }
         }
@@ -220,16 +221,16 @@ mod tests {
             tools: Some(toml::from_str("'get_*' = {}\ncreate = { owner = ['a', 'b'] }").unwrap()),
             review: true,
         };
-        change(
+        update(
             &user_file,
             &BTreeMap::from([("github".to_owned(), Some(server.clone()))]),
         )
         .unwrap();
-        assert_eq!(one(&user_file, "github").unwrap(), server);
+        assert_eq!(load(&user_file, "github").unwrap(), server);
         assert_eq!(server.command(), ["npx", "it's \"x\""]);
-        change(&user_file, &BTreeMap::from([("github".to_owned(), None)])).unwrap();
+        update(&user_file, &BTreeMap::from([("github".to_owned(), None)])).unwrap();
         assert_eq!(std::fs::read_to_string(folder.path().join(MCP_SERVERS)).unwrap(), text);
-        let error = one(&user_file, "github").unwrap_err();
+        let error = load(&user_file, "github").unwrap_err();
         assert!(error.to_string().contains("there are git"), "{error}");
     }
 
@@ -239,11 +240,11 @@ mod tests {
         let user_file = folder.path().join("config.toml");
         let text = "[servers.git]\nrun = ['--', 'x']\n\n[servers.git.tools]\n# only ours\nlog = { repo = 'a' } # mine\nadd = {}\n";
         std::fs::write(folder.path().join(MCP_SERVERS), text).unwrap();
-        let mut server = one(&user_file, "git").unwrap();
+        let mut server = load(&user_file, "git").unwrap();
         let rules = server.tools.as_mut().unwrap();
         rules.0.remove("add");
         rules.0.insert("show".to_owned(), BTreeMap::new());
-        change(&user_file, &BTreeMap::from([("git".to_owned(), Some(server))])).unwrap();
+        update(&user_file, &BTreeMap::from([("git".to_owned(), Some(server))])).unwrap();
         let changed = text.replace("add = {}", "show = {}");
         assert_eq!(
             std::fs::read_to_string(folder.path().join(MCP_SERVERS)).unwrap(),
@@ -253,8 +254,8 @@ mod tests {
 
     #[test]
     fn a_name_fits_into_settings_and_paths() {
-        for bad in ["", "-x", "a b", "a/b", "é"] {
-            assert!(check_name(bad).is_err(), "{bad}");
+        for invalid_name in ["", "-x", "a b", "a/b", "é"] {
+            assert!(check_name(invalid_name).is_err(), "{invalid_name}");
         }
         check_name("GitHub_2.0-eu").unwrap();
     }

@@ -3,7 +3,7 @@
 use symbolon_cli_common::failure::{Error, local};
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, value};
 
-use super::client::{Document, Entry, Remote};
+use super::client::{Document, Entry, RemoteServer};
 
 /// The key under which Codex lists its servers.
 const SERVERS_KEY: &str = "mcp_servers";
@@ -30,16 +30,16 @@ impl Toml {
 impl Document for Toml {
     fn entries(&self) -> Vec<Entry> {
         self.servers()
-            .filter_map(|(name, server)| entry(name, server))
+            .filter_map(|(name, server)| parse_entry(name, server))
             .collect()
     }
 
-    fn remote(&self) -> Vec<Remote> {
+    fn remote_servers(&self) -> Vec<RemoteServer> {
         let remote = self.servers().filter(|(_, server)| server.get("command").is_none());
-        let remote = remote.map(|(name, server)| Remote {
+        let remote = remote.map(|(name, server)| RemoteServer {
             name: name.to_owned(),
             url: server.get("url").and_then(Item::as_str).unwrap_or_default().to_owned(),
-            fields: string_entries(server, "http_headers"),
+            headers: string_entries(server, "http_headers"),
         });
         remote.collect()
     }
@@ -71,7 +71,7 @@ impl Document for Toml {
 
     fn command(&self, key: &str, name: &str) -> Option<Vec<String>> {
         let server = self.0.get(key)?.get(name)?.as_table_like()?;
-        Some(entry(name, server).map(|entry| entry.command).unwrap_or_default())
+        Some(parse_entry(name, server).map(|entry| entry.command).unwrap_or_default())
     }
 
     fn add(&mut self, key: &str, name: &str, command: &[String], variables: &[(String, String)]) -> Result<(), Error> {
@@ -112,7 +112,7 @@ fn string_entries(server: &dyn TableLike, key: &str) -> Vec<(String, String)> {
 }
 
 /// Parses the entry of a local server. Returns `None` for a remote server.
-fn entry(name: &str, server: &dyn TableLike) -> Option<Entry> {
+fn parse_entry(name: &str, server: &dyn TableLike) -> Option<Entry> {
     let text = |item: &Item| item.as_str().map(str::to_owned);
     let mut command = vec![server.get("command").and_then(text)?];
     for word in server.get("args").and_then(Item::as_array).into_iter().flatten() {
@@ -122,7 +122,7 @@ fn entry(name: &str, server: &dyn TableLike) -> Option<Entry> {
         name: name.to_owned(),
         command,
         variables: string_entries(server, "env"),
-        folder: server.get("cwd").and_then(text),
+        working_directory: server.get("cwd").and_then(text),
     })
 }
 
@@ -144,8 +144,8 @@ mod tests {
         ] {
             let mut settings = Toml::parse(before).unwrap();
             assert_eq!(settings.entries()[0].variables[0], ("K".to_owned(), "v".to_owned()));
-            let ours = ["symbolon", "mcp", "serve", "github"].map(str::to_owned);
-            settings.replace(0, &ours, &["K".to_owned()]);
+            let serve_command = ["symbolon", "mcp", "serve", "github"].map(str::to_owned);
+            settings.replace(0, &serve_command, &["K".to_owned()]);
             assert_eq!(settings.text(), after);
         }
     }

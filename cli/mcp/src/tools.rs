@@ -10,12 +10,12 @@ use super::rules::Rules;
 use super::servers;
 
 pub(super) fn list(server: &str, settings: &Settings) -> Result<(), Error> {
-    let rules = servers::one(&settings.user_file, server)?.tools;
-    let tools = reviewed_tools::of(&settings.user_file, server)?.unwrap_or_default();
+    let rules = servers::load(&settings.user_file, server)?.tools;
+    let tools = reviewed_tools::load(&settings.user_file, server)?.unwrap_or_default();
     // A changed tool is shown with the description that the user reviewed.
-    let known = tools.waiting.iter().chain(&tools.seen);
-    let known: std::collections::BTreeMap<_, _> = known.collect();
-    let rows = known.into_iter().map(|(name, tool)| {
+    let definitions = tools.waiting.iter().chain(&tools.seen);
+    let definitions: std::collections::BTreeMap<_, _> = definitions.collect();
+    let rows = definitions.into_iter().map(|(name, tool)| {
         let arguments = tool.pointer("/inputSchema/properties").and_then(Value::as_object);
         let arguments: Vec<&str> = arguments
             .into_iter()
@@ -36,9 +36,9 @@ pub(super) fn list(server: &str, settings: &Settings) -> Result<(), Error> {
         (record, texts.join(" "))
     });
     let rows: Vec<(Record, String)> = rows.collect();
-    if settings.output.for_people() {
+    if settings.output.is_human_readable() {
         let empty_message = format!("no client has listed the tools of {server} yet");
-        return settings.output.folded(&rows, &empty_message);
+        return settings.output.list_with_details(&rows, &empty_message);
     }
     let records: Vec<Record> = rows
         .into_iter()

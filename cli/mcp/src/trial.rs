@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 use symbolon_cli_common::failure::{Error, local};
-use symbolon_cli_common::limits::{SERVER_ENDS_WITHIN, SERVER_LISTS_WITHIN};
+use symbolon_cli_common::limits::{SERVER_EXIT_TIMEOUT, SERVER_LIST_TOOLS_TIMEOUT};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
@@ -24,48 +24,53 @@ use super::client::{self, Entry};
 use super::reviewed_tools;
 use super::servers::{self, Server};
 
-/// The last MCP version whose sessions begin with `initialize`, and the first version without sessions.
+/// The last MCP version whose sessions begin with `initialize`.
 const VERSION_WITH_SESSIONS: &str = "2025-11-25";
+/// The first MCP version without sessions.
 const VERSION_WITHOUT_SESSIONS: &str = "2026-07-28";
 
 /// The JSON-RPC error code for an unknown method.
 const NO_SUCH_METHOD: i64 = -32601;
 
-/// A test run of new server definitions in a temporary directory. The user's files stay unchanged until the definitions
-/// are committed, whatever happens.
+/// A test run of new MCP server definitions in a temporary directory. The user's files stay unchanged until the
+/// definitions are committed, whatever happens.
 pub(super) struct Trial<'a> {
     folder: TempDir,
     servers: &'a Servers,
-    tools: ReviewedToolsHandling,
+    review_handling: ReviewedToolsHandling,
 }
 
 /// How a trial treats the tools that the user has already reviewed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReviewedToolsHandling {
     /// The earlier review still applies, and new tools wait for a review.
-    Kept,
+    Keep,
     /// The earlier review is replaced, because the caller shows all current tools.
-    Shown,
+    Replace,
     /// The trial lists all tools, including blocked ones, and the earlier review stays unchanged.
-    Untouched,
+    Bypass,
 }
 
 /// Server definitions by name.
 pub(super) type Servers = BTreeMap<String, Server>;
 
 impl<'a> Trial<'a> {
-    pub(super) fn of(servers: &'a Servers, tools: ReviewedToolsHandling, settings: &Settings) -> Result<Self, Error> {
+    pub(super) fn new(servers: &'a Servers, tools: ReviewedToolsHandling, settings: &Settings) -> Result<Self, Error> {
         let folder = tempfile::tempdir().map_err(|error| local(format!("a temporary directory: {error}")))?;
-        let trial = Self { folder, servers, tools };
+        let trial = Self {
+            folder,
+            servers,
+            review_handling: tools,
+        };
         let definitions = servers
             .iter()
             .map(|(name, server)| (name.clone(), Some(server.clone())));
-        servers::change(&trial.file(), &definitions.collect())?;
-        for name in servers.keys().filter(|_| tools == ReviewedToolsHandling::Kept) {
-            reviewed_tools::set(
+        servers::update(&trial.file(), &definitions.collect())?;
+        for name in servers.keys().filter(|_| tools == ReviewedToolsHandling::Keep) {
+            reviewed_tools::save(
                 &trial.file(),
                 name,
-                reviewed_tools::of(&settings.user_file, name)?.as_ref(),
+                reviewed_tools::load(&settings.user_file, name)?.as_ref(),
             )?;
         }
         Ok(trial)
@@ -76,31 +81,31 @@ impl<'a> Trial<'a> {
     }
 
     /// Commits the named servers and their tools to the user's files.
-    pub(super) fn keep(&self, names: &BTreeSet<String>, settings: &Settings) -> Result<(), Error> {
+    pub(super) fn commit(&self, names: &BTreeSet<String>, settings: &Settings) -> Result<(), Error> {
         let selected = self.servers.iter().filter(|(name, _)| names.contains(*name));
         let selected = selected.map(|(name, server)| (name.clone(), Some(server.clone())));
-        servers::change(&settings.user_file, &selected.collect())?;
+        servers::update(&settings.user_file, &selected.collect())?;
         for name in names {
-            if self.tools == ReviewedToolsHandling::Untouched
-                && reviewed_tools::of(&settings.user_file, name)?.is_some()
+            if self.review_handling == ReviewedToolsHandling::Bypass
+                && reviewed_tools::load(&settings.user_file, name)?.is_some()
             {
                 continue;
             }
-            reviewed_tools::set(
+            reviewed_tools::save(
                 &settings.user_file,
                 name,
-                reviewed_tools::of(&self.file(), name)?.as_ref(),
+                reviewed_tools::load(&self.file(), name)?.as_ref(),
             )?;
         }
         Ok(())
     }
 
     /// Starts a server through symbolon with these variables, as a client would, and returns its tools.
-    pub(super) async fn tools(
+    pub(super) async fn list_tools(
         &self,
         server: &str,
         (variables, folder): (Vec<(String, String)>, Option<&str>),
-        within: Duration,
+        time_limit: Duration,
         settings: &Settings,
     ) -> Result<Tools, TrialFailure> {
         let mut command = Command::new(SELF_EXE);
@@ -108,31 +113,31 @@ impl<'a> Trial<'a> {
             command.arg("--config").arg(&settings.user_file);
         }
         command.args(["mcp", "serve", server, "--trial"]).arg(self.file());
-        if self.tools == ReviewedToolsHandling::Untouched {
+        if self.review_handling == ReviewedToolsHandling::Bypass {
             command.arg("--open");
         }
         command.envs(variables).current_dir(folder.unwrap_or("."));
-        tools(command, within).await
+        start_and_list_tools(command, time_limit).await
     }
 }
 
 /// Test-starts a server, and saves it under this name if it lists its tools. Otherwise nothing changes.
-pub(super) async fn take(
+pub(super) async fn test_and_save(
     name: &str,
     server: Server,
     tools: ReviewedToolsHandling,
     settings: &Settings,
 ) -> Result<(), Error> {
     let servers = [(name.to_owned(), server)].into();
-    let trial = Trial::of(&servers, tools, settings)?;
-    let listing = trial.tools(
+    let trial = Trial::new(&servers, tools, settings)?;
+    let listing = trial.list_tools(
         name,
-        (Entry::expand_references(&client::variables_of(name)), None),
-        SERVER_LISTS_WITHIN,
+        (Entry::expand_references(&client::server_variables(name)), None),
+        SERVER_LIST_TOOLS_TIMEOUT,
         settings,
     );
     match while_waiting("starting the server", listing).await {
-        Ok(_) => trial.keep(&[name.to_owned()].into(), settings),
+        Ok(_) => trial.commit(&[name.to_owned()].into(), settings),
         Err(failure) => {
             if !failure.stderr_text.is_empty() {
                 say(&failure.stderr_text);
@@ -143,7 +148,7 @@ pub(super) async fn take(
 }
 
 /// The failure reason of a trial that the user interrupted with Ctrl-C.
-const INTERRUPTED: &str = "you stopped it";
+const INTERRUPTED: &str = "interrupted";
 
 /// The names of a server's tools.
 pub(super) type Tools = BTreeSet<String>;
@@ -156,12 +161,12 @@ pub(super) struct TrialFailure {
 
 impl TrialFailure {
     /// Returns whether the user interrupted the trial, which says nothing about the server.
-    pub(super) fn is_stopped(&self) -> bool {
+    pub(super) fn is_interrupted(&self) -> bool {
         self.reason == INTERRUPTED
     }
 
     /// Returns the reason in one line, with the last line of the server's standard error.
-    pub(super) fn brief(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         match self.stderr_text.lines().next_back() {
             Some(last) => format!("{}, with: {last}", self.reason),
             None => self.reason.clone(),
@@ -170,15 +175,15 @@ impl TrialFailure {
 }
 
 /// Starts a server directly, as its client would without symbolon, and returns its tools.
-pub(super) async fn list_tools_directly(entry: &Entry, within: Duration) -> Result<Tools, TrialFailure> {
+pub(super) async fn list_tools_directly(entry: &Entry, time_limit: Duration) -> Result<Tools, TrialFailure> {
     let mut words = entry.command.iter();
     let mut command = Command::new(words.next().map_or("", String::as_str));
     command.args(words).envs(Entry::expand_references(&entry.variables));
-    command.current_dir(entry.folder.as_deref().unwrap_or("."));
-    tools(command, within).await
+    command.current_dir(entry.working_directory.as_deref().unwrap_or("."));
+    start_and_list_tools(command, time_limit).await
 }
 
-async fn tools(mut command: Command, time_limit: Duration) -> Result<Tools, TrialFailure> {
+async fn start_and_list_tools(mut command: Command, time_limit: Duration) -> Result<Tools, TrialFailure> {
     let start_failure = |error: std::io::Error| TrialFailure {
         reason: format!("it does not start: {error}"),
         stderr_text: String::new(),
@@ -210,25 +215,25 @@ async fn tools(mut command: Command, time_limit: Duration) -> Result<Tools, Tria
     };
     let descendants = child.id().map(|id| Descendants::of(id.cast_signed()));
     // The server's input is closed now, so it should exit.
-    if timeout(SERVER_ENDS_WITHIN, child.wait()).await.is_err() {
-        // It passes the signal on to the server.
+    if timeout(SERVER_EXIT_TIMEOUT, child.wait()).await.is_err() {
+        // `symbolon mcp serve` forwards the signal to the server.
         if let Some(id) = child.id().and_then(|id| i32::try_from(id).ok()) {
             let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
         }
-        if timeout(SERVER_ENDS_WITHIN, child.wait()).await.is_err() {
+        if timeout(SERVER_EXIT_TIMEOUT, child.wait()).await.is_err() {
             child.kill().await.map_err(start_failure)?;
         }
     }
     // A trial leaves nothing behind.
     if let Some(descendants) = descendants {
-        descendants.end(SERVER_ENDS_WITHIN).await;
+        descendants.terminate(SERVER_EXIT_TIMEOUT).await;
     }
     let reason = match result {
         Ok(tools) => return Ok(tools),
         Err(reason) => reason,
     };
     // Another process could still hold the stream.
-    let stderr_text = match timeout(SERVER_ENDS_WITHIN, stderr_text).await {
+    let stderr_text = match timeout(SERVER_EXIT_TIMEOUT, stderr_text).await {
         Ok(Ok(Ok(stderr_text))) => String::from_utf8_lossy(&stderr_text).trim_end().to_owned(),
         _ => String::new(),
     };
@@ -272,8 +277,8 @@ impl Client {
                 Err(error) if error.get("code").and_then(Value::as_i64) == Some(NO_SUCH_METHOD) => return Ok(tools),
                 Err(error) => return Err(error.to_string()),
             };
-            let listed = page.get("tools").and_then(Value::as_array).into_iter().flatten();
-            tools.extend(listed.filter_map(|tool| Some(tool.get("name")?.as_str()?.to_owned())));
+            let page_tools = page.get("tools").and_then(Value::as_array).into_iter().flatten();
+            tools.extend(page_tools.filter_map(|tool| Some(tool.get("name")?.as_str()?.to_owned())));
             match (page.get("nextCursor"), params.as_object_mut()) {
                 (Some(next), Some(params)) if !next.is_null() => params.insert("cursor".to_owned(), next.clone()),
                 _ => return Ok(tools),
@@ -288,7 +293,7 @@ impl Client {
             .await?;
         loop {
             let line = self.output.next_line().await.map_err(|error| error.to_string())?;
-            let line = line.ok_or("it ended before it answered")?;
+            let line = line.ok_or("it exited before it responded")?;
             let Ok(Value::Object(mut message)) = serde_json::from_str(&line) else {
                 continue;
             };

@@ -24,18 +24,20 @@ pub struct Update {
 
 pub(super) async fn update(update: &Update, settings: &Settings) -> Result<(), Error> {
     let servers = match update.servers.as_slice() {
-        [] => servers::all(&settings.user_file)?.into_iter().collect(),
-        named => {
-            let selected = named
+        [] => servers::load_all(&settings.user_file)?.into_iter().collect(),
+        names => {
+            let selected = names
                 .iter()
-                .map(|name| Ok((name.clone(), servers::one(&settings.user_file, name)?)));
+                .map(|name| Ok((name.clone(), servers::load(&settings.user_file, name)?)));
             selected.collect::<Result<Vec<_>, Error>>()?
         }
     };
     let mut records = Vec::new();
-    for (name, before) in servers {
-        let Some(package) = Package::of(&before) else { continue };
-        let mut server = before.clone();
+    for (name, old_server) in servers {
+        let Some(package) = Package::of(&old_server) else {
+            continue;
+        };
+        let mut server = old_server.clone();
         let version = match package.pin_newest(&mut server).await {
             Ok(version) => version,
             Err(reason) => {
@@ -43,16 +45,16 @@ pub(super) async fn update(update: &Update, settings: &Settings) -> Result<(), E
                 continue;
             }
         };
-        if server != before
-            && let Err(error) = trial::take(&name, server, trial::ReviewedToolsHandling::Kept, settings).await
+        if server != old_server
+            && let Err(error) = trial::test_and_save(&name, server, trial::ReviewedToolsHandling::Keep, settings).await
         {
-            let why = &error.message;
+            let reason = &error.message;
             say(&format!(
-                "warning: {name} stays as it is, because {version} does not work: {why}"
+                "warning: {name} stays as it is, because {version} does not work: {reason}"
             ));
             continue;
         }
-        let pending_review = reviewed_tools::of(&settings.user_file, &name)?
+        let pending_review = reviewed_tools::load(&settings.user_file, &name)?
             .unwrap_or_default()
             .waiting
             .len();

@@ -1,7 +1,7 @@
 //! Measures the cost of the proxy compared with a direct connection: `make bench-proxy`.
 //!
-//! Three processes share the machine: this client, the proxy, and an API that answers at once. Each row is a closed loop over
-//! connections that stay open.
+//! Three processes share the machine: this client, the proxy, and an API that responds immediately. Each row measures a
+//! closed loop over persistent connections.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,
@@ -29,9 +29,9 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::Apis;
-use symbolon_proxy::bound_service::Bound;
-use symbolon_proxy::journal::Nowhere;
-use symbolon_proxy::mock_api::Trial;
+use symbolon_proxy::bound_service::BoundService;
+use symbolon_proxy::journal::NullJournal;
+use symbolon_proxy::mock_api::MockApi;
 use symbolon_proxy::proxy::Proxy;
 use symbolon_proxy::roots::Roots;
 use symbolon_proxy::rules::Rules;
@@ -47,78 +47,78 @@ const STREAMS: usize = 1000;
 const STREAM_BYTES: usize = 1_000_000_000;
 
 fn main() {
-    let words: Vec<String> = std::env::args().collect();
+    let args: Vec<String> = std::env::args().collect();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .unwrap();
     runtime.block_on(async {
-        match words.get(1).map(String::as_str) {
-            Some("api") => api().await,
-            Some("proxy") => proxy(words[2].parse().unwrap(), &words[3]).await,
+        match args.get(1).map(String::as_str) {
+            Some("api") => serve_api().await,
+            Some("proxy") => serve_proxy(args[2].parse().unwrap(), &args[3]).await,
             _ => measure().await,
         }
     });
 }
 
-/// Serves until the parent closes this process's input.
-async fn until_the_end() {
+/// Waits until the parent closes this process's standard input.
+async fn wait_for_stdin_close() {
     tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new()))
         .await
         .unwrap()
         .unwrap();
 }
 
-async fn api() {
-    let trial = Trial::start(&HOST.parse().unwrap(), KEY.as_bytes()).await.unwrap();
+async fn serve_api() {
+    let trial = MockApi::start(&HOST.parse().unwrap(), KEY.as_bytes()).await.unwrap();
     println!("{} {}", trial.address(), STANDARD.encode(trial.root_pem()));
-    until_the_end().await;
+    wait_for_stdin_close().await;
 }
 
-async fn proxy(api: SocketAddr, root: &str) {
+async fn serve_proxy(api: SocketAddr, root: &str) {
     let root = certificate(root);
     let service = Apis::known().find(&"openai=key".parse().unwrap()).unwrap();
-    let bound = Bound::new(service, &SecretBytes::copy_from(KEY.as_bytes()), Rules::default()).unwrap();
+    let bound = BoundService::new(service, &SecretBytes::copy_from(KEY.as_bytes()), Rules::default()).unwrap();
     let upstream = Upstream {
-        placed: vec![(HOST.parse().unwrap(), api)],
+        address_overrides: vec![(HOST.parse().unwrap(), api)],
         ..Upstream::from_system(Roots::only(&root).store())
     };
-    let proxy = Proxy::start(vec![Arc::new(bound)], upstream, Arc::new(Nowhere))
+    let proxy = Proxy::start(vec![Arc::new(bound)], upstream, Arc::new(NullJournal))
         .await
         .unwrap();
     let (url, base) = (proxy.url(), proxy.base_url("openai"));
     println!("{url} {base} {}", STANDARD.encode(proxy.authority().pem()));
-    until_the_end().await;
+    wait_for_stdin_close().await;
 }
 
 fn certificate(text: &str) -> CertificateDer<'static> {
     CertificateDer::from_pem_slice(&STANDARD.decode(text).unwrap()).unwrap()
 }
 
-/// A process of this program, and the first line that it writes.
-struct Role {
+/// A child process of this program that runs the API or the proxy, with the words of the first line that it printed.
+struct ChildServer {
     child: Child,
     _input: ChildStdin,
-    said: Vec<String>,
+    first_line: Vec<String>,
 }
 
-impl Role {
-    fn start(words: &[&str]) -> Self {
+impl ChildServer {
+    fn start(args: &[&str]) -> Self {
         let mut command = Command::new(std::env::current_exe().unwrap());
         let mut child = command
-            .args(words)
+            .args(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut said = String::new();
+        let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap())
-            .read_line(&mut said)
+            .read_line(&mut line)
             .unwrap();
         Self {
             _input: child.stdin.take().unwrap(),
             child,
-            said: said.split_whitespace().map(str::to_owned).collect(),
+            first_line: line.split_whitespace().map(str::to_owned).collect(),
         }
     }
 
@@ -126,7 +126,7 @@ impl Role {
         cpu(&self.child.id().to_string())
     }
 
-    /// Resident memory in KiB.
+    /// Returns the resident memory of the process, in KiB.
     fn memory(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let line = status.lines().find(|line| line.starts_with("VmRSS:")).unwrap();
@@ -134,7 +134,7 @@ impl Role {
     }
 }
 
-/// CPU time of a process: 100 ticks a second, in the 14th and 15th column.
+/// Returns the CPU time of a process. Columns 14 and 15 of its `stat` file hold the time, at 100 ticks per second.
 fn cpu(process: &str) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
     let (_, columns) = stat.rsplit_once(") ").unwrap();
@@ -147,7 +147,7 @@ fn cpu(process: &str) -> Duration {
     Duration::from_millis(ticks * 10)
 }
 
-/// A way to the API.
+/// The route by which a client reaches the API: directly, through a proxy tunnel, or through the proxy's base URL.
 #[derive(Clone)]
 enum Route {
     Direct {
@@ -156,7 +156,7 @@ enum Route {
     },
     Tunnel {
         address: SocketAddr,
-        login: String,
+        credentials: String,
         tls: TlsConnector,
     },
     BaseUrl {
@@ -170,10 +170,10 @@ impl Route {
         let (Self::Direct { address, .. } | Self::Tunnel { address, .. } | Self::BaseUrl { address, .. }) = self;
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.set_nodelay(true).unwrap();
-        if let Self::Tunnel { login, .. } = self {
-            let ask =
+        if let Self::Tunnel { credentials: login, .. } = self {
+            let request =
                 format!("CONNECT {HOST}:443 HTTP/1.1\r\nHost: {HOST}\r\nProxy-Authorization: Basic {login}\r\n\r\n");
-            stream.write_all(ask.as_bytes()).await.unwrap();
+            stream.write_all(request.as_bytes()).await.unwrap();
             let mut head = Vec::new();
             while !head.ends_with(b"\r\n\r\n") {
                 head.push(stream.read_u8().await.unwrap());
@@ -191,19 +191,19 @@ impl Route {
     }
 
     async fn send(&self, sender: &mut SendRequest<Full<Bytes>>, path: &str, body: &'static str) -> Response<Incoming> {
-        let before = if let Self::BaseUrl { path, .. } = self {
+        let prefix = if let Self::BaseUrl { path, .. } = self {
             path
         } else {
             ""
         };
-        let request = Request::post(format!("{before}{path}"))
+        let request = Request::post(format!("{prefix}{path}"))
             .header(header::HOST, HOST)
             .header(header::AUTHORIZATION, format!("Bearer {KEY}"))
             .body(Full::from(body));
         sender.ready().await.unwrap();
-        let answer = sender.send_request(request.unwrap()).await.unwrap();
-        assert!(answer.status().is_success());
-        answer
+        let response = sender.send_request(request.unwrap()).await.unwrap();
+        assert!(response.status().is_success());
+        response
     }
 }
 
@@ -217,99 +217,100 @@ fn tls(root: &str) -> TlsConnector {
     TlsConnector::from(Arc::new(config.with_root_certificates(roots).with_no_client_auth()))
 }
 
-/// The latencies of all requests within the measuring time, in ascending order.
-async fn load(way: &Route, in_flight: usize) -> Vec<Duration> {
-    let end = Instant::now() + Duration::from_secs(SECONDS);
+/// Runs a closed loop of requests over `route` for [`SECONDS`], and returns their latencies in ascending order.
+async fn load(route: &Route, in_flight: usize) -> Vec<Duration> {
+    let deadline = Instant::now() + Duration::from_secs(SECONDS);
     let clients = (0..in_flight).map(|_| {
-        let way = way.clone();
+        let route = route.clone();
         tokio::spawn(async move {
-            let mut sender = way.connect().await;
-            let mut took = Vec::new();
-            while Instant::now() < end {
-                let begun = Instant::now();
-                way.send(&mut sender, "/v1/chat/completions", "{}")
+            let mut sender = route.connect().await;
+            let mut latencies = Vec::new();
+            while Instant::now() < deadline {
+                let start = Instant::now();
+                route
+                    .send(&mut sender, "/v1/chat/completions", "{}")
                     .await
                     .into_body()
                     .collect()
                     .await
                     .unwrap();
-                took.push(begun.elapsed());
+                latencies.push(start.elapsed());
             }
-            took
+            latencies
         })
     });
-    let mut all = Vec::new();
+    let mut latencies = Vec::new();
     for client in clients.collect::<Vec<_>>() {
-        all.extend(client.await.unwrap());
+        latencies.extend(client.await.unwrap());
     }
-    all.sort();
-    all
+    latencies.sort();
+    latencies
 }
 
 async fn measure() {
-    let api = Role::start(&["api"]);
-    let proxy = Role::start(&["proxy", &api.said[0], &api.said[1]]);
-    let url: http::Uri = proxy.said[0].parse().unwrap();
-    let (login, at) = url.authority().unwrap().as_str().split_once('@').unwrap();
-    let address = at.parse().unwrap();
-    let base: http::Uri = proxy.said[1].parse().unwrap();
+    let api = ChildServer::start(&["api"]);
+    let proxy = ChildServer::start(&["proxy", &api.first_line[0], &api.first_line[1]]);
+    let url: http::Uri = proxy.first_line[0].parse().unwrap();
+    let (credentials, host_and_port) = url.authority().unwrap().as_str().split_once('@').unwrap();
+    let address = host_and_port.parse().unwrap();
+    let base: http::Uri = proxy.first_line[1].parse().unwrap();
     let direct = Route::Direct {
-        address: api.said[0].parse().unwrap(),
-        tls: tls(&api.said[1]),
+        address: api.first_line[0].parse().unwrap(),
+        tls: tls(&api.first_line[1]),
     };
     let tunnel = Route::Tunnel {
         address,
-        login: STANDARD.encode(login),
-        tls: tls(&proxy.said[2]),
+        credentials: STANDARD.encode(credentials),
+        tls: tls(&proxy.first_line[2]),
     };
     let base = Route::BaseUrl {
         address,
         path: base.path().to_owned(),
     };
-    let ways = [("direct", &direct), ("HTTPS_PROXY", &tunnel), ("base URL", &base)];
+    let routes = [("direct", &direct), ("HTTPS_PROXY", &tunnel), ("base URL", &base)];
 
     println!("| way | in flight | requests a second | p50 ms | p99 ms | CPU-µs: client | proxy | API |");
     println!("|---|---|---|---|---|---|---|---|");
     for in_flight in [1, 64] {
-        for (name, way) in ways {
+        for (name, route) in routes {
             let before = [cpu("self"), proxy.cpu(), api.cpu()];
-            let took = load(way, in_flight).await;
+            let latencies = load(route, in_flight).await;
             let after = [cpu("self"), proxy.cpu(), api.cpu()];
-            let spent = before
+            let cpu_us = before
                 .iter()
                 .zip(after)
-                .map(|(before, after)| (after - *before).as_micros() / took.len() as u128);
-            let spent: Vec<String> = spent.map(|spent| spent.to_string()).collect();
-            let ms = |part: usize| took[took.len() * part / 100].as_secs_f64() * 1000.0;
-            let rate = took.len() as u64 / SECONDS;
+                .map(|(before, after)| (after - *before).as_micros() / latencies.len() as u128);
+            let cpu_us: Vec<String> = cpu_us.map(|cpu_us| cpu_us.to_string()).collect();
+            let ms = |percentile: usize| latencies[latencies.len() * percentile / 100].as_secs_f64() * 1000.0;
+            let rate = latencies.len() as u64 / SECONDS;
             println!(
                 "| {name} | {in_flight} | {rate} | {:.3} | {:.3} | {} |",
                 ms(50),
                 ms(99),
-                spent.join(" | ")
+                cpu_us.join(" | ")
             );
         }
     }
 
     println!("\n| way | a stream, MB/s |\n|---|---|");
-    for (name, way) in ways {
-        let mut body = way
-            .send(&mut way.connect().await, &format!("/bytes/{STREAM_BYTES}"), "")
+    for (name, route) in routes {
+        let mut body = route
+            .send(&mut route.connect().await, &format!("/bytes/{STREAM_BYTES}"), "")
             .await
             .into_body();
-        let (begun, mut bytes) = (Instant::now(), 0);
+        let (start, mut bytes) = (Instant::now(), 0);
         while let Some(frame) = body.frame().await {
             bytes += frame.unwrap().into_data().map_or(0, |data| data.len());
         }
         assert_eq!(bytes, STREAM_BYTES);
         println!(
             "| {name} | {:.0} |",
-            STREAM_BYTES as f64 / 1e6 / begun.elapsed().as_secs_f64()
+            STREAM_BYTES as f64 / 1e6 / start.elapsed().as_secs_f64()
         );
     }
 
     let before = proxy.memory();
-    let mut open = Vec::new();
+    let mut open_streams = Vec::new();
     for _ in 0..STREAMS {
         let mut sender = tunnel.connect().await;
         let mut body = tunnel
@@ -321,7 +322,7 @@ async fn measure() {
             .await
             .into_body();
         body.frame().await.unwrap().unwrap();
-        open.push((sender, body));
+        open_streams.push((sender, body));
     }
     println!(
         "\n{STREAMS} open streams: {} KiB of the proxy's memory for each",

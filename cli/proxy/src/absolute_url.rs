@@ -9,7 +9,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::exchange::{Exchange, OutgoingBody};
 use crate::forward::ResponseBody;
-use crate::host::{HTTP, HTTPS, Target};
+use crate::host::{HTTP_PORT, HTTPS_PORT, Target};
 use crate::proxy::ProxyState;
 use crate::refusal::Refusal;
 use crate::request;
@@ -24,12 +24,14 @@ pub(crate) async fn handle_absolute_url(
 ) -> Result<Response<ResponseBody>, Refusal> {
     let scheme = request.uri().scheme_str();
     let host = request.uri().authority();
-    let host = host.ok_or(Refusal::Unclear("it names no host"))?;
-    let target = |port| Target::parse(host.as_str(), port).map_err(|_| Refusal::Unclear("it names no host"));
+    let host = host.ok_or(Refusal::Ambiguous("it names no host"))?;
+    let target = |port| Target::parse(host.as_str(), port).map_err(|_| Refusal::Ambiguous("it names no host"));
     match scheme {
-        Some("https" | "wss") => handle_tunneled(shared, target(HTTPS)?, request).await,
-        Some("http" | "ws") => forward_plain(shared, target(HTTP)?, request).await,
-        _ => Err(Refusal::Unclear("its address begins with neither http:// nor https://")),
+        Some("https" | "wss") => handle_tunneled(shared, target(HTTPS_PORT)?, request).await,
+        Some("http" | "ws") => forward_plain(shared, target(HTTP_PORT)?, request).await,
+        _ => Err(Refusal::Ambiguous(
+            "its address begins with neither http:// nor https://",
+        )),
     }
 }
 
@@ -41,16 +43,16 @@ async fn forward_plain(
     let (mut parts, body) = request.into_parts();
     let method = parts.method.clone();
     let path = parts.uri.path().to_owned();
-    request::strip_connection(&mut parts.headers);
-    let checked = shared
+    request::strip_hop_by_hop_headers(&mut parts.headers);
+    let admission = shared
         .upstream
-        .admit(&target)
+        .check_allowed(&target)
         .and_then(|()| request::check_no_placeholder(&parts, &shared.placeholders));
-    let number = shared.log_request(None, method.as_str(), &target, &path, checked.as_ref().err())?;
-    checked?;
+    let number = shared.log_request(None, method.as_str(), &target, &path, admission.as_ref().err())?;
+    admission?;
     let exchange = Exchange::new(number, Vec::new(), &shared.journal);
 
-    let proxy = shared.upstream.company_proxy("http", &target);
+    let proxy = shared.upstream.corporate_proxy("http", &target);
     let unreachable = |error| Refusal::Unreachable {
         target: target.clone(),
         error: Arc::new(error),
@@ -61,21 +63,22 @@ async fn forward_plain(
             .map_err(unreachable)?,
         None => shared.upstream.dial(&target).await?,
     };
-    if let Some(login) = proxy.as_ref().and_then(|proxy| proxy.basic_auth()) {
-        parts.headers.insert(header::PROXY_AUTHORIZATION, login.clone());
+    if let Some(credentials) = proxy.as_ref().and_then(|proxy| proxy.basic_auth()) {
+        parts.headers.insert(header::PROXY_AUTHORIZATION, credentials.clone());
     }
     if proxy.is_none() {
         let rest = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         parts.uri = rest
             .parse::<Uri>()
-            .map_err(|_| Refusal::Unclear("its path cannot be passed on"))?;
+            .map_err(|_| Refusal::Ambiguous("its path cannot be passed on"))?;
     }
     parts.version = Version::HTTP_11;
-    let no_answer = |error: hyper::Error| shared.no_answer(&error, &target);
+
+    let no_answer = |error: hyper::Error| shared.no_response_error(&error, &target);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(no_answer)?;
-    // `send_request` and the answer's body report errors of the connection.
+    // `send_request` and the response body report errors of the connection.
     tokio::spawn(connection);
     let outgoing = OutgoingBody {
         body: Either::Left(body),
@@ -85,9 +88,10 @@ async fn forward_plain(
         .send_request(Request::from_parts(parts, outgoing))
         .await
         .map_err(no_answer)?;
+
     exchange.set_status(response.status());
     let (mut head, body) = response.into_parts();
-    request::strip_connection(&mut head.headers);
+    request::strip_hop_by_hop_headers(&mut head.headers);
     let counted = body.map_frame(move |frame| {
         exchange.count_passthrough(0, frame.data_ref().map_or(0, |data| data.len() as u64));
         frame

@@ -10,18 +10,19 @@ use serde::Deserialize;
 use thiserror::Error;
 
 use crate::aws;
-use crate::host::{HTTPS, Host, Target};
+use crate::host::{HTTPS_PORT, Host, Target};
 
 /// The built-in table of APIs, as TOML.
 const BUILT_IN_APIS: &str = include_str!("apis.toml");
 
-/// The minimum number of characters after a key's prefix. A shorter placeholder could occur in other text.
+/// The minimum number of characters after the prefix in a key format. A shorter placeholder could occur in other text
+/// by chance.
 const KEY_CHARS_MIN: usize = 16;
 
 /// Length of a placeholder for an API whose keys have no known form.
 const PLACEHOLDER_CHARS: usize = 40;
 
-/// Where a request carries the key, unless the program has put the placeholder elsewhere.
+/// The part of an HTTP request that carries the API key, unless the program has put the placeholder elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyPlacement {
     /// `Authorization: Bearer KEY`.
@@ -30,13 +31,15 @@ pub enum KeyPlacement {
     Header(HeaderName),
     /// `Authorization: Basic`, with the key as the password of this user.
     Basic(String),
-    /// An AWS signature, if the program has signed the request with the placeholder.
+    /// An AWS signature, which the proxy adds if the program has signed the request with the placeholder.
     Aws,
-    /// Only where the program has put the placeholder, because such hosts also accept other credentials.
+    /// The key is sent only where the program has put the placeholder, because such hosts also accept other
+    /// credentials.
     Placeholder,
 }
 
-/// One or more hosts that expect the key in the same place.
+/// A host, or all hosts of a domain, to which the proxy sends an API key, and the part of the request that carries the
+/// key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Site {
     /// A host name, or `*.domain`.
@@ -44,15 +47,15 @@ pub struct Site {
     /// The TCP port.
     pub port: u16,
     /// The position of the key in a request.
-    pub place: KeyPlacement,
+    pub placement: KeyPlacement,
 }
 
 impl Site {
-    /// Returns whether the target is one of these hosts.
+    /// Returns whether `target` matches this site's host and port.
     #[must_use]
     pub fn covers(&self, target: &Target) -> bool {
-        let is_excluded = self.place == KeyPlacement::Aws && aws::uses_other_credentials(&target.host);
-        self.port == target.port && target.host.is_in(&self.host) && !is_excluded
+        let is_excluded = self.placement == KeyPlacement::Aws && aws::uses_other_credentials(&target.host);
+        self.port == target.port && target.host.matches(&self.host) && !is_excluded
     }
 }
 
@@ -62,24 +65,24 @@ impl FromStr for Site {
     type Err = BadService;
 
     fn from_str(text: &str) -> Result<Self, BadService> {
-        let (host, place) = match text.split_once(',') {
-            Some((host, place)) => (host, Some(place.split_once('=').unwrap_or((place, "")))),
+        let (host, option) = match text.split_once(',') {
+            Some((host, option)) => (host, Some(option.split_once('=').unwrap_or((option, "")))),
             None => (text, None),
         };
         let (wildcard, name) = host.strip_prefix("*.").map_or(("", host), |name| ("*.", name));
-        let target = Target::parse(name, HTTPS).map_err(|_| BadService::Host)?;
-        let place = match place {
+        let target = Target::parse(name, HTTPS_PORT).map_err(|_| BadService::Host)?;
+        let placement = match option {
             None => KeyPlacement::Bearer,
-            Some(("header", name)) => KeyPlacement::Header(name.parse().map_err(|_| BadService::Place)?),
+            Some(("header", name)) => KeyPlacement::Header(name.parse().map_err(|_| BadService::Placement)?),
             Some(("user", user)) if !user.is_empty() && !user.contains(':') => KeyPlacement::Basic(user.to_owned()),
             Some(("sign", "aws")) => KeyPlacement::Aws,
             Some(("placeholder", "")) => KeyPlacement::Placeholder,
-            Some(_) => return Err(BadService::Place),
+            Some(_) => return Err(BadService::Placement),
         };
         Ok(Self {
             host: format!("{wildcard}{}", target.host.as_str()),
             port: target.port,
-            place,
+            placement,
         })
     }
 }
@@ -91,7 +94,7 @@ pub struct Entry {
     /// The API's hosts, each with the placement of the key ([`Site`]).
     #[serde(default)]
     pub hosts: Vec<String>,
-    /// An example host, if each customer has a separate one.
+    /// An example of the API's host, if each customer of the API has a separate host.
     #[serde(default)]
     pub own_host: Option<String>,
     /// The variables in which the API's clients look for a key.
@@ -121,14 +124,14 @@ pub struct Entry {
 pub struct Service {
     /// The API's name on the command line and in logs.
     pub name: String,
-    /// The API's hosts. A base URL leads to the first.
+    /// The API's hosts. A base URL points to the first one.
     pub sites: Vec<Site>,
     /// URL parameters in which the API also accepts a key; the proxy removes them.
     pub key_parameters: Vec<String>,
     /// The variables in which the API's clients look for a key.
     pub key_variables: Vec<String>,
-    /// Variables that would make its clients use another key.
-    pub other_variables: Vec<String>,
+    /// The environment variables to unset, because they would make the API's clients use another key.
+    pub variables_to_unset: Vec<String>,
     /// The variable for the clients' base URL, and the path that they expect in it. It is set only if the API is not at
     /// its usual host, because some clients behave differently once they find the variable.
     pub url_variable: Option<(String, String)>,
@@ -155,19 +158,19 @@ pub enum BadService {
     Host,
     /// An invalid option after the host.
     #[error("only ',header=NAME' or ',user=NAME' may follow the host")]
-    Place,
+    Placement,
     /// A variable name that shells do not accept.
     #[error("'{0}' is not a valid variable name: use letters, digits and _")]
     Variable(String),
-    /// Placeholders of this form would be too short to be found.
+    /// A key format is so short that its placeholders could not be recognized reliably.
     #[error("keys of the form '{0}' are too short: at least {KEY_CHARS_MIN} characters must follow the prefix")]
-    Form(String),
+    KeyFormatTooShort(String),
     /// An entry without a host.
     #[error("'{0}' has no hosts")]
     NoHosts(String),
-    /// Each customer of this API has a host of their own.
+    /// The argument names no host, but each customer of this API has a separate one.
     #[error("{0} has a host for each customer; write {0}=path/of/secret@{1}")]
-    OwnHost(String, String),
+    CustomerHostRequired(String, String),
 }
 
 /// All APIs that `--proxy` knows by name.
@@ -202,7 +205,7 @@ impl Apis {
 
     /// Returns whether the user has defined or overridden this API.
     #[must_use]
-    pub fn is_own(&self, name: &str) -> bool {
+    pub fn is_user_defined(&self, name: &str) -> bool {
         self.0.get(name) != Self::known().0.get(name)
     }
 
@@ -228,18 +231,18 @@ impl Apis {
         let own_host = entry.and_then(|entry| entry.own_host.as_ref());
         if let (Some(example), None) = (own_host, &spec.site) {
             let host = example.split(',').next().unwrap_or_default();
-            return Err(BadService::OwnHost(spec.name.clone(), host.to_owned()));
+            return Err(BadService::CustomerHostRequired(spec.name.clone(), host.to_owned()));
         }
         if let Some((site, has_placement)) = &spec.site {
             let mut site = site.clone();
-            if let (false, Some(usual)) = (has_placement, api.sites.first()) {
-                site.place = usual.place.clone();
+            if let (false, Some(default_site)) = (has_placement, api.sites.first()) {
+                site.placement = default_site.placement.clone();
             }
             api.sites = vec![site];
         }
-        let usual = Self::known().0.get(&spec.name).and_then(|entry| entry.hosts.first());
-        let usual: Option<Site> = usual.and_then(|host| host.parse().ok());
-        if usual.map(|site| site.host) != api.sites.first().map(|site| site.host.clone()) {
+        let built_in_host = Self::known().0.get(&spec.name).and_then(|entry| entry.hosts.first());
+        let built_in_site: Option<Site> = built_in_host.and_then(|host| host.parse().ok());
+        if built_in_site.map(|site| site.host) != api.sites.first().map(|site| site.host.clone()) {
             api.url_variable = entry.and_then(|entry| entry.base_url.clone());
         }
         Ok(api)
@@ -256,13 +259,13 @@ fn check_name(name: &str) -> Result<(), BadService> {
 
 fn service(name: &str, entry: &Entry) -> Result<Service, BadService> {
     check_name(name)?;
-    let valid =
+    let is_valid =
         |name: &&String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') && !name.is_empty();
-    if let Some(variable) = entry.variables.iter().find(|name| !valid(name)) {
+    if let Some(variable) = entry.variables.iter().find(|name| !is_valid(name)) {
         return Err(BadService::Variable(variable.clone()));
     }
     if let Some((prefix, _)) = entry.key_forms.iter().find(|(_, length)| *length < KEY_CHARS_MIN) {
-        return Err(BadService::Form(prefix.clone()));
+        return Err(BadService::KeyFormatTooShort(prefix.clone()));
     }
     let hosts = entry.hosts.iter().chain(&entry.own_host);
     let sites = hosts.map(|host| host.parse()).collect::<Result<Vec<_>, _>>()?;
@@ -277,7 +280,7 @@ fn service(name: &str, entry: &Entry) -> Result<Service, BadService> {
             true => defaults.key_variables,
             false => entry.variables.clone(),
         },
-        other_variables: entry.unset.clone(),
+        variables_to_unset: entry.unset.clone(),
         git_user: entry.git_user.clone(),
         key_forms: match entry.key_forms.is_empty() {
             true => defaults.key_forms,
@@ -306,7 +309,7 @@ impl FromStr for ApiSpec {
         let (name, rest) = text.split_once('=').ok_or(BadService::NoPath)?;
         check_name(name)?;
         let (path, site) = match rest.split_once('@') {
-            Some((path, at)) => (path, Some((at.parse()?, at.contains(',')))),
+            Some((path, site)) => (path, Some((site.parse()?, site.contains(',')))),
             None => (rest, None),
         };
         if site
@@ -324,9 +327,9 @@ impl FromStr for ApiSpec {
 }
 
 impl Service {
-    /// Returns the host to which the API's base URL leads.
+    /// Returns the API's first host, to which its base URL points.
     #[must_use]
-    pub fn main(&self) -> Option<Target> {
+    pub fn primary_target(&self) -> Option<Target> {
         let site = self.sites.first()?;
         let host: Host = site.host.parse().ok()?;
         Some(Target { host, port: site.port })
@@ -340,7 +343,7 @@ impl Service {
             sites: Vec::new(),
             key_parameters: Vec::new(),
             key_variables: vec![format!("{variable}_API_KEY"), format!("{variable}_TOKEN")],
-            other_variables: Vec::new(),
+            variables_to_unset: Vec::new(),
             url_variable: None,
             git_user: None,
             key_forms: vec![(String::new(), PLACEHOLDER_CHARS)],
@@ -352,7 +355,7 @@ impl Service {
 mod tests {
     use super::*;
 
-    fn found(text: &str) -> Result<Service, BadService> {
+    fn find_service(text: &str) -> Result<Service, BadService> {
         Apis::known().find(&text.parse()?)
     }
 
@@ -367,36 +370,42 @@ mod tests {
 
     #[test]
     fn a_known_service_needs_its_name_alone() {
-        let service = found("anthropic=prod/anthropic/key").unwrap();
+        let service = find_service("anthropic=prod/anthropic/key").unwrap();
         let site = &service.sites[0];
         assert_eq!((site.host.as_str(), site.port), ("api.anthropic.com", 443));
-        assert_eq!(site.place, KeyPlacement::Header(HeaderName::from_static("x-api-key")));
+        assert_eq!(
+            site.placement,
+            KeyPlacement::Header(HeaderName::from_static("x-api-key"))
+        );
         assert_eq!(service.url_variable, None);
     }
 
     #[test]
     fn a_custom_host_follows_the_path() {
-        let service = found("jira=prod/jira@Corp.Atlassian.net:8443,user=me@example.com").unwrap();
+        let service = find_service("jira=prod/jira@Corp.Atlassian.net:8443,user=me@example.com").unwrap();
         let [site] = service.sites.as_slice() else {
             panic!("one host")
         };
         assert_eq!((site.host.as_str(), site.port), ("corp.atlassian.net", 8443));
-        assert_eq!(site.place, KeyPlacement::Basic("me@example.com".to_owned()));
+        assert_eq!(site.placement, KeyPlacement::Basic("me@example.com".to_owned()));
         assert_eq!(service.key_variables, ["JIRA_API_KEY", "JIRA_TOKEN"]);
         // A known service keeps its key placement and variables on another host.
-        let service = found("anthropic=prod/key@gateway.corp").unwrap();
+        let service = find_service("anthropic=prod/key@gateway.corp").unwrap();
         let [site] = service.sites.as_slice() else {
             panic!("one host")
         };
-        assert_eq!(site.place, KeyPlacement::Header(HeaderName::from_static("x-api-key")));
+        assert_eq!(
+            site.placement,
+            KeyPlacement::Header(HeaderName::from_static("x-api-key"))
+        );
         assert!(service.url_variable.is_some());
     }
 
     #[test]
     fn a_user_adds_an_api_or_replaces_one() {
-        let own =
+        let user_entries =
             "[acme]\nhosts = ['*.acme.example,header=X-Acme']\nvariables = ['ACME']\n[openai]\nhosts = ['llm.corp']";
-        let apis = Apis::known().with(toml::from_str(own).unwrap()).unwrap();
+        let apis = Apis::known().with(toml::from_str(user_entries).unwrap()).unwrap();
         let acme = apis.find(&"acme=prod/acme".parse().unwrap()).unwrap();
         assert_eq!(
             (acme.sites[0].host.as_str(), &*acme.key_variables),
@@ -404,14 +413,17 @@ mod tests {
         );
         let openai = apis.find(&"openai=prod/openai".parse().unwrap()).unwrap();
         assert_eq!(openai.sites[0].host, "llm.corp");
-        for bad in [
+        for invalid_entry in [
             "[acme]",
             "[acme]\nhosts = ['a b']",
             "[Acme]\nhosts = ['a.example']",
             "[acme]\nhosts = ['a.example']\nkey_forms = [['', 0]]",
             "[acme]\nhosts = ['a.example']\nvariables = ['ACME-KEY']",
         ] {
-            assert!(Apis::known().with(toml::from_str(bad).unwrap()).is_err(), "{bad}");
+            assert!(
+                Apis::known().with(toml::from_str(invalid_entry).unwrap()).is_err(),
+                "{invalid_entry}"
+            );
         }
     }
 
@@ -427,7 +439,7 @@ mod tests {
             ("acme=prod/key@a.com,body=x", "may follow the host"),
             ("acme=prod/key@a.com,user=a:b", "may follow the host"),
         ] {
-            let message = found(text).unwrap_err().to_string();
+            let message = find_service(text).unwrap_err().to_string();
             assert!(message.contains(part), "{text}: {message}");
         }
     }

@@ -24,16 +24,17 @@ const DAY: i64 = 24 * 60 * 60;
 
 /// An error in creating or loading a certificate.
 #[derive(Debug, Error)]
-pub enum NoCertificate {
+pub enum CertificateError {
     /// The certificate cannot be generated.
-    #[error("a certificate cannot be made: {0}")]
+    #[error("a certificate cannot be generated: {0}")]
     Certificate(#[from] rcgen::Error),
     /// The TLS library cannot use the certificate.
     #[error("a certificate cannot be used: {0}")]
     Tls(#[from] rustls::Error),
 }
 
-/// Signs certificates for hosts that have an API key. Its own private key never leaves this process.
+/// The proxy's certificate authority, which signs certificates for the hosts that have an API key. Its private key
+/// never leaves this process.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: CertificateDer<'static>,
@@ -47,12 +48,12 @@ impl Authority {
     ///
     /// # Errors
     /// Fails if a host name is not valid in a certificate.
-    pub fn new<'a>(hosts: impl Iterator<Item = &'a str>) -> Result<Self, NoCertificate> {
+    pub fn new<'a>(hosts: impl Iterator<Item = &'a str>) -> Result<Self, CertificateError> {
         let subtree = |host: &str| match host.parse() {
             Ok(address) => GeneralSubtree::IpAddress(CidrSubnet::from_addr_prefix(address, u8::MAX)),
             Err(_) => GeneralSubtree::DnsName(host.trim_start_matches("*.").to_owned()),
         };
-        let mut params = params("symbolon run")?;
+        let mut params = common_params("symbolon run")?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.name_constraints = Some(NameConstraints {
@@ -85,7 +86,7 @@ impl Authority {
     ///
     /// # Errors
     /// Fails if no certificate can be generated for the host.
-    pub fn server_config_for(&self, host: &Host) -> Result<Arc<ServerConfig>, NoCertificate> {
+    pub fn server_config_for(&self, host: &Host) -> Result<Arc<ServerConfig>, CertificateError> {
         let mut server_configs = self.server_configs.lock();
         if let Some(config) = server_configs.get(host) {
             return Ok(Arc::clone(config));
@@ -95,9 +96,10 @@ impl Authority {
         Ok(config)
     }
 
-    fn config(&self, host: &Host) -> Result<ServerConfig, NoCertificate> {
-        // The name is in the extension. OpenSSL would take an address here for a name outside of the authority's limits.
-        let mut params = params("symbolon proxy")?;
+    fn config(&self, host: &Host) -> Result<ServerConfig, CertificateError> {
+        // The host name goes into the subjectAltName extension. OpenSSL would treat an IP address in the common name as
+        // a name that violates the authority's name constraints.
+        let mut params = common_params("symbolon proxy")?;
         params.subject_alt_names = CertificateParams::new([host.as_str().to_owned()])?.subject_alt_names;
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -112,7 +114,7 @@ impl Authority {
         let key = provider.key_provider.load_private_key(key)?;
         let resolver = SingleHostResolver {
             host: host.clone(),
-            certified: Arc::new(CertifiedKey::new(
+            certified_key: Arc::new(CertifiedKey::new(
                 vec![certificate.into(), self.certificate.clone()],
                 key,
             )),
@@ -126,12 +128,12 @@ impl Authority {
 
 /// Returns the parameters that all certificates share. The validity starts an hour ago, because clocks of containers
 /// may be behind. It lasts 398 days, because Apple's clients reject more.
-fn params(name: &str) -> Result<CertificateParams, NoCertificate> {
+fn common_params(name: &str) -> Result<CertificateParams, CertificateError> {
     let mut params = CertificateParams::new([])?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    let now = SystemTime::now() - HOUR;
-    params.not_before = now.into();
+    let valid_from = SystemTime::now() - HOUR;
+    params.not_before = valid_from.into();
     params.not_after = params.not_before + time::Duration::seconds(CERTIFICATE_DAYS * DAY);
     Ok(params)
 }
@@ -140,7 +142,7 @@ fn params(name: &str) -> Result<CertificateParams, NoCertificate> {
 #[derive(Debug)]
 struct SingleHostResolver {
     host: Host,
-    certified: Arc<CertifiedKey>,
+    certified_key: Arc<CertifiedKey>,
 }
 
 impl ResolvesServerCert for SingleHostResolver {
@@ -150,6 +152,6 @@ impl ResolvesServerCert for SingleHostResolver {
         hello
             .server_name()
             .is_none_or(is_our_host)
-            .then(|| Arc::clone(&self.certified))
+            .then(|| Arc::clone(&self.certified_key))
     }
 }

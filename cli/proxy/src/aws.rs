@@ -51,10 +51,12 @@ const UNSIGNED_HEADERS: [header::HeaderName; 4] = [
     header::TE,
 ];
 
-/// The services whose signatures use paths unchanged. For all others, paths are encoded once more.
+/// The AWS services whose signatures use the request path unchanged. For all others, the path is percent-encoded once
+/// more.
 const SINGLE_ENCODING_SERVICES: [&str; 4] = ["s3", "s3express", "s3-object-lambda", "s3-outposts"];
 
-/// The STS actions that return equivalent credentials, which would work outside the run.
+/// The STS actions that return credentials equivalent to the stored key, which the program could use outside
+/// `symbolon run`.
 const KEY_EXPORTING_ACTIONS: [&str; 2] = ["GetSessionToken", "GetFederationToken"];
 
 /// Returns whether an AWS host has its own certificates or credentials, so that its connections pass unmodified. These
@@ -74,8 +76,9 @@ pub(crate) fn is_eks_cluster(host: &Host) -> bool {
 pub(crate) struct Scope {
     regions: Regions,
     service: String,
-    /// The hash of the body, or a keyword for a body that is unsigned or signed in pieces.
-    content: Option<String>,
+    /// The value of `x-amz-content-sha256`: the hash of the body, or a keyword for a body that is unsigned or signed in
+    /// chunks.
+    content_hash: Option<String>,
     /// Whether the signature is in a presigned URL, whose parameters are then replaced by a signature in a header
     /// field.
     is_presigned: bool,
@@ -103,7 +106,7 @@ impl Scope {
             return Some(Self {
                 regions: Regions::One(region(field("host")?).to_owned()),
                 service: "s3".to_owned(),
-                content: Some(UNSIGNED_BODY.to_owned()),
+                content_hash: Some(UNSIGNED_BODY.to_owned()),
                 is_presigned: true,
             });
         }
@@ -136,13 +139,13 @@ impl Scope {
         Some(Self {
             regions,
             service,
-            content,
+            content_hash: content,
             is_presigned,
         })
     }
 
     /// Returns whether a URL parameter belongs to the signature of a presigned URL.
-    pub(crate) fn replaces(&self, parameter: &str) -> bool {
+    pub(crate) fn is_signature_parameter(&self, parameter: &str) -> bool {
         self.is_presigned && PRESIGNED_PARAMETERS.contains(&parameter)
     }
 }
@@ -163,7 +166,7 @@ fn region(host: &str) -> &str {
 
 /// Reads credentials in the usual formats: the output of `aws sts`, lines of `~/.aws/credentials` or of a shell script,
 /// `ID:SECRET`.
-pub(crate) fn credentials(text: &[u8]) -> Option<Credentials> {
+pub(crate) fn parse_credentials(text: &[u8]) -> Option<Credentials> {
     let text = std::str::from_utf8(text).ok()?;
     let [mut id, mut secret, mut token] = [const { None::<String> }; 3];
     let mut set = |name: &str, value: &str| {
@@ -195,7 +198,7 @@ pub(crate) fn credentials(text: &[u8]) -> Option<Credentials> {
     Some(Credentials::new(id?, secret?, token, None, "symbolon"))
 }
 
-/// Signs a request whose other fields are final, and returns its body.
+/// Signs a request with the real AWS credentials, and returns its body. All other header fields must already be final.
 pub(crate) async fn sign(
     parts: &mut Parts,
     body: Incoming,
@@ -206,7 +209,7 @@ pub(crate) async fn sign(
         parts.headers.remove(name);
     }
     let is_sts = scope.service == "sts";
-    let (content, body) = match scope.content.as_deref().filter(|_| !is_sts) {
+    let (content, body) = match scope.content_hash.as_deref().filter(|_| !is_sts) {
         Some(UNSIGNED_BODY) => (SignableBody::UnsignedPayload, Either::Left(body)),
         Some("STREAMING-UNSIGNED-PAYLOAD-TRAILER") => {
             (SignableBody::StreamingUnsignedPayloadTrailer, Either::Left(body))
@@ -239,12 +242,12 @@ pub(crate) async fn sign(
     let params: SigningParams<'_> = match &scope.regions {
         Regions::One(region) => {
             let params = v4::SigningParams::builder().identity(&identity).region(region);
-            let params = params.name(&scope.service).time(now).settings(settings(scope));
+            let params = params.name(&scope.service).time(now).settings(signing_settings(scope));
             params.build().map_err(|_| MISSING)?.into()
         }
         Regions::Several(regions) => {
             let params = v4a::SigningParams::builder().identity(&identity).region_set(regions);
-            let params = params.name(&scope.service).time(now).settings(settings(scope));
+            let params = params.name(&scope.service).time(now).settings(signing_settings(scope));
             params.build().map_err(|_| MISSING)?.into()
         }
     };
@@ -270,7 +273,7 @@ pub(crate) async fn sign(
     Ok(body)
 }
 
-fn settings(scope: &Scope) -> SigningSettings {
+fn signing_settings(scope: &Scope) -> SigningSettings {
     let mut settings = SigningSettings::default();
     settings
         .excluded_headers
@@ -280,7 +283,7 @@ fn settings(scope: &Scope) -> SigningSettings {
         settings.percent_encoding_mode = PercentEncodingMode::Single;
         settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
     }
-    if scope.content.is_some() {
+    if scope.content_hash.is_some() {
         settings.payload_checksum_kind = PayloadChecksumKind::XAmzSha256;
     }
     settings
@@ -290,7 +293,7 @@ fn settings(scope: &Scope) -> SigningSettings {
 fn deny_key_export(parameters: &[u8]) -> Result<(), Refusal> {
     let mut actions = form_urlencoded::parse(parameters).filter(|(name, _)| name == "Action");
     match actions.find_map(|(_, action)| KEY_EXPORTING_ACTIONS.into_iter().find(|name| action == *name)) {
-        Some(action) => Err(Refusal::SameKey(action)),
+        Some(action) => Err(Refusal::EquivalentCredentials(action)),
         None => Ok(()),
     }
 }
@@ -308,7 +311,7 @@ mod tests {
             "export AWS_ACCESS_KEY_ID=\"AKIA1\"\nexport AWS_SECRET_ACCESS_KEY='s/1'\nexport AWS_SESSION_TOKEN=t\n",
             "AKIA1:s/1:t\n",
         ] {
-            let parsed = credentials(text.as_bytes()).unwrap();
+            let parsed = parse_credentials(text.as_bytes()).unwrap();
             let parsed = (
                 parsed.access_key_id(),
                 parsed.secret_access_key(),
@@ -316,7 +319,7 @@ mod tests {
             );
             assert_eq!(parsed, ("AKIA1", "s/1", Some("t")), "{text}");
         }
-        assert!(credentials(b"AKIA1").is_none() && credentials(b"{}").is_none());
+        assert!(parse_credentials(b"AKIA1").is_none() && parse_credentials(b"{}").is_none());
     }
 
     fn scope(uri: &str, fields: &[(&str, &str)]) -> Option<Scope> {
@@ -328,15 +331,15 @@ mod tests {
 
     #[test]
     fn region_and_service_come_from_the_signature_and_other_credentials_are_left_alone() {
-        let signed = |algorithm: &str, credential: &str| {
+        let authorization = |algorithm: &str, credential: &str| {
             format!("{algorithm} Credential={credential}/aws4_request, SignedHeaders=host, Signature=0")
         };
-        let one = signed("AWS4-HMAC-SHA256", "AKIAPLACE/20261221/eu-west-1/dynamodb");
-        let parsed = scope("/", &[("authorization", &one)]).unwrap();
+        let single_region = authorization("AWS4-HMAC-SHA256", "AKIAPLACE/20261221/eu-west-1/dynamodb");
+        let parsed = scope("/", &[("authorization", &single_region)]).unwrap();
         assert_eq!(parsed.regions, Regions::One("eu-west-1".to_owned()));
-        assert_eq!((parsed.service.as_str(), parsed.content), ("dynamodb", None));
-        let several = signed("AWS4-ECDSA-P256-SHA256", "AKIAPLACE/20261221/s3");
-        let parsed = scope("/", &[("authorization", &several), ("x-amz-region-set", "*")]).unwrap();
+        assert_eq!((parsed.service.as_str(), parsed.content_hash), ("dynamodb", None));
+        let multi_region = authorization("AWS4-ECDSA-P256-SHA256", "AKIAPLACE/20261221/s3");
+        let parsed = scope("/", &[("authorization", &multi_region), ("x-amz-region-set", "*")]).unwrap();
         assert_eq!(parsed.regions, Regions::Several("*".to_owned()));
         let link = "/a?x=1&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=AKIAPLACE%2F20261221%2Feu-west-1%2Fs3%2Faws4_request";
         assert_eq!(scope(link, &[]).unwrap().service, "s3");
@@ -347,12 +350,12 @@ mod tests {
         ] {
             let parsed = scope(old, &[("host", host)]).unwrap();
             assert_eq!(parsed.regions, Regions::One(region.to_owned()));
-            assert!(parsed.replaces("Expires") && !parsed.replaces("versionId"));
+            assert!(parsed.is_signature_parameter("Expires") && !parsed.is_signature_parameter("versionId"));
         }
 
-        let other = signed("AWS4-HMAC-SHA256", "ASIAOTHER/20261221/eu-west-1/dynamodb");
-        for login in [other.as_str(), "Bearer AKIAPLACE", "Basic QVdTOnRva2Vu"] {
-            assert_eq!(scope("/", &[("authorization", login)]), None, "{login}");
+        let other = authorization("AWS4-HMAC-SHA256", "ASIAOTHER/20261221/eu-west-1/dynamodb");
+        for header in [other.as_str(), "Bearer AKIAPLACE", "Basic QVdTOnRva2Vu"] {
+            assert_eq!(scope("/", &[("authorization", header)]), None, "{header}");
         }
         assert_eq!(scope("/", &[]), None);
     }
@@ -371,10 +374,16 @@ mod tests {
 
     #[test]
     fn hosts_of_aws_with_other_logins_are_left_alone() {
-        let other = |host: &str| uses_other_credentials(&host.parse().unwrap());
-        assert!(other("0123.gr7.eu-west-1.eks.amazonaws.com") && other("1.dkr.ecr.eu-west-1.amazonaws.com"));
-        for signed in ["s3", "eks", "api.ecr", "iot"] {
-            assert!(!other(&format!("{signed}.eu-west-1.amazonaws.com")), "{signed}");
+        let is_passed_through = |host: &str| uses_other_credentials(&host.parse().unwrap());
+        assert!(
+            is_passed_through("0123.gr7.eu-west-1.eks.amazonaws.com")
+                && is_passed_through("1.dkr.ecr.eu-west-1.amazonaws.com")
+        );
+        for service in ["s3", "eks", "api.ecr", "iot"] {
+            assert!(
+                !is_passed_through(&format!("{service}.eu-west-1.amazonaws.com")),
+                "{service}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Binds a key to the API that it is for, until the key is withdrawn.
+//! Binds an API key to the hosts of its API, until the key is withdrawn.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use zeroize::Zeroizing;
 use crate::apis::{KeyPlacement, Service, Site};
 use crate::aws;
 use crate::host::Target;
-use crate::keys::replaced;
-use crate::mask::{MASKED_BYTES_MIN, Mask, Masked};
+use crate::keys::replace_all;
+use crate::mask::{MASKED_BYTES_MIN, Mask, MaskedValues};
 use crate::refusal::Refusal;
 use crate::rules::Rules;
 
@@ -39,7 +39,7 @@ pub enum BadKey {
 /// The error for a text that contains a key in an encoding that cannot be replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("it holds the key in another form")]
-pub struct KeyInside;
+pub struct EncodedKeyFound;
 
 /// How a request carries the key.
 #[derive(Debug, Clone)]
@@ -48,18 +48,18 @@ pub(crate) enum AuthMethod {
     Field(HeaderName, HeaderValue),
     /// A signature made with these credentials.
     Aws(Credentials),
-    /// The key only replaces the placeholder, wherever the program has put that.
+    /// The key is sent only in place of the placeholder, wherever the program has put the placeholder.
     InPlace,
 }
 
-/// The current key of a service, ready to be sent, with the token that cancels its requests.
+/// The current API key of a service, ready to be sent, with the cancellation token that aborts its requests.
 pub(crate) struct ActiveKey {
     pub(crate) key: SecretBytes,
     /// The parts of the key that are secret.
     secrets: Vec<SecretBytes>,
     /// The authentication method for each of the service's sites.
     auth_methods: Vec<AuthMethod>,
-    pub(crate) masked: Arc<Masked>,
+    pub(crate) masked: Arc<MaskedValues>,
     pub(crate) withdrawn: CancellationToken,
 }
 
@@ -81,7 +81,7 @@ impl ActiveKey {
         let field = |name: &HeaderName, value: Vec<u8>| {
             Ok(AuthMethod::Field(name.clone(), secret_value(Zeroizing::new(value))?))
         };
-        let auth_method = |site: &Site| match &site.place {
+        let auth_method = |site: &Site| match &site.placement {
             KeyPlacement::Bearer => field(&header::AUTHORIZATION, [b"Bearer ", key].concat()),
             KeyPlacement::Header(name) => field(name, key.to_vec()),
             KeyPlacement::Basic(user) => {
@@ -91,7 +91,7 @@ impl ActiveKey {
                     format!("Basic {}", STANDARD.encode(&*pair)).into_bytes(),
                 )
             }
-            KeyPlacement::Aws => aws::credentials(key)
+            KeyPlacement::Aws => aws::parse_credentials(key)
                 .map(AuthMethod::Aws)
                 .ok_or(BadKey::NotAwsCredentials),
             KeyPlacement::Placeholder => Ok(AuthMethod::InPlace),
@@ -99,7 +99,7 @@ impl ActiveKey {
         let auth_methods = service.sites.iter().map(auth_method).collect::<Result<Vec<_>, _>>()?;
         let secrets = secrets(service, key);
         Ok(Self {
-            masked: Arc::new(Masked::new(secrets.iter().map(SecretBytes::expose)).0),
+            masked: Arc::new(MaskedValues::new(secrets.iter().map(SecretBytes::expose)).0),
             secrets,
             key: SecretBytes::copy_from(key),
             auth_methods,
@@ -115,8 +115,8 @@ impl ActiveKey {
 
 /// Returns the secret parts of a stored key. For AWS, the access key id is left out.
 fn secrets(service: &Service, key: &[u8]) -> Vec<SecretBytes> {
-    let is_aws = service.sites.iter().any(|site| site.place == KeyPlacement::Aws);
-    match aws::credentials(key).filter(|_| is_aws) {
+    let is_aws = service.sites.iter().any(|site| site.placement == KeyPlacement::Aws);
+    match aws::parse_credentials(key).filter(|_| is_aws) {
         Some(credentials) => [Some(credentials.secret_access_key()), credentials.session_token()]
             .into_iter()
             .flatten()
@@ -126,41 +126,41 @@ fn secrets(service: &Service, key: &[u8]) -> Vec<SecretBytes> {
     }
 }
 
-/// A service that a program may use, and the placeholder for its key.
-pub struct Bound {
-    /// The service.
+/// An API that a program may use through the proxy, with its key and the placeholder that the program holds instead.
+pub struct BoundService {
+    /// The API's hosts and variables.
     pub service: Service,
-    /// The requests that are allowed.
+    /// The rules for which requests to the API are allowed.
     pub rules: Rules,
     /// The program's placeholder for the key.
     pub placeholder: String,
-    login: ArcSwapOption<ActiveKey>,
+    active_key: ArcSwapOption<ActiveKey>,
     /// The reason why the service is blocked while it has no key.
-    closed: ArcSwap<Closed>,
+    block_reason: ArcSwap<BlockReason>,
 }
 
 /// The reason why a service is blocked for the program.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Closed {
+pub enum BlockReason {
     /// The nodes deny access to the key.
-    Refused(String),
-    /// No node answers.
+    Denied(String),
+    /// No node of the cluster responds, so access to the key cannot be confirmed.
     Offline(String),
 }
 
-impl Bound {
+impl BoundService {
     /// Binds a key to the hosts of a service.
     ///
     /// # Errors
     /// Fails if the key cannot be sent in a request.
     pub fn new(service: Service, key: &SecretBytes, rules: Rules) -> Result<Self, BadKey> {
-        let login = ActiveKey::new(&service, key, CancellationToken::new())?;
+        let active_key = ActiveKey::new(&service, key, CancellationToken::new())?;
         Ok(Self {
             placeholder: placeholder(&service, key),
             service,
             rules,
-            login: ArcSwapOption::from_pointee(login),
-            closed: ArcSwap::from_pointee(Closed::Refused(String::new())),
+            active_key: ArcSwapOption::from_pointee(active_key),
+            block_reason: ArcSwap::from_pointee(BlockReason::Denied(String::new())),
         })
     }
 
@@ -169,35 +169,36 @@ impl Bound {
     /// # Errors
     /// Fails if the key cannot be sent in a request. The previous key then stays in use.
     pub fn renew(&self, key: &SecretBytes) -> Result<(), BadKey> {
-        let withdrawn = self.login().map(|login| login.withdrawn.clone());
-        let login = ActiveKey::new(&self.service, key, withdrawn.unwrap_or_default())?;
-        self.login.store(Some(Arc::new(login)));
+        let withdrawn = self.active_key().map(|active_key| active_key.withdrawn.clone());
+        let active_key = ActiveKey::new(&self.service, key, withdrawn.unwrap_or_default())?;
+        self.active_key.store(Some(Arc::new(active_key)));
         Ok(())
     }
 
-    /// Wipes the key and aborts all requests in flight that use it. The program gets the reason.
-    pub fn close(&self, reason: Closed) {
-        self.closed.store(Arc::new(reason));
-        if let Some(login) = self.login.swap(None) {
-            login.withdrawn.cancel();
+    /// Blocks the service: wipes the key, and aborts all requests in flight that use it. The program gets `reason` as
+    /// the error.
+    pub fn close(&self, reason: BlockReason) {
+        self.block_reason.store(Arc::new(reason));
+        if let Some(active_key) = self.active_key.swap(None) {
+            active_key.withdrawn.cancel();
         }
     }
 
-    /// Calls [`close`](Self::close) at the end of the run.
+    /// Blocks the service at the end of the run, with [`close`](Self::close).
     pub fn withdraw(&self) {
-        self.close(Closed::Refused("the run has ended".to_owned()));
+        self.close(BlockReason::Denied("the run has ended".to_owned()));
     }
 
     /// Returns whether the service is already blocked for a reason of the same kind.
     #[must_use]
-    pub fn is_closed_for_same_reason(&self, reason: &Closed) -> bool {
-        !self.is_open() && std::mem::discriminant(reason) == std::mem::discriminant(&**self.closed.load())
+    pub fn is_closed_for_same_reason(&self, reason: &BlockReason) -> bool {
+        !self.is_open() && std::mem::discriminant(reason) == std::mem::discriminant(&**self.block_reason.load())
     }
 
     /// Returns whether the service currently has a key.
     #[must_use]
     pub fn is_open(&self) -> bool {
-        self.login.load().is_some()
+        self.active_key.load().is_some()
     }
 
     /// Replaces the key with the placeholder in a text for the program. Returns `None` if the text does not contain the
@@ -205,47 +206,53 @@ impl Bound {
     ///
     /// # Errors
     /// Fails if the text contains the key in another encoding, such as base64.
-    pub fn keep_out(&self, text: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, KeyInside> {
-        let Some(login) = self.login() else { return Ok(None) };
+    pub fn replace_key_with_placeholder(&self, text: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, EncodedKeyFound> {
+        let Some(active_key) = self.active_key() else {
+            return Ok(None);
+        };
         let mut result: Option<Zeroizing<Vec<u8>>> = None;
-        for secret in login.secrets.iter().filter(|secret| secret.len() >= MASKED_BYTES_MIN) {
+        for secret in active_key
+            .secrets
+            .iter()
+            .filter(|secret| secret.len() >= MASKED_BYTES_MIN)
+        {
             let current = result.as_ref().map_or(text, |result| result.as_slice());
-            result = replaced(current, secret.expose(), self.placeholder.as_bytes()).or(result);
+            result = replace_all(current, secret.expose(), self.placeholder.as_bytes()).or(result);
         }
-        let mut search = login.masked.stream(Mask::Short);
+        let mut search = active_key.masked.stream(Mask::Short);
         search.push(
             result.as_ref().map_or(text, |result| result.as_slice()),
             &mut Vec::new(),
         );
         match search.has_masked() {
-            true => Err(KeyInside),
+            true => Err(EncodedKeyFound),
             false => Ok(result),
         }
     }
 
-    pub(crate) fn login(&self) -> Option<Arc<ActiveKey>> {
-        self.login.load_full()
+    pub(crate) fn active_key(&self) -> Option<Arc<ActiveKey>> {
+        self.active_key.load_full()
     }
 
-    /// Returns the refusal for a request while there is no key.
+    /// Returns the error with which the proxy rejects a request while the service is blocked.
     pub(crate) fn refusal(&self) -> Refusal {
         let service = self.service.name.clone();
-        match Closed::clone(&self.closed.load()) {
-            Closed::Refused(why) => Refusal::Withdrawn { service, why },
-            Closed::Offline(why) => Refusal::Offline { service, why },
+        match BlockReason::clone(&self.block_reason.load()) {
+            BlockReason::Denied(reason) => Refusal::Withdrawn { service, reason },
+            BlockReason::Offline(reason) => Refusal::Offline { service, reason },
         }
     }
 
     /// Returns the index of the service's site that covers the target.
-    pub(crate) fn site(&self, target: &Target) -> Option<usize> {
+    pub(crate) fn site_index(&self, target: &Target) -> Option<usize> {
         self.service.sites.iter().position(|site| site.covers(target))
     }
 }
 
-/// Returns the reason why requests with these keys were aborted.
-pub(crate) fn aborted(bounds: &[Arc<Bound>]) -> Refusal {
-    let closed = bounds.iter().find(|bound| !bound.is_open());
-    closed.map_or(Refusal::Unclear("its key was withdrawn meanwhile"), |bound| {
+/// Returns the error for a request that was aborted because the key of one of `services` was withdrawn.
+pub(crate) fn abort_refusal(services: &[Arc<BoundService>]) -> Refusal {
+    let blocked = services.iter().find(|bound| !bound.is_open());
+    blocked.map_or(Refusal::Ambiguous("its key was withdrawn meanwhile"), |bound| {
         bound.refusal()
     })
 }
@@ -255,15 +262,15 @@ pub(crate) fn aborted(bounds: &[Arc<Bound>]) -> Refusal {
 fn placeholder(service: &Service, key: &SecretBytes) -> String {
     let forms = || service.key_forms.iter();
     let matching = forms().find(|(prefix, _)| key.expose().starts_with(prefix.as_bytes()));
-    let Some((before, letters)) = matching.or(forms().next()) else {
+    let Some((prefix, length)) = matching.or(forms().next()) else {
         return String::new();
     };
-    let marked = format!("symbolon{}", hex::encode(Sha256::digest(service.name.as_bytes())));
-    let letters: String = marked.chars().cycle().take(*letters).collect();
+    let filler = format!("symbolon{}", hex::encode(Sha256::digest(service.name.as_bytes())));
+    let letters: String = filler.chars().cycle().take(*length).collect();
     // Keys whose prefix has only capital letters, like those of AWS, have no lower-case letters.
-    match !before.is_empty() && before.chars().all(|letter| letter.is_ascii_uppercase()) {
-        true => format!("{before}{}", letters.to_ascii_uppercase()),
-        false => format!("{before}{letters}"),
+    match !prefix.is_empty() && prefix.chars().all(|letter| letter.is_ascii_uppercase()) {
+        true => format!("{prefix}{}", letters.to_ascii_uppercase()),
+        false => format!("{prefix}{letters}"),
     }
 }
 
@@ -272,13 +279,13 @@ mod tests {
     use super::*;
     use crate::apis::Apis;
 
-    fn bound(spec: &str, key: &str) -> Result<Bound, BadKey> {
+    fn bound(spec: &str, key: &str) -> Result<BoundService, BadKey> {
         let service = Apis::known().find(&spec.parse().unwrap()).unwrap();
-        Bound::new(service, &SecretBytes::from_vec(key.into()), Rules::default())
+        BoundService::new(service, &SecretBytes::from_vec(key.into()), Rules::default())
     }
 
-    fn value(bound: &Bound, site: usize) -> String {
-        match bound.login().unwrap().auth_method(site).unwrap() {
+    fn value(bound: &BoundService, site: usize) -> String {
+        match bound.active_key().unwrap().auth_method(site).unwrap() {
             AuthMethod::Field(_, value) => value.to_str().unwrap().to_owned(),
             _ => panic!("a field carries this key"),
         }
@@ -288,7 +295,7 @@ mod tests {
     fn each_site_takes_the_key_in_its_place() {
         let github = bound("github=a", "ghp_key\n").unwrap();
         let field = |host: &str| {
-            let site = github.site(&Target::parse(host, 443).unwrap()).unwrap();
+            let site = github.site_index(&Target::parse(host, 443).unwrap()).unwrap();
             value(&github, site)
         };
         assert_eq!(field("api.github.com"), "Bearer ghp_key");
@@ -296,7 +303,7 @@ mod tests {
             field("github.com"),
             format!("Basic {}", STANDARD.encode("x-access-token:ghp_key"))
         );
-        assert_eq!(github.site(&Target::parse("github.com:80", 443).unwrap()), None);
+        assert_eq!(github.site_index(&Target::parse("github.com:80", 443).unwrap()), None);
     }
 
     #[test]
@@ -310,17 +317,20 @@ mod tests {
         let openai = bound("openai=a", "sk-real/0123\n").unwrap();
         let filtered = |text: &str| {
             openai
-                .keep_out(text.as_bytes())
+                .replace_key_with_placeholder(text.as_bytes())
                 .map(|filtered| filtered.map(|filtered| filtered.to_vec()))
         };
         let expected = format!("https://x:{}@h", openai.placeholder);
         assert_eq!(filtered("https://x:sk-real/0123@h"), Ok(Some(expected.into_bytes())));
         assert_eq!(filtered("another value"), Ok(None));
-        assert_eq!(filtered(&STANDARD.encode("user:sk-real/0123")), Err(KeyInside));
+        assert_eq!(filtered(&STANDARD.encode("user:sk-real/0123")), Err(EncodedKeyFound));
         let aws = bound("aws=a", "AKIA1:the/secret").unwrap();
-        assert_eq!(aws.keep_out(b"AKIA1").unwrap(), None);
+        assert_eq!(aws.replace_key_with_placeholder(b"AKIA1").unwrap(), None);
         assert_eq!(
-            aws.keep_out(b"the/secret").unwrap().unwrap().as_slice(),
+            aws.replace_key_with_placeholder(b"the/secret")
+                .unwrap()
+                .unwrap()
+                .as_slice(),
             aws.placeholder.as_bytes()
         );
     }
@@ -328,15 +338,15 @@ mod tests {
     #[test]
     fn closing_a_service_aborts_requests_and_a_new_key_opens_it_again() {
         let openai = bound("openai=a", "one").unwrap();
-        let before = openai.login().unwrap();
+        let first_key = openai.active_key().unwrap();
         openai.renew(&SecretBytes::from_vec(b"two".to_vec())).unwrap();
-        assert!(!before.withdrawn.is_cancelled());
+        assert!(!first_key.withdrawn.is_cancelled());
         assert_eq!(value(&openai, 0), "Bearer two");
-        openai.close(Closed::Refused("bot is suspended".to_owned()));
-        assert!(before.withdrawn.is_cancelled() && !openai.is_open());
+        openai.close(BlockReason::Denied("bot is suspended".to_owned()));
+        assert!(first_key.withdrawn.is_cancelled() && !openai.is_open());
         assert!(openai.refusal().to_string().contains("bot is suspended"));
         openai.renew(&SecretBytes::from_vec(b"three".to_vec())).unwrap();
-        assert!(openai.is_open() && !openai.login().unwrap().withdrawn.is_cancelled());
+        assert!(openai.is_open() && !openai.active_key().unwrap().withdrawn.is_cancelled());
     }
 
     #[test]

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use http::Uri;
 
-use crate::bound_service::Bound;
-use crate::host::{HTTPS, Host, Target};
+use crate::bound_service::BoundService;
+use crate::host::{HTTPS_PORT, Host, Target};
 use crate::proxy::Proxy;
 
 /// The variables in which clients look for the proxy. curl reads only the lower-case `http_proxy`.
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
 
 /// Proxy variables that override a tool's own settings. They are set only if those settings name another proxy, because
-/// a sandbox within the run may change the variables above but not these.
+/// a sandbox within the run may change [`PROXY_VARIABLES`] but not these.
 const OVERRIDING_PROXY_VARIABLES: [&str; 2] = ["CARGO_HTTP_PROXY", "npm_config_https_proxy"];
 
 /// The variables in which clients look for CA certificates. Most ignore all other sources once the variable is set.
@@ -40,47 +40,47 @@ const CA_VARIABLES: [&str; 15] = [
 /// out, because some clients parse it as a host with a port and fail. The proxy forwards such requests instead.
 const DIRECT_HOSTS: &str = "localhost,127.0.0.1";
 
-/// Files to which the variables point.
+/// The files to which the program's environment variables point, so that its clients trust and use the proxy.
 #[derive(Debug, Clone)]
-pub struct Files {
-    /// The trusted certificates, as PEM.
+pub struct ClientFiles {
+    /// The path of the trusted certificates in PEM format.
     pub pem: PathBuf,
-    /// The same certificates as a Java key store.
+    /// The path of the trusted certificates as a Java key store.
     pub java: PathBuf,
-    /// The settings of wget, which looks for certificates nowhere else ([`wget`]).
+    /// The path of the wget configuration ([`wget_config`]), because wget looks for certificates nowhere else.
     pub wget: PathBuf,
-    /// Whether settings of git, npm or cargo name a proxy.
-    pub other_proxy: bool,
-    /// The user's settings of npm, with its placeholder ([`npm`]).
+    /// Whether the user's git, npm or cargo configuration names another proxy.
+    pub has_other_proxy: bool,
+    /// The path of a copy of the user's npm configuration, with the placeholder as the registry token ([`npm_config`]).
     pub npm: Option<PathBuf>,
-    /// The script [`NODE`].
+    /// The path of the script [`NODE_PRELOAD_SCRIPT`].
     pub node: PathBuf,
-    /// A directory with the module [`PYTHON`].
+    /// The directory that contains the module [`PYTHON_PRELOAD_MODULE`].
     pub python: PathBuf,
 }
 
 /// A script that each Node process runs before its program. It redirects connections to the APIs through the proxy,
 /// because many clients ignore proxy variables.
-pub const NODE: &str = include_str!("preloaded/node.cjs");
+pub const NODE_PRELOAD_SCRIPT: &str = include_str!("preloaded/node.cjs");
 
-/// The name and source of a module that Python runs before each program, with the same purpose as [`NODE`]. It expects
-/// the run's CA certificate next to it, as `authority.pem`.
-pub const PYTHON: (&str, &str) = ("sitecustomize.py", include_str!("preloaded/sitecustomize.py"));
+/// The file name and source of a module that Python runs before each program, to redirect connections to the APIs
+/// through the proxy. It expects the run's CA certificate next to it, as `authority.pem`.
+pub const PYTHON_PRELOAD_MODULE: (&str, &str) = ("sitecustomize.py", include_str!("preloaded/sitecustomize.py"));
 
 /// The variable that gives the preloaded modules the proxy's address and the hosts to redirect, such as
 /// `127.0.0.1:8080 api.openai.com:443`. It also marks the environment of a run.
-pub const MARK: &str = "SYMBOLON_RUN";
+pub const RUN_VARIABLE: &str = "SYMBOLON_RUN";
 
 /// Returns the user's wget settings, plus the certificates that wget must trust.
 #[must_use]
-pub fn wget(user_settings: &str, pem: &Path) -> String {
+pub fn wget_config(user_settings: &str, pem: &Path) -> String {
     format!("{user_settings}\nca_certificate = {}\n", pem.display())
 }
 
 /// Returns the user's npm settings with the placeholder as the registry's token, or `None` if there is no key for the
 /// registry. A variable cannot hold the token, because some shells drop names with such characters.
 #[must_use]
-pub fn npm(user_settings: &str, proxy: &Proxy) -> Option<String> {
+pub fn npm_config(user_settings: &str, proxy: &Proxy) -> Option<String> {
     const REGISTRY: &str = "registry.npmjs.org";
     let bound = proxy.bound().iter();
     let mut bound = bound.filter(|bound| bound.service.sites.iter().any(|site| site.host == REGISTRY));
@@ -88,24 +88,28 @@ pub fn npm(user_settings: &str, proxy: &Proxy) -> Option<String> {
     Some(format!("{user_settings}\n//{REGISTRY}/:_authToken={placeholder}\n"))
 }
 
-/// Returns all variables to set for the program. `inherited` reads the environment that it would otherwise have.
+/// Returns the environment variables that make the program use the proxy. `inherited` looks up a variable in the
+/// environment that the program would otherwise have.
 #[must_use]
 pub fn variables(
     proxy: &Proxy,
-    files: &Files,
+    files: &ClientFiles,
     inherited: impl Fn(&str) -> Option<OsString>,
 ) -> Vec<(String, OsString)> {
-    let text = |name: &str| inherited(name).and_then(|value| value.into_string().ok());
+    let inherited_text = |name: &str| inherited(name).and_then(|value| value.into_string().ok());
     let url = proxy.url();
     let mut result: Vec<(String, OsString)> = Vec::new();
     let mut set = |name: &str, value: OsString| result.push((name.to_owned(), value));
-    let overriding = OVERRIDING_PROXY_VARIABLES.iter().filter(|_| files.other_proxy);
+
+    let overriding = OVERRIDING_PROXY_VARIABLES.iter().filter(|_| files.has_other_proxy);
     for name in PROXY_VARIABLES.iter().chain(overriding) {
         set(name, url.clone().into());
     }
-    let direct = text("NO_PROXY").or_else(|| text("no_proxy")).unwrap_or_default();
-    let direct = no_proxy(
-        &direct,
+    let user_no_proxy = inherited_text("NO_PROXY")
+        .or_else(|| inherited_text("no_proxy"))
+        .unwrap_or_default();
+    let direct_hosts = no_proxy(
+        &user_no_proxy,
         proxy
             .bound()
             .iter()
@@ -113,8 +117,9 @@ pub fn variables(
             .map(|site| &*site.host),
     );
     for name in ["NO_PROXY", "no_proxy"] {
-        set(name, direct.clone().into());
+        set(name, direct_hosts.clone().into());
     }
+
     for name in CA_VARIABLES {
         set(name, files.pem.clone().into());
     }
@@ -123,40 +128,45 @@ pub fn variables(
         set("npm_config_userconfig", npm.clone().into());
     }
     set("NODE_USE_ENV_PROXY", "1".into());
+
+    // Configure the modules that Node and Python preload.
     let sites = proxy.bound().iter().flat_map(|bound| &bound.service.sites);
     let redirected = sites.flat_map(|site| {
-        let names = match Host::THIS_MACHINE.contains(&&*site.host) {
-            true => Host::THIS_MACHINE.to_vec(),
+        let names = match Host::LOOPBACK_NAMES.contains(&&*site.host) {
+            true => Host::LOOPBACK_NAMES.to_vec(),
             false => vec![&*site.host],
         };
         names.into_iter().map(|host| format!(" {host}:{}", site.port))
     });
     set(
-        MARK,
+        RUN_VARIABLE,
         format!("{}{}", proxy.address(), redirected.collect::<String>()).into(),
     );
     let python = [files.python.clone().into_os_string()].into_iter();
     let python = python.chain(inherited("PYTHONPATH").filter(|path| !path.is_empty()));
     set("PYTHONPATH", python.collect::<Vec<_>>().join(":".as_ref()));
-    let node = text("NODE_OPTIONS")
+    let node = inherited_text("NODE_OPTIONS")
         .into_iter()
         .chain([format!("--require \"{}\"", files.node.display())]);
     set("NODE_OPTIONS", node.collect::<Vec<_>>().join(" ").into());
+
     set(
         "JAVA_TOOL_OPTIONS",
-        java(proxy, &files.java, text("JAVA_TOOL_OPTIONS")).into(),
+        java_options(proxy, &files.java, inherited_text("JAVA_TOOL_OPTIONS")).into(),
     );
-    for (name, value) in git(proxy, files.other_proxy, text("GIT_CONFIG_COUNT")) {
+    for (name, value) in git_variables(proxy, files.has_other_proxy, inherited_text("GIT_CONFIG_COUNT")) {
         set(&name, value.into());
     }
+
+    // Set the placeholders and base URLs of each service.
     for bound in proxy.bound() {
         for name in &bound.service.key_variables {
             set(name, bound.placeholder.clone().into());
         }
-        if let Some((name, value)) = base_url(proxy, bound, text) {
+        if let Some((name, value)) = base_url_variable(proxy, bound, inherited_text) {
             set(&name, value.into());
         }
-        if bound.service.main().is_some() {
+        if bound.service.primary_target().is_some() {
             let name = bound.service.name.to_ascii_uppercase().replace('-', "_");
             set(
                 &format!("SYMBOLON_URL_{name}"),
@@ -168,18 +178,20 @@ pub fn variables(
 }
 
 /// Returns the value of `NO_PROXY`: loopback and the user's entries, except those that cover a host with a key.
-fn no_proxy<'a>(user_value: &str, bound: impl Iterator<Item = &'a str> + Clone) -> String {
+fn no_proxy<'a>(user_value: &str, proxied_hosts: impl Iterator<Item = &'a str> + Clone) -> String {
     let covers = |entry: &str| {
         let domain = entry
             .trim_start_matches('*')
             .trim_start_matches('.')
             .to_ascii_lowercase();
         let host = domain.split(':').next().unwrap_or_default().to_owned();
-        // The entry may name a domain around the hosts, or one host below a wildcard.
-        bound.clone().any(|bound| match bound.strip_prefix('*') {
-            Some(suffix) => host.ends_with(suffix) || suffix.ends_with(&host),
-            None => bound.ends_with(&host),
-        })
+        // The entry may name a parent domain of the hosts, or one host below a wildcard.
+        proxied_hosts
+            .clone()
+            .any(|proxied_host| match proxied_host.strip_prefix('*') {
+                Some(suffix) => host.ends_with(suffix) || suffix.ends_with(&host),
+                None => proxied_host.ends_with(&host),
+            })
     };
     let entries = user_value
         .split([',', ' '])
@@ -196,13 +208,17 @@ fn no_proxy<'a>(user_value: &str, bound: impl Iterator<Item = &'a str> + Clone) 
 }
 
 /// Returns the base URL variable for an API that is not at its usual host, unless the user has set it to a third host.
-fn base_url(proxy: &Proxy, bound: &Bound, inherited: impl Fn(&str) -> Option<String>) -> Option<(String, String)> {
+fn base_url_variable(
+    proxy: &Proxy,
+    bound: &BoundService,
+    inherited: impl Fn(&str) -> Option<String>,
+) -> Option<(String, String)> {
     let (name, default_path) = bound.service.url_variable.clone()?;
     let path = match inherited(&name).filter(|url| !url.is_empty()) {
         None => default_path,
         Some(url) => {
             let url: Uri = url.parse().ok()?;
-            let target = Target::parse(url.authority()?.as_str(), HTTPS).ok()?;
+            let target = Target::parse(url.authority()?.as_str(), HTTPS_PORT).ok()?;
             bound.service.sites.first().filter(|site| site.covers(&target))?;
             url.path().trim_end_matches('/').to_owned()
         }
@@ -211,7 +227,7 @@ fn base_url(proxy: &Proxy, bound: &Bound, inherited: impl Fn(&str) -> Option<Str
 }
 
 /// Returns the options for Java, which ignores the usual variables and cannot authenticate to a proxy.
-fn java(proxy: &Proxy, store: &Path, user_options: Option<String>) -> String {
+fn java_options(proxy: &Proxy, store: &Path, user_options: Option<String>) -> String {
     let host = proxy.address().ip();
     let port = proxy.address().port();
     let proxy_options = format!(
@@ -226,31 +242,32 @@ fn java(proxy: &Proxy, store: &Path, user_options: Option<String>) -> String {
         .join(" ")
 }
 
-/// Returns variables that override the user's git configuration. Git then reaches these hosts over HTTPS, where the
-/// proxy sets the key, even if a remote uses SSH.
-fn git(proxy: &Proxy, other_proxy: bool, count: Option<String>) -> Vec<(String, String)> {
+/// Returns variables that override the user's git configuration. Git then reaches the hosts with a key over HTTPS,
+/// where the proxy sets the key, even if a remote uses SSH. `count` is the inherited `GIT_CONFIG_COUNT`.
+fn git_variables(proxy: &Proxy, other_proxy: bool, count: Option<String>) -> Vec<(String, String)> {
     let mut settings = Vec::new();
     if other_proxy {
         settings.push(("http.proxy".to_owned(), proxy.url()));
     }
     for bound in proxy.bound() {
         let github_site = bound.service.sites.iter().find(|site| site.host == "github.com");
-        let (host, login) = match (&bound.service.git_user, github_site) {
-            (Some(user), _) => match bound.service.main() {
+        let (host, userinfo) = match (&bound.service.git_user, github_site) {
+            (Some(user), _) => match bound.service.primary_target() {
                 Some(target) => (target.to_string(), format!("{user}:{}@", bound.placeholder)),
                 None => continue,
             },
             (None, Some(site)) => (site.host.clone(), String::new()),
             _ => continue,
         };
-        let https_prefix = (!login.is_empty()).then(|| format!("https://{host}/"));
+        let https_prefix = (!userinfo.is_empty()).then(|| format!("https://{host}/"));
         for prefix in [format!("git@{host}:"), format!("ssh://git@{host}/")]
             .into_iter()
             .chain(https_prefix)
         {
-            settings.push((format!("url.https://{login}{host}/.insteadOf"), prefix));
+            settings.push((format!("url.https://{userinfo}{host}/.insteadOf"), prefix));
         }
     }
+
     let first: usize = count.and_then(|count| count.parse().ok()).unwrap_or(0);
     let count = ("GIT_CONFIG_COUNT".to_owned(), (first + settings.len()).to_string());
     let numbered = (first..).zip(settings).flat_map(|(number, (key, value))| {
@@ -268,14 +285,14 @@ mod tests {
 
     #[test]
     fn no_proxy_keeps_its_hosts_except_those_with_a_key() {
-        let bound = ["api.openai.com", "*.amazonaws.com"];
+        let proxied_hosts = ["api.openai.com", "*.amazonaws.com"];
         let direct = no_proxy(
             "localhost, ::1, .corp.example,10.0.0.0/8,openai.com,.amazonaws.com",
-            bound.into_iter(),
+            proxied_hosts.into_iter(),
         );
         assert_eq!(direct, format!("{DIRECT_HOSTS},.corp.example,10.0.0.0/8"));
-        for all in ["*", "s3.eu-west-1.amazonaws.com", ".eu-west-1.amazonaws.com", "com"] {
-            assert_eq!(no_proxy(all, bound.into_iter()), DIRECT_HOSTS, "{all}");
+        for entry in ["*", "s3.eu-west-1.amazonaws.com", ".eu-west-1.amazonaws.com", "com"] {
+            assert_eq!(no_proxy(entry, proxied_hosts.into_iter()), DIRECT_HOSTS, "{entry}");
         }
     }
 }

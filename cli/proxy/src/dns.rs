@@ -25,19 +25,19 @@ pub(crate) struct FakeDns(Mutex<Vec<Host>>);
 impl FakeDns {
     /// Returns the host to which an address is assigned, or else the address itself.
     pub(crate) fn host(&self, address: IpAddr) -> Option<Host> {
-        let known = match address {
+        let index = match address {
             IpAddr::V4(address) => u32::from(address).checked_sub(FIRST_ADDRESS),
             IpAddr::V6(_) => None,
         };
         let names = self.0.lock();
-        let known = known.and_then(|number| names.get(usize::try_from(number).ok()?).cloned());
-        known.or_else(|| address.to_string().parse().ok())
+        let host = index.and_then(|number| names.get(usize::try_from(number).ok()?).cloned());
+        host.or_else(|| address.to_string().parse().ok())
     }
 
     /// Returns the address of a host, and assigns one if necessary. Returns `None` if no address is left.
     fn address(&self, host: Host) -> Option<Ipv4Addr> {
         let mut names = self.0.lock();
-        let number = match names.iter().position(|known| *known == host) {
+        let number = match names.iter().position(|name| *name == host) {
             Some(number) => number,
             None if names.len() < DNS_NAMES_MAX => {
                 names.push(host);
@@ -49,7 +49,7 @@ impl FakeDns {
     }
 
     /// Answers queries until the socket fails.
-    pub(crate) async fn answer(&self, socket: &UdpSocket) {
+    pub(crate) async fn serve(&self, socket: &UdpSocket) {
         let mut question = [0; DNS_QUERY_BYTES_MAX];
         while let Ok((length, client)) = socket.recv_from(&mut question).await {
             if let Some(answer) = question.get(..length).and_then(|question| self.reply(question)) {
@@ -67,6 +67,7 @@ impl FakeDns {
         if !is_question || questions != [0, 1] {
             return None;
         }
+
         let (mut labels, mut at) = (Vec::new(), HEADER_BYTES);
         loop {
             let length = usize::from(*message.get(at)?);
@@ -77,12 +78,13 @@ impl FakeDns {
             labels.push(std::str::from_utf8(message.get(at..at + length)?).ok()?);
             at += length;
         }
+
         let question = message.get(HEADER_BYTES..at + 4)?;
-        let kind = message.get(at..at + 4)?;
+        let type_and_class = message.get(at..at + 4)?;
         let host: Option<Host> = labels.join(".").parse().ok();
         // A query for another record type gets an answer without a record: the name exists.
         let address = host
-            .filter(|_| kind == TYPE_A_CLASS_IN)
+            .filter(|_| type_and_class == TYPE_A_CLASS_IN)
             .and_then(|host| self.address(host));
 
         let mut reply = id.to_vec();
@@ -116,30 +118,30 @@ mod tests {
 
     #[test]
     fn each_name_has_an_address_that_leads_back_to_it() {
-        let names = FakeDns::default();
+        let dns = FakeDns::default();
         let query = question("API.example.com", 1);
-        let reply = names.reply(&query).unwrap();
+        let reply = dns.reply(&query).unwrap();
         assert_eq!(
             (&reply[..2], reply[7], &reply[12..query.len()]),
             (&[7, 9][..], 1, &query[12..])
         );
         assert_eq!(reply[reply.len() - 4..], [198, 18, 0, 1]);
-        assert_eq!(names.reply(&question("b.com", 1)).unwrap().last(), Some(&2));
-        assert_eq!(names.reply(&question("api.example.com", 1)).unwrap().last(), Some(&1));
-        assert_eq!(names.host([198, 18, 0, 1].into()).unwrap().as_str(), "api.example.com");
-        assert_eq!(names.host([203, 0, 113, 7].into()).unwrap().as_str(), "203.0.113.7");
+        assert_eq!(dns.reply(&question("b.com", 1)).unwrap().last(), Some(&2));
+        assert_eq!(dns.reply(&question("api.example.com", 1)).unwrap().last(), Some(&1));
+        assert_eq!(dns.host([198, 18, 0, 1].into()).unwrap().as_str(), "api.example.com");
+        assert_eq!(dns.host([203, 0, 113, 7].into()).unwrap().as_str(), "203.0.113.7");
         // IPv6: the name exists, but has no address.
-        let reply = names.reply(&question("api.example.com", 28)).unwrap();
+        let reply = dns.reply(&question("api.example.com", 28)).unwrap();
         assert_eq!((reply[3] & 15, reply[7]), (0, 0));
     }
 
     #[test]
     fn a_message_that_is_no_question_gets_no_answer() {
-        let whole = question("api.example.com", 1);
-        for length in 0..whole.len() {
-            assert_eq!(FakeDns::default().reply(&whole[..length]), None);
+        let query = question("api.example.com", 1);
+        for length in 0..query.len() {
+            assert_eq!(FakeDns::default().reply(&query[..length]), None);
         }
-        let mut answer = whole;
+        let mut answer = query;
         answer[2] |= 0x80;
         assert_eq!(FakeDns::default().reply(&answer), None);
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
-use crate::bound_service::Bound;
+use crate::bound_service::BoundService;
 use crate::journal::{Journal, RequestEnd};
 use crate::refusal::Refusal;
 
@@ -18,24 +18,24 @@ use crate::refusal::Refusal;
 pub(crate) struct Exchange {
     number: u64,
     started: Instant,
-    bounds: Vec<Arc<Bound>>,
+    services: Vec<Arc<BoundService>>,
     journal: Arc<dyn Journal>,
     /// The HTTP status, or 0 until the response arrives.
     status: AtomicU16,
-    sent: AtomicU64,
-    received: AtomicU64,
+    sent_bytes: AtomicU64,
+    received_bytes: AtomicU64,
 }
 
 impl Exchange {
-    pub(crate) fn new(number: u64, bounds: Vec<Arc<Bound>>, journal: &Arc<dyn Journal>) -> Arc<Self> {
+    pub(crate) fn new(number: u64, services: Vec<Arc<BoundService>>, journal: &Arc<dyn Journal>) -> Arc<Self> {
         Arc::new(Self {
             number,
             started: Instant::now(),
-            bounds,
+            services,
             journal: Arc::clone(journal),
             status: AtomicU16::new(0),
-            sent: AtomicU64::new(0),
-            received: AtomicU64::new(0),
+            sent_bytes: AtomicU64::new(0),
+            received_bytes: AtomicU64::new(0),
         })
     }
 
@@ -45,48 +45,48 @@ impl Exchange {
 
     /// Reports to the user why the response is aborted, because the program cannot see the reason.
     pub(crate) fn report_abort(&self, refusal: Refusal) -> Refusal {
-        self.journal.failed(&refusal);
+        self.journal.report_failure(&refusal);
         refusal
     }
 
-    /// Counts bytes sent to the API.
-    pub(crate) fn send(&self, bytes: usize) -> Result<(), Refusal> {
-        self.sent.fetch_add(bytes as u64, Ordering::Relaxed);
+    /// Counts bytes sent to the API. Fails if a service's byte limit is exceeded.
+    pub(crate) fn count_sent(&self, bytes: usize) -> Result<(), Refusal> {
+        self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.charge_limits(bytes)
     }
 
-    /// Counts bytes received from the API.
-    pub(crate) fn receive(&self, bytes: usize) -> Result<(), Refusal> {
-        self.received.fetch_add(bytes as u64, Ordering::Relaxed);
+    /// Counts bytes received from the API. Fails if a service's byte limit is exceeded.
+    pub(crate) fn count_received(&self, bytes: usize) -> Result<(), Refusal> {
+        self.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.charge_limits(bytes)
     }
 
     /// Counts the bytes of a connection that was forwarded unmodified.
     pub(crate) fn count_passthrough(&self, sent: u64, received: u64) {
-        self.sent.fetch_add(sent, Ordering::Relaxed);
-        self.received.fetch_add(received, Ordering::Relaxed);
+        self.sent_bytes.fetch_add(sent, Ordering::Relaxed);
+        self.received_bytes.fetch_add(received, Ordering::Relaxed);
     }
 
     fn charge_limits(&self, bytes: usize) -> Result<(), Refusal> {
         if bytes == 0 {
             return Ok(());
         }
-        let mut checked = self
-            .bounds
+        let mut results = self
+            .services
             .iter()
             .map(|bound| bound.rules.count_bytes(&bound.service.name, bytes));
-        checked.try_for_each(|checked| checked.inspect_err(|refusal| self.journal.failed(refusal)))
+        results.try_for_each(|result| result.inspect_err(|refusal| self.journal.report_failure(refusal)))
     }
 }
 
 impl Drop for Exchange {
     fn drop(&mut self) {
         let status = *self.status.get_mut();
-        self.journal.ended(&RequestEnd {
+        self.journal.log_end(&RequestEnd {
             number: self.number,
             status: (status != 0).then_some(status),
-            sent_bytes: *self.sent.get_mut(),
-            received_bytes: *self.received.get_mut(),
+            sent_bytes: *self.sent_bytes.get_mut(),
+            received_bytes: *self.received_bytes.get_mut(),
             duration: self.started.elapsed(),
         });
     }
@@ -117,7 +117,7 @@ impl Body for OutgoingBody {
         let counted = frame.map(|frame| {
             let frame = frame?;
             if let Some(data) = frame.data_ref() {
-                self.exchange.send(data.len())?;
+                self.exchange.count_sent(data.len())?;
             }
             Ok(frame)
         });

@@ -13,7 +13,7 @@ use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::aws::{self, Scope};
-use crate::bound_service::{ActiveKey, Bound, aborted};
+use crate::bound_service::{ActiveKey, BoundService, abort_refusal};
 use crate::exchange::{Exchange, OutgoingBody};
 use crate::host::Target;
 use crate::keys::{self, Candidates, SelectedKey};
@@ -21,7 +21,7 @@ use crate::limits::POOL_IDLE_TIMEOUT;
 use crate::proxy::ProxyState;
 use crate::refusal::Refusal;
 use crate::request;
-use crate::response_body::{Decoder, MaskedBody, mask_fields, withdrawn};
+use crate::response_body::{Decoder, MaskedBody, mask_headers, wait_for_withdrawal};
 use crate::upstream::{Connector, Upstream};
 use crate::websocket;
 
@@ -31,11 +31,11 @@ pub(crate) type ResponseBody = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + 
 /// The pools of connections to upstream hosts.
 pub(crate) struct ConnectionPools {
     /// The pool for clients that use HTTP/2.
-    any: Client<Connector, OutgoingBody>,
+    any_version: Client<Connector, OutgoingBody>,
     /// The pool for clients that use HTTP/1.
     http1: Client<Connector, OutgoingBody>,
     /// A client that opens a new connection for each request.
-    fresh: Client<Connector, OutgoingBody>,
+    unpooled: Client<Connector, OutgoingBody>,
 }
 
 impl ConnectionPools {
@@ -49,20 +49,22 @@ impl ConnectionPools {
             Ok::<_, rustls::Error>(builder.build(Connector::new(upstream, protocols)?))
         };
         Ok(Self {
-            any: client(&[b"h2", b"http/1.1"], usize::MAX)?,
+            any_version: client(&[b"h2", b"http/1.1"], usize::MAX)?,
             http1: client(&[b"http/1.1"], usize::MAX)?,
-            fresh: client(&[b"http/1.1"], 0)?,
+            unpooled: client(&[b"http/1.1"], 0)?,
         })
     }
 
     async fn send(&self, request: Request<OutgoingBody>) -> Result<Response<Incoming>, legacy::Error> {
         let http1 = request.extensions().get::<FromHttp1>().is_some();
-        let retry = copy(&request);
-        let response = if http1 { &self.http1 } else { &self.any }.request(request).await;
+        let retry = copy_for_retry(&request);
+        let response = if http1 { &self.http1 } else { &self.any_version }
+            .request(request)
+            .await;
         match (response, retry) {
             // The host may have closed an unused connection just before this request.
             (Err(error), Some(retry)) if !error.is_connect() && Refusal::find_in(&error).is_none() => {
-                self.fresh.request(retry).await
+                self.unpooled.request(retry).await
             }
             (response, _) => response,
         }
@@ -74,7 +76,7 @@ impl ConnectionPools {
 struct FromHttp1;
 
 /// Copies a request if it can be retried, which requires an idempotent method and no body.
-fn copy(request: &Request<OutgoingBody>) -> Option<Request<OutgoingBody>> {
+fn copy_for_retry(request: &Request<OutgoingBody>) -> Option<Request<OutgoingBody>> {
     if !request.method().is_idempotent() || !request.body().is_end_stream() {
         return None;
     }
@@ -93,29 +95,36 @@ pub(crate) struct ForwardRequest {
 }
 
 /// Sends a request to its host, and returns the masked response.
-pub(crate) async fn forward(shared: &Arc<ProxyState>, call: ForwardRequest) -> Result<Response<ResponseBody>, Refusal> {
+pub(crate) async fn forward(
+    shared: &Arc<ProxyState>,
+    forward_request: ForwardRequest,
+) -> Result<Response<ResponseBody>, Refusal> {
     let ForwardRequest {
         candidates,
         target,
         request,
-    } = call;
+    } = forward_request;
     let (mut parts, body) = request.into_parts();
     let method = parts.method.clone();
     let path = parts.uri.path().to_owned();
     if parts.version < http::Version::HTTP_2 {
         parts.extensions.insert(FromHttp1);
     }
-    let websocket = request::wants_websocket(&parts.headers);
+    let wants_websocket = request::wants_websocket(&parts.headers);
     let upgrade = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
 
     let selected = keys::select(candidates, &parts);
-    let bounds: Vec<Arc<Bound>> = selected.iter().map(|key| Arc::clone(&key.bound)).collect();
+    let services: Vec<Arc<BoundService>> = selected.iter().map(|key| Arc::clone(&key.bound)).collect();
     let prepared = prepare(shared, &selected, &target, &mut parts);
-    let service = bounds.first().map(AsRef::as_ref);
+    let service = services.first().map(AsRef::as_ref);
     let number = shared.log_request(service, method.as_str(), &target, &path, prepared.as_ref().err())?;
-    let PreparedKeys { logins, aws } = prepared?;
-    let exchange = Exchange::new(number, bounds.clone(), &shared.journal);
-    let signed = aws.is_some();
+    let PreparedKeys {
+        active_keys,
+        aws_signing: aws,
+    } = prepared?;
+
+    let exchange = Exchange::new(number, services.clone(), &shared.journal);
+    let is_signed = aws.is_some();
     let body = match aws {
         Some((credentials, scope)) => aws::sign(&mut parts, body, &credentials, &scope).await?,
         None => Either::Left(body),
@@ -125,50 +134,55 @@ pub(crate) async fn forward(shared: &Arc<ProxyState>, call: ForwardRequest) -> R
         exchange: Arc::clone(&exchange),
     };
     let response = tokio::select! {
-        response = shared.hosts.send(Request::from_parts(parts, outgoing)) => response,
-        () = withdrawn(&logins) => return Err(aborted(&bounds)),
+        response = shared.pools.send(Request::from_parts(parts, outgoing)) => response,
+        () = wait_for_withdrawal(&active_keys) => return Err(abort_refusal(&services)),
     };
-    let mut response = response.map_err(|error| shared.no_answer(&error, &target))?;
+    let mut response = response.map_err(|error| shared.no_response_error(&error, &target))?;
     exchange.set_status(response.status());
+
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let (true, Some(client)) = (websocket, upgrade) else {
-            let error = "it changed the protocol without being asked".to_owned();
-            return Err(Refusal::NoAnswer { target, error });
+        let (true, Some(client)) = (wants_websocket, upgrade) else {
+            let error = "it switched protocols although the client did not request an upgrade".to_owned();
+            return Err(Refusal::NoResponse { target, error });
         };
         let host = hyper::upgrade::on(&mut response);
-        tokio::spawn(websocket::copy(client, host, logins, exchange));
+        tokio::spawn(websocket::copy(client, host, active_keys, exchange));
         let (head, _) = response.into_parts();
-        return Ok(Response::from_parts(head, empty()));
+        return Ok(Response::from_parts(head, empty_body()));
     }
+
     let (mut head, body) = response.into_parts();
-    request::strip_connection(&mut head.headers);
+    request::strip_hop_by_hop_headers(&mut head.headers);
     // AWS gets a signature instead of the key, and returns files as they were stored.
-    let decoder = match signed || logins.is_empty() {
+    let decoder = match is_signed || active_keys.is_empty() {
         true => None,
-        false => Decoder::of(&head.headers)?,
+        false => Decoder::for_response(&head.headers)?,
     };
-    mask_fields(&mut head.headers, &logins);
-    let body = MaskedBody::new(body, decoder, bounds, logins, exchange);
+    mask_headers(&mut head.headers, &active_keys);
+    let body = MaskedBody::new(body, decoder, services, active_keys, exchange);
     Ok(Response::from_parts(head, body.boxed_unsync()))
 }
 
 /// The keys of a request that is ready to be sent.
 struct PreparedKeys {
-    logins: Vec<Arc<ActiveKey>>,
-    /// The credentials and scope with which the request must still be signed.
-    aws: Option<(Credentials, Scope)>,
+    active_keys: Vec<Arc<ActiveKey>>,
+    /// The credentials and scope for the AWS signature, if the request still needs one.
+    aws_signing: Option<(Credentials, Scope)>,
 }
 
-/// Checks a request and sets the keys.
+/// Checks that a request is allowed, rewrites it for the upstream host, and inserts the selected keys.
 fn prepare(
     shared: &ProxyState,
     selected: &[SelectedKey],
     target: &Target,
     parts: &mut Parts,
 ) -> Result<PreparedKeys, Refusal> {
-    let logins = selected.iter().map(SelectedKey::login).collect::<Result<Vec<_>, _>>()?;
-    let aws = if selected.is_empty() {
-        shared.upstream.admit(target)?;
+    let active_keys = selected
+        .iter()
+        .map(SelectedKey::active_key)
+        .collect::<Result<Vec<_>, _>>()?;
+    let aws_signing = if selected.is_empty() {
+        shared.upstream.check_allowed(target)?;
         parts.uri = request::upstream_uri(&parts.uri, target, |_| false)?;
         request::prepare(parts);
         None
@@ -178,7 +192,7 @@ fn prepare(
         parts.uri = request::upstream_uri(&parts.uri, target, is_key_parameter)?;
         request::prepare(parts);
         request::disable_compression(&mut parts.headers);
-        keys::set(&mut parts.headers, selected, &logins)?
+        keys::insert_keys(&mut parts.headers, selected, &active_keys)?
     };
     request::check_no_placeholder(parts, &shared.placeholders)?;
     for key in selected {
@@ -186,15 +200,18 @@ fn prepare(
             .rules
             .admit_request(&key.bound.service.name, &parts.method, &parts.uri)?;
     }
-    Ok(PreparedKeys { logins, aws })
+    Ok(PreparedKeys {
+        active_keys,
+        aws_signing,
+    })
 }
 
-pub(crate) fn empty() -> ResponseBody {
+pub(crate) fn empty_body() -> ResponseBody {
     Full::default().map_err(|never| match never {}).boxed_unsync()
 }
 
 /// Builds the response to a refused request, in the format that clients of most APIs display.
-pub(crate) fn refused(refusal: &Refusal) -> Response<ResponseBody> {
+pub(crate) fn refusal_response(refusal: &Refusal) -> Response<ResponseBody> {
     let text = format!("symbolon: {refusal}")
         .replace(['"', '\\'], "'")
         .replace(char::is_control, " ");
@@ -204,7 +221,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Response<ResponseBody> {
     *response.status_mut() = refusal.status();
     let json = http::HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
-    if matches!(refusal, Refusal::NoLogin) {
+    if matches!(refusal, Refusal::Unauthenticated) {
         let challenge = http::HeaderValue::from_static("Basic realm=\"symbolon run\"");
         response.headers_mut().insert(header::PROXY_AUTHENTICATE, challenge);
     }

@@ -2,7 +2,7 @@
 
 use http::{HeaderName, HeaderValue, Request, header};
 
-use crate::host::{HTTPS, Target};
+use crate::host::{HTTPS_PORT, Target};
 use crate::request;
 
 /// Checks that any request goes to the tunnel's host, without the parameter that holds a key and without hop-by-hop
@@ -10,10 +10,10 @@ use crate::request;
 pub fn request(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut lines = text.lines();
-    let Ok(target) = Target::parse(lines.next().unwrap_or_default(), HTTPS) else {
+    let Ok(target) = Target::parse(lines.next().unwrap_or_default(), HTTPS_PORT) else {
         return;
     };
-    assert!(Target::parse(&target.to_string(), HTTPS).is_ok_and(|again| again == target));
+    assert!(Target::parse(&target.to_string(), HTTPS_PORT).is_ok_and(|reparsed| reparsed == target));
     let Ok(request) = Request::builder().uri(lines.next().unwrap_or("/")).body(()) else {
         return;
     };
@@ -26,13 +26,12 @@ pub fn request(data: &[u8]) {
     if request::check_host(&parts, &target).is_err() {
         return;
     }
-    request::strip_connection(&mut parts.headers);
+    request::strip_hop_by_hop_headers(&mut parts.headers);
     assert!(!parts.headers.contains_key(header::PROXY_AUTHORIZATION));
-    if let Ok(address) = request::upstream_uri(&parts.uri, &target, |name| name == "key") {
-        assert_eq!(address.authority().map(ToString::to_string), Some(target.to_string()));
+    if let Ok(uri) = request::upstream_uri(&parts.uri, &target, |name| name == "key") {
+        assert_eq!(uri.authority().map(ToString::to_string), Some(target.to_string()));
         assert!(
-            address
-                .query()
+            uri.query()
                 .unwrap_or_default()
                 .split('&')
                 .all(|pair| !pair.starts_with("key="))

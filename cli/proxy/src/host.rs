@@ -9,17 +9,17 @@ use thiserror::Error;
 use crate::limits::HOST_BYTES_MAX;
 
 /// The default port of HTTPS.
-pub const HTTPS: u16 = 443;
+pub const HTTPS_PORT: u16 = 443;
 
 /// The default port of unencrypted requests.
-pub const HTTP: u16 = 80;
+pub const HTTP_PORT: u16 = 80;
 
-/// Text that is not a valid host.
+/// The error for a text that is not a valid host name or IP address.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("a host is a name or an address, as api.example.com or 203.0.113.7")]
-pub struct NoHost;
+#[error("a host must be a name or an IP address, such as api.example.com or 203.0.113.7")]
+pub struct InvalidHost;
 
-/// A name in lower case without a trailing dot, or an address.
+/// A host name in lower case without a trailing dot, or an IP address.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Host(String);
 
@@ -37,32 +37,38 @@ impl Host {
     }
 
     /// The names of this machine, which clients use interchangeably.
-    pub(crate) const THIS_MACHINE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+    pub(crate) const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
     /// Returns whether `pattern` matches this host. A pattern is an exact name, or `*.domain` for every host below that
     /// domain.
     #[must_use]
-    pub fn is_in(&self, pattern: &str) -> bool {
+    pub fn matches(&self, pattern: &str) -> bool {
         match pattern.strip_prefix('*') {
             Some(domain) => self.0.len() > domain.len() && self.0.ends_with(domain),
-            None => self.0 == pattern || [&self.0, pattern].iter().all(|name| Self::THIS_MACHINE.contains(name)),
+            None => {
+                self.0 == pattern
+                    || [&self.0, pattern]
+                        .iter()
+                        .all(|name| Self::LOOPBACK_NAMES.contains(name))
+            }
         }
     }
 }
 
 impl FromStr for Host {
-    type Err = NoHost;
+    type Err = InvalidHost;
 
-    fn from_str(text: &str) -> Result<Self, NoHost> {
+    fn from_str(text: &str) -> Result<Self, InvalidHost> {
         let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']'));
         if let Ok(address) = bare.unwrap_or(text).parse::<IpAddr>() {
             return Ok(Self(address.to_string()));
         }
         let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        let label = |label: &str| !label.is_empty() && label.bytes().all(is_allowed);
-        if name.len() > HOST_BYTES_MAX || !name.split('.').all(label) {
-            return Err(NoHost);
+        let is_valid_label =
+            |is_valid_label: &str| !is_valid_label.is_empty() && is_valid_label.bytes().all(is_allowed);
+        if name.len() > HOST_BYTES_MAX || !name.split('.').all(is_valid_label) {
+            return Err(InvalidHost);
         }
         Ok(Self(name))
     }
@@ -87,18 +93,18 @@ pub struct Target {
 }
 
 impl Target {
-    /// Reads `host` or `host:port`.
+    /// Parses `host` or `host:port`. If the text has no port, `default_port` is used.
     ///
     /// # Errors
     /// The text is not a valid host.
-    pub fn parse(text: &str, port: u16) -> Result<Self, NoHost> {
+    pub fn parse(text: &str, default_port: u16) -> Result<Self, InvalidHost> {
         // In a bracketed address without a port, the last colon is inside the brackets.
         let (host, port) = match text.rsplit_once(':') {
             Some((host, digits)) if !digits.contains(']') && text.parse::<IpAddr>().is_err() => {
                 let is_numeric = digits.bytes().all(|byte| byte.is_ascii_digit());
-                (host, digits.parse().ok().filter(|_| is_numeric).ok_or(NoHost)?)
+                (host, digits.parse().ok().filter(|_| is_numeric).ok_or(InvalidHost)?)
             }
-            _ => (text, port),
+            _ => (text, default_port),
         };
         Ok(Self {
             host: host.parse()?,
@@ -110,20 +116,21 @@ impl Target {
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.port {
-            HTTPS => self.host.fmt(f),
+            HTTPS_PORT => self.host.fmt(f),
             port => write!(f, "{}:{port}", self.host),
         }
     }
 }
 
-/// Hosts that a user allows a program to reach: one host, `*.domain` or `*`, at one port or at both 443 and 80.
+/// A `--reach` rule, which allows a program to connect to one host, to `*.domain` or to `*`, either at one port or at
+/// both 443 and 80.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reach {
+pub struct ReachRule {
     host: String,
     port: Option<u16>,
 }
 
-impl Reach {
+impl ReachRule {
     /// Returns a rule for exactly one host and port.
     #[must_use]
     pub fn only(target: &Target) -> Self {
@@ -133,19 +140,19 @@ impl Reach {
         }
     }
 
-    /// Returns whether the target is one of these hosts.
+    /// Returns whether the rule allows the target's host and port.
     #[must_use]
     pub fn covers(&self, target: &Target) -> bool {
         // Clients resolve `localhost` themselves, so the target may be a loopback address.
         let is_loopback_alias =
             self.host == "localhost" && target.host.address().is_some_and(|address| address.is_loopback());
-        self.ports().contains(&target.port) && (is_loopback_alias || target.host.is_in(&self.host))
+        self.ports().contains(&target.port) && (is_loopback_alias || target.host.matches(&self.host))
     }
 
     /// Returns whether the rule covers this host, regardless of the port.
     #[must_use]
-    pub fn is_at(&self, host: &Host) -> bool {
-        host.is_in(&self.host)
+    pub fn covers_host(&self, host: &Host) -> bool {
+        host.matches(&self.host)
     }
 
     /// Returns whether the rule names this machine.
@@ -161,21 +168,21 @@ impl Reach {
     /// Returns whether the rule covers the target without a wildcard, which shows that the user knows where the host
     /// is.
     #[must_use]
-    pub fn names(&self, target: &Target) -> bool {
+    pub fn covers_explicitly(&self, target: &Target) -> bool {
         self.covers(target) && !self.host.starts_with('*')
     }
 
     /// Returns the ports that the rule allows.
     #[must_use]
     pub fn ports(&self) -> Vec<u16> {
-        self.port.map_or_else(|| vec![HTTPS, HTTP], |port| vec![port])
+        self.port.map_or_else(|| vec![HTTPS_PORT, HTTP_PORT], |port| vec![port])
     }
 }
 
-impl FromStr for Reach {
-    type Err = NoHost;
+impl FromStr for ReachRule {
+    type Err = InvalidHost;
 
-    fn from_str(text: &str) -> Result<Self, NoHost> {
+    fn from_str(text: &str) -> Result<Self, InvalidHost> {
         if text == "*" {
             return Ok(Self {
                 host: text.to_owned(),
@@ -198,17 +205,17 @@ mod tests {
     #[test]
     fn one_host_has_one_spelling() {
         for text in ["API.OpenAI.com", "api.openai.com.", "api.openai.com:443"] {
-            assert_eq!(Target::parse(text, HTTPS).unwrap().to_string(), "api.openai.com");
+            assert_eq!(Target::parse(text, HTTPS_PORT).unwrap().to_string(), "api.openai.com");
         }
-        for (text, shown) in [
+        for (text, canonical) in [
             ("[::1]:8443", "[::1]:8443"),
             ("::1", "[::1]"),
             ("[0:0::1]", "[::1]"),
             ("10.0.0.1:80", "10.0.0.1:80"),
         ] {
-            assert_eq!(Target::parse(text, HTTPS).unwrap().to_string(), shown);
+            assert_eq!(Target::parse(text, HTTPS_PORT).unwrap().to_string(), canonical);
         }
-        for bad in [
+        for invalid_host in [
             "",
             ".",
             "a..b",
@@ -224,42 +231,50 @@ mod tests {
             "a:99999",
             "*.a.com",
         ] {
-            assert_eq!(Target::parse(bad, HTTPS), Err(NoHost), "{bad:?}");
+            assert_eq!(
+                Target::parse(invalid_host, HTTPS_PORT),
+                Err(InvalidHost),
+                "{invalid_host:?}"
+            );
         }
     }
 
     #[test]
     fn a_wildcard_matches_only_hosts_below_its_domain() {
         let host = |text: &str| text.parse::<Host>().unwrap();
-        assert!(host("s3.eu-west-1.amazonaws.com").is_in("*.amazonaws.com"));
+        assert!(host("s3.eu-west-1.amazonaws.com").matches("*.amazonaws.com"));
         for other in ["amazonaws.com", "evilamazonaws.com", "amazonaws.com.evil.com"] {
-            assert!(!host(other).is_in("*.amazonaws.com"), "{other}");
+            assert!(!host(other).matches("*.amazonaws.com"), "{other}");
         }
-        assert!(host("api.openai.com").is_in("api.openai.com"));
+        assert!(host("api.openai.com").matches("api.openai.com"));
     }
 
     #[test]
     fn a_user_opens_one_host_a_domain_or_all() {
-        let target = |text: &str| Target::parse(text, HTTPS).unwrap();
-        for (reach, opened, closed) in [
+        let target = |text: &str| Target::parse(text, HTTPS_PORT).unwrap();
+        for (reach, allowed, denied) in [
             ("example.org", "example.org:80", "example.org:22"),
             ("localhost:5432", "127.0.0.1:5432", "localhost"),
             ("*.example.org", "files.example.org", "example.org"),
             ("*", "anything.test", "anything.test:22"),
         ] {
-            let reach: Reach = reach.parse().unwrap();
+            let reach: ReachRule = reach.parse().unwrap();
             assert!(
-                reach.covers(&target(opened)) && !reach.covers(&target(closed)),
+                reach.covers(&target(allowed)) && !reach.covers(&target(denied)),
                 "{reach:?}"
             );
         }
         assert!(
             "localhost:5432"
-                .parse::<Reach>()
+                .parse::<ReachRule>()
                 .unwrap()
-                .names(&target("localhost:5432"))
+                .covers_explicitly(&target("localhost:5432"))
         );
-        assert!(!"*".parse::<Reach>().unwrap().names(&target("localhost")));
-        assert_eq!("*.".parse::<Reach>(), Err(NoHost));
+        assert!(
+            !"*".parse::<ReachRule>()
+                .unwrap()
+                .covers_explicitly(&target("localhost"))
+        );
+        assert_eq!("*.".parse::<ReachRule>(), Err(InvalidHost));
     }
 }

@@ -20,7 +20,7 @@ pub struct RequestStart<'a> {
     /// The URL path without its parameters, which may be secret.
     pub path: &'a str,
     /// The reason why the request is refused, if it is.
-    pub refused: Option<&'a Refusal>,
+    pub refusal: Option<&'a Refusal>,
 }
 
 /// The outcome of a request that was sent.
@@ -40,14 +40,14 @@ pub struct RequestEnd {
 
 /// A journal that discards everything, for tests of clients.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Nowhere;
+pub struct NullJournal;
 
-impl Journal for Nowhere {
-    fn asked(&self, _: &RequestStart<'_>) -> io::Result<()> {
+impl Journal for NullJournal {
+    fn log_start(&self, _: &RequestStart<'_>) -> io::Result<()> {
         Ok(())
     }
 
-    fn ended(&self, _: &RequestEnd) {}
+    fn log_end(&self, _: &RequestEnd) {}
 }
 
 /// A log of requests.
@@ -56,14 +56,14 @@ pub trait Journal: Send + Sync + 'static {
     ///
     /// # Errors
     /// The entry could not be written; the request is then refused.
-    fn asked(&self, request: &RequestStart<'_>) -> io::Result<()>;
+    fn log_start(&self, request: &RequestStart<'_>) -> io::Result<()>;
 
     /// Logs how a request ended.
-    fn ended(&self, end: &RequestEnd);
+    fn log_end(&self, end: &RequestEnd);
 
-    /// Reports something to the user that the program cannot know. The same note may be passed several times.
+    /// Shows the user a note about something that the program cannot know. The same note may be passed several times.
     fn note(&self, _: &str) {}
 
     /// Reports to the user why a request got no response from its host. The same reason may be passed several times.
-    fn failed(&self, _: &Refusal) {}
+    fn report_failure(&self, _: &Refusal) {}
 }

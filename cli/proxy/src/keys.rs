@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::apis::KeyPlacement;
 use crate::aws::Scope;
-use crate::bound_service::{ActiveKey, AuthMethod, Bound, secret_value};
+use crate::bound_service::{ActiveKey, AuthMethod, BoundService, secret_value};
 use crate::refusal::Refusal;
 
 /// The header fields in which APIs accept credentials. With its own credentials, a program could send data to another
@@ -40,37 +40,42 @@ const WEBSOCKET_PROTOCOL_HEADER: HeaderName = header::SEC_WEBSOCKET_PROTOCOL;
 
 /// A key that was selected for a request.
 pub(crate) struct SelectedKey {
-    pub(crate) bound: Arc<Bound>,
-    /// The index of the service's site.
-    site: usize,
+    pub(crate) bound: Arc<BoundService>,
+    /// The index of the site that covers the request's host, among the service's sites.
+    site_index: usize,
     /// The scope of the request's AWS signature.
     scope: Option<Scope>,
 }
 
-/// The services with a key for a host, and the index of the site that covers it.
-pub(crate) type Candidates = Vec<(Arc<Bound>, usize)>;
+/// The services that have a key for a host, each with the index of its site that covers the host.
+pub(crate) type Candidates = Vec<(Arc<BoundService>, usize)>;
 
 /// Selects the keys whose placeholders the request contains, or else the host's default key. A host that also accepts
 /// other credentials has no default key, so the request then passes unchanged.
 pub(crate) fn select(candidates: Candidates, parts: &Parts) -> Vec<SelectedKey> {
     let mut referenced = Vec::new();
     let mut default_key = None;
-    for (bound, site) in candidates {
-        let place = bound.service.sites.get(site).map(|site| &site.place);
-        let (holds, scope) = match place {
+    for (bound, site_index) in candidates {
+        let placement = bound.service.sites.get(site_index).map(|site| &site.placement);
+        let (has_placeholder, scope) = match placement {
             Some(KeyPlacement::Aws) => {
                 let scope = Scope::of(parts, &bound.placeholder);
                 (scope.is_some(), scope)
             }
-            Some(place) => {
-                let in_field = credential_headers(place).any(|name| holds(&parts.headers, &name, &bound.placeholder));
+            Some(placement) => {
+                let in_field = credential_headers(placement)
+                    .any(|name| header_has_placeholder(&parts.headers, &name, &bound.placeholder));
                 (in_field || has_placeholder_parameter(parts, &bound), None)
             }
             None => continue,
         };
-        let needs_placeholder = matches!(place, Some(KeyPlacement::Aws | KeyPlacement::Placeholder));
-        let selected = SelectedKey { bound, site, scope };
-        if holds {
+        let needs_placeholder = matches!(placement, Some(KeyPlacement::Aws | KeyPlacement::Placeholder));
+        let selected = SelectedKey {
+            bound,
+            site_index,
+            scope,
+        };
+        if has_placeholder {
             referenced.push(selected);
         } else if !needs_placeholder && default_key.is_none() {
             default_key = Some(selected);
@@ -83,24 +88,24 @@ pub(crate) fn select(candidates: Candidates, parts: &Parts) -> Vec<SelectedKey> 
 }
 
 /// Returns the header fields for credentials, including the service's own.
-fn credential_headers(place: &KeyPlacement) -> impl Iterator<Item = HeaderName> {
-    let own = match place {
+fn credential_headers(placement: &KeyPlacement) -> impl Iterator<Item = HeaderName> {
+    let service_header = match placement {
         KeyPlacement::Header(name) => Some(name.clone()),
         _ => None,
     };
     CREDENTIAL_HEADERS
         .into_iter()
         .chain([WEBSOCKET_PROTOCOL_HEADER])
-        .chain(own)
+        .chain(service_header)
 }
 
-fn holds(headers: &HeaderMap, name: &HeaderName, placeholder: &str) -> bool {
+fn header_has_placeholder(headers: &HeaderMap, name: &HeaderName, placeholder: &str) -> bool {
     let mut values = headers.get_all(name).iter();
     values.any(|value| substitute_key(value.as_bytes(), placeholder, b"").is_some())
 }
 
 /// Returns whether a URL parameter for keys contains the placeholder.
-fn has_placeholder_parameter(parts: &Parts, bound: &Bound) -> bool {
+fn has_placeholder_parameter(parts: &Parts, bound: &BoundService) -> bool {
     let pairs = parts.uri.query().unwrap_or_default().split('&');
     let mut pairs = pairs.filter_map(|pair| pair.split_once('='));
     pairs.any(|(name, value)| {
@@ -110,63 +115,76 @@ fn has_placeholder_parameter(parts: &Parts, bound: &Bound) -> bool {
 
 impl SelectedKey {
     /// Returns the current key, or the reason why there is none.
-    pub(crate) fn login(&self) -> Result<Arc<ActiveKey>, Refusal> {
-        self.bound.login().ok_or_else(|| self.bound.refusal())
+    pub(crate) fn active_key(&self) -> Result<Arc<ActiveKey>, Refusal> {
+        self.bound.active_key().ok_or_else(|| self.bound.refusal())
     }
 
     /// Returns whether a URL parameter of this name can hold the key, so that it must be removed from the request.
     pub(crate) fn is_key_parameter_name(&self, parameter: &str) -> bool {
-        self.scope.as_ref().is_some_and(|scope| scope.replaces(parameter))
+        self.scope
+            .as_ref()
+            .is_some_and(|scope| scope.is_signature_parameter(parameter))
             || self.bound.service.key_parameters.iter().any(|name| name == parameter)
     }
 }
 
 /// Sets the keys in a request, and removes all other credentials. Returns the AWS credentials if the request must be
 /// signed.
-pub(crate) fn set(
+pub(crate) fn insert_keys(
     headers: &mut HeaderMap,
     selected: &[SelectedKey],
-    logins: &[Arc<ActiveKey>],
+    active_keys: &[Arc<ActiveKey>],
 ) -> Result<Option<(Credentials, Scope)>, Refusal> {
-    let mut set = HeaderMap::new();
-    let mut signed = None;
+    let mut new_headers = HeaderMap::new();
+    let mut aws_signing = None;
     // Hosts that also accept other credentials keep them.
-    let mut removed = Vec::new();
-    for (selected, login) in selected.iter().zip(logins) {
-        let auth_method = login.auth_method(selected.site);
+    let mut headers_to_remove = Vec::new();
+    for (selected, active_key) in selected.iter().zip(active_keys) {
+        let auth_method = active_key.auth_method(selected.site_index);
         if let (Some(AuthMethod::Aws(credentials)), Some(scope)) = (auth_method, &selected.scope) {
-            signed = Some((credentials.clone(), scope.clone()));
-            removed.extend(CREDENTIAL_HEADERS);
+            aws_signing = Some((credentials.clone(), scope.clone()));
+            headers_to_remove.extend(CREDENTIAL_HEADERS);
             continue;
         }
-        let place = selected.bound.service.sites.get(selected.site).map(|site| &site.place);
-        match place {
+        let placement = selected
+            .bound
+            .service
+            .sites
+            .get(selected.site_index)
+            .map(|site| &site.placement);
+        match placement {
             Some(KeyPlacement::Placeholder) => {}
-            Some(KeyPlacement::Header(name)) => removed.extend(CREDENTIAL_HEADERS.into_iter().chain([name.clone()])),
-            _ => removed.extend(CREDENTIAL_HEADERS),
+            Some(KeyPlacement::Header(name)) => {
+                headers_to_remove.extend(CREDENTIAL_HEADERS.into_iter().chain([name.clone()]))
+            }
+            _ => headers_to_remove.extend(CREDENTIAL_HEADERS),
         }
-        let before = set.len();
-        for name in place.into_iter().flat_map(credential_headers) {
+
+        let count_before = new_headers.len();
+        for name in placement.into_iter().flat_map(credential_headers) {
             for value in headers.get_all(&name) {
-                if let Some(value) = substitute_key(value.as_bytes(), &selected.bound.placeholder, login.key.expose()) {
-                    let value = secret_value(value).map_err(|_| Refusal::Unclear("a login field is invalid"))?;
-                    set.insert(name.clone(), value);
+                if let Some(value) =
+                    substitute_key(value.as_bytes(), &selected.bound.placeholder, active_key.key.expose())
+                {
+                    let value = secret_value(value).map_err(|_| Refusal::Ambiguous("a login field is invalid"))?;
+                    new_headers.insert(name.clone(), value);
                 }
             }
         }
-        if let (true, Some(AuthMethod::Field(name, value))) = (set.len() == before, auth_method) {
-            set.insert(name.clone(), value.clone());
+        if let (true, Some(AuthMethod::Field(name, value))) = (new_headers.len() == count_before, auth_method) {
+            new_headers.insert(name.clone(), value.clone());
         }
     }
-    for login in removed {
-        headers.remove(login);
+
+    for name in headers_to_remove {
+        headers.remove(name);
     }
-    for (name, value) in set {
+    for (name, value) in new_headers {
         if let Some(name) = name {
             headers.insert(name, value);
         }
     }
-    Ok(signed)
+    Ok(aws_signing)
 }
 
 /// Returns a header value with the key in place of the placeholder, or `None` if it has no placeholder.
@@ -175,25 +193,25 @@ fn substitute_key(value: &[u8], placeholder: &str, key: &[u8]) -> Option<Zeroizi
     match value.split_at_checked(BASIC.len()) {
         Some((scheme, encoded)) if scheme.eq_ignore_ascii_case(BASIC) => {
             let pair = Zeroizing::new(STANDARD.decode(encoded.trim_ascii()).ok()?);
-            let pair = replaced(&pair, placeholder.as_bytes(), key)?;
+            let pair = replace_all(&pair, placeholder.as_bytes(), key)?;
             Some(Zeroizing::new(
                 format!("Basic {}", STANDARD.encode(&*pair)).into_bytes(),
             ))
         }
-        _ => replaced(value, placeholder.as_bytes(), key),
+        _ => replace_all(value, placeholder.as_bytes(), key),
     }
 }
 
 /// Returns the text with `new` in place of each `old`, or `None` if there is no `old`.
-pub(crate) fn replaced(text: &[u8], old: &[u8], new: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    let at = |text: &[u8]| text.windows(old.len().max(1)).position(|part| part == old);
+pub(crate) fn replace_all(text: &[u8], old: &[u8], new: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    let find_old = |text: &[u8]| text.windows(old.len().max(1)).position(|part| part == old);
     let mut rest = text;
-    // Reserved in full: a growing vector would leave copies of the key in memory.
+    // The full capacity is reserved, because a growing vector would leave copies of the key in memory.
     let mut result = Zeroizing::new(Vec::with_capacity(
         text.len() + new.len() * (1 + text.len() / old.len().max(1)),
     ));
     let mut found = false;
-    while let Some((before, after)) = at(rest).and_then(|at| rest.split_at_checked(at)) {
+    while let Some((before, after)) = find_old(rest).and_then(|at| rest.split_at_checked(at)) {
         result.extend_from_slice(before);
         result.extend_from_slice(new);
         rest = after.get(old.len()..).unwrap_or_default();

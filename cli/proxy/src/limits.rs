@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Longest host name (RFC 1035).
 pub(crate) const HOST_BYTES_MAX: usize = 253;
 
-/// The delay after which the next address is tried in parallel (RFC 8305 recommends 250 ms).
+/// The delay before a connection to a host's next IP address is attempted in parallel (RFC 8305 recommends 250 ms).
 pub(crate) const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 /// Timeout for a connection, and for its TLS handshake. A working host answers sooner.
@@ -22,8 +22,8 @@ pub(crate) const COPY_BYTES: usize = 16 * 1024;
 /// Maximum size of a request's header fields. Servers accept less.
 pub(crate) const HEADER_BYTES_MAX: u32 = 256 * 1024;
 
-/// Maximum size of a body that is signed as a whole: Lambda accepts programs of 50 MB, which base64 makes a third
-/// larger. Larger bodies, as of S3, come with their hash.
+/// Maximum size of a request body that is buffered to compute its AWS signature. Lambda accepts programs of 50 MB,
+/// which base64 makes a third larger. Clients send larger bodies, such as S3 uploads, with their hash.
 pub(crate) const SIGNED_BYTES_MAX: usize = 72 * 1024 * 1024;
 
 /// How long an idle connection to an API is kept. Many servers close one after a second or more. A request in flight at
@@ -33,8 +33,8 @@ pub(crate) const POOL_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a run's certificates are valid.
 pub(crate) const CERTIFICATE_DAYS: i64 = 398;
 
-/// Interval between events of the trial API's stream: long enough to see each one arrive.
-pub(crate) const TRIAL_EVENT_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between the events that the mock API streams. It is long enough to see each one arrive.
+pub(crate) const MOCK_EVENT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How many names a program can resolve: each takes an address of its own from 198.18.0.0/15.
 pub(crate) const DNS_NAMES_MAX: usize = 100_000;

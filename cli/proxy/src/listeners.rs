@@ -1,5 +1,6 @@
-//! The ways into the proxy: a tunnel (`HTTPS_PROXY`), a plain request (`HTTP_PROXY`), a base URL, and, for clients that
-//! support none of these, a network in which every address leads to the proxy.
+//! Accepts the program's connections. A client reaches the proxy through a tunnel (`HTTPS_PROXY`), a plain request
+//! (`HTTP_PROXY`) or a base URL. If it supports none of these, it can run in a network namespace in which every address
+//! leads to the proxy.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -18,8 +19,8 @@ use tokio::time::sleep;
 
 use crate::absolute_url::handle_absolute_url;
 use crate::dns::FakeDns;
-use crate::forward::{ForwardRequest, ResponseBody, empty, forward, refused};
-use crate::host::{HTTP, HTTPS, Target};
+use crate::forward::{ForwardRequest, ResponseBody, empty_body, forward, refusal_response};
+use crate::host::{HTTP_PORT, HTTPS_PORT, Target};
 use crate::limits::{FLUSH_DELAY, HEADER_BYTES_MAX};
 use crate::peer;
 use crate::proxy::ProxyState;
@@ -29,16 +30,17 @@ use crate::tunnel::{TunnelEnd, handle_tunneled, serve_direct_tls};
 /// The first byte of a TLS handshake.
 const TLS_HANDSHAKE_BYTE: [u8; 1] = [0x16];
 
-/// Serves clients that are configured to use the proxy. In the program's own network, they need no credentials.
-pub(crate) async fn open(listener: TcpListener, shared: Arc<ProxyState>, own_network: bool) {
+/// Serves clients that are configured to use the proxy. They need no credentials if the listener is in the program's
+/// own network namespace.
+pub(crate) async fn serve_proxy_clients(listener: TcpListener, shared: Arc<ProxyState>, in_network_namespace: bool) {
     loop {
         let (stream, client) = accept_next(&listener).await;
         let shared = Arc::clone(&shared);
-        let client = (!own_network).then_some(client);
+        let client = (!in_network_namespace).then_some(client);
         tokio::spawn(async move {
-            let mut first = [0];
-            match stream.peek(&mut first).await {
-                Ok(1) if first == TLS_HANDSHAKE_BYTE => serve_direct_tls(shared, stream, client).await,
+            let mut first_byte = [0];
+            match stream.peek(&mut first_byte).await {
+                Ok(1) if first_byte == TLS_HANDSHAKE_BYTE => serve_direct_tls(shared, stream, client).await,
                 _ => serve(stream, false, shared, Source::Client(client)).await,
             }
         });
@@ -46,13 +48,13 @@ pub(crate) async fn open(listener: TcpListener, shared: Arc<ProxyState>, own_net
 }
 
 /// Serves clients that try to reach another host directly.
-pub(crate) async fn intercept(listener: TcpListener, shared: Arc<ProxyState>, names: Arc<FakeDns>) {
+pub(crate) async fn intercept(listener: TcpListener, shared: Arc<ProxyState>, dns: Arc<FakeDns>) {
     loop {
         let (stream, _) = accept_next(&listener).await;
         let destination = stream.local_addr().ok();
         let target = destination.and_then(|destination| {
             Some(Target {
-                host: names.host(destination.ip())?,
+                host: dns.host(destination.ip())?,
                 port: destination.port(),
             })
         });
@@ -60,7 +62,7 @@ pub(crate) async fn intercept(listener: TcpListener, shared: Arc<ProxyState>, na
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
             // A refusal is logged; the client only sees a closed connection.
-            if let Ok(end) = TunnelEnd::of(&shared, &target).await {
+            if let Ok(end) = TunnelEnd::open(&shared, &target).await {
                 end.serve(shared, target, stream).await;
             }
         });
@@ -70,7 +72,7 @@ pub(crate) async fn intercept(listener: TcpListener, shared: Arc<ProxyState>, na
 async fn accept_next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         if let Ok((stream, client)) = listener.accept().await {
-            // If this fails, small answers are only delayed.
+            // If this fails, small responses are only delayed.
             let _ = stream.set_nodelay(true);
             return (stream, client);
         }
@@ -82,7 +84,8 @@ async fn accept_next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 /// The origin of the requests on a connection.
 #[derive(Clone)]
 pub(crate) enum Source {
-    /// The program. The client's address is set only if other users of this machine could connect too.
+    /// A direct connection from the program. The client's address is set only if other users of this machine could
+    /// connect too.
     Client(Option<SocketAddr>),
     /// A tunnel to this host.
     Tunnel(Target),
@@ -90,20 +93,20 @@ pub(crate) enum Source {
 
 /// Answers each request on a connection until the client closes it. Connection errors are ignored, since nobody is left
 /// to receive them.
-pub(crate) fn serve<S>(stream: S, http2: bool, shared: Arc<ProxyState>, from: Source) -> BoxFuture<'static, ()>
+pub(crate) fn serve<S>(stream: S, http2: bool, shared: Arc<ProxyState>, source: Source) -> BoxFuture<'static, ()>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let handler = service_fn(move |request| {
-        let (shared, from) = (Arc::clone(&shared), from.clone());
+        let (shared, source) = (Arc::clone(&shared), source.clone());
         async move {
-            let result = match from {
+            let result = match source {
                 Source::Client(client) => handle_request(&shared, client, request).await,
                 Source::Tunnel(target) => handle_tunneled(&shared, target, request).await,
             };
             Ok::<_, Infallible>(result.unwrap_or_else(|refusal| {
-                shared.journal.failed(&refusal);
-                refused(&refusal)
+                shared.journal.report_failure(&refusal);
+                refusal_response(&refusal)
             }))
         }
     });
@@ -132,25 +135,29 @@ async fn handle_request(
 ) -> Result<Response<ResponseBody>, Refusal> {
     // A redirected client may treat the proxy as an API without TLS.
     let destination = request.headers().get(header::HOST).and_then(|host| host.to_str().ok());
-    let destination = destination.and_then(|host| Target::parse(host, HTTP).ok());
+    let destination = destination.and_then(|host| Target::parse(host, HTTP_PORT).ok());
     let destination = destination.filter(|target| !shared.candidates(target).is_empty());
     let is_direct = request.method() != Method::CONNECT && request.uri().scheme().is_none();
     if is_direct && destination.is_none() {
         return handle_base_url(shared, request).await;
     }
-    let admitted = match request.headers().get(header::PROXY_AUTHORIZATION) {
-        Some(login) => shared.login.ct_eq(&SecretBytes::copy_from(login.as_bytes())),
-        // Java cannot log in to a proxy, so a client of the same user is admitted without a login.
+
+    let is_authenticated = match request.headers().get(header::PROXY_AUTHORIZATION) {
+        Some(credentials) => shared
+            .proxy_authorization
+            .ct_eq(&SecretBytes::copy_from(credentials.as_bytes())),
+        // Java cannot authenticate to a proxy, so a client of the same user is accepted without credentials.
         None => client.is_none_or(|client| peer::is_same_user(client, shared.address)),
     };
-    if !admitted {
-        return Err(Refusal::NoLogin);
+    if !is_authenticated {
+        return Err(Refusal::Unauthenticated);
     }
+
     if let Some(target) = destination.filter(|_| is_direct) {
         return handle_tunneled(shared, target, request).await;
     }
     if request.method() == Method::CONNECT {
-        connect(shared, request).await
+        handle_connect(shared, request).await
     } else {
         handle_absolute_url(shared, request).await
     }
@@ -169,36 +176,40 @@ async fn handle_base_url(
     let mut parts = full_path.splitn(4, '/').skip(1);
     let token = parts.next().unwrap_or_default();
     if !shared.token.ct_eq(&SecretBytes::copy_from(token.as_bytes())) {
-        return Err(Refusal::NoLogin);
+        return Err(Refusal::Unauthenticated);
     }
     let name = parts.next().unwrap_or_default();
     let bound = shared.bound.iter().find(|bound| bound.service.name == name);
-    let bound = bound.ok_or_else(|| Refusal::NoService(name.to_owned()))?;
+    let bound = bound.ok_or_else(|| Refusal::UnknownService(name.to_owned()))?;
     let target = bound
         .service
-        .main()
-        .ok_or_else(|| Refusal::NoService(name.to_owned()))?;
+        .primary_target()
+        .ok_or_else(|| Refusal::UnknownService(name.to_owned()))?;
     let path = format!("/{}", parts.next().unwrap_or_default());
     *request.uri_mut() = path
         .parse()
-        .map_err(|_| Refusal::Unclear("its path cannot be passed on"))?;
-    let call = ForwardRequest {
+        .map_err(|_| Refusal::Ambiguous("its path cannot be passed on"))?;
+    let forward_request = ForwardRequest {
         candidates: shared.candidates(&target),
         target,
         request,
     };
-    forward(shared, call).await
+    forward(shared, forward_request).await
 }
 
 /// Handles `CONNECT host:port`.
-async fn connect(shared: &Arc<ProxyState>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Refusal> {
+async fn handle_connect(
+    shared: &Arc<ProxyState>,
+    request: Request<Incoming>,
+) -> Result<Response<ResponseBody>, Refusal> {
     let authority = request
         .uri()
         .authority()
         .map(|host| host.as_str().to_owned())
         .unwrap_or_default();
-    let target = Target::parse(&authority, HTTPS).map_err(|_| Refusal::Unclear("its tunnel leads to no host"))?;
-    let end = TunnelEnd::of(shared, &target).await?;
+    let target =
+        Target::parse(&authority, HTTPS_PORT).map_err(|_| Refusal::Ambiguous("its tunnel leads to no host"))?;
+    let end = TunnelEnd::open(shared, &target).await?;
     let shared = Arc::clone(shared);
     let upgrade = hyper::upgrade::on(request);
     tokio::spawn(async move {
@@ -206,5 +217,5 @@ async fn connect(shared: &Arc<ProxyState>, request: Request<Incoming>) -> Result
             end.serve(shared, target, TokioIo::new(client)).await;
         }
     });
-    Ok(Response::new(empty()))
+    Ok(Response::new(empty_body()))
 }

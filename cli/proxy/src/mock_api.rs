@@ -27,8 +27,8 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::authority::Authority;
 use crate::host::Host;
-use crate::limits::TRIAL_EVENT_INTERVAL;
-use crate::proxy::NotStarted;
+use crate::limits::MOCK_EVENT_INTERVAL;
+use crate::proxy::StartError;
 
 type ResponseBody = UnsyncBoxBody<Bytes, Infallible>;
 
@@ -44,44 +44,44 @@ pub struct ReceivedRequest {
     /// The URL path.
     pub path: String,
     /// Whether the request carried the expected key.
-    pub with_key: bool,
+    pub has_key: bool,
 }
 
 /// A mock API, which listens until it is dropped.
-pub struct Trial {
+pub struct MockApi {
     authority: Authority,
     address: SocketAddr,
-    seen: Arc<Mutex<Vec<ReceivedRequest>>>,
+    received_requests: Arc<Mutex<Vec<ReceivedRequest>>>,
     accept_task: JoinHandle<()>,
 }
 
-struct Api {
-    login: SecretBytes,
-    seen: Arc<Mutex<Vec<ReceivedRequest>>>,
+struct MockState {
+    expected_authorization: SecretBytes,
+    received_requests: Arc<Mutex<Vec<ReceivedRequest>>>,
 }
 
-impl Trial {
+impl MockApi {
     /// Starts an API that answers as this host and expects this key as a bearer token.
     ///
     /// # Errors
     /// Fails if no certificate can be generated for the host, or no port on loopback is free.
-    pub async fn start(host: &Host, key: &[u8]) -> Result<Self, NotStarted> {
+    pub async fn start(host: &Host, key: &[u8]) -> Result<Self, StartError> {
         let authority = Authority::new([host.as_str()].into_iter())?;
         let config = authority.server_config_for(host)?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
-            .map_err(NotStarted::Listen)?;
-        let address = listener.local_addr().map_err(NotStarted::Listen)?;
-        let seen = Arc::<Mutex<Vec<ReceivedRequest>>>::default();
-        let api = Arc::new(Api {
-            login: SecretBytes::from_vec([b"Bearer ", key].concat()),
-            seen: Arc::clone(&seen),
+            .map_err(StartError::Listen)?;
+        let address = listener.local_addr().map_err(StartError::Listen)?;
+        let received_requests = Arc::<Mutex<Vec<ReceivedRequest>>>::default();
+        let api = Arc::new(MockState {
+            expected_authorization: SecretBytes::from_vec([b"Bearer ", key].concat()),
+            received_requests: Arc::clone(&received_requests),
         });
         let accept_task = tokio::spawn(accept(listener, config, api));
         Ok(Self {
             authority,
             address,
-            seen,
+            received_requests,
             accept_task,
         })
     }
@@ -106,18 +106,18 @@ impl Trial {
 
     /// Returns all requests received so far.
     #[must_use]
-    pub fn seen(&self) -> Vec<ReceivedRequest> {
-        self.seen.lock().clone()
+    pub fn received_requests(&self) -> Vec<ReceivedRequest> {
+        self.received_requests.lock().clone()
     }
 }
 
-impl Drop for Trial {
+impl Drop for MockApi {
     fn drop(&mut self) {
         self.accept_task.abort();
     }
 }
 
-async fn accept(listener: TcpListener, config: Arc<ServerConfig>, api: Arc<Api>) {
+async fn accept(listener: TcpListener, config: Arc<ServerConfig>, api: Arc<MockState>) {
     let acceptor = TlsAcceptor::from(config);
     while let Ok((stream, _)) = listener.accept().await {
         let (acceptor, api) = (acceptor.clone(), Arc::clone(&api));
@@ -126,28 +126,28 @@ async fn accept(listener: TcpListener, config: Arc<ServerConfig>, api: Arc<Api>)
     }
 }
 
-async fn serve(stream: TcpStream, acceptor: TlsAcceptor, api: Arc<Api>) -> io::Result<()> {
+async fn serve(stream: TcpStream, acceptor: TlsAcceptor, api: Arc<MockState>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let stream = acceptor.accept(stream).await?;
     let http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     let stream = TokioIo::new(stream);
-    let answer = service_fn(move |request| answer(Arc::clone(&api), request));
-    let served = if http2 {
+    let handler = service_fn(move |request| handle_request(Arc::clone(&api), request));
+    let result = if http2 {
         http2::Builder::new(TokioExecutor::new())
-            .serve_connection(stream, answer)
+            .serve_connection(stream, handler)
             .await
     } else {
-        http1::Builder::new().serve_connection(stream, answer).await
+        http1::Builder::new().serve_connection(stream, handler).await
     };
-    served.map_err(io::Error::other)
+    result.map_err(io::Error::other)
 }
 
-async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
-    let login = request
+async fn handle_request(api: Arc<MockState>, request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
+    let authorization = request
         .headers()
         .get(header::AUTHORIZATION)
-        .map(|login| SecretBytes::copy_from(login.as_bytes()));
-    let with_key = login.is_some_and(|login| login.ct_eq(&api.login));
+        .map(|value| SecretBytes::copy_from(value.as_bytes()));
+    let has_key = authorization.is_some_and(|authorization| authorization.ct_eq(&api.expected_authorization));
     let path = request.uri().path().to_owned();
     // An incomplete body counts as empty.
     let body = request
@@ -156,19 +156,20 @@ async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Re
         .await
         .map(|body| body.to_bytes())
         .unwrap_or_default();
+
     let mut status = StatusCode::OK;
     let mut content_type = "application/json";
-    let body = if !with_key {
+    let body = if !has_key {
         status = StatusCode::UNAUTHORIZED;
         full_body(json!({"error": {"message": "Incorrect API key provided", "code": "invalid_api_key"}}).to_string())
     } else if let Some(count) = path.strip_prefix("/bytes/").and_then(|count| count.parse().ok()) {
         content_type = "application/octet-stream";
-        zeros(count)
+        body_of_zeros(count)
     } else {
         let parameters: Value = serde_json::from_slice(&body).unwrap_or_default();
         if parameters.get("stream").and_then(Value::as_bool) == Some(true) {
             content_type = "text/event-stream";
-            events(
+            event_stream(
                 parameters
                     .get("max_tokens")
                     .and_then(Value::as_u64)
@@ -178,7 +179,8 @@ async fn answer(api: Arc<Api>, request: Request<Incoming>) -> Result<Response<Re
             full_body(completion("message", "Hello from the API").to_string())
         }
     };
-    api.seen.lock().push(ReceivedRequest { path, with_key });
+    api.received_requests.lock().push(ReceivedRequest { path, has_key });
+
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response
@@ -191,22 +193,22 @@ fn full_body(text: String) -> ResponseBody {
     Full::from(text + "\n").boxed_unsync()
 }
 
-/// Returns a body of this many bytes.
-fn zeros(count: usize) -> ResponseBody {
+/// Returns a body that consists of the digit `0`, repeated `count` times.
+fn body_of_zeros(count: usize) -> ResponseBody {
     let pieces = (0..count.div_ceil(CHUNK_BYTES)).map(move |piece| {
-        let left = count - piece * CHUNK_BYTES;
+        let remaining = count - piece * CHUNK_BYTES;
         Ok(Frame::data(
-            Bytes::from_static(&[b'0'; CHUNK_BYTES]).slice(..left.min(CHUNK_BYTES)),
+            Bytes::from_static(&[b'0'; CHUNK_BYTES]).slice(..remaining.min(CHUNK_BYTES)),
         ))
     });
     StreamBody::new(stream::iter(pieces)).boxed_unsync()
 }
 
-/// Streams one word after the other, as a model does.
-fn events(count: u64) -> ResponseBody {
+/// Returns a body of `count` server-sent events with one word each, as a language model streams them.
+fn event_stream(count: u64) -> ResponseBody {
     let words = stream::iter(0..count).then(|number| async move {
         if number > 0 {
-            sleep(TRIAL_EVENT_INTERVAL).await;
+            sleep(MOCK_EVENT_INTERVAL).await;
         }
         format!("data: {}\n\n", completion("delta", &format!("word{number} ")))
     });

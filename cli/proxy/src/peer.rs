@@ -12,13 +12,14 @@ pub(crate) fn is_same_user(client: SocketAddr, proxy: SocketAddr) -> bool {
     // read.
     let tables =
         ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
-    let user = |local, remote| tables.iter().find_map(|table| user(table, local, remote));
-    let ours = user(proxy, client);
-    ours.is_some() && user(client, proxy) == ours
+    let owner = |local, remote| tables.iter().find_map(|table| socket_owner(table, local, remote));
+    let proxy_owner = owner(proxy, client);
+    proxy_owner.is_some() && owner(client, proxy) == proxy_owner
 }
 
-/// Returns the id of the user who owns the socket at `local`.
-fn user(table: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<&str> {
+/// Returns the ID of the user who owns the socket from `local` to `remote`. `table` is the content of
+/// `/proc/self/net/tcp` or `tcp6`.
+fn socket_owner(table: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<&str> {
     let to_hex = |address: SocketAddrV4| {
         format!(
             "{:08X}:{:04X}",
@@ -60,7 +61,7 @@ mod tests {
         let proxy = "127.0.0.1:8080".parse().unwrap();
         let client = "127.0.0.1:49153".parse().unwrap();
         assert_eq!(
-            (user(table, proxy, client), user(table, client, proxy)),
+            (socket_owner(table, proxy, client), socket_owner(table, client, proxy)),
             (Some("1000"), Some("1001"))
         );
     }

@@ -15,8 +15,8 @@ use thiserror::Error;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinHandle;
 
-use crate::authority::{Authority, NoCertificate};
-use crate::bound_service::Bound;
+use crate::authority::{Authority, CertificateError};
+use crate::bound_service::BoundService;
 use crate::dns::FakeDns;
 use crate::forward::ConnectionPools;
 use crate::host::{Host, Target};
@@ -37,13 +37,13 @@ const USER: &str = "run";
 
 /// The reason why a proxy cannot start.
 #[derive(Debug, Error)]
-pub enum NotStarted {
+pub enum StartError {
     /// Two services have the same name.
     #[error("{0} was given twice; a second key for the same API needs a name of its own: {0}-2=path/of/secret@host")]
-    Twice(String),
+    DuplicateService(String),
     /// A certificate cannot be made or used.
     #[error(transparent)]
-    Certificate(#[from] NoCertificate),
+    Certificate(#[from] CertificateError),
     /// TLS to the APIs cannot be set up.
     #[error("TLS cannot be set up: {0}")]
     Tls(#[from] rustls::Error),
@@ -54,17 +54,17 @@ pub enum NotStarted {
 
 /// State that all connections share.
 pub(crate) struct ProxyState {
-    pub(crate) bound: Vec<Arc<Bound>>,
+    pub(crate) bound: Vec<Arc<BoundService>>,
     pub(crate) placeholders: Vec<String>,
     pub(crate) authority: Authority,
-    /// Where the proxy listens.
+    /// The address on which the proxy listens.
     pub(crate) address: SocketAddr,
-    /// The first segment of base URLs.
+    /// The run's random token, which is the first path segment of base URLs.
     pub(crate) token: SecretBytes,
     /// The expected `Proxy-Authorization` field, made from the token.
-    pub(crate) login: SecretBytes,
+    pub(crate) proxy_authorization: SecretBytes,
     pub(crate) upstream: Arc<Upstream>,
-    pub(crate) hosts: ConnectionPools,
+    pub(crate) pools: ConnectionPools,
     pub(crate) journal: Arc<dyn Journal>,
     request_count: AtomicU64,
 }
@@ -76,78 +76,82 @@ pub struct Proxy {
     accept_tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// Sockets in the program's own network namespace, where every address leads to them.
-pub struct OwnNetwork {
+/// The proxy's sockets in the program's own network namespace, where every address leads to them.
+pub struct NamespaceSockets {
     /// The DNS server's socket.
-    pub names: UdpSocket,
+    pub dns: UdpSocket,
     /// The listener at the address in `HTTPS_PROXY`.
     pub proxy: TcpListener,
     /// Listeners for connections to any other host, one for each port.
-    pub any: Vec<TcpListener>,
+    pub interceptors: Vec<TcpListener>,
 }
 
 impl Proxy {
     /// Starts to listen, on the current runtime.
     ///
     /// # Errors
-    /// See [`NotStarted`].
+    /// See [`StartError`].
     pub async fn start(
-        bound: Vec<Arc<Bound>>,
+        bound: Vec<Arc<BoundService>>,
         upstream: Upstream,
         journal: Arc<dyn Journal>,
-    ) -> Result<Self, NotStarted> {
+    ) -> Result<Self, StartError> {
         let mut names = HashSet::new();
-        if let Some(second) = bound.iter().find(|bound| !names.insert(&bound.service.name)) {
-            return Err(NotStarted::Twice(second.service.name.clone()));
+        if let Some(duplicate) = bound.iter().find(|bound| !names.insert(&bound.service.name)) {
+            return Err(StartError::DuplicateService(duplicate.service.name.clone()));
         }
+
         let sites = bound.iter().flat_map(|bound| &bound.service.sites);
         // The proxy also answers as itself, for clients that encrypt the connection to a base URL.
         let hosts = sites.map(|site| site.host.as_str()).chain([LOOPBACK]);
         let authority = Authority::new(hosts)?;
         let token = Alphanumeric.sample_string(&mut rand::rng(), TOKEN_CHARS);
         let upstream = Arc::new(upstream);
+
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
-            .map_err(NotStarted::Listen)?;
-        let address = listener.local_addr().map_err(NotStarted::Listen)?;
+            .map_err(StartError::Listen)?;
+        let address = listener.local_addr().map_err(StartError::Listen)?;
         let shared = Arc::new(ProxyState {
             placeholders: bound.iter().map(|bound| bound.placeholder.clone()).collect(),
             bound,
             authority,
             address,
-            login: SecretBytes::from_vec(format!("Basic {}", STANDARD.encode(format!("{USER}:{token}"))).into_bytes()),
+            proxy_authorization: SecretBytes::from_vec(
+                format!("Basic {}", STANDARD.encode(format!("{USER}:{token}"))).into_bytes(),
+            ),
             token: SecretBytes::copy_from(token.as_bytes()),
-            hosts: ConnectionPools::new(&upstream)?,
+            pools: ConnectionPools::new(&upstream)?,
             upstream,
             journal,
             request_count: AtomicU64::new(0),
         });
-        let accept_tasks = tokio::spawn(listeners::open(listener, Arc::clone(&shared), false));
+        let accept_task = tokio::spawn(listeners::serve_proxy_clients(listener, Arc::clone(&shared), false));
         Ok(Self {
             shared,
             token,
-            accept_tasks: Mutex::new(vec![accept_tasks]),
+            accept_tasks: Mutex::new(vec![accept_task]),
         })
     }
 
-    /// Serves the program in its own network, and stops listening anywhere else, because other programs of the same
-    /// user must not use its keys.
-    pub fn serve(&self, network: OwnNetwork) {
-        let names = Arc::new(FakeDns::default());
+    /// Serves the program in its own network namespace, and stops listening anywhere else, because other programs of
+    /// the same user must not use its keys.
+    pub fn serve(&self, sockets: NamespaceSockets) {
+        let dns = Arc::new(FakeDns::default());
         let shared = || Arc::clone(&self.shared);
-        let OwnNetwork {
-            names: dns_socket,
+        let NamespaceSockets {
+            dns: dns_socket,
             proxy,
-            any,
-        } = network;
-        let dns_server = Arc::clone(&names);
+            interceptors: any,
+        } = sockets;
+        let dns_server = Arc::clone(&dns);
         let mut tasks = vec![
-            tokio::spawn(async move { dns_server.answer(&dns_socket).await }),
-            tokio::spawn(listeners::open(proxy, shared(), true)),
+            tokio::spawn(async move { dns_server.serve(&dns_socket).await }),
+            tokio::spawn(listeners::serve_proxy_clients(proxy, shared(), true)),
         ];
         tasks.extend(
             any.into_iter()
-                .map(|listener| tokio::spawn(listeners::intercept(listener, shared(), Arc::clone(&names)))),
+                .map(|listener| tokio::spawn(listeners::intercept(listener, shared(), Arc::clone(&dns)))),
         );
         let mut accept_tasks = self.accept_tasks.lock();
         accept_tasks.drain(..).for_each(|task| task.abort());
@@ -180,7 +184,7 @@ impl Proxy {
 
     /// Returns the services, with their keys.
     #[must_use]
-    pub fn bound(&self) -> &[Arc<Bound>] {
+    pub fn bound(&self) -> &[Arc<BoundService>] {
         &self.shared.bound
     }
 }
@@ -198,7 +202,7 @@ impl Drop for Proxy {
 impl ProxyState {
     /// Returns the services that have a key for a host.
     pub(crate) fn candidates(&self, target: &Target) -> Candidates {
-        let covers = |bound: &Arc<Bound>| Some((Arc::clone(bound), bound.site(target)?));
+        let covers = |bound: &Arc<BoundService>| Some((Arc::clone(bound), bound.site_index(target)?));
         self.bound.iter().filter_map(covers).collect()
     }
 
@@ -215,11 +219,11 @@ impl ProxyState {
     /// Logs a request before it is sent, and returns its number.
     pub(crate) fn log_request(
         &self,
-        bound: Option<&Bound>,
+        bound: Option<&BoundService>,
         method: &str,
         target: &Target,
         path: &str,
-        refused: Option<&Refusal>,
+        refusal: Option<&Refusal>,
     ) -> Result<u64, Refusal> {
         let number = self.request_count.fetch_add(1, Ordering::Relaxed) + 1;
         let service = bound.map(|bound| bound.service.name.as_str());
@@ -229,27 +233,27 @@ impl ProxyState {
             method,
             target,
             path,
-            refused,
+            refusal,
         };
-        if let Some(refusal) = refused {
-            self.journal.failed(refusal);
+        if let Some(refusal) = refusal {
+            self.journal.report_failure(refusal);
         }
         self.journal
-            .asked(&request)
-            .map_err(|error| Refusal::Unrecorded(Arc::new(error)))?;
+            .log_start(&request)
+            .map_err(|error| Refusal::LogFailed(Arc::new(error)))?;
         Ok(number)
     }
 
     /// Returns why a request got no response: the proxy's own refusal if there is one, otherwise the root cause.
-    pub(crate) fn no_answer(&self, error: &(dyn std::error::Error + 'static), target: &Target) -> Refusal {
+    pub(crate) fn no_response_error(&self, error: &(dyn std::error::Error + 'static), target: &Target) -> Refusal {
         if let Some(refusal) = Refusal::find_in(error) {
             return refusal.clone();
         }
         let mut cause = error;
-        while let Some(deeper) = cause.source() {
-            cause = deeper;
+        while let Some(source) = cause.source() {
+            cause = source;
         }
-        Refusal::NoAnswer {
+        Refusal::NoResponse {
             target: target.clone(),
             error: cause.to_string(),
         }

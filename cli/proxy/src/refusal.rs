@@ -9,109 +9,109 @@ use http::{Method, StatusCode};
 use thiserror::Error;
 
 use crate::host::Target;
-use symbolon_http::address::Inner;
+use symbolon_http::address::InternalAddress;
 
-/// Why the proxy refuses a request or an answer.
+/// The reason why the proxy refuses a request or a response.
 #[derive(Debug, Clone, Error)]
 pub enum Refusal {
     /// The proxy credentials are missing or wrong.
     #[error("this proxy belongs to one run of symbolon, and the request lacks its credentials")]
-    NoLogin,
+    Unauthenticated,
     /// Servers could interpret the request in two ways.
     #[error("the request is ambiguous: {0}")]
-    Unclear(&'static str),
+    Ambiguous(&'static str),
     /// The tunnel leads to one host, the request names another.
     #[error("the connection leads to {tunnel}, but the request names {named}")]
-    OtherHost {
-        /// Where the tunnel leads.
+    HostMismatch {
+        /// The host and port to which the tunnel leads.
         tunnel: Target,
         /// The host in the request.
         named: String,
     },
-    /// An unknown method, or one that echoes the request.
+    /// The HTTP method is unknown, or would echo the request with its key.
     #[error("the method {0} is not allowed with a key")]
-    Method(Method),
+    MethodNotAllowed(Method),
     /// No service of this name has a key.
     #[error("this run has no key for '{0}'")]
-    NoService(String),
+    UnknownService(String),
     /// No rule allows the request.
     #[error("no --allow of {service} covers {method} {path}")]
     NotAllowed {
-        /// The service.
+        /// The name of the service.
         service: String,
         /// The request's method.
         method: Method,
         /// The request's path.
         path: String,
     },
-    /// The limit of requests is reached.
-    #[error("{service} has used all of its {most} requests")]
-    Requests {
-        /// The service.
+    /// The service has reached its limit on the number of requests.
+    #[error("{service} has used all of its {limit} requests")]
+    RequestLimit {
+        /// The name of the service.
         service: String,
-        /// The limit.
-        most: u64,
+        /// The maximum number of requests.
+        limit: u64,
     },
-    /// The limit of bytes is reached.
-    #[error("{service} has used all of its {most} bytes")]
-    Bytes {
-        /// The service.
+    /// The service has reached its limit on the number of bytes transferred.
+    #[error("{service} has used all of its {limit} bytes")]
+    ByteLimit {
+        /// The name of the service.
         service: String,
-        /// The limit.
-        most: u64,
+        /// The maximum number of bytes.
+        limit: u64,
     },
     /// The service has no key at the moment.
-    #[error("{service} is closed to this command: {why}")]
+    #[error("{service} is closed to this command: {reason}")]
     Withdrawn {
-        /// The service.
+        /// The name of the service.
         service: String,
-        /// The reason, and the time since which it applies.
-        why: String,
+        /// The reason why the key was withdrawn, and since when.
+        reason: String,
     },
     /// No node can confirm that the program may still use the key.
-    #[error("{service} is closed to this command: {why}")]
+    #[error("{service} is closed to this command: {reason}")]
     Offline {
-        /// The service.
+        /// The name of the service.
         service: String,
-        /// The reason, and the time since which it applies.
-        why: String,
+        /// The reason why the key is unavailable, and since when.
+        reason: String,
     },
-    /// AWS would return the key in another form, which works outside of the run.
+    /// The named AWS action would return credentials that are equivalent to the real key and work outside the run.
     #[error("{0} would give the command keys equivalent to yours; it may assume a role (AssumeRole)")]
-    SameKey(&'static str),
+    EquivalentCredentials(&'static str),
     /// The request holds a placeholder where the API expects no key.
     #[error(
         "{0} holds a placeholder where the API expects no key; if it takes one there, write ',header=NAME' after its host"
     )]
-    Placeholder(String),
+    MisplacedPlaceholder(String),
     /// The request cannot be signed for AWS.
     #[error("the request cannot be signed: {0}")]
     NotSigned(&'static str),
     /// The program may not reach this host.
     #[error("{0} is closed to this command")]
-    Closed(Target),
+    HostNotAllowed(Target),
     /// The name resolves to this machine, a private network or a metadata service.
-    #[error("{target} leads to {address}, which is {}", .inner.name())]
-    Inside {
+    #[error("{target} leads to {address}, which is {}", .inner.description())]
+    InternalAddress {
         /// The host that the program wanted.
         target: Target,
-        /// The address to which it resolves.
+        /// The IP address to which the host resolves.
         address: IpAddr,
-        /// The kind of that address.
-        inner: Inner,
+        /// The kind of internal address.
+        inner: InternalAddress,
     },
     /// The host cannot be reached.
     #[error("{target} cannot be reached: {error}")]
     Unreachable {
-        /// Where the request was to go.
+        /// The host and port that could not be reached.
         target: Target,
         /// The connection error.
         error: Arc<io::Error>,
     },
-    /// The API's answer broke off or was invalid.
+    /// The API's response was cut off or was invalid.
     #[error("{target} gave no answer: {error}")]
-    NoAnswer {
-        /// Where the request went.
+    NoResponse {
+        /// The host and port to which the request was sent.
         target: Target,
         /// The description of the error.
         error: String,
@@ -127,15 +127,15 @@ pub enum Refusal {
         /// The error of the TLS handshake.
         error: Arc<io::Error>,
     },
-    /// The proxy cannot search the compressed answer for the key.
+    /// The response uses an unsupported compression method, so the proxy cannot search it for the key.
     #[error("the answer is compressed by '{0}', and could hide the key")]
-    Compressed(String),
-    /// A compressed answer holds the key, which the proxy cannot mask there.
+    UnsupportedCompression(String),
+    /// A compressed response contains the key, which the proxy cannot mask there.
     #[error("the answer is compressed, and holds the key")]
-    KeyInside,
+    KeyInCompressedResponse,
     /// The request cannot be logged, so it is not sent.
     #[error("the request cannot be recorded: {0}")]
-    Unrecorded(Arc<io::Error>),
+    LogFailed(Arc<io::Error>),
 }
 
 impl Refusal {
@@ -143,13 +143,15 @@ impl Refusal {
     #[must_use]
     pub fn status(&self) -> StatusCode {
         match self {
-            Self::NoLogin => StatusCode::PROXY_AUTHENTICATION_REQUIRED,
-            Self::Unclear(_) | Self::NotSigned(_) => StatusCode::BAD_REQUEST,
-            Self::OtherHost { .. } => StatusCode::MISDIRECTED_REQUEST,
-            Self::NoService(_) => StatusCode::NOT_FOUND,
-            Self::Unreachable { .. } | Self::NoAnswer { .. } | Self::Compressed(_) => StatusCode::BAD_GATEWAY,
+            Self::Unauthenticated => StatusCode::PROXY_AUTHENTICATION_REQUIRED,
+            Self::Ambiguous(_) | Self::NotSigned(_) => StatusCode::BAD_REQUEST,
+            Self::HostMismatch { .. } => StatusCode::MISDIRECTED_REQUEST,
+            Self::UnknownService(_) => StatusCode::NOT_FOUND,
+            Self::Unreachable { .. } | Self::NoResponse { .. } | Self::UnsupportedCompression(_) => {
+                StatusCode::BAD_GATEWAY
+            }
             Self::Offline { .. } => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Unrecorded(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::LogFailed(_) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::FORBIDDEN,
         }
     }
@@ -158,56 +160,56 @@ impl Refusal {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
-            Self::NoLogin => "no_login",
-            Self::Unclear(_) => "unclear",
-            Self::OtherHost { .. } => "other_host",
-            Self::Method(_) => "method",
-            Self::NoService(_) => "no_service",
+            Self::Unauthenticated => "no_login",
+            Self::Ambiguous(_) => "unclear",
+            Self::HostMismatch { .. } => "other_host",
+            Self::MethodNotAllowed(_) => "method",
+            Self::UnknownService(_) => "no_service",
             Self::NotAllowed { .. } => "not_allowed",
-            Self::Requests { .. } => "requests_spent",
-            Self::Bytes { .. } => "bytes_spent",
+            Self::RequestLimit { .. } => "requests_spent",
+            Self::ByteLimit { .. } => "bytes_spent",
             Self::Withdrawn { .. } => "withdrawn",
             Self::Offline { .. } => "offline",
-            Self::SameKey(_) => "same_key",
-            Self::Placeholder(_) => "placeholder",
+            Self::EquivalentCredentials(_) => "same_key",
+            Self::MisplacedPlaceholder(_) => "placeholder",
             Self::NotSigned(_) => "not_signed",
-            Self::Closed(_) => "closed",
-            Self::Inside { .. } => "inner_address",
+            Self::HostNotAllowed(_) => "closed",
+            Self::InternalAddress { .. } => "inner_address",
             Self::Unreachable { .. } => "unreachable",
-            Self::NoAnswer { .. } => "no_answer",
+            Self::NoResponse { .. } => "no_answer",
             Self::NotTrusted { .. } => "not_trusted",
-            Self::Compressed(_) => "compressed",
-            Self::KeyInside => "key_inside",
-            Self::Unrecorded(_) => "unrecorded",
+            Self::UnsupportedCompression(_) => "compressed",
+            Self::KeyInCompressedResponse => "key_inside",
+            Self::LogFailed(_) => "unrecorded",
         }
     }
 
     /// Returns the refusal's code with its host or service. Repeated refusals with the same subject need not be shown.
     #[must_use]
     pub fn subject(&self) -> String {
-        let about = match self {
+        let host_or_service = match self {
             Self::NotAllowed { service, .. }
-            | Self::Requests { service, .. }
-            | Self::Bytes { service, .. }
+            | Self::RequestLimit { service, .. }
+            | Self::ByteLimit { service, .. }
             | Self::Offline { service, .. }
             | Self::Withdrawn { service, .. } => service.clone(),
-            Self::Closed(target)
-            | Self::Inside { target, .. }
+            Self::HostNotAllowed(target)
+            | Self::InternalAddress { target, .. }
             | Self::Unreachable { target, .. }
-            | Self::NoAnswer { target, .. }
+            | Self::NoResponse { target, .. }
             | Self::NotTrusted { target, .. } => target.to_string(),
             _ => String::new(),
         };
-        format!("{} {about}", self.code())
+        format!("{} {host_or_service}", self.code())
     }
 
-    /// Returns the option that would allow the request, if there is one.
+    /// Returns the command-line option that would allow the request, if there is one.
     #[must_use]
-    pub fn next(&self) -> Option<String> {
+    pub fn suggested_option(&self) -> Option<String> {
         match self {
             Self::NotAllowed { service, method, path } => Some(format!("--allow '{service}={method} {path}'")),
-            Self::Inside { target, inner, .. } if inner.may_be_allowed() => Some(format!("--reach {target}")),
-            Self::Closed(target) => Some(format!("--reach {target}")),
+            Self::InternalAddress { target, inner, .. } if inner.may_be_allowed() => Some(format!("--reach {target}")),
+            Self::HostNotAllowed(target) => Some(format!("--reach {target}")),
             _ => None,
         }
     }

@@ -4,11 +4,11 @@ use http::request::Parts;
 use http::uri::{PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header};
 
-use crate::host::{HTTPS, Target};
+use crate::host::{HTTPS_PORT, Target};
 use crate::refusal::Refusal;
 
-/// Methods that clients of APIs use. `TRACE` is not allowed, since its answer would contain the key.
-const METHODS: [Method; 7] = [
+/// The HTTP methods that are allowed with a key. `TRACE` is not allowed, since its response would contain the key.
+const ALLOWED_METHODS: [Method; 7] = [
     Method::GET,
     Method::HEAD,
     Method::POST,
@@ -34,24 +34,24 @@ const HOP_BY_HOP_HEADERS: [HeaderName; 10] = [
 
 /// Checks that the request names the host to which its connection leads, and no other.
 pub(crate) fn check_host(parts: &Parts, target: &Target) -> Result<(), Refusal> {
-    let in_field = parts.headers.get_all(header::HOST).iter();
-    let in_field = in_field.map(|host| host.to_str().unwrap_or("?"));
-    let named: Vec<&str> = parts
+    let host_headers = parts.headers.get_all(header::HOST).iter();
+    let host_headers = host_headers.map(|host| host.to_str().unwrap_or("?"));
+    let hosts: Vec<&str> = parts
         .uri
         .authority()
         .map(|host| host.as_str())
         .into_iter()
-        .chain(in_field)
+        .chain(host_headers)
         .collect();
-    if named.is_empty() {
-        return Err(Refusal::Unclear("it names no host"));
+    if hosts.is_empty() {
+        return Err(Refusal::Ambiguous("it names no host"));
     }
-    match named
+    match hosts
         .iter()
-        .find(|name| Target::parse(name, HTTPS).as_ref() != Ok(target))
+        .find(|name| Target::parse(name, HTTPS_PORT).as_ref() != Ok(target))
     {
         None => Ok(()),
-        Some(other) => Err(Refusal::OtherHost {
+        Some(other) => Err(Refusal::HostMismatch {
             tunnel: target.clone(),
             named: (*other).to_owned(),
         }),
@@ -60,10 +60,10 @@ pub(crate) fn check_host(parts: &Parts, target: &Target) -> Result<(), Refusal> 
 
 /// Checks that a request with this method may carry a key.
 pub(crate) fn check_method(method: &Method) -> Result<(), Refusal> {
-    if METHODS.contains(method) {
+    if ALLOWED_METHODS.contains(method) {
         Ok(())
     } else {
-        Err(Refusal::Method(method.clone()))
+        Err(Refusal::MethodNotAllowed(method.clone()))
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn wants_websocket(headers: &HeaderMap) -> bool {
 }
 
 /// Removes hop-by-hop header fields, including those that `Connection` names.
-pub(crate) fn strip_connection(headers: &mut HeaderMap) {
+pub(crate) fn strip_hop_by_hop_headers(headers: &mut HeaderMap) {
     let listed: Vec<HeaderName> = headers
         .get_all(header::CONNECTION)
         .iter()
@@ -86,7 +86,7 @@ pub(crate) fn strip_connection(headers: &mut HeaderMap) {
     for name in HOP_BY_HOP_HEADERS.iter().chain(&listed) {
         headers.remove(name);
     }
-    // gRPC servers require it.
+    // gRPC servers require `TE: trailers`.
     if trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
@@ -98,7 +98,7 @@ pub(crate) fn upstream_uri(uri: &Uri, target: &Target, is_removed: impl Fn(&str)
     let is_kept = |parameter: &&str| !is_removed(parameter.split('=').next().unwrap_or_default());
     let (path, query) = original.split_once('?').unwrap_or((original, ""));
     let query: Vec<&str> = query.split('&').filter(is_kept).collect();
-    let rest = if original.contains('?') && query != [""] {
+    let path_and_query = if original.contains('?') && query != [""] {
         format!("{path}?{}", query.join("&"))
     } else {
         path.to_owned()
@@ -106,15 +106,15 @@ pub(crate) fn upstream_uri(uri: &Uri, target: &Target, is_removed: impl Fn(&str)
     let result = Uri::builder()
         .scheme(Scheme::HTTPS)
         .authority(target.to_string())
-        .path_and_query(rest)
+        .path_and_query(path_and_query)
         .build();
-    result.map_err(|_| Refusal::Unclear("its path cannot be passed on"))
+    result.map_err(|_| Refusal::Ambiguous("its path cannot be passed on"))
 }
 
 /// Removes the hop-by-hop header fields, except those that ask for WebSocket.
 pub(crate) fn prepare(parts: &mut Parts) {
     let websocket = wants_websocket(&parts.headers);
-    strip_connection(&mut parts.headers);
+    strip_hop_by_hop_headers(&mut parts.headers);
     // The HTTP client sets it to the host's name.
     parts.headers.remove(header::HOST);
     if websocket {
@@ -125,7 +125,7 @@ pub(crate) fn prepare(parts: &mut Parts) {
             .headers
             .insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     }
-    // A default: the connection to the host determines the actual version.
+    // This is only a default, because the connection to the host determines the actual version.
     parts.version = Version::HTTP_11;
 }
 
@@ -140,14 +140,14 @@ pub(crate) fn disable_compression(headers: &mut HeaderMap) {
 pub(crate) fn check_no_placeholder(parts: &Parts, placeholders: &[String]) -> Result<(), Refusal> {
     let has_placeholder = |text: &str| placeholders.iter().any(|placeholder| text.contains(placeholder));
     if has_placeholder(&parts.uri.to_string()) {
-        return Err(Refusal::Placeholder("the address".to_owned()));
+        return Err(Refusal::MisplacedPlaceholder("the address".to_owned()));
     }
     let field = parts
         .headers
         .iter()
         .find(|(_, value)| has_placeholder(&String::from_utf8_lossy(value.as_bytes())));
     match field {
-        Some((name, _)) => Err(Refusal::Placeholder(format!("the field '{name}'"))),
+        Some((name, _)) => Err(Refusal::MisplacedPlaceholder(format!("the field '{name}'"))),
         None => Ok(()),
     }
 }

@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderValue, header};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::{Sleep, sleep};
 
-use crate::bound_service::{ActiveKey, Bound, aborted};
+use crate::bound_service::{ActiveKey, BoundService, abort_refusal};
 use crate::exchange::Exchange;
 use crate::limits::FLUSH_DELAY;
 use crate::mask::{Mask, Stream};
@@ -28,11 +28,11 @@ pub(crate) enum Decoder {
 
 impl Decoder {
     /// Returns the decoder that the response needs, if any.
-    pub(crate) fn of(headers: &HeaderMap) -> Result<Option<Self>, Refusal> {
+    pub(crate) fn for_response(headers: &HeaderMap) -> Result<Option<Self>, Refusal> {
         let mut methods = headers.get_all(header::CONTENT_ENCODING).iter();
         let (Some(method), None) = (methods.next(), methods.next()) else {
             return match headers.contains_key(header::CONTENT_ENCODING) {
-                true => Err(Refusal::Compressed("several".to_owned())),
+                true => Err(Refusal::UnsupportedCompression("several".to_owned())),
                 false => Ok(None),
             };
         };
@@ -41,7 +41,7 @@ impl Decoder {
             "identity" | "" => Ok(None),
             "gzip" | "x-gzip" => Ok(Some(Self::Gzip(MultiGzDecoder::new(Vec::new())))),
             "deflate" => Ok(Some(Self::Deflate(ZlibDecoder::new(Vec::new())))),
-            _ => Err(Refusal::Compressed(method)),
+            _ => Err(Refusal::UnsupportedCompression(method)),
         }
     }
 
@@ -62,11 +62,11 @@ impl Decoder {
     }
 }
 
-/// Masks the key in the header fields of an answer.
-pub(crate) fn mask_fields(headers: &mut HeaderMap, logins: &[Arc<ActiveKey>]) {
-    for login in logins {
+/// Masks the keys in the header fields of a response.
+pub(crate) fn mask_headers(headers: &mut HeaderMap, active_keys: &[Arc<ActiveKey>]) {
+    for key in active_keys {
         for value in headers.values_mut() {
-            let output = login.masked.whole(value.as_bytes(), Mask::EachByte);
+            let output = key.masked.mask_text(value.as_bytes(), Mask::EachByte);
             if output != value.as_bytes() {
                 *value = HeaderValue::from_bytes(&output).unwrap_or(HeaderValue::from_static("***"));
             }
@@ -74,11 +74,11 @@ pub(crate) fn mask_fields(headers: &mut HeaderMap, logins: &[Arc<ActiveKey>]) {
     }
 }
 
-/// Completes once one of the keys is withdrawn; never without keys.
-pub(crate) fn withdrawn(logins: &[Arc<ActiveKey>]) -> impl Future<Output = ()> + Send + use<> {
-    let cancellations: Vec<_> = logins
+/// Returns a future that completes once one of the keys is withdrawn. It never completes if there are no keys.
+pub(crate) fn wait_for_withdrawal(active_keys: &[Arc<ActiveKey>]) -> impl Future<Output = ()> + Send + use<> {
+    let cancellations: Vec<_> = active_keys
         .iter()
-        .map(|login| Box::pin(login.withdrawn.clone().cancelled_owned()))
+        .map(|key| Box::pin(key.withdrawn.clone().cancelled_owned()))
         .collect();
     async move {
         match cancellations.is_empty() {
@@ -88,15 +88,20 @@ pub(crate) fn withdrawn(logins: &[Arc<ActiveKey>]) -> impl Future<Output = ()> +
     }
 }
 
-/// Masks several keys, one after the other, with a `*` for each byte.
+/// A chain of masking streams, one for each key, that replace each byte of a key with `*`.
 pub(crate) struct KeyMasks(Vec<Stream>);
 
 impl KeyMasks {
-    pub(crate) fn of(logins: &[Arc<ActiveKey>]) -> Self {
-        Self(logins.iter().map(|login| login.masked.stream(Mask::EachByte)).collect())
+    pub(crate) fn new(active_keys: &[Arc<ActiveKey>]) -> Self {
+        Self(
+            active_keys
+                .iter()
+                .map(|key| key.masked.stream(Mask::EachByte))
+                .collect(),
+        )
     }
 
-    /// Takes bytes, and returns what may be shown.
+    /// Masks a chunk of data, and returns the bytes that need not be held back.
     pub(crate) fn push(&mut self, data: Bytes) -> Bytes {
         self.0.iter_mut().fold(data, |data, mask| {
             let mut output = Vec::with_capacity(data.len());
@@ -105,7 +110,7 @@ impl KeyMasks {
         })
     }
 
-    /// Returns the bytes held back that reveal nothing.
+    /// Handles a pause in the input. Returns the held-back bytes that are too few to reveal anything about a key.
     pub(crate) fn pause(&mut self) -> Bytes {
         self.0.iter_mut().fold(Bytes::new(), |data, mask| {
             let mut output = Vec::new();
@@ -126,8 +131,8 @@ impl KeyMasks {
     }
 
     /// Returns whether any bytes are held back.
-    pub(crate) fn holds_back(&self) -> bool {
-        self.0.iter().any(Stream::holds)
+    pub(crate) fn is_holding_back(&self) -> bool {
+        self.0.iter().any(Stream::is_holding_back)
     }
 
     fn have_masked(&self) -> bool {
@@ -141,41 +146,41 @@ pub(crate) struct MaskedBody {
     decoder: Option<Decoder>,
     /// Compressed data that is held back, because its content may be the start of a key.
     withheld: Vec<u8>,
-    logins: Vec<Arc<ActiveKey>>,
+    active_keys: Vec<Arc<ActiveKey>>,
     /// The masking streams, or `None` after the end of the body.
     masks: Option<KeyMasks>,
     trailers: Option<HeaderMap>,
     flush_timer: Option<Pin<Box<Sleep>>>,
-    withdrawn: BoxFuture<'static, ()>,
+    withdrawal: BoxFuture<'static, ()>,
     exchange: Arc<Exchange>,
-    bounds: Vec<Arc<Bound>>,
+    services: Vec<Arc<BoundService>>,
 }
 
 impl MaskedBody {
     pub(crate) fn new(
         body: Incoming,
         decoder: Option<Decoder>,
-        bounds: Vec<Arc<Bound>>,
-        logins: Vec<Arc<ActiveKey>>,
+        services: Vec<Arc<BoundService>>,
+        active_keys: Vec<Arc<ActiveKey>>,
         exchange: Arc<Exchange>,
     ) -> Self {
         Self {
             body,
             decoder,
             withheld: Vec::new(),
-            masks: Some(KeyMasks::of(&logins)),
+            masks: Some(KeyMasks::new(&active_keys)),
             trailers: None,
             flush_timer: None,
-            withdrawn: Box::pin(withdrawn(&logins)),
-            logins,
+            withdrawal: Box::pin(wait_for_withdrawal(&active_keys)),
+            active_keys,
             exchange,
-            bounds,
+            services,
         }
     }
 
-    /// Takes bytes, and returns those that the program may see now.
+    /// Counts and masks a chunk of the response, and returns the bytes that the program may see now.
     fn process_chunk(&mut self, data: Bytes) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
-        self.exchange.receive(data.len())?;
+        self.exchange.count_received(data.len())?;
         let Some(masks) = &mut self.masks else {
             return Ok(data);
         };
@@ -186,20 +191,20 @@ impl MaskedBody {
         self.withheld.extend_from_slice(&data);
         masks.pause();
         if masks.have_masked() {
-            return Err(self.exchange.report_abort(Refusal::KeyInside).into());
+            return Err(self.exchange.report_abort(Refusal::KeyInCompressedResponse).into());
         }
-        Ok(match masks.holds_back() {
+        Ok(match masks.is_holding_back() {
             true => Bytes::new(),
             false => std::mem::take(&mut self.withheld).into(),
         })
     }
 
-    /// Returns bytes that were held back, once the API pauses.
+    /// Releases held-back bytes that reveal nothing about a key, once the API has sent nothing for [`FLUSH_DELAY`].
     fn pause(&mut self, cx: &mut Context<'_>) -> Bytes {
         let Some(masks) = self
             .masks
             .as_mut()
-            .filter(|masks| masks.holds_back() && self.decoder.is_none())
+            .filter(|masks| masks.is_holding_back() && self.decoder.is_none())
         else {
             return Bytes::new();
         };
@@ -226,8 +231,8 @@ impl Body for MaskedBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let data = |bytes: Bytes| Poll::Ready(Some(Ok(Frame::data(bytes))));
-        if self.withdrawn.as_mut().poll(cx).is_ready() {
-            return Poll::Ready(Some(Err(aborted(&self.bounds).into())));
+        if self.withdrawal.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(Some(Err(abort_refusal(&self.services).into())));
         }
         loop {
             if let Some(trailers) = self.trailers.take() {
@@ -248,7 +253,7 @@ impl Body for MaskedBody {
                     let rest = self.finish();
                     if let Some(Err(frame)) = end {
                         self.trailers = frame.into_trailers().ok().map(|mut trailers| {
-                            mask_fields(&mut trailers, &self.logins);
+                            mask_headers(&mut trailers, &self.active_keys);
                             trailers
                         });
                     } else if rest.is_empty() {
@@ -264,11 +269,11 @@ impl Body for MaskedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        let held = self.masks.as_ref().is_some_and(KeyMasks::holds_back) || !self.withheld.is_empty();
-        self.body.is_end_stream() && self.trailers.is_none() && !held
+        let is_holding_back = self.masks.as_ref().is_some_and(KeyMasks::is_holding_back) || !self.withheld.is_empty();
+        self.body.is_end_stream() && self.trailers.is_none() && !is_holding_back
     }
 
-    /// Masking keeps the length.
+    /// Returns the size of the original body, because masking does not change the length.
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
     }

@@ -1,4 +1,4 @@
-//! The certificate authorities that this machine trusts, also as files for clients.
+//! Loads the certificate authorities that this machine trusts, and exports them in the file formats that clients read.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -17,7 +17,7 @@ const EXTRA_CA_VARIABLES: [&str; 4] = [
     "GIT_SSL_CAINFO",
 ];
 
-/// This machine trusts no authority, so no API's certificate can be verified.
+/// The error for a machine that trusts no certificate authority, so that no API's certificate can be verified.
 #[derive(Debug, Error)]
 #[error("this machine trusts no certificate authority{0}")]
 pub struct NoRoots(String);
@@ -81,23 +81,24 @@ impl Roots {
     /// Returns all certificates and `run_ca` as a Java key store, because Java cannot read PEM. The digest at its end
     /// stays zero, because Java checks it only if a password is set.
     #[must_use]
-    pub fn java_with(&self, run_ca: &CertificateDer<'_>) -> Vec<u8> {
+    pub fn java_keystore_with(&self, run_ca: &CertificateDer<'_>) -> Vec<u8> {
         let certificates = self.0.iter().map(Vec::as_slice).chain([run_ca.as_ref()]);
         let mut store = Vec::new();
         let put_u32 = |store: &mut Vec<u8>, number: usize| store.extend((number as u32).to_be_bytes());
-        let text = |store: &mut Vec<u8>, text: &str| {
-            store.extend((text.len() as u16).to_be_bytes());
-            store.extend(text.as_bytes());
+        let put_string = |store: &mut Vec<u8>, put_string: &str| {
+            store.extend((put_string.len() as u16).to_be_bytes());
+            store.extend(put_string.as_bytes());
         };
+
         store.extend([0xfe, 0xed, 0xfe, 0xed]);
         put_u32(&mut store, 2);
         put_u32(&mut store, self.0.len() + 1);
         for (number, certificate) in certificates.enumerate() {
             // The tag of a trusted certificate. Its date stays zero.
             put_u32(&mut store, 2);
-            text(&mut store, &format!("symbolon-{number}"));
+            put_string(&mut store, &format!("symbolon-{number}"));
             store.extend([0; 8]);
-            text(&mut store, "X.509");
+            put_string(&mut store, "X.509");
             put_u32(&mut store, certificate.len());
             store.extend(certificate);
         }

@@ -11,19 +11,19 @@ use crate::request;
 
 /// An `--allow` rule: a method and a path pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Allowed {
+pub struct AllowRule {
     /// The allowed method, or `None` for any method.
     pub method: Option<Method>,
     /// The path pattern. `*` matches anything within a segment, and `**` matches anything.
     pub path: String,
 }
 
-/// A rule that cannot be parsed.
+/// The error for an `--allow` rule that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("write a rule as '/path' or 'METHOD /path', such as 'POST /v1/chat/completions' or 'GET /repos/**'")]
 pub struct BadRule;
 
-impl FromStr for Allowed {
+impl FromStr for AllowRule {
     type Err = BadRule;
 
     fn from_str(text: &str) -> Result<Self, BadRule> {
@@ -55,19 +55,19 @@ impl FromStr for Allowed {
 #[derive(Debug, Default)]
 pub struct Rules {
     /// The allowed requests. An empty list allows any request.
-    pub allowed: Vec<Allowed>,
+    pub allowed: Vec<AllowRule>,
     /// Maximum number of requests.
     pub requests_max: Option<u64>,
-    /// Maximum bytes of request and answer bodies together.
+    /// Maximum bytes of request and response bodies together.
     pub bytes_max: Option<u64>,
-    requests: AtomicU64,
-    bytes: AtomicU64,
+    requests_used: AtomicU64,
+    bytes_used: AtomicU64,
 }
 
 impl Rules {
     /// Creates rules whose limits are still unused.
     #[must_use]
-    pub fn new(allowed: Vec<Allowed>, requests_max: Option<u64>, bytes_max: Option<u64>) -> Self {
+    pub fn new(allowed: Vec<AllowRule>, requests_max: Option<u64>, bytes_max: Option<u64>) -> Self {
         Self {
             allowed,
             requests_max,
@@ -76,11 +76,11 @@ impl Rules {
         }
     }
 
-    /// Counts a request, or refuses it.
+    /// Checks a request against the `--allow` rules and the limits, and counts it if it may be sent.
     pub(crate) fn admit_request(&self, service: &str, method: &Method, uri: &Uri) -> Result<(), Refusal> {
         let path = uri.path();
-        let covers = |allowed: &Allowed| {
-            allowed.method.as_ref().is_none_or(|allowed| allowed == method) && matches(&allowed.path, path)
+        let covers = |rule: &AllowRule| {
+            rule.method.as_ref().is_none_or(|allowed| allowed == method) && matches(&rule.path, path)
         };
         if !self.allowed.is_empty() && (is_ambiguous(path) || !self.allowed.iter().any(covers)) {
             return Err(Refusal::NotAllowed {
@@ -89,17 +89,18 @@ impl Rules {
                 path: path.to_owned(),
             });
         }
+
         self.count_bytes(service, 0)?;
         let Some(limit) = self.requests_max else { return Ok(()) };
         let increment = |count: u64| (count < limit).then_some(count + 1);
         match self
-            .requests
+            .requests_used
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment)
         {
             Ok(_) => Ok(()),
-            Err(_) => Err(Refusal::Requests {
+            Err(_) => Err(Refusal::RequestLimit {
                 service: service.to_owned(),
-                most: limit,
+                limit,
             }),
         }
     }
@@ -108,12 +109,15 @@ impl Rules {
     pub(crate) fn count_bytes(&self, service: &str, bytes: usize) -> Result<(), Refusal> {
         let Some(limit) = self.bytes_max else { return Ok(()) };
         let bytes = bytes as u64;
-        let total = self.bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+        let total = self
+            .bytes_used
+            .fetch_add(bytes, Ordering::Relaxed)
+            .saturating_add(bytes);
         // A body may use up the limit exactly. Only the next request, which is checked with 0 bytes, is then refused.
         if total > limit || (bytes == 0 && total == limit) {
-            return Err(Refusal::Bytes {
+            return Err(Refusal::ByteLimit {
                 service: service.to_owned(),
-                most: limit,
+                limit,
             });
         }
         Ok(())
@@ -154,7 +158,7 @@ mod tests {
     use super::*;
 
     fn rules(allowed: &[(&str, &str)]) -> Rules {
-        let allowed = allowed.iter().map(|(method, path)| Allowed {
+        let allowed = allowed.iter().map(|(method, path)| AllowRule {
             method: (*method != "*").then(|| method.parse().unwrap()),
             path: (*path).to_owned(),
         });

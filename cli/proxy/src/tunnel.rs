@@ -15,7 +15,7 @@ use tokio_rustls::{Accept, LazyConfigAcceptor, TlsAcceptor};
 
 use crate::apis::KeyPlacement;
 use crate::aws;
-use crate::bound_service::Bound;
+use crate::bound_service::BoundService;
 use crate::exchange::Exchange;
 use crate::forward::{ForwardRequest, ResponseBody, forward};
 use crate::host::{Host, Target};
@@ -28,28 +28,35 @@ use crate::request;
 
 /// The far end of a client's tunnel.
 pub(crate) enum TunnelEnd {
-    /// The proxy, in place of an API for which it has a key.
+    /// The proxy, which terminates TLS in place of an API for which it has a key.
     Proxy,
-    /// The host itself.
+    /// A connection to the real host, through which bytes pass unmodified, and the exchange that counts them.
     Host(TcpStream, Arc<Exchange>),
 }
 
 impl TunnelEnd {
-    /// Connects to the host, unless the proxy has a key for it.
-    pub(crate) async fn of(shared: &Arc<ProxyState>, target: &Target) -> Result<Self, Refusal> {
+    /// Opens the far end of a tunnel: the proxy itself if it has a key for the host, and otherwise a connection to the
+    /// host.
+    pub(crate) async fn open(shared: &Arc<ProxyState>, target: &Target) -> Result<Self, Refusal> {
         if !shared.candidates(target).is_empty() {
             return Ok(Self::Proxy);
         }
-        let is_aws = |bound: &Arc<Bound>| bound.service.sites.iter().any(|site| site.place == KeyPlacement::Aws);
+        let is_aws = |bound: &Arc<BoundService>| {
+            bound
+                .service
+                .sites
+                .iter()
+                .any(|site| site.placement == KeyPlacement::Aws)
+        };
         if aws::is_eks_cluster(&target.host) && shared.bound.iter().any(is_aws) {
             shared.journal.note(
                 "an EKS cluster rejects the tokens of 'aws eks get-token', which hold a placeholder here; \
                  give kubectl keys of its own: symbolon run --env",
             );
         }
-        let stream = match shared.upstream.admit(target) {
+        let stream = match shared.upstream.check_allowed(target) {
             Ok(()) => shared.upstream.connect(target).await,
-            Err(closed) => Err(closed),
+            Err(refusal) => Err(refusal),
         };
         let number = shared.log_request(None, "CONNECT", target, "", stream.as_ref().err())?;
         Ok(Self::Host(stream?, Exchange::new(number, Vec::new(), &shared.journal)))
@@ -83,7 +90,7 @@ where
     }
 }
 
-/// Forwards each request of a client that finishes this handshake.
+/// Completes a client's TLS handshake, and then forwards each of its requests to `target`.
 async fn serve_tls<S>(shared: Arc<ProxyState>, target: Target, handshake: Accept<S>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

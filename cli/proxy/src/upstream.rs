@@ -26,10 +26,10 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tower_service::Service;
 
-use crate::host::{HTTPS, Host, Reach, Target};
+use crate::host::{HTTPS_PORT, Host, ReachRule, Target};
 use crate::limits::{CONNECT_TIMEOUT, LOCAL_TLS_TIMEOUT, NEXT_ADDRESS_DELAY};
 use crate::refusal::Refusal;
-use symbolon_http::address::inner;
+use symbolon_http::address::classify_internal;
 
 /// Name resolution and connections, so that a test can replace both.
 pub trait Network: Send + Sync + 'static {
@@ -56,20 +56,20 @@ impl Network for SystemNetwork {
 
 /// The settings that determine how the proxy reaches hosts, and which hosts it may reach.
 pub struct Upstream {
-    /// Name resolution and connections.
+    /// The resolver and dialer with which the proxy reaches hosts.
     pub network: Arc<dyn Network>,
     /// The corporate proxies that this machine uses.
-    pub company: Matcher,
-    /// Authorities for the certificates of APIs.
+    pub corporate_proxies: Matcher,
+    /// The certificate authorities against which the certificates of APIs are verified.
     pub roots: RootCertStore,
     /// Hosts that the user has allowed, even on this machine or in a private network.
-    pub opened: Vec<Reach>,
-    /// Whether all other hosts without a key are blocked.
-    pub closed: bool,
-    /// Whether the program could reach this machine's own address without the proxy, too.
-    pub loopback: bool,
+    pub allowed_hosts: Vec<ReachRule>,
+    /// Whether hosts without a key are blocked unless the user has allowed them, as with `--lock`.
+    pub blocks_other_hosts: bool,
+    /// Whether loopback addresses are allowed, because the program could also reach them without the proxy.
+    pub allows_loopback: bool,
     /// Addresses that the user has set for hosts. They take precedence over DNS and the company's proxy.
-    pub placed: Vec<(Host, SocketAddr)>,
+    pub address_overrides: Vec<(Host, SocketAddr)>,
 }
 
 impl Upstream {
@@ -78,22 +78,22 @@ impl Upstream {
     pub fn from_system(roots: RootCertStore) -> Self {
         Self {
             network: Arc::new(SystemNetwork),
-            company: Matcher::from_env(),
+            corporate_proxies: Matcher::from_env(),
             roots,
-            opened: Vec::new(),
-            closed: false,
-            loopback: false,
-            placed: Vec::new(),
+            allowed_hosts: Vec::new(),
+            blocks_other_hosts: false,
+            allows_loopback: false,
+            address_overrides: Vec::new(),
         }
     }
 
     /// Connects to a host, directly or through the company's proxy.
     pub(crate) async fn connect(&self, target: &Target) -> Result<TcpStream, Refusal> {
         if let Some(address) = target.host.address() {
-            self.check(target, address)?;
+            self.check_address(target, address)?;
         }
-        let stream = match self.company_proxy("https", target) {
-            Some(company) => self.connect_through(&company, target).await?,
+        let stream = match self.corporate_proxy("https", target) {
+            Some(proxy) => self.connect_through(&proxy, target).await?,
             None => self.dial(target).await?,
         };
         let unreachable = |error| Refusal::Unreachable {
@@ -105,18 +105,18 @@ impl Upstream {
     }
 
     /// Returns the corporate proxy that this machine's settings name for a host.
-    pub(crate) fn company_proxy(&self, scheme: &str, target: &Target) -> Option<Intercept> {
+    pub(crate) fn corporate_proxy(&self, scheme: &str, target: &Target) -> Option<Intercept> {
         let uri = format!("{scheme}://{}:{}/", target.host, target.port).parse().ok()?;
-        self.company
+        self.corporate_proxies
             .intercept(&uri)
             .filter(|_| self.address_override(&target.host).is_none())
     }
 
     /// Returns the address that the user has set for a host.
     fn address_override(&self, host: &Host) -> Option<SocketAddr> {
-        self.placed
+        self.address_overrides
             .iter()
-            .find_map(|(placed, address)| (placed == host).then_some(*address))
+            .find_map(|(overridden_host, address)| (overridden_host == host).then_some(*address))
     }
 
     /// Connects to a host directly.
@@ -136,7 +136,7 @@ impl Upstream {
         };
         let (mut allowed, mut refusal) = (Vec::new(), None);
         for address in addresses {
-            match self.check(target, address.ip()) {
+            match self.check_address(target, address.ip()) {
                 Ok(()) => allowed.push(address),
                 Err(error) => refusal = Some(error),
             }
@@ -147,47 +147,48 @@ impl Upstream {
         }
     }
 
-    fn check(&self, target: &Target, address: IpAddr) -> Result<(), Refusal> {
-        match inner(address).filter(|_| !(self.loopback && address.is_loopback())) {
-            Some(inner) if !(inner.may_be_allowed() && self.is_named(target)) => Err(Refusal::Inside {
-                target: target.clone(),
-                address,
-                inner,
-            }),
+    /// Rejects a local or private address, unless the program is allowed to reach it.
+    fn check_address(&self, target: &Target, address: IpAddr) -> Result<(), Refusal> {
+        match classify_internal(address).filter(|_| !(self.allows_loopback && address.is_loopback())) {
+            Some(inner) if !(inner.may_be_allowed() && self.is_explicitly_allowed(target)) => {
+                Err(Refusal::InternalAddress {
+                    target: target.clone(),
+                    address,
+                    inner,
+                })
+            }
             _ => Ok(()),
         }
     }
 
     /// Returns whether the user has named exactly this host.
-    fn is_named(&self, target: &Target) -> bool {
-        self.opened.iter().any(|reach| reach.names(target)) || self.address_override(&target.host).is_some()
+    fn is_explicitly_allowed(&self, target: &Target) -> bool {
+        self.allowed_hosts.iter().any(|reach| reach.covers_explicitly(target))
+            || self.address_override(&target.host).is_some()
     }
 
     /// Checks that the program may reach a host for which it has no key.
-    pub(crate) fn admit(&self, target: &Target) -> Result<(), Refusal> {
-        match self.closed && !self.opened.iter().any(|reach| reach.covers(target)) {
-            true => Err(Refusal::Closed(target.clone())),
+    pub(crate) fn check_allowed(&self, target: &Target) -> Result<(), Refusal> {
+        match self.blocks_other_hosts && !self.allowed_hosts.iter().any(|reach| reach.covers(target)) {
+            true => Err(Refusal::HostNotAllowed(target.clone())),
             false => Ok(()),
         }
     }
 
-    async fn connect_through(&self, company: &Intercept, target: &Target) -> Result<TcpStream, Refusal> {
+    async fn connect_through(&self, proxy: &Intercept, target: &Target) -> Result<TcpStream, Refusal> {
         let unreachable = |error| Refusal::Unreachable {
             target: target.clone(),
             error: Arc::new(error),
         };
-        let mut tunnel = Tunnel::new(
-            company.uri().clone(),
-            CorporateProxyConnector(Arc::clone(&self.network)),
-        );
-        if let Some(login) = company.basic_auth() {
-            tunnel = tunnel.with_auth(login.clone());
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), CorporateProxyConnector(Arc::clone(&self.network)));
+        if let Some(credentials) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(credentials.clone());
         }
         let uri = format!("https://{}:{}/", target.host, target.port).parse();
         let uri: Uri = uri.map_err(|error| unreachable(io::Error::other(error)))?;
         let stream = tunnel.call(uri).await;
         let stream =
-            stream.map_err(|error| unreachable(io::Error::other(format!("through {}: {error}", company.uri()))))?;
+            stream.map_err(|error| unreachable(io::Error::other(format!("through {}: {error}", proxy.uri()))))?;
         Ok(stream.into_inner())
     }
 }
@@ -196,11 +197,11 @@ impl Upstream {
 async fn connect_to_first(network: &dyn Network, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     let mut addresses = addresses.iter();
-    let mut dialling = FuturesUnordered::new();
+    let mut attempts = FuturesUnordered::new();
     loop {
         if let Some(address) = addresses.next() {
             let (dial, address) = (network.dial(*address), *address);
-            dialling.push(async move {
+            attempts.push(async move {
                 let on_timeout = |_| {
                     Err(io::Error::new(
                         io::ErrorKind::TimedOut,
@@ -212,7 +213,7 @@ async fn connect_to_first(network: &dyn Network, addresses: &[SocketAddr]) -> io
         }
         let has_more = addresses.len() > 0;
         tokio::select! {
-            result = dialling.next() => match result {
+            result = attempts.next() => match result {
                 Some(Ok(stream)) => return Ok(stream),
                 Some(Err(error)) => last_error = error,
                 None => return Err(last_error),
@@ -264,11 +265,11 @@ pub(crate) struct Connector {
     upstream: Arc<Upstream>,
     tls: TlsConnector,
     /// The APIs on this machine that speak HTTP without TLS, as those of local models do.
-    plain: Arc<Mutex<HashSet<Target>>>,
+    plaintext_targets: Arc<Mutex<HashSet<Target>>>,
 }
 
 impl Connector {
-    /// Offers these protocols to each API.
+    /// Creates a connector that offers these ALPN protocols to each API.
     pub(crate) fn new(upstream: &Arc<Upstream>, protocols: &[&[u8]]) -> Result<Self, rustls::Error> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
@@ -279,13 +280,15 @@ impl Connector {
         Ok(Self {
             upstream: Arc::clone(upstream),
             tls: TlsConnector::from(Arc::new(config)),
-            plain: Arc::default(),
+            plaintext_targets: Arc::default(),
         })
     }
 
     async fn open(self, uri: Uri) -> Result<ApiConnection, Refusal> {
-        let target = uri.authority().and_then(|to| Target::parse(to.as_str(), HTTPS).ok());
-        let target = target.ok_or(Refusal::Unclear("it names no host"))?;
+        let target = uri
+            .authority()
+            .and_then(|authority| Target::parse(authority.as_str(), HTTPS_PORT).ok());
+        let target = target.ok_or(Refusal::Ambiguous("it names no host"))?;
         let unreachable = |error| Refusal::Unreachable {
             target: target.clone(),
             error: Arc::new(error),
@@ -293,12 +296,13 @@ impl Connector {
         let name = ServerName::try_from(target.host.as_str().to_owned());
         let name = name.map_err(|error| unreachable(io::Error::other(error)))?;
         let stream = self.upstream.connect(&target).await?;
-        let plain = || self.plain.lock();
-        // What stays on this machine needs no encryption.
+        let plaintext_targets = || self.plaintext_targets.lock();
+        // A connection that stays on this machine needs no encryption.
         let is_local = stream.peer_addr().is_ok_and(|peer| peer.ip().is_loopback());
-        if is_local && plain().contains(&target) {
+        if is_local && plaintext_targets().contains(&target) {
             return Ok(ApiConnection::without_tls(stream));
         }
+
         let time_limit = if is_local { LOCAL_TLS_TIMEOUT } else { CONNECT_TIMEOUT };
         let handshake = timeout(time_limit, self.tls.connect(name, stream)).await;
         let speaks_no_tls = match &handshake {
@@ -316,15 +320,16 @@ impl Connector {
             let stream = self.upstream.connect(&target).await?;
             // A server that was only slow is tried with TLS again next time.
             if handshake.is_ok() {
-                plain().insert(target);
+                plaintext_targets().insert(target);
             }
             return Ok(ApiConnection::without_tls(stream));
         }
+
         let on_timeout = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out"));
         let handshake = handshake.unwrap_or_else(on_timeout).map_err(|error| {
             if is_not_tls(&error) {
                 return unreachable(io::Error::other(
-                    "it speaks no TLS, and a key leaves this machine encrypted only",
+                    "it speaks no TLS, and a key is never sent to another machine unencrypted",
                 ));
             }
             let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref());
@@ -389,7 +394,7 @@ impl Connection for ApiConnection {
 impl Read for ApiConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.0).poll_read(cx, buffer) {
-            // Many servers close a connection without announcing it in TLS. Whether an answer is complete shows in HTTP.
+            // Many servers close a connection without a TLS `close_notify`. HTTP itself detects an incomplete response.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => read,
         }

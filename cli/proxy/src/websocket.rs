@@ -12,10 +12,10 @@ use tokio::time::timeout;
 use crate::bound_service::ActiveKey;
 use crate::exchange::Exchange;
 use crate::limits::{COPY_BYTES, FLUSH_DELAY};
-use crate::response_body::{KeyMasks, withdrawn};
+use crate::response_body::{KeyMasks, wait_for_withdrawal};
 
-/// Copies until either side ends or a key is withdrawn.
-pub(crate) async fn copy(client: OnUpgrade, api: OnUpgrade, logins: Vec<Arc<ActiveKey>>, exchange: Arc<Exchange>) {
+/// Copies WebSocket data between the program and the API, until either side closes or a key is withdrawn.
+pub(crate) async fn copy(client: OnUpgrade, api: OnUpgrade, active_keys: Vec<Arc<ActiveKey>>, exchange: Arc<Exchange>) {
     let (Ok(client), Ok(api)) = tokio::join!(client, api) else {
         return;
     };
@@ -23,8 +23,8 @@ pub(crate) async fn copy(client: OnUpgrade, api: OnUpgrade, logins: Vec<Arc<Acti
     let (from_api, mut to_api) = split(TokioIo::new(api));
     tokio::select! {
         _ = copy_to_api(from_client, &mut to_api, &exchange) => {}
-        _ = copy_to_client(from_api, &mut to_client, &logins, &exchange) => {}
-        () = withdrawn(&logins) => {}
+        _ = copy_to_client(from_api, &mut to_client, &active_keys, &exchange) => {}
+        () = wait_for_withdrawal(&active_keys) => {}
     }
     // Closes both sides properly. An error means that one is already gone.
     let _ = tokio::join!(to_client.shutdown(), to_api.shutdown());
@@ -42,7 +42,7 @@ async fn copy_to_api(
         if data.is_empty() {
             return Ok(());
         }
-        exchange.send(read).map_err(io::Error::other)?;
+        exchange.count_sent(read).map_err(io::Error::other)?;
         to.write_all(data).await?;
         to.flush().await?;
     }
@@ -51,14 +51,14 @@ async fn copy_to_api(
 async fn copy_to_client(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    logins: &[Arc<ActiveKey>],
+    active_keys: &[Arc<ActiveKey>],
     exchange: &Exchange,
 ) -> io::Result<()> {
     // Frames carry their length, so the masks must be as long as the keys.
-    let mut masks = KeyMasks::of(logins);
+    let mut masks = KeyMasks::new(active_keys);
     let mut buffer = vec![0; COPY_BYTES];
     loop {
-        let read = if masks.holds_back() {
+        let read = if masks.is_holding_back() {
             timeout(FLUSH_DELAY, from.read(&mut buffer)).await.ok()
         } else {
             Some(from.read(&mut buffer).await)
@@ -67,7 +67,7 @@ async fn copy_to_client(
             None => masks.pause(),
             Some(Ok(0) | Err(_)) => return to.write_all(&masks.finish()).await,
             Some(Ok(read)) => {
-                exchange.receive(read).map_err(io::Error::other)?;
+                exchange.count_received(read).map_err(io::Error::other)?;
                 masks.push(Bytes::copy_from_slice(buffer.get(..read).unwrap_or_default()))
             }
         };

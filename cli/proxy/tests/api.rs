@@ -1,4 +1,4 @@
-//! An API with the answers that tests need. It records each request.
+//! A mock API server that returns the responses that the tests need, and records each request.
 
 use std::convert::Infallible;
 use std::io::{Cursor, Write};
@@ -29,24 +29,25 @@ use tokio_rustls::server::TlsStream;
 
 use crate::{git, models};
 
-type Answer = UnsyncBoxBody<Bytes, Infallible>;
+type ResponseBody = UnsyncBoxBody<Bytes, Infallible>;
 
-/// A file that is stored compressed.
-pub(crate) const STORED: &str = "a file that was stored compressed";
+/// The content of the file that the API serves gzip-compressed at `/stored`.
+pub(crate) const STORED_FILE: &str = "a file that was stored compressed";
 
 pub(crate) fn gzip(text: &[u8]) -> Vec<u8> {
-    let mut coder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-    coder.write_all(text).unwrap();
-    coder.finish().unwrap()
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(text).unwrap();
+    encoder.finish().unwrap()
 }
 
-/// Answers some requests as small servers do: the end of the connection is the end of the answer, or the connection closes
-/// without a word after it. Returns the stream for all others.
-async fn as_small_servers_do(mut stream: TlsStream<TcpStream>) -> Option<impl AsyncRead + AsyncWrite> {
+/// Handles `/hang-up` and `/once` by closing the connection abruptly, as small servers do. For `/hang-up`, the close
+/// marks the end of the response. For `/once`, the connection closes unannounced after the response. Returns the stream
+/// for all other requests.
+async fn respond_and_close(mut stream: TlsStream<TcpStream>) -> Option<impl AsyncRead + AsyncWrite> {
     let mut head = vec![0; 4096];
     let read = stream.read(&mut head).await.unwrap_or(0);
     head.truncate(read);
-    let answer = if head.starts_with(b"GET /hang-up ") {
+    let response = if head.starts_with(b"GET /hang-up ") {
         "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\nthe whole answer"
     } else if head.starts_with(b"GET /once ") {
         "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok"
@@ -54,9 +55,9 @@ async fn as_small_servers_do(mut stream: TlsStream<TcpStream>) -> Option<impl As
         let (read, write) = tokio::io::split(stream);
         return Some(tokio::io::join(Cursor::new(head).chain(read), write));
     };
-    stream.write_all(answer.as_bytes()).await.unwrap();
+    stream.write_all(response.as_bytes()).await.unwrap();
     stream.flush().await.unwrap();
-    // Without the goodbye of TLS.
+    // Close the socket without a TLS `close_notify`.
     let (mut socket, _) = stream.into_inner();
     if head.starts_with(b"GET /once ") {
         // The next request arrives, and is not read.
@@ -66,7 +67,7 @@ async fn as_small_servers_do(mut stream: TlsStream<TcpStream>) -> Option<impl As
     None
 }
 
-/// A request as it arrived.
+/// A request as the mock API received it.
 pub(crate) struct ReceivedRequest {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
@@ -78,10 +79,10 @@ pub(crate) struct ReceivedRequest {
 pub(crate) struct Api {
     pub(crate) port: u16,
     pub(crate) root: CertificateDer<'static>,
-    pub(crate) seen: Arc<Mutex<Vec<ReceivedRequest>>>,
-    /// `/events` sends one event for each permit.
-    pub(crate) more: Arc<Semaphore>,
-    /// The git repositories that it serves as github.com.
+    pub(crate) received: Arc<Mutex<Vec<ReceivedRequest>>>,
+    /// The semaphore that paces `/events`, which sends one event for each permit.
+    pub(crate) event_permits: Arc<Semaphore>,
+    /// The directory of the git repositories that the API serves as github.com.
     pub(crate) repositories: Arc<TempDir>,
 }
 
@@ -93,24 +94,24 @@ impl Api {
         let api = Self {
             port,
             root,
-            seen: Arc::default(),
-            more: Arc::new(Semaphore::new(0)),
+            received: Arc::default(),
+            event_permits: Arc::new(Semaphore::new(0)),
             repositories: Arc::new(tempfile::tempdir().unwrap()),
         };
-        let served = api.clone();
+        let shared_api = api.clone();
         tokio::spawn(async move {
             let acceptor = TlsAcceptor::from(Arc::new(config));
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, api) = (acceptor.clone(), served.clone());
+                let (acceptor, api) = (acceptor.clone(), shared_api.clone());
                 tokio::spawn(async move {
                     let Ok(stream) = acceptor.accept(stream).await else {
                         return;
                     };
-                    let Some(stream) = as_small_servers_do(stream).await else {
+                    let Some(stream) = respond_and_close(stream).await else {
                         return;
                     };
                     let stream = Box::pin(stream);
-                    let serve = service_fn(|request| answer(api.clone(), request));
+                    let serve = service_fn(|request| handle_request(api.clone(), request));
                     let server = auto::Builder::new(TokioExecutor::new());
                     let _ = server.serve_connection_with_upgrades(TokioIo::new(stream), serve).await;
                 });
@@ -121,11 +122,11 @@ impl Api {
 
     /// Removes and returns the latest request.
     pub(crate) fn last(&self) -> ReceivedRequest {
-        self.seen.lock().unwrap().pop().expect("a request arrived")
+        self.received.lock().unwrap().pop().expect("a request arrived")
     }
 
-    pub(crate) fn requests(&self) -> usize {
-        self.seen.lock().unwrap().len()
+    pub(crate) fn request_count(&self) -> usize {
+        self.received.lock().unwrap().len()
     }
 }
 
@@ -149,43 +150,44 @@ fn certificates(hosts: &[&str]) -> (ServerConfig, CertificateDer<'static>) {
     (config, root.into())
 }
 
-async fn answer(api: Api, mut request: Request<Incoming>) -> Result<Response<Answer>, Infallible> {
+async fn handle_request(api: Api, mut request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
     let upgrade = (request.uri().path() == "/socket").then(|| hyper::upgrade::on(&mut request));
     let (parts, body) = request.into_parts();
     if parts.uri.path().contains(".git/") {
-        return Ok(git::answer(api.repositories.path(), &parts, body).await);
+        return Ok(git::respond(api.repositories.path(), &parts, body).await);
     }
     let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
     let path = parts.uri.path().to_owned();
-    let login = parts
+    let authorization = parts
         .headers
         .get(header::AUTHORIZATION)
         .map(|value| value.to_str().unwrap().to_owned());
-    let login = login.unwrap_or_default();
-    let key = login.rsplit(' ').next().unwrap_or_default().to_owned();
-    let model = models::answer(&path, &body);
-    api.seen.lock().unwrap().push(ReceivedRequest {
+    let authorization = authorization.unwrap_or_default();
+    let key = authorization.rsplit(' ').next().unwrap_or_default().to_owned();
+    let model_response = models::respond(&path, &body);
+    api.received.lock().unwrap().push(ReceivedRequest {
         method: parts.method,
         uri: parts.uri,
         headers: parts.headers,
         body,
     });
 
-    if let Some(answer) = model {
-        return Ok(answer.map(|text| Full::from(text).boxed_unsync()));
+    if let Some(response) = model_response {
+        return Ok(response.map(|text| Full::from(text).boxed_unsync()));
     }
-    let whole = |text: String| Full::from(text).boxed_unsync();
-    let answer = Response::builder();
-    let answer = match path.as_str() {
-        "/key" => answer
-            .header("x-echo", &login)
-            .body(whole(format!("your key is {key}."))),
+
+    let full_body = |text: String| Full::from(text).boxed_unsync();
+    let response = Response::builder();
+    let response = match path.as_str() {
+        "/key" => response
+            .header("x-echo", &authorization)
+            .body(full_body(format!("your key is {key}."))),
         "/forms" => {
-            let coded = STANDARD.encode(&key);
+            let encoded = STANDARD.encode(&key);
             let hex = hex::encode(&key);
             let url = key.replace('/', "%2F").replace('+', "%2B");
             let json = key.replace('/', "\\/");
-            answer.body(whole(format!("<{coded}> <{hex}> <{url}> <{json}>")))
+            response.body(full_body(format!("<{encoded}> <{hex}> <{url}> <{json}>")))
         }
         "/cut" => {
             let (head, tail) = key.split_at(key.len() / 2);
@@ -194,32 +196,32 @@ async fn answer(api: Api, mut request: Request<Incoming>) -> Result<Response<Ans
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 Ok(Frame::data(Bytes::from(piece)))
             });
-            answer.body(StreamBody::new(pieces).boxed_unsync())
+            response.body(StreamBody::new(pieces).boxed_unsync())
         }
         "/gzip" | "/stored" => {
-            let text = if path == "/gzip" { &key } else { STORED };
-            let coded = Full::from(gzip(text.as_bytes())).boxed_unsync();
-            answer.header(header::CONTENT_ENCODING, "gzip").body(coded)
+            let text = if path == "/gzip" { &key } else { STORED_FILE };
+            let compressed = Full::from(gzip(text.as_bytes())).boxed_unsync();
+            response.header(header::CONTENT_ENCODING, "gzip").body(compressed)
         }
-        _ if login.starts_with("AWS4-HMAC") => {
-            let json = login.contains("/dynamodb/") || login.contains("/lambda/");
-            answer.body(whole(if json { "{}" } else { "<Result/>" }.to_owned()))
+        _ if authorization.starts_with("AWS4-HMAC") => {
+            let json = authorization.contains("/dynamodb/") || authorization.contains("/lambda/");
+            response.body(full_body(if json { "{}" } else { "<Result/>" }.to_owned()))
         }
-        "/brotli" => answer.header(header::CONTENT_ENCODING, "br").body(whole(key)),
+        "/brotli" => response.header(header::CONTENT_ENCODING, "br").body(full_body(key)),
         "/elsewhere" => {
-            let to = "https://other.test/collect";
-            answer
+            let location = "https://other.test/collect";
+            response
                 .status(StatusCode::FOUND)
-                .header(header::LOCATION, to)
-                .body(whole(String::new()))
+                .header(header::LOCATION, location)
+                .body(full_body(String::new()))
         }
         "/events" => {
-            let events = stream::unfold((api.more, 0), |(more, number)| async move {
-                more.acquire().await.unwrap().forget();
+            let events = stream::unfold((api.event_permits, 0), |(permits, number)| async move {
+                permits.acquire().await.unwrap().forget();
                 let event = Frame::data(Bytes::from(format!("data: {number}\n\n")));
-                Some((Ok(event), (more, number + 1)))
+                Some((Ok(event), (permits, number + 1)))
             });
-            answer
+            response
                 .header(header::CONTENT_TYPE, "text/event-stream")
                 .body(StreamBody::new(events).boxed_unsync())
         }
@@ -230,13 +232,13 @@ async fn answer(api: Api, mut request: Request<Incoming>) -> Result<Response<Ans
                 socket.read_exact(&mut message).await.unwrap();
                 socket.write_all(&[&message, key.as_bytes()].concat()).await.unwrap();
             });
-            let answer = answer.status(StatusCode::SWITCHING_PROTOCOLS);
-            let answer = answer
+            let response = response.status(StatusCode::SWITCHING_PROTOCOLS);
+            let response = response
                 .header(header::CONNECTION, "upgrade")
                 .header(header::UPGRADE, "websocket");
-            answer.body(whole(String::new()))
+            response.body(full_body(String::new()))
         }
-        _ => answer.body(whole("ok".to_owned())),
+        _ => response.body(full_body("ok".to_owned())),
     };
-    Ok(answer.unwrap())
+    Ok(response.unwrap())
 }

@@ -22,59 +22,63 @@ const PACK_BYTES: usize = 200_000_000;
 
 struct Programs {
     world: World,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Programs {
     async fn new() -> Self {
         let world = World::new().await;
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let roots = Roots::only(&world.api.root);
-        let own = world.proxy.authority().der().clone();
-        std::fs::write(folder.path().join("roots.pem"), roots.pem_with(&own)).unwrap();
-        std::fs::write(folder.path().join("roots.jks"), roots.java_with(&own)).unwrap();
-        std::fs::write(folder.path().join("proxy.cjs"), clients::NODE).unwrap();
-        let (name, text) = clients::PYTHON;
-        std::fs::create_dir(folder.path().join("python")).unwrap();
-        std::fs::write(folder.path().join("python").join(name), text).unwrap();
+        let proxy_root = world.proxy.authority().der().clone();
+        std::fs::write(directory.path().join("roots.pem"), roots.pem_with(&proxy_root)).unwrap();
+        std::fs::write(
+            directory.path().join("roots.jks"),
+            roots.java_keystore_with(&proxy_root),
+        )
+        .unwrap();
+        std::fs::write(directory.path().join("proxy.cjs"), clients::NODE_PRELOAD_SCRIPT).unwrap();
+        let (name, text) = clients::PYTHON_PRELOAD_MODULE;
+        std::fs::create_dir(directory.path().join("python")).unwrap();
+        std::fs::write(directory.path().join("python").join(name), text).unwrap();
         let authority = world.proxy.authority().pem();
-        std::fs::write(folder.path().join("python/authority.pem"), authority).unwrap();
-        Self { world, folder }
+        std::fs::write(directory.path().join("python/authority.pem"), authority).unwrap();
+        Self { world, directory }
     }
 
     fn path(&self, name: &str) -> std::path::PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// Runs a program in the environment that `symbolon run` gives it.
-    async fn run(&self, program: &str, words: &[&str]) -> Output {
-        let files = clients::Files {
+    async fn run(&self, program: &str, args: &[&str]) -> Output {
+        let files = clients::ClientFiles {
             pem: self.path("roots.pem"),
             java: self.path("roots.jks"),
             wget: self.path("wgetrc"),
-            other_proxy: false,
+            has_other_proxy: false,
             npm: None,
             node: self.path("proxy.cjs"),
             python: self.path("python"),
         };
         let mut command = Command::new(program);
         command
-            .args(words)
-            .current_dir(self.folder.path())
+            .args(args)
+            .current_dir(self.directory.path())
             .env_clear()
             .kill_on_drop(true);
         command
             .env("PATH", std::env::var_os("PATH").unwrap())
-            .env("HOME", self.folder.path());
+            .env("HOME", self.directory.path());
         command.envs(variables(&self.world.proxy, &files, |_| None));
         command.output().await.unwrap()
     }
 
-    async fn ok(&self, program: &str, words: &[&str]) -> String {
-        let output = self.run(program, words).await;
+    async fn ok(&self, program: &str, args: &[&str]) -> String {
+        let output = self.run(program, args).await;
         let out = String::from_utf8_lossy(&output.stdout);
         let err = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{program} {words:?}: {out}{err}");
+        assert!(output.status.success(), "{program} {args:?}: {out}{err}");
         assert!(!out.contains(KEY) && !err.contains(KEY), "{program} shows the key");
         out.into_owned()
     }
@@ -83,16 +87,16 @@ impl Programs {
 #[tokio::test(flavor = "multi_thread")]
 async fn curl_finds_the_proxy() {
     let programs = Programs::new().await;
-    let shown = programs.ok("curl", &["-sS", "https://api.openai.com/key"]).await;
-    assert_eq!(shown, format!("your key is {}.", "*".repeat(KEY.len())));
+    let stdout = programs.ok("curl", &["-sS", "https://api.openai.com/key"]).await;
+    assert_eq!(stdout, format!("your key is {}.", "*".repeat(KEY.len())));
 }
 
-/// The Python interpreter with the client libraries of models and clouds.
+/// Returns the path of a Python interpreter that has the client libraries of model APIs and cloud providers.
 async fn python() -> String {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/python-clients");
-    let installed = Command::new(script).stderr(Stdio::inherit()).output().await.unwrap();
-    assert!(installed.status.success());
-    String::from_utf8(installed.stdout).unwrap().trim().to_owned()
+    let output = Command::new(script).stderr(Stdio::inherit()).output().await.unwrap();
+    assert!(output.status.success());
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,15 +106,15 @@ async fn requests_to_aws_are_signed_as_its_own_sdk_does() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/aws.py");
     let script = script.to_str().unwrap();
     programs.ok(&python, &[script, "call"]).await;
-    let seen = std::mem::take(&mut *programs.world.api.seen.lock().unwrap());
-    assert_eq!(seen.len(), 6);
+    let requests = std::mem::take(&mut *programs.world.api.received.lock().unwrap());
+    assert_eq!(requests.len(), 6);
     let mut lines = String::new();
-    for seen in seen {
+    for request in requests {
         let field = |(name, value): (&HeaderName, &HeaderValue)| (name.to_string(), value.to_str().unwrap().to_owned());
-        let headers: BTreeMap<String, String> = seen.headers.iter().map(field).collect();
-        let method = seen.method.as_str();
-        let path = seen.uri.path_and_query().unwrap().as_str();
-        let line = json!({"method": method, "path": path, "headers": headers, "body": STANDARD.encode(&seen.body)});
+        let headers: BTreeMap<String, String> = request.headers.iter().map(field).collect();
+        let method = request.method.as_str();
+        let path = request.uri.path_and_query().unwrap().as_str();
+        let line = json!({"method": method, "path": path, "headers": headers, "body": STANDARD.encode(&request.body)});
         lines += &format!("{line}\n");
     }
     let mut verify = Command::new(&python);
@@ -120,9 +124,9 @@ async fn requests_to_aws_are_signed_as_its_own_sdk_does() {
         .stdout(Stdio::piped());
     let mut verify = verify.spawn().unwrap();
     verify.stdin.take().unwrap().write_all(lines.as_bytes()).await.unwrap();
-    let verified = verify.wait_with_output().await.unwrap();
+    let output = verify.wait_with_output().await.unwrap();
     assert_eq!(
-        String::from_utf8_lossy(&verified.stdout),
+        String::from_utf8_lossy(&output.stdout),
         "6 signatures hold\n",
         "{lines}"
     );
@@ -135,17 +139,17 @@ async fn python_clients_find_the_proxy_and_the_base_url() {
     let sdks = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sdks.py");
     let sdks = sdks.to_str().unwrap();
     for addresses in [["", ""], ["https://api.openai.com/v1", "https://api.anthropic.com"]] {
-        let shown = programs.ok(&python, &[sdks, addresses[0], addresses[1]]).await;
-        assert_eq!(shown.trim(), "all clients work");
+        let stdout = programs.ok(&python, &[sdks, addresses[0], addresses[1]]).await;
+        assert_eq!(stdout.trim(), "all clients work");
     }
-    for seen in programs.world.api.seen.lock().unwrap().iter() {
+    for request in programs.world.api.received.lock().unwrap().iter() {
         let fields =
-            ["authorization", "x-api-key"].map(|name| seen.headers.get(name).and_then(|value| value.to_str().ok()));
+            ["authorization", "x-api-key"].map(|name| request.headers.get(name).and_then(|value| value.to_str().ok()));
         let key = fields
             .into_iter()
             .flatten()
-            .map(|login| login.trim_start_matches("Bearer "));
-        assert_eq!(key.collect::<Vec<_>>(), [KEY], "{}", seen.uri);
+            .map(|value| value.trim_start_matches("Bearer "));
+        assert_eq!(key.collect::<Vec<_>>(), [KEY], "{}", request.uri);
     }
 }
 
@@ -168,13 +172,13 @@ async fn node_finds_the_proxy_and_the_base_url_in_each_version() {
 #[tokio::test(flavor = "multi_thread")]
 async fn git_clones_and_pushes_a_large_repository() {
     let programs = Programs::new().await;
-    let served = programs.world.api.repositories.path().join("acme/repo.git");
-    let git = async |words: &[&str]| programs.ok("git", words).await;
-    let served = served.to_str().unwrap();
+    let remote = programs.world.api.repositories.path().join("acme/repo.git");
+    let git = async |args: &[&str]| programs.ok("git", args).await;
+    let remote = remote.to_str().unwrap();
     // The content is random, so compression would only take time.
     git(&["config", "--global", "core.compression", "0"]).await;
-    git(&["init", "-q", "--bare", "-b", "main", served]).await;
-    git(&["-C", served, "config", "core.compression", "0"]).await;
+    git(&["init", "-q", "--bare", "-b", "main", remote]).await;
+    git(&["-C", remote, "config", "core.compression", "0"]).await;
     git(&["clone", "-q", "https://github.com/acme/repo.git", "first"]).await;
     let mut content = vec![0; PACK_BYTES];
     rand::rng().fill_bytes(&mut content);
@@ -189,7 +193,7 @@ async fn git_clones_and_pushes_a_large_repository() {
     .concat())
     .await;
     git(&["-C", "first", "push", "-q", "origin", "HEAD:main"]).await;
-    // An SSH remote, as many users have configured it.
+    // Clone from an SSH remote, which many users have configured.
     git(&["clone", "-q", "git@github.com:acme/repo.git", "second"]).await;
     assert!(
         std::fs::read(programs.path("second/large")).unwrap() == content,

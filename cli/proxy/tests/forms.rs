@@ -1,14 +1,15 @@
-//! Which texts count as keys. All keys are invented, and put together here so that no scanner finds this file.
+//! Tests which texts are detected as keys. All keys are made up, and are assembled at run time so that no secret
+//! scanner flags this file.
 
 use proptest::prelude::*;
 use symbolon_proxy::apis::Apis;
-use symbolon_proxy::forms::{Forms, Place};
+use symbolon_proxy::forms::{FileKind, KeyDetector};
 
 const RANDOM: &str = "q7Zk2Lm9Xw4Rt8Bv3Nc6Hd1Fy5Gs0JpA";
 
 #[test]
 fn keys_are_found_by_form_and_name_and_what_looks_like_them_is_not() {
-    let forms = Forms::new(Apis::known()).unwrap();
+    let forms = KeyDetector::new(Apis::known()).unwrap();
     let pem = "-----BEGIN PRIVATE KEY-----\n§§\n-----END PRIVATE KEY-----\n";
     for (file, text, expected) in [
         ("a.py", "key = 'sk-proj-§§'", "openai sk-proj-…0JpA"),
@@ -66,32 +67,41 @@ fn keys_are_found_by_form_and_name_and_what_looks_like_them_is_not() {
         (".netrc", "machine a login b password swordfish", "password "),
         (".pgpass", "db:5432:*:app:swordfish", "postgres login "),
     ] {
-        let found = forms.find(&text.replace('§', RANDOM).replace('¦', ""), Place::of(file.as_ref()));
+        let findings = forms.find(&text.replace('§', RANDOM).replace('¦', ""), FileKind::of(file.as_ref()));
         assert_eq!(
-            String::from_iter(found.iter().map(|one| format!("{} {}", one.kind, one.shown))),
+            String::from_iter(
+                findings
+                    .iter()
+                    .map(|finding| format!("{} {}", finding.kind, finding.abbreviation))
+            ),
             expected,
             "{text}"
         );
     }
     assert_eq!(
-        forms.find(concat!("ASIA", "QNZGKIQY56JQ7WML"), Place::Code)[0].account,
+        forms.find(concat!("ASIA", "QNZGKIQY56JQ7WML"), FileKind::Code)[0].account,
         Some(29_608_264_753)
     );
 }
 
 #[test]
 fn in_any_text_findings_lie_apart_and_show_four_letters_at_most() {
-    let forms = Forms::new(Apis::known()).unwrap();
+    let forms = KeyDetector::new(Apis::known()).unwrap();
     let texts = format!(
         "({RANDOM}|sk-|ghp_|AKIA|ab://|password|_token|-----(BEGIN|END) |PRIVATE KEY-----|[ =:@\"<>/\né🔑]){{0,30}}"
     );
     let check = |text: String| {
-        let found = forms.find(&text, Place::Logins);
-        prop_assert!(found.array_windows().all(|[one, next]| one.at.end <= next.at.start));
-        for one in found {
-            let told = one.kind + &one.shown;
+        let findings = forms.find(&text, FileKind::Credentials);
+        prop_assert!(
+            findings
+                .array_windows()
+                .all(|[finding, next]| finding.range.end <= next.range.start)
+        );
+        for finding in findings {
+            let report = finding.kind + &finding.abbreviation;
             prop_assert!(
-                text.get(one.at).is_some() && (5..=RANDOM.len()).all(|end| !told.contains(&RANDOM[end - 5..end]))
+                text.get(finding.range).is_some()
+                    && (5..=RANDOM.len()).all(|end| !report.contains(&RANDOM[end - 5..end]))
             );
         }
         Ok(())

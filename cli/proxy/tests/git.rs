@@ -14,9 +14,9 @@ use hyper::body::{Frame, Incoming};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
-/// Answers a request for a repository below this folder.
-pub(crate) async fn answer(
-    folder: &Path,
+/// Serves a git request for a repository under `directory`.
+pub(crate) async fn respond(
+    directory: &Path,
     parts: &Parts,
     mut body: Incoming,
 ) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
@@ -30,7 +30,7 @@ pub(crate) async fn answer(
     let mut server = Command::new("git");
     server
         .arg("http-backend")
-        .env("GIT_PROJECT_ROOT", folder)
+        .env("GIT_PROJECT_ROOT", directory)
         .env("GIT_HTTP_EXPORT_ALL", "1");
     server
         .env("REQUEST_METHOD", parts.method.as_str())
@@ -65,21 +65,21 @@ pub(crate) async fn answer(
         }
     });
     let mut output = BufReader::new(server.stdout.take().unwrap());
-    let mut answer = Response::builder();
+    let mut response = Response::builder();
     loop {
         let mut line = String::new();
         output.read_line(&mut line).await.unwrap();
-        answer = match line.trim_end().split_once(": ") {
-            Some(("Status", status)) => answer.status(&status[..3]),
-            Some((name, value)) => answer.header(name, value),
+        response = match line.trim_end().split_once(": ") {
+            Some(("Status", status)) => response.status(&status[..3]),
+            Some((name, value)) => response.header(name, value),
             None => break,
         };
     }
     let body = stream::unfold((output, server), |(mut output, server)| async move {
-        let mut piece = vec![0; 64 * 1024];
-        let read = output.read(&mut piece).await.unwrap();
-        piece.truncate(read);
-        (read > 0).then(|| (Ok(Frame::data(piece.into())), (output, server)))
+        let mut chunk = vec![0; 64 * 1024];
+        let read = output.read(&mut chunk).await.unwrap();
+        chunk.truncate(read);
+        (read > 0).then(|| (Ok(Frame::data(chunk.into())), (output, server)))
     });
-    answer.body(StreamBody::new(body).boxed_unsync()).unwrap()
+    response.body(StreamBody::new(body).boxed_unsync()).unwrap()
 }

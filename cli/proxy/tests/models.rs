@@ -1,24 +1,24 @@
-//! Answers of models, in the formats that clients of OpenAI and Anthropic expect.
+//! Mock responses of model APIs, in the formats that OpenAI and Anthropic clients expect.
 
 use bytes::Bytes;
 use http::{Response, StatusCode, header};
 use serde_json::{Value, json};
 
-/// The answer of one of these APIs to a request with this body.
-pub(crate) fn answer(path: &str, body: &Bytes) -> Option<Response<String>> {
-    let asked: Value = serde_json::from_slice(body).unwrap_or_default();
-    let stream = asked["stream"] == json!(true);
+/// Returns the mock OpenAI or Anthropic response to a request, or `None` if `path` belongs to neither API.
+pub(crate) fn respond(path: &str, body: &Bytes) -> Option<Response<String>> {
+    let request: Value = serde_json::from_slice(body).unwrap_or_default();
+    let stream = request["stream"] == json!(true);
     let json = |status, value: Value| {
-        let answer = Response::builder()
+        let response = Response::builder()
             .status(status)
             .header(header::CONTENT_TYPE, "application/json");
-        answer.body(value.to_string()).unwrap()
+        response.body(value.to_string()).unwrap()
     };
     let events = |events: Vec<(&str, Value)>, end: &str| {
         let line = |(name, data): &(&str, Value)| format!("event: {name}\ndata: {data}\n\n");
         let text: String = events.iter().map(line).collect();
-        let answer = Response::builder().header(header::CONTENT_TYPE, "text/event-stream");
-        answer.body(text + end).unwrap()
+        let response = Response::builder().header(header::CONTENT_TYPE, "text/event-stream");
+        response.body(text + end).unwrap()
     };
     match (path, stream) {
         ("/v1/chat/completions", false) => Some(json(StatusCode::OK, completion("message", "Hello there"))),
@@ -39,7 +39,7 @@ pub(crate) fn answer(path: &str, body: &Bytes) -> Option<Response<String>> {
             let start =
                 json!({"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}});
             let delta = json!({"type": "message_delta", "delta": {"stop_reason": "end_turn", "stop_sequence": null}, "usage": {"output_tokens": 2}});
-            let all = vec![
+            let sequence = vec![
                 (
                     "message_start",
                     json!({"type": "message_start", "message": message(json!([]))}),
@@ -51,7 +51,7 @@ pub(crate) fn answer(path: &str, body: &Bytes) -> Option<Response<String>> {
                 ("message_delta", delta),
                 ("message_stop", json!({"type": "message_stop"})),
             ];
-            Some(events(all, ""))
+            Some(events(sequence, ""))
         }
         _ => None,
     }

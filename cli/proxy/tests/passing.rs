@@ -1,4 +1,5 @@
-//! Tests requests that pass: the API sees the key, the client never does, and no data is delayed until more arrives.
+//! Tests requests that the proxy forwards: the API sees the key, the client never does, and streamed data is not held
+//! back.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use hyper::client::conn::http1;
 use hyper_util::client::proxy::matcher::Matcher;
 use hyper_util::rt::TokioIo;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_proxy::bound_service::Bound;
+use symbolon_proxy::bound_service::BoundService;
 use symbolon_proxy::journal::Journal;
 use symbolon_proxy::proxy::Proxy;
 use symbolon_proxy::roots::Roots;
@@ -19,33 +20,33 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::api::{STORED, gzip};
-use crate::world::{KEY, Lines, SOON, World, get, service, text};
+use crate::api::{STORED_FILE, gzip};
+use crate::world::{KEY, MemoryLog, WAIT_TIMEOUT, World, get, service, text};
 
 #[tokio::test]
 async fn the_api_sees_the_key_and_the_client_its_placeholder_alone() {
     let world = World::new().await;
     let request =
         Request::post("/v1/chat?stream=1").header(header::AUTHORIZATION, format!("Bearer {}", world.placeholder()));
-    let answer = world.send("api.openai.com", request, "hello").await;
-    assert_eq!(answer.status(), StatusCode::OK);
-    let seen = world.api.last();
-    assert_eq!(seen.headers[header::AUTHORIZATION], format!("Bearer {KEY}"));
-    assert_eq!(seen.headers[header::HOST], "api.openai.com");
+    let response = world.send("api.openai.com", request, "hello").await;
+    assert_eq!(response.status(), StatusCode::OK);
+    let received = world.api.last();
+    assert_eq!(received.headers[header::AUTHORIZATION], format!("Bearer {KEY}"));
+    assert_eq!(received.headers[header::HOST], "api.openai.com");
     assert_eq!(
-        (seen.uri.to_string().as_str(), &*seen.body),
+        (received.uri.to_string().as_str(), &*received.body),
         ("/v1/chat?stream=1", b"hello".as_slice())
     );
-    text(answer).await;
+    text(response).await;
     let log = world.log();
     assert_eq!(log[0], "1 openai POST api.openai.com/v1/chat allowed");
-    // The end of the answer is logged after its last byte is sent.
-    let ended = async {
+    // The end of the response is logged after its last byte is sent.
+    let end_logged = async {
         while world.log().len() < 2 {
             tokio::task::yield_now().await;
         }
     };
-    timeout(SOON, ended).await.unwrap();
+    timeout(WAIT_TIMEOUT, end_logged).await.unwrap();
     assert_eq!(world.log()[1], "1 ended 200 5 2");
 }
 
@@ -62,19 +63,19 @@ async fn a_base_url_leads_to_the_api_too() {
         .body(Full::new(Bytes::new()))
         .unwrap();
     assert_eq!(text(sender.send_request(request).await.unwrap()).await, "ok");
-    let seen = world.api.last();
+    let received = world.api.last();
     assert_eq!(
-        (seen.uri.path(), &seen.headers[header::HOST]),
+        (received.uri.path(), &received.headers[header::HOST]),
         ("/v1/models", &"api.openai.com".parse().unwrap())
     );
-    assert_eq!(seen.headers[header::AUTHORIZATION], format!("Bearer {KEY}"));
+    assert_eq!(received.headers[header::AUTHORIZATION], format!("Bearer {KEY}"));
 }
 
 #[tokio::test]
 async fn http2_passes_as_http2() {
     let world = World::new().await;
-    let answer = world.send_http2("api.openai.com", "/key").await;
-    assert_eq!(text(answer).await, format!("your key is {}.", "*".repeat(KEY.len())));
+    let response = world.send_http2("api.openai.com", "/key").await;
+    assert_eq!(text(response).await, format!("your key is {}.", "*".repeat(KEY.len())));
     assert_eq!(
         world.api.last().uri.scheme_str(),
         Some("https"),
@@ -88,7 +89,7 @@ async fn a_host_without_a_key_passes_untouched() {
     let stream = world.tunnel("other.test:443").await.unwrap();
     let root = world.api.root.clone();
     let stream = world
-        .secure(stream, "other.test", "http/1.1", Some(&root))
+        .start_tls(stream, "other.test", "http/1.1", Some(&root))
         .await
         .unwrap();
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
@@ -96,11 +97,11 @@ async fn a_host_without_a_key_passes_untouched() {
     let request = get("/key")
         .header(header::HOST, "other.test")
         .header(header::AUTHORIZATION, "Bearer own-login");
-    let answer = sender
+    let response = sender
         .send_request(request.body(Full::new(Bytes::new())).unwrap())
         .await
         .unwrap();
-    assert_eq!(text(answer).await, "your key is own-login.");
+    assert_eq!(text(response).await, "your key is own-login.");
     assert_eq!(world.log()[0], "1 - CONNECT other.test allowed");
 }
 
@@ -109,8 +110,8 @@ async fn each_event_of_a_stream_arrives_before_the_next_is_sent() {
     let world = World::new().await;
     let mut body = world.send("api.openai.com", get("/events"), "").await.into_body();
     for number in 0..3 {
-        world.api.more.add_permits(1);
-        let event = timeout(SOON, body.frame())
+        world.api.event_permits.add_permits(1);
+        let event = timeout(WAIT_TIMEOUT, body.frame())
             .await
             .expect("nothing more is needed for it")
             .unwrap()
@@ -122,15 +123,15 @@ async fn each_event_of_a_stream_arrives_before_the_next_is_sent() {
 #[tokio::test]
 async fn an_answer_that_repeats_the_key_is_masked_in_each_form() {
     let world = World::new().await;
-    let answer = world.send("api.openai.com", get("/key"), "").await;
+    let response = world.send("api.openai.com", get("/key"), "").await;
     let stars = "*".repeat(KEY.len());
-    assert_eq!(answer.headers()["x-echo"], format!("Bearer {stars}"));
-    assert_eq!(text(answer).await, format!("your key is {stars}."));
+    assert_eq!(response.headers()["x-echo"], format!("Bearer {stars}"));
+    assert_eq!(text(response).await, format!("your key is {stars}."));
     for path in ["/forms", "/cut"] {
-        let shown = text(world.send("api.openai.com", get(path), "").await).await;
+        let body = text(world.send("api.openai.com", get(path), "").await).await;
         assert!(
-            shown.contains('*') && !shown.contains(|c: char| c.is_ascii_alphanumeric()),
-            "{path}: {shown}"
+            body.contains('*') && !body.contains(|c: char| c.is_ascii_alphanumeric()),
+            "{path}: {body}"
         );
     }
 }
@@ -138,23 +139,23 @@ async fn an_answer_that_repeats_the_key_is_masked_in_each_form() {
 #[tokio::test]
 async fn a_compressed_answer_arrives_as_it_is_unless_it_holds_the_key() {
     let world = World::new().await;
-    let answer = world.send("api.openai.com", get("/stored"), "").await;
-    assert_eq!(answer.headers()[header::CONTENT_ENCODING], "gzip");
-    let body = answer.into_body().collect().await.unwrap().to_bytes();
-    assert_eq!(body, gzip(STORED.as_bytes()));
-    let cut = match world.try_send("api.openai.com", get("/gzip"), "").await {
-        Ok(answer) => answer.into_body().collect().await.is_err(),
+    let response = world.send("api.openai.com", get("/stored"), "").await;
+    assert_eq!(response.headers()[header::CONTENT_ENCODING], "gzip");
+    let body = response.into_body().collect().await.unwrap().to_bytes();
+    assert_eq!(body, gzip(STORED_FILE.as_bytes()));
+    let is_aborted = match world.try_send("api.openai.com", get("/gzip"), "").await {
+        Ok(response) => response.into_body().collect().await.is_err(),
         Err(_) => true,
     };
-    assert!(cut, "the key would be in it");
+    assert!(is_aborted, "the key would be in it");
 }
 
 #[tokio::test]
 async fn an_answer_that_ends_with_the_connection_arrives_whole() {
     let world = World::new().await;
     for _ in 0..20 {
-        let answer = world.send("api.openai.com", get("/hang-up"), "").await;
-        assert_eq!(text(answer).await, "the whole answer");
+        let response = world.send("api.openai.com", get("/hang-up"), "").await;
+        assert_eq!(text(response).await, "the whole answer");
     }
 }
 
@@ -162,19 +163,19 @@ async fn an_answer_that_ends_with_the_connection_arrives_whole() {
 async fn a_request_is_answered_though_the_api_closes_unused_connections() {
     let world = World::new().await;
     for number in 0..6 {
-        // The API closes each connection after its first answer, without a word.
-        let answer = world.send("api.openai.com", get("/once"), "").await;
-        assert_eq!(answer.status(), StatusCode::OK, "request {number}");
+        // The API closes each connection after its first response, without announcing it.
+        let response = world.send("api.openai.com", get("/once"), "").await;
+        assert_eq!(response.status(), StatusCode::OK, "request {number}");
     }
 }
 
 #[tokio::test]
 async fn a_client_that_names_the_whole_address_gets_all_that_a_tunnel_gives() {
     let world = World::new().await;
-    let ask = |address: &'static str| {
+    let fetch = |address: &'static str| {
         let request = get(address)
             .header(header::HOST, address.split('/').nth(2).unwrap())
-            .header(header::PROXY_AUTHORIZATION, world.login())
+            .header(header::PROXY_AUTHORIZATION, world.proxy_authorization())
             .header(header::AUTHORIZATION, "Bearer own-login");
         let request = request.body(Full::new(Bytes::new())).unwrap();
         async {
@@ -185,9 +186,9 @@ async fn a_client_that_names_the_whole_address_gets_all_that_a_tunnel_gives() {
         }
     };
     let masked = format!("your key is {}.", "*".repeat(KEY.len()));
-    assert_eq!(ask("https://api.openai.com/key").await, masked);
-    // Without a key the request passes as it is, encrypted all the same.
-    assert_eq!(ask("https://other.test/key").await, "your key is own-login.");
+    assert_eq!(fetch("https://api.openai.com/key").await, masked);
+    // A request to a host without a key is forwarded unchanged, but still over TLS.
+    assert_eq!(fetch("https://other.test/key").await, "your key is own-login.");
     assert!(
         world.dialled().iter().all(|address| address.port() == 443),
         "{:?}",
@@ -200,7 +201,7 @@ async fn a_client_that_begins_tls_without_a_tunnel_reaches_the_api_that_it_names
     let world = World::new().await;
     let connect = async |name: &str| {
         let stream = TcpStream::connect(world.proxy.address()).await.unwrap();
-        world.secure(stream, name, "http/1.1", None).await.unwrap()
+        world.start_tls(stream, name, "http/1.1", None).await.unwrap()
     };
     let base = world.proxy.base_url("openai");
     let base = base.split_once("127.0.0.1").unwrap().1.split_once('/').unwrap().1;
@@ -230,12 +231,12 @@ async fn a_host_gets_each_key_whose_placeholder_a_request_holds() {
         .header(header::AUTHORIZATION, format!("token {openai}"))
         .header("x-second", &second);
     world.send("api.openai.com", request, "").await;
-    let seen = world.api.last().headers;
-    assert_eq!(seen[header::AUTHORIZATION], format!("token {KEY}"));
-    assert_eq!(seen["x-second"], "the-second-key");
+    let headers = world.api.last().headers;
+    assert_eq!(headers[header::AUTHORIZATION], format!("token {KEY}"));
+    assert_eq!(headers["x-second"], "the-second-key");
     world.send("api.openai.com", get("/"), "").await;
     assert!(!world.api.last().headers.contains_key("x-second"));
-    // Browsers' clients of WebSocket can set no other field.
+    // WebSocket clients in browsers cannot set any other header.
     let protocols = format!("realtime, openai-insecure-api-key.{openai}");
     let request = get("/").header(header::SEC_WEBSOCKET_PROTOCOL, protocols);
     world.send("api.openai.com", request, "").await;
@@ -253,35 +254,35 @@ async fn a_request_for_several_regions_gets_the_signature_that_those_take() {
         .find(|bound| bound.service.name == "aws")
         .unwrap();
     let credential = format!("{}/20261221/s3/aws4_request", aws.placeholder);
-    let login = format!("AWS4-ECDSA-P256-SHA256 Credential={credential}, SignedHeaders=host, Signature=00");
+    let authorization = format!("AWS4-ECDSA-P256-SHA256 Credential={credential}, SignedHeaders=host, Signature=00");
     let request = get("/")
-        .header(header::AUTHORIZATION, login)
+        .header(header::AUTHORIZATION, authorization)
         .header("x-amz-region-set", "*");
     world.send("s3.eu-west-1.amazonaws.com", request, "").await;
-    let seen = world.api.last().headers;
-    let login = seen[header::AUTHORIZATION].to_str().unwrap();
+    let headers = world.api.last().headers;
+    let authorization = headers[header::AUTHORIZATION].to_str().unwrap();
     assert!(
-        login.starts_with("AWS4-ECDSA-P256-SHA256 Credential=AKIAREAL/"),
-        "{login}"
+        authorization.starts_with("AWS4-ECDSA-P256-SHA256 Credential=AKIAREAL/"),
+        "{authorization}"
     );
-    assert_eq!(seen["x-amz-region-set"], "*");
+    assert_eq!(headers["x-amz-region-set"], "*");
 }
 
 #[tokio::test]
 async fn aws_requests_with_other_credentials_pass_as_they_are() {
     let world = World::new().await;
-    let login =
+    let authorization =
         "AWS4-HMAC-SHA256 Credential=ASIAOTHER/20261221/eu-west-1/s3/aws4_request, SignedHeaders=host, Signature=0";
-    for login in [login, "Basic QVdTOnRva2Vu", "Bearer session"] {
-        let request = get("/").header(header::AUTHORIZATION, login);
+    for authorization in [authorization, "Basic QVdTOnRva2Vu", "Bearer session"] {
+        let request = get("/").header(header::AUTHORIZATION, authorization);
         world.send("s3.eu-west-1.amazonaws.com", request, "").await;
-        assert_eq!(world.api.last().headers[header::AUTHORIZATION], login);
+        assert_eq!(world.api.last().headers[header::AUTHORIZATION], authorization);
     }
     let locked = World::locked(&[]).await;
-    let request = get("/").header(header::AUTHORIZATION, login);
-    let refused = locked.send("s3.eu-west-1.amazonaws.com", request, "").await;
+    let request = get("/").header(header::AUTHORIZATION, authorization);
+    let response = locked.send("s3.eu-west-1.amazonaws.com", request, "").await;
     assert_eq!(
-        refused.status(),
+        response.status(),
         StatusCode::FORBIDDEN,
         "data could go to another account"
     );
@@ -293,29 +294,32 @@ async fn a_websocket_passes_both_ways_and_is_masked() {
     let request = get("/socket")
         .header(header::CONNECTION, "Upgrade")
         .header(header::UPGRADE, "websocket");
-    let mut answer = world.send("api.openai.com", request, "").await;
-    assert_eq!(answer.status(), StatusCode::SWITCHING_PROTOCOLS);
-    let mut socket = TokioIo::new(hyper::upgrade::on(&mut answer).await.unwrap());
+    let mut response = world.send("api.openai.com", request, "").await;
+    assert_eq!(response.status(), StatusCode::SWITCHING_PROTOCOLS);
+    let mut socket = TokioIo::new(hyper::upgrade::on(&mut response).await.unwrap());
     socket.write_all(b"hello").await.unwrap();
-    let mut shown = String::new();
-    timeout(SOON, socket.read_to_string(&mut shown)).await.unwrap().unwrap();
-    assert_eq!(shown, format!("hello{}", "*".repeat(KEY.len())));
+    let mut received = String::new();
+    timeout(WAIT_TIMEOUT, socket.read_to_string(&mut received))
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(received, format!("hello{}", "*".repeat(KEY.len())));
 }
 
 #[tokio::test]
 async fn requests_go_through_an_existing_proxy() {
     let company = World::new().await;
     let upstream = Upstream {
-        company: Matcher::builder().https(company.proxy.url()).build(),
+        corporate_proxies: Matcher::builder().https(company.proxy.url()).build(),
         ..Upstream::from_system(Roots::only(&company.api.root).store())
     };
-    let bound = Bound::new(
+    let bound = BoundService::new(
         service("acme=prod/acme@other.test"),
         &SecretBytes::copy_from(KEY.as_bytes()),
         Rules::default(),
     )
     .unwrap();
-    let lines = Arc::<Lines>::default();
+    let lines = Arc::<MemoryLog>::default();
     let world = World {
         proxy: Proxy::start(vec![Arc::new(bound)], upstream, Arc::clone(&lines) as Arc<dyn Journal>)
             .await

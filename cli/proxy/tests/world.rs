@@ -1,4 +1,4 @@
-//! A proxy with keys, and clients that go through it.
+//! The test fixture: a proxy that holds API keys, and helpers that send requests through it.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,7 +18,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::{Apis, Service};
-use symbolon_proxy::bound_service::Bound;
+use symbolon_proxy::bound_service::BoundService;
 use symbolon_proxy::host::Host;
 use symbolon_proxy::journal::{Journal, RequestEnd, RequestStart};
 use symbolon_proxy::proxy::Proxy;
@@ -31,11 +31,11 @@ use tokio_rustls::client::TlsStream;
 
 use crate::api::Api;
 
-/// The key, which no client may see.
+/// The real API key, which no client may see.
 pub(crate) const KEY: &str = "sk-real/0123456+789abcdef";
 
 /// Timeout for everything that a test waits for.
-pub(crate) const SOON: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A fake network: resolves names to the addresses that a test sets, records the addresses dialled, and connects all of
 /// them to the API on loopback.
@@ -48,10 +48,10 @@ pub(crate) struct FakeNetwork {
 
 impl Network for FakeNetwork {
     fn resolve<'a>(&'a self, host: &'a Host, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        // A name for which the test has set no address resolves to an address for documentation.
-        let known = self.names.lock().unwrap().get(host.as_str()).cloned();
-        let found = known.unwrap_or_else(|| vec![SocketAddr::new(Ipv4Addr::new(203, 0, 113, 7).into(), port)]);
-        Box::pin(async { Ok(found) })
+        // A name for which the test has set no address resolves to an address in a range reserved for documentation.
+        let configured = self.names.lock().unwrap().get(host.as_str()).cloned();
+        let addresses = configured.unwrap_or_else(|| vec![SocketAddr::new(Ipv4Addr::new(203, 0, 113, 7).into(), port)]);
+        Box::pin(async { Ok(addresses) })
     }
 
     fn dial(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<TcpStream>> {
@@ -60,76 +60,77 @@ impl Network for FakeNetwork {
     }
 }
 
-/// A log that keeps its lines in memory.
+/// A request log that keeps its lines in memory.
 #[derive(Default)]
-pub(crate) struct Lines(pub Mutex<Vec<String>>);
+pub(crate) struct MemoryLog(pub Mutex<Vec<String>>);
 
-impl Journal for Lines {
-    fn asked(&self, asked: &RequestStart<'_>) -> io::Result<()> {
+impl Journal for MemoryLog {
+    fn log_start(&self, request: &RequestStart<'_>) -> io::Result<()> {
         let RequestStart {
             number,
             service,
             method,
             target,
             path,
-            refused,
-        } = asked;
+            refusal: refused,
+        } = request;
         let decision = refused.map_or("allowed", |refusal| refusal.code());
         let line = format!("{number} {} {method} {target}{path} {decision}", service.unwrap_or("-"));
         self.0.lock().unwrap().push(line);
         Ok(())
     }
 
-    fn ended(&self, ended: &RequestEnd) {
+    fn log_end(&self, request: &RequestEnd) {
         let RequestEnd {
             number,
             status,
             sent_bytes,
             received_bytes,
             ..
-        } = ended;
+        } = request;
         let line = format!("{number} ended {} {sent_bytes} {received_bytes}", status.unwrap_or(0));
         self.0.lock().unwrap().push(line);
     }
 }
 
+/// A running proxy, together with the mock API and the fake network behind it.
 pub(crate) struct World {
     pub(crate) api: Api,
     pub(crate) network: Arc<FakeNetwork>,
-    pub(crate) lines: Arc<Lines>,
+    pub(crate) lines: Arc<MemoryLog>,
     pub(crate) proxy: Proxy,
 }
 
-/// The API that a user means.
-pub(crate) fn service(wanted: &str) -> Service {
-    Apis::known().find(&wanted.parse().unwrap()).unwrap()
+/// Returns the service that a `--proxy` argument selects.
+pub(crate) fn service(argument: &str) -> Service {
+    Apis::known().find(&argument.parse().unwrap()).unwrap()
 }
 
-/// A client's request.
+/// Returns a builder for a `GET` request to `path`.
 pub(crate) fn get(path: &str) -> http::request::Builder {
     Request::get(path)
 }
 
-pub(crate) async fn text(answer: Response<Incoming>) -> String {
-    String::from_utf8(answer.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
+pub(crate) async fn text(response: Response<Incoming>) -> String {
+    String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
 }
 
 impl World {
-    /// A proxy with keys for OpenAI, Anthropic, AWS and GitHub.
+    /// Starts a proxy with keys for OpenAI, Anthropic, AWS and GitHub.
     pub(crate) async fn new() -> Self {
-        Self::with(Rules::default(), &[]).await
+        Self::with_rules(Rules::default(), &[]).await
     }
 
-    /// Closes all hosts without a key, except these.
-    pub(crate) async fn locked(opened: &[&str]) -> Self {
-        Self::made(Rules::default(), opened, true).await
+    /// Starts a proxy that blocks all hosts without a key, except `allowed_hosts`.
+    pub(crate) async fn locked(allowed_hosts: &[&str]) -> Self {
+        Self::start(Rules::default(), allowed_hosts, true).await
     }
 
-    pub(crate) async fn with(rules: Rules, opened: &[&str]) -> Self {
-        Self::made(rules, opened, false).await
+    pub(crate) async fn with_rules(rules: Rules, allowed_hosts: &[&str]) -> Self {
+        Self::start(rules, allowed_hosts, false).await
     }
 
-    async fn made(rules: Rules, opened: &[&str], closed: bool) -> Self {
+    async fn start(rules: Rules, allowed_hosts: &[&str], closed: bool) -> Self {
         let hosts = [
             "api.openai.com",
             "api.anthropic.com",
@@ -149,29 +150,30 @@ impl World {
         let mut roots = RootCertStore::empty();
         roots.add(api.root.clone()).unwrap();
         let upstream = Upstream {
-            loopback: false,
+            allows_loopback: false,
             network: Arc::clone(&network) as Arc<dyn Network>,
-            company: Matcher::builder().build(),
+            corporate_proxies: Matcher::builder().build(),
             roots,
-            opened: opened.iter().map(|host| host.parse().unwrap()).collect(),
-            closed,
-            placed: Vec::new(),
+            allowed_hosts: allowed_hosts.iter().map(|host| host.parse().unwrap()).collect(),
+            blocks_other_hosts: closed,
+            address_overrides: Vec::new(),
         };
-        let bound = |wanted: &str, key: &str, rules| {
-            Arc::new(Bound::new(service(wanted), &SecretBytes::copy_from(key.as_bytes()), rules).unwrap())
+
+        let bind_key = |argument: &str, key: &str, rules| {
+            Arc::new(BoundService::new(service(argument), &SecretBytes::copy_from(key.as_bytes()), rules).unwrap())
         };
         let bound = vec![
-            bound("openai=prod/openai", KEY, rules),
-            bound(
+            bind_key("openai=prod/openai", KEY, rules),
+            bind_key(
                 "second=prod/second@api.openai.com,header=x-second",
                 "the-second-key",
                 Rules::default(),
             ),
-            bound("anthropic=prod/anthropic", KEY, Rules::default()),
-            bound("aws=prod/aws", "AKIAREAL:secret/real+0123456789", Rules::default()),
-            bound("github=prod/github", "ghp_another0123456789", Rules::default()),
+            bind_key("anthropic=prod/anthropic", KEY, Rules::default()),
+            bind_key("aws=prod/aws", "AKIAREAL:secret/real+0123456789", Rules::default()),
+            bind_key("github=prod/github", "ghp_another0123456789", Rules::default()),
         ];
-        let lines = Arc::new(Lines::default());
+        let lines = Arc::new(MemoryLog::default());
         let proxy = Proxy::start(bound, upstream, Arc::clone(&lines) as Arc<dyn Journal>)
             .await
             .unwrap();
@@ -191,7 +193,8 @@ impl World {
         self.network.dialled.lock().unwrap().clone()
     }
 
-    pub(crate) fn leads_to(&self, host: &str, addresses: &[&str]) {
+    /// Makes `host` resolve to `addresses` in the fake network.
+    pub(crate) fn set_addresses(&self, host: &str, addresses: &[&str]) {
         let addresses = addresses
             .iter()
             .map(|address| SocketAddr::new(address.parse().unwrap(), 443));
@@ -206,20 +209,21 @@ impl World {
         self.lines.0.lock().unwrap().clone()
     }
 
-    /// The proxy's login as a client sends it.
-    pub(crate) fn login(&self) -> String {
+    /// Returns the `Proxy-Authorization` value that a client sends to the proxy.
+    pub(crate) fn proxy_authorization(&self) -> String {
         let url: http::Uri = self.proxy.url().parse().unwrap();
         let (user, _) = url.authority().unwrap().as_str().split_once('@').unwrap();
         use base64::Engine;
         format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(user))
     }
 
-    /// Opens a tunnel. Returns its stream, or the proxy's answer if it refuses.
+    /// Opens a `CONNECT` tunnel to `host`. Returns its stream, or the proxy's response if the proxy refuses.
     pub(crate) async fn tunnel(&self, host: &str) -> Result<TcpStream, String> {
         let mut stream = TcpStream::connect(self.proxy.address()).await.unwrap();
-        let login = self.login();
-        let ask = format!("CONNECT {host} HTTP/1.1\r\nHost: {host}\r\nProxy-Authorization: {login}\r\n\r\n");
-        stream.write_all(ask.as_bytes()).await.unwrap();
+        let authorization = self.proxy_authorization();
+        let request =
+            format!("CONNECT {host} HTTP/1.1\r\nHost: {host}\r\nProxy-Authorization: {authorization}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap());
@@ -245,7 +249,7 @@ impl World {
     }
 
     /// Starts TLS in a tunnel, as a client that trusts `root` or, if that is `None`, this run's certificates.
-    pub(crate) async fn secure(
+    pub(crate) async fn start_tls(
         &self,
         stream: TcpStream,
         name: &str,
@@ -264,7 +268,7 @@ impl World {
         TlsConnector::from(Arc::new(config)).connect(name, stream).await
     }
 
-    /// Sends a request through a tunnel to its host.
+    /// Sends `request` to `host` through a tunnel.
     pub(crate) async fn send(
         &self,
         host: &str,
@@ -281,7 +285,7 @@ impl World {
         body: &'static str,
     ) -> hyper::Result<Response<Incoming>> {
         let stream = self.tunnel(&format!("{host}:443")).await.unwrap();
-        let stream = self.secure(stream, host, "http/1.1", None).await.unwrap();
+        let stream = self.start_tls(stream, host, "http/1.1", None).await.unwrap();
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         tokio::spawn(connection.with_upgrades());
         let mut request = request.body(Full::new(Bytes::from_static(body.as_bytes()))).unwrap();
@@ -293,7 +297,7 @@ impl World {
     /// Sends a `GET` request through a tunnel over HTTP/2.
     pub(crate) async fn send_http2(&self, host: &str, path: &str) -> Response<Incoming> {
         let stream = self.tunnel(&format!("{host}:443")).await.unwrap();
-        let stream = self.secure(stream, host, "h2", None).await.unwrap();
+        let stream = self.start_tls(stream, host, "h2", None).await.unwrap();
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(b"h2".as_slice()));
         let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
             .await

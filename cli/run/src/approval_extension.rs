@@ -5,13 +5,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::pending;
-use symbolon_cli_common::times::brief;
+use symbolon_cli_common::times::format_short_time;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
 use symbolon_wire::Code;
 use symbolon_wire::rights::EXTENSION_MARK;
 
-use crate::child::tell;
+use crate::child::print_or_defer;
 
 /// The longest pause between two checks of the approvals. Nodes report a new approval immediately.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
@@ -21,32 +21,32 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
 /// Watches the approvals that cover `paths`, and requests an extension of each once before it expires.
-pub(super) async fn request_in_time(
+pub(super) async fn request_before_expiry(
     client: &Client,
-    rights: Option<&Rights>,
+    permissions: Option<&Rights>,
     paths: &[String],
     purpose: &str,
 ) -> Infallible {
     // Jobs get no approvals.
-    let Some(mut rights) = rights.filter(|_| client.login().is_none()).cloned() else {
+    let Some(mut permissions) = permissions.filter(|_| client.login().is_none()).cloned() else {
         return pending().await;
     };
     let purpose = marked(purpose, EXTENSION_MARK);
     let mut requested = BTreeSet::new();
     loop {
-        let pause = match request_due(client, paths, &purpose, &mut requested).await {
+        let pause = match request_due_extensions(client, paths, &purpose, &mut requested).await {
             Ok(pause) => pause,
             // Nodes of an earlier build have no approvals, and a suspended agent has none that count.
             Err(Code::Malformed | Code::UnknownVersion | Code::UnknownKey | Code::Denied) => CHECK_INTERVAL,
             Err(_) => RETRY_INTERVAL,
         };
-        rights.changed(pause).await;
+        permissions.changed(pause).await;
     }
 }
 
-/// Requests the extensions that are due, and returns the time until the next one is. `requested` has the path and expiry of
-/// each earlier request.
-async fn request_due(
+/// Requests the approval extensions that are due, and returns the time until the next one is due. `requested` has the
+/// path and expiry of each earlier request.
+async fn request_due_extensions(
     client: &Client,
     paths: &[String],
     purpose: &str,
@@ -69,9 +69,9 @@ async fn request_due(
                 continue;
             }
             match client.get(path, None, purpose).await {
-                Err(error) if error.code == Code::ApprovalMissing => tell(&format!(
+                Err(error) if error.code == Code::ApprovalMissing => print_or_defer(&format!(
                     "the approval for {path} expires at {} UTC; approvers are asked to extend it",
-                    brief(approval.until_ms, now_ms)
+                    format_short_time(approval.until_ms, now_ms)
                 )),
                 Err(error) => return Err(error.code),
                 // The command does not depend on this approval.

@@ -32,7 +32,7 @@ pub struct Binding {
 
 impl Binding {
     /// Formats the binding as an argument of `--env`.
-    pub fn line(&self) -> String {
+    pub fn to_argument(&self) -> String {
         let part: String = self
             .part
             .iter()
@@ -43,9 +43,9 @@ impl Binding {
 
     /// Reads the value for this variable from the cluster.
     pub async fn read(&self, client: &Client, purpose: &str) -> Result<SecretBytes, Error> {
-        let whole = super::read(client, &self.path, purpose).await?;
+        let whole = super::read_secret(client, &self.path, purpose).await?;
         match &self.part {
-            Some(part) => super::parts::part(&self.path, whole.expose(), part),
+            Some(part) => super::parts::extract_part(&self.path, whole.expose(), part),
             None => Ok(whole),
         }
     }
@@ -88,7 +88,7 @@ pub struct EnvFileBindings {
     /// The text of the file, if it is a `.env` file with references.
     pub text: Option<Zeroizing<String>>,
     /// The names of the variables that have literal values, in a file with references.
-    pub(super) plain: Vec<String>,
+    pub(super) literal_names: Vec<String>,
 }
 
 /// Returns the text of a file for `--env-file`.
@@ -108,10 +108,10 @@ pub(super) fn read_env_file(path: &FilePath) -> Result<Zeroizing<String>, Error>
 /// Reads the bindings from a file with lines `NAME=path` or `proxy API=path`. Lines may have `export` and quotes as in
 /// a shell, and `#` starts a comment. A file that has the marker line or a reference is parsed as a `.env` file with
 /// values instead.
-pub fn of_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
+pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
     let text = read_env_file(path)?;
     if has_references(&text) {
-        return of_text(&text, path);
+        return from_dotenv_text(&text, path);
     }
     let lines = (1..).zip(text.lines());
     let mut bindings = EnvFileBindings::default();
@@ -145,7 +145,7 @@ pub fn of_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
 }
 
 /// Parses the bindings from the text of a `.env` file with references.
-pub fn of_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
+pub fn from_dotenv_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
     let file_error = |reason: String| {
         local(format!("{}: {reason}", path.display()))
             .next("write NAME=value, NAME=symbolon:path/of/secret, or NAME=symbolon:proxy:API=path/of/secret")
@@ -162,6 +162,7 @@ pub fn of_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
                 .map_err(|reason| file_error(format!("line {line}: {reason}")))?,
         );
     }
+
     for variable in &variables {
         let name = variable.name.clone();
         bindings.variables.retain(|earlier| earlier.name != name);
@@ -175,7 +176,7 @@ pub fn of_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
         match target(variable, text).map(|path| format!("_={path}").parse()) {
             Some(Ok(binding)) => bindings.variables.push(Binding { name, ..binding }),
             Some(Err(_)) => return Err(file_error(format!("{name} refers to no valid path"))),
-            None => bindings.plain.push(name),
+            None => bindings.literal_names.push(name),
         }
     }
     Ok(bindings)
@@ -185,8 +186,8 @@ fn parse_line(line: &str) -> Result<Binding, String> {
     let line = line.strip_prefix("export ").unwrap_or(line).trim_start();
     let (name, path) = line.split_once('=').ok_or("there is no '='")?;
     let path = path.trim();
-    let quoted = |mark| path.strip_prefix(mark).and_then(|path| path.strip_suffix(mark));
-    let path = quoted('"').or_else(|| quoted('\'')).unwrap_or(path);
+    let strip_quotes = |quote| path.strip_prefix(quote).and_then(|path| path.strip_suffix(quote));
+    let path = strip_quotes('"').or_else(|| strip_quotes('\'')).unwrap_or(path);
     // Many values look like a short path, and a request for it would write the value into audit logs.
     if !path.contains('/') {
         return Err("a path in this file must contain at least one '/'".to_owned());
@@ -208,7 +209,7 @@ pub(super) fn may_set_from_folder((name, path): &(String, Path)) -> bool {
 }
 
 /// Lists the secrets in a folder, keyed by the names of their variables.
-pub async fn of_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
+pub async fn from_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
     let folder = secret_path(folder.trim_end_matches('/'))?;
     let mut secrets = BTreeMap::new();
     let mut after = String::new();
@@ -245,18 +246,18 @@ mod tests {
             (binding.name.as_str(), binding.path.as_str()),
             ("STRIPE_KEY", "prod/stripe/key")
         );
-        for bad in ["prod/stripe/key", "=a", "1A=a", "A B=a", "A=", "A=../b", "A=B"] {
-            assert!(bad.parse::<Binding>().is_err(), "{bad}");
+        for invalid_binding in ["prod/stripe/key", "=a", "1A=a", "A B=a", "A=", "A=../b", "A=B"] {
+            assert!(invalid_binding.parse::<Binding>().is_err(), "{invalid_binding}");
         }
     }
 
     #[test]
     fn a_file_is_read_as_people_save_it_and_a_value_in_it_is_not_repeated() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("app.env");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("app.env");
         let text = "\u{feff}# the keys of the app\r\n\r\nA=prod/a\r\n  export B = \"prod/b\"  \r\nproxy openai=prod/key\r\nC='prod/c'";
         std::fs::write(&file, text).unwrap();
-        let bindings = of_file(&file).unwrap();
+        let bindings = from_file(&file).unwrap();
         assert_eq!(bindings.apis.len(), 1);
         let variables: Vec<(String, String)> = bindings
             .variables
@@ -269,9 +270,9 @@ mod tests {
             expected.map(|(name, path)| (name.to_owned(), path.to_owned()))
         );
         std::fs::write(&file, "A=prod/a\nKEY=sk_live_Hunter2\n").unwrap();
-        let error = of_file(&file).err().unwrap().to_string();
+        let error = from_file(&file).err().unwrap().to_string();
         assert!(error.contains("line 2") && !error.contains("Hunter2"), "{error}");
         std::fs::write(&file, "KEY=sk-12345\n").unwrap();
-        assert!(!of_file(&file).err().unwrap().to_string().contains("12345"));
+        assert!(!from_file(&file).err().unwrap().to_string().contains("12345"));
     }
 }

@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use rand::distr::{Alphanumeric, SampleString};
 use symbolon_cli_common::failure::{DONE, Error, file, local};
-use symbolon_cli_common::limits::CHECKED_WITHIN;
+use symbolon_cli_common::limits::CLIENT_CHECK_TIMEOUT;
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::Apis;
-use symbolon_proxy::bound_service::Bound;
+use symbolon_proxy::bound_service::BoundService;
 use symbolon_proxy::clients::variables;
 use symbolon_proxy::host::Host;
-use symbolon_proxy::journal::Nowhere;
-use symbolon_proxy::mock_api::Trial;
+use symbolon_proxy::journal::NullJournal;
+use symbolon_proxy::mock_api::MockApi;
 use symbolon_proxy::proxy::Proxy;
 use symbolon_proxy::roots::Roots;
 use symbolon_proxy::rules::Rules;
@@ -24,8 +24,8 @@ use symbolon_wire::codes::Exit;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use super::files::Files;
-use super::guard::Guard;
+use super::files::TempFiles;
+use super::guard::KeyGuard;
 
 /// The host name of the mock API. No DNS server resolves it (RFC 6761).
 const HOST: &str = "api.symbolon.test";
@@ -222,30 +222,31 @@ const CLIENTS: &[Client] = &[
 
 /// Tests each installed client, prints the results, and returns the exit code.
 pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
-    let failed = |error: &dyn std::fmt::Display| local(format!("the check could not start: {error}"));
+    let start_error = |error: &dyn std::fmt::Display| local(format!("the check could not start: {error}"));
     let key = Alphanumeric.sample_string(&mut rand::rng(), 40);
-    let host: Host = HOST.parse().map_err(|error| failed(&error))?;
-    let trial = Trial::start(&host, key.as_bytes())
+    let host: Host = HOST.parse().map_err(|error| start_error(&error))?;
+    let mock_api = MockApi::start(&host, key.as_bytes())
         .await
-        .map_err(|error| failed(&error))?;
+        .map_err(|error| start_error(&error))?;
+
     let service = format!("trial=trial@{HOST}")
         .parse()
         .and_then(|spec| Apis::known().find(&spec));
-    let service = service.map_err(|error| failed(&error))?;
-    let bound = Bound::new(service, &SecretBytes::copy_from(key.as_bytes()), Rules::default());
+    let service = service.map_err(|error| start_error(&error))?;
+    let bound = BoundService::new(service, &SecretBytes::copy_from(key.as_bytes()), Rules::default());
     let upstream = Upstream {
-        placed: vec![(host, trial.address())],
-        ..Upstream::from_system(Roots::only(trial.root()).store())
+        address_overrides: vec![(host, mock_api.address())],
+        ..Upstream::from_system(Roots::only(mock_api.root()).store())
     };
-    let bound = vec![Arc::new(bound.map_err(|error| failed(&error))?)];
-    let server = Proxy::start(bound, upstream, Arc::new(Nowhere))
+    let bound = vec![Arc::new(bound.map_err(|error| start_error(&error))?)];
+    let server = Proxy::start(bound, upstream, Arc::new(NullJournal))
         .await
-        .map_err(|error| failed(&error))?;
+        .map_err(|error| start_error(&error))?;
 
     let variable = |name: &str| std::env::var_os(name);
-    let roots = Roots::from_system(variable).map_err(|error| failed(&error))?;
-    let mut folder = Files::default();
-    let files = folder.for_clients(&roots, &server, &Guard::new(&[]))?;
+    let roots = Roots::from_system(variable).map_err(|error| start_error(&error))?;
+    let mut temp_files = TempFiles::default();
+    let files = temp_files.write_client_files(&roots, &server, &KeyGuard::new(&[]))?;
     let variables = variables(&server, &files, variable);
 
     let mut records = Vec::new();
@@ -254,8 +255,8 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
         if !succeeds(client.probe_command).await {
             continue;
         }
-        let folder = tempfile::tempdir().map_err(|error| failed(&error))?;
-        let java = folder.path().join(JAVA_PROGRAM.0);
+        let directory = tempfile::tempdir().map_err(|error| start_error(&error))?;
+        let java = directory.path().join(JAVA_PROGRAM.0);
         std::fs::write(&java, JAVA_PROGRAM.1).map_err(|error| file(&java, &error))?;
         let url = format!("https://{HOST}/{}", client.name.replace(' ', "-"));
         let mut command = Command::new("env");
@@ -267,16 +268,16 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
                 .iter()
                 .map(|(name, value)| (name, value.replace("URL", &url))),
         );
-        command.current_dir(folder.path());
+        command.current_dir(directory.path());
         let error_line = while_waiting(client.name, last_error_line(command)).await;
 
         let path = format!("/{}", client.name.replace(' ', "-"));
-        let works = trial
-            .seen()
+        let works = mock_api
+            .received_requests()
             .iter()
-            .any(|request| request.with_key && request.path.starts_with(&path));
+            .any(|request| request.has_key && request.path.starts_with(&path));
         all_work &= works;
-        let (result, next) = if works {
+        let (result, advice) = if works {
             ("works".to_owned(), "")
         } else {
             (error_line, client.advice)
@@ -285,7 +286,7 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
             Record::new()
                 .with("client", client.name)
                 .with("result", result)
-                .with("next", next),
+                .with("next", advice),
         );
     }
     settings
@@ -307,7 +308,7 @@ async fn succeeds(command_line: &[&str]) -> bool {
 /// Runs a command, and returns the last line of its standard error.
 async fn last_error_line(mut command: Command) -> String {
     command.stdin(Stdio::null()).kill_on_drop(true);
-    match timeout(CHECKED_WITHIN, command.output()).await {
+    match timeout(CLIENT_CHECK_TIMEOUT, command.output()).await {
         Err(_) => "timed out".to_owned(),
         Ok(Err(error)) => error.to_string(),
         Ok(Ok(output)) => {

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 
 use super::Run;
 use super::bindings::{self, Binding, EnvFileBindings};
-use super::guard::Guard;
+use super::guard::KeyGuard;
 
 /// The `--env-file` files of a run, in order. A later file overrides an earlier one.
 pub(super) struct EnvFiles(Vec<(EnvFileBindings, ConfirmedReferences)>);
@@ -33,18 +33,21 @@ impl EnvFiles {
     pub(super) fn read(run: &Run, settings: &Settings) -> Result<Self, Error> {
         let mut loaded: Vec<(EnvFileBindings, ConfirmedReferences)> = Vec::new();
         let files = &run.given.env_file;
-        let read: Vec<Result<EnvFileBindings, Error>> = files.iter().map(|file| bindings::of_file(file)).collect();
-        let has_references = read.iter().flatten().any(|file_bindings| file_bindings.text.is_some());
-        for (file, file_bindings) in files.iter().zip(read) {
+        let results: Vec<Result<EnvFileBindings, Error>> = files.iter().map(|file| bindings::from_file(file)).collect();
+        let has_references = results
+            .iter()
+            .flatten()
+            .any(|file_bindings| file_bindings.text.is_some());
+        for (file, file_bindings) in files.iter().zip(results) {
             let mut file_bindings = match file_bindings {
                 // If one file has references, the project's other files need no marker line.
                 Err(_) if has_references && has_dotenv_name(file) => {
-                    bindings::of_text(&bindings::read_env_file(file)?, file)?
+                    bindings::from_dotenv_text(&bindings::read_env_file(file)?, file)?
                 }
                 file_bindings => file_bindings?,
             };
             if files.len() == 1 {
-                warn_of_local_file(file, &file_bindings);
+                warn_about_local_file(file, &file_bindings);
             }
             // An API on the command line replaces the same one of a file.
             file_bindings
@@ -52,17 +55,17 @@ impl EnvFiles {
                 .retain(|api| run.proxied.apis.iter().all(|explicit| explicit.name() != api.name()));
             for (earlier, _) in &mut loaded {
                 let is_proxied = |name: &String| file_bindings.proxied.iter().any(|variable| variable.name == *name);
-                earlier
-                    .variables
-                    .retain(|variable| !file_bindings.plain.contains(&variable.name) && !is_proxied(&variable.name));
+                earlier.variables.retain(|variable| {
+                    !file_bindings.literal_names.contains(&variable.name) && !is_proxied(&variable.name)
+                });
             }
-            loaded.push((file_bindings, ConfirmedReferences::of(file, settings)?));
+            loaded.push((file_bindings, ConfirmedReferences::load(file, settings)?));
         }
         if loaded.iter().any(|(_, confirmed)| !confirmed.consents.is_empty()) {
             let mut with_values = loaded
                 .iter_mut()
                 .filter(|(file_bindings, _)| file_bindings.text.is_some());
-            with_values.try_for_each(|(_, confirmed)| confirmed.note_values())?;
+            with_values.try_for_each(|(_, confirmed)| confirmed.record_literal_values())?;
         }
         Ok(Self(loaded))
     }
@@ -112,12 +115,12 @@ impl EnvFiles {
                     .apis
                     .iter()
                     .map(|api| format!("proxy {}={}", api.name(), api.path));
-                confirmed.ask(
+                confirmed.confirm(
                     file_bindings
                         .variables
                         .iter()
                         .filter(|variable| !is_explicit(variable))
-                        .map(Binding::line)
+                        .map(Binding::to_argument)
                         .chain(apis),
                 )?;
             }
@@ -136,15 +139,16 @@ fn has_dotenv_name(file: &FilePath) -> bool {
 }
 
 /// Warns if `.env.local` has other values for variables of `.env`. The program's loader cannot apply them after `run`.
-fn warn_of_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
+fn warn_about_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
     let local = file.with_added_extension("local");
     let (Some(text), true) = (&file_bindings.text, local.is_file()) else {
         return;
     };
-    let variables = |text: &str| dotenv::parse_with_preset(text, Vec::new()).map(|(variables, _)| variables);
-    let (Ok(base_variables), Ok(locals)) = (
-        variables(text),
-        bindings::read_env_file(&local).and_then(|text| variables(&text)),
+    let parse_variables =
+        |text: &str| dotenv::parse_with_preset(text, Vec::new()).map(|(parse_variables, _)| parse_variables);
+    let (Ok(base_variables), Ok(local_variables)) = (
+        parse_variables(text),
+        bindings::read_env_file(&local).and_then(|text| parse_variables(&text)),
     ) else {
         return;
     };
@@ -153,7 +157,7 @@ fn warn_of_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
             .iter()
             .any(|variable| variable.name == local.name && variable.value != local.value)
     };
-    let names: Vec<&str> = locals
+    let names: Vec<&str> = local_variables
         .iter()
         .filter(differs)
         .map(|variable| variable.name.as_str())
@@ -188,12 +192,13 @@ fn keeps_inherited_value(name: &str) -> bool {
 }
 
 impl PlainVariables {
-    /// Returns the variables of all files but those that are `set`. As with Next.js and Vite, `${NAME}` stands for the value in the
-    /// last file that has `NAME`, so that `DB_HOST` in `.env.local` also counts for a URL in `.env`.
-    fn variables(&self, set: impl Fn() -> Vec<Variable>) -> Vec<Variable> {
+    /// Returns the variables of all files, except those that are already set, which `preset` lists. As with Next.js and
+    /// Vite, `${NAME}` expands to the value in the last file that has `NAME`, so that `DB_HOST` in `.env.local` also
+    /// applies to a URL in `.env`.
+    fn variables(&self, preset: impl Fn() -> Vec<Variable>) -> Vec<Variable> {
         // Each text was parsed successfully before, and the values do not affect that.
-        let parse = |text: &str, set| {
-            dotenv::parse_with_preset(text, set)
+        let parse = |text: &str, preset| {
+            dotenv::parse_with_preset(text, preset)
                 .map(|(variables, _)| variables)
                 .unwrap_or_default()
         };
@@ -216,6 +221,7 @@ impl PlainVariables {
                 }
             }
         }
+
         let combined = Zeroizing::new(
             self.texts
                 .iter()
@@ -223,19 +229,19 @@ impl PlainVariables {
                 .collect::<Vec<_>>()
                 .join("\n"),
         );
-        let mut overridden = parse(&combined, set());
+        let mut overridden = parse(&combined, preset());
         overridden.retain(|variable| needed_early.contains(&variable.name));
         let copies = overridden
             .iter()
             .map(|variable| Variable::new(&variable.name, &variable.value));
-        let others = parse(&combined, set().into_iter().chain(copies).collect());
+        let others = parse(&combined, preset().into_iter().chain(copies).collect());
         overridden.extend(others);
         overridden
     }
 
     /// Sets the variables that the command does not have yet. `${NAME}` in them expands to the command's value of
     /// `NAME`.
-    pub(super) fn apply_to(&self, command: &mut Command, guard: &Guard, is_isolated: bool) {
+    pub(super) fn apply_to(&self, command: &mut Command, guard: &KeyGuard, is_isolated: bool) {
         if self.texts.is_empty() {
             return;
         }
@@ -250,16 +256,17 @@ impl PlainVariables {
         for name in &self.reference_names {
             command.env(name, environment.entry(name.into()).or_default());
         }
-        let set = || {
+
+        let preset = || {
             let variable = |(name, value): (&OsString, &OsString)| {
                 Variable::new(&name.to_string_lossy(), &value.to_string_lossy())
             };
             environment.iter().map(variable).collect()
         };
-        for variable in self.variables(set) {
-            if let Some(unset) = &variable.unset {
+        for variable in self.variables(preset) {
+            if let Some(unset) = &variable.unset_reference {
                 say(&format!(
-                    "warning: {} keeps ${{{unset}}}, which is not set; ${{{unset}:-}} puts nothing there",
+                    "warning: {} keeps ${{{unset}}}, which is not set; ${{{unset}:-}} expands to an empty string instead",
                     variable.name
                 ));
             }
@@ -268,7 +275,7 @@ impl PlainVariables {
                     "warning: {} from a file is ignored, because it would take effect before the sandbox; set it yourself",
                     variable.name
                 ));
-            } else if !guard.owns(&variable.name) {
+            } else if !guard.controls_variable(&variable.name) {
                 command.env(&variable.name, guard.text(variable.value.to_string()));
             }
         }

@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path as FilePath, PathBuf};
 
 use symbolon_cli_common::failure::{Error, file, local};
-use symbolon_cli_common::limits::STARTED_WITHIN;
+use symbolon_cli_common::limits::RUN_LOCK_GRACE_PERIOD;
 use symbolon_cli_common::settings::home;
 use symbolon_proxy::clients;
 use symbolon_proxy::proxy::Proxy;
@@ -15,7 +15,7 @@ use symbolon_proxy::roots::Roots;
 use symbolon_wire::path::Path;
 use tempfile::TempDir;
 
-use crate::guard::Guard;
+use crate::guard::KeyGuard;
 use crate::proxy::RunningProxy;
 
 /// A directory that Linux keeps in memory, so that nothing reaches a disk.
@@ -34,48 +34,49 @@ const SYSTEM_CA_BUNDLES: [&str; 4] = [
 
 /// The temporary files of a run, which are removed when this is dropped.
 #[derive(Default)]
-pub(super) struct Files {
+pub(super) struct TempFiles {
     /// The directory for secret values and anything else that only this user may access.
     private: Option<LockedDir>,
-    /// The directory for files without secrets. It is among the other temporary files, because agents' sandboxes
-    /// replace `/dev`.
+    /// The directory for files without secrets. It is in the usual temporary directory instead of `/dev/shm`, because
+    /// agents' sandboxes replace `/dev`.
     shared: Option<LockedDir>,
 }
 
 /// A temporary directory, and the handle with which this run keeps it locked.
 type LockedDir = (TempDir, File);
 
-impl Files {
-    /// Writes a value into a file with the secret's name, because programs look at its extension.
-    pub(super) fn add(&mut self, variable: &str, path: &Path, value: &[u8]) -> Result<PathBuf, Error> {
-        let folder = self.private()?.join(variable);
-        let result = DirBuilder::new().mode(0o700).create(&folder);
+impl TempFiles {
+    /// Writes a secret's value to a private file for `--file`, and returns its path. The file has the secret's name,
+    /// because programs look at its extension.
+    pub(super) fn write_secret(&mut self, variable: &str, path: &Path, value: &[u8]) -> Result<PathBuf, Error> {
+        let directory = self.private_dir()?.join(variable);
+        let result = DirBuilder::new().mode(0o700).create(&directory);
         result.map_err(|error| {
             local(format!(
                 "--file {variable} cannot be stored, or was given twice: {error}"
             ))
         })?;
         let name = path.as_str().rsplit('/').next().unwrap_or("value");
-        write(folder.join(name), value, 0o600)
+        write(directory.join(name), value, 0o600)
     }
 
     /// Writes a file that holds no secret.
     pub(super) fn write(&mut self, name: &str, content: &[u8]) -> Result<PathBuf, Error> {
-        write(self.shared()?.join(name), content, 0o644)
+        write(self.shared_dir()?.join(name), content, 0o644)
     }
 
     /// Writes a modified copy of the user's own settings, which may hold credentials for other hosts.
     fn write_settings(&mut self, name: &str, text: &str) -> Result<PathBuf, Error> {
-        write(self.shared()?.join(name), text.as_bytes(), 0o600)
+        write(self.shared_dir()?.join(name), text.as_bytes(), 0o600)
     }
 
     /// Writes the files by which clients find and trust the proxy.
-    pub(super) fn for_clients(
+    pub(super) fn write_client_files(
         &mut self,
         roots: &Roots,
         server: &Proxy,
-        guard: &Guard,
-    ) -> Result<clients::Files, Error> {
+        guard: &KeyGuard,
+    ) -> Result<clients::ClientFiles, Error> {
         let authority = server.authority().der();
         let pem = self.write("certificates.pem", roots.pem_with(authority).as_bytes())?;
         // Few users have these files.
@@ -89,18 +90,26 @@ impl Files {
         };
         let settings =
             [".npmrc", ".gitconfig", ".config/git/config", ".cargo/config.toml"].map(|name| read_settings("", name));
-        let npm = clients::npm(&read_settings("npm_config_userconfig", ".npmrc"), server);
-        let python = self.shared()?.join("python");
+        let npm = clients::npm_config(&read_settings("npm_config_userconfig", ".npmrc"), server);
+
+        let python = self.shared_dir()?.join("python");
         std::fs::create_dir(&python).map_err(|error| file(&python, &error))?;
-        write(python.join(clients::PYTHON.0), clients::PYTHON.1.as_bytes(), 0o644)?;
+        write(
+            python.join(clients::PYTHON_PRELOAD_MODULE.0),
+            clients::PYTHON_PRELOAD_MODULE.1.as_bytes(),
+            0o644,
+        )?;
         let authority_pem = server.authority().pem().as_bytes();
         write(python.join("authority.pem"), authority_pem, 0o644)?;
-        Ok(clients::Files {
-            java: self.write("certificates.jks", &roots.java_with(authority))?,
-            wget: self.write_settings("wgetrc", &clients::wget(&read_settings("WGETRC", ".wgetrc"), &pem))?,
+        Ok(clients::ClientFiles {
+            java: self.write("certificates.jks", &roots.java_keystore_with(authority))?,
+            wget: self.write_settings(
+                "wgetrc",
+                &clients::wget_config(&read_settings("WGETRC", ".wgetrc"), &pem),
+            )?,
             npm: npm.map(|text| self.write_settings("npmrc", &text)).transpose()?,
-            other_proxy: settings.iter().any(|text| text.contains("proxy")),
-            node: self.write("proxy.cjs", clients::NODE.as_bytes())?,
+            has_other_proxy: settings.iter().any(|text| text.contains("proxy")),
+            node: self.write("proxy.cjs", clients::NODE_PRELOAD_SCRIPT.as_bytes())?,
             python,
             pem,
         })
@@ -108,7 +117,7 @@ impl Files {
 
     /// Copies the system's CA bundles and appends the run's CA, because libraries such as libcurl read no variable.
     /// Returns pairs of the copy's path and the original path.
-    pub(super) fn system_certificates(&mut self, proxy: &RunningProxy) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
+    pub(super) fn copy_system_certificates(&mut self, proxy: &RunningProxy) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
         let bundles: BTreeSet<PathBuf> = SYSTEM_CA_BUNDLES
             .iter()
             .filter_map(|path| FilePath::new(path).canonicalize().ok())
@@ -124,7 +133,7 @@ impl Files {
 
     /// Copies the system's ssh settings, and returns pairs of the copy's path and the original path. ssh accepts only
     /// files that root or its user owns, and in the command's namespace root's files belong to `nobody`.
-    pub(super) fn ssh_settings(&mut self) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
+    pub(super) fn copy_ssh_settings(&mut self) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
         if rustix::process::geteuid().is_root() {
             return Ok(Vec::new());
         }
@@ -141,13 +150,13 @@ impl Files {
     }
 
     /// Returns the directory that only this user may enter, and creates it if necessary.
-    pub(super) fn private(&mut self) -> Result<&FilePath, Error> {
+    pub(super) fn private_dir(&mut self) -> Result<&FilePath, Error> {
         folder(&mut self.private, &[MEMORY_DIR.into(), std::env::temp_dir()], 0o700)
     }
 
     /// Returns the directory for files without secrets. Other users may read it, because a command that runs as root
     /// may start programs as those users.
-    pub(super) fn shared(&mut self) -> Result<&FilePath, Error> {
+    pub(super) fn shared_dir(&mut self) -> Result<&FilePath, Error> {
         // Not every client takes a path with a space.
         let temporary = Some(std::env::temp_dir()).filter(|path| !path.to_string_lossy().contains(' '));
         let candidates: Vec<PathBuf> = temporary
@@ -159,32 +168,33 @@ impl Files {
 }
 
 fn write(path: PathBuf, content: &[u8], mode: u32) -> Result<PathBuf, Error> {
-    let mut new = File::options();
-    new.write(true).create_new(true).mode(mode);
-    new.open(&path)
-        .and_then(|mut new| new.write_all(content))
+    let mut options = File::options();
+    options.write(true).create_new(true).mode(mode);
+    options
+        .open(&path)
+        .and_then(|mut new_file| new_file.write_all(content))
         .map_err(|error| file(&path, &error))?;
     Ok(path)
 }
 
 /// Returns the directory, after creating it under the first usable path in `candidates` if it does not exist yet.
 fn folder<'a>(folder: &'a mut Option<LockedDir>, candidates: &[PathBuf], mode: u32) -> Result<&'a FilePath, Error> {
-    let make = |parent: &PathBuf| {
+    let create_in = |parent: &PathBuf| {
         let mode = Permissions::from_mode(mode);
-        let new = tempfile::Builder::new()
+        let temp_dir = tempfile::Builder::new()
             .prefix(PREFIX)
             .permissions(mode)
             .tempdir_in(parent)?;
-        let lock = File::open(new.path())?;
+        let lock = File::open(temp_dir.path())?;
         lock.lock()?;
-        Ok((new, lock))
+        Ok((temp_dir, lock))
     };
     let created = match folder {
         Some(created) => created,
         none => {
             let mut created: io::Result<LockedDir> = Err(io::ErrorKind::NotFound.into());
             for parent in candidates {
-                created = created.or_else(|_| make(parent));
+                created = created.or_else(|_| create_in(parent));
             }
             none.insert(
                 created.map_err(|error| local(format!("cannot create a temporary directory for this run: {error}")))?,
@@ -196,14 +206,14 @@ fn folder<'a>(folder: &'a mut Option<LockedDir>, candidates: &[PathBuf], mode: u
 
 /// Removes the directories that killed runs have left behind. The kernel has released their locks.
 pub(super) fn remove_stale_directories() {
-    let is_stale = |folder: &FilePath| {
-        let open = File::open(folder).ok()?;
-        // A run that is just starting has not locked its folder yet.
-        let age = open.metadata().ok()?.modified().ok()?.elapsed().ok()?;
-        Some(age > STARTED_WITHIN && open.try_lock().is_ok())
+    let is_stale = |directory: &FilePath| {
+        let handle = File::open(directory).ok()?;
+        // A run that is just starting has not locked its directory yet.
+        let age = handle.metadata().ok()?.modified().ok()?.elapsed().ok()?;
+        Some(age > RUN_LOCK_GRACE_PERIOD && handle.try_lock().is_ok())
     };
-    let folders = [PathBuf::from(MEMORY_DIR), std::env::temp_dir()];
-    for entry in folders.iter().flat_map(std::fs::read_dir).flatten().flatten() {
+    let parents = [PathBuf::from(MEMORY_DIR), std::env::temp_dir()];
+    for entry in parents.iter().flat_map(std::fs::read_dir).flatten().flatten() {
         if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) && is_stale(&entry.path()) == Some(true)
         {
             // If this fails, the next run tries it again.

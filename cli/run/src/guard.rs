@@ -1,7 +1,7 @@
 //! Keeps proxied keys out of everything else that the command gets: variables, files and arguments.
 //!
-//! A `.env` file that was imported as a whole holds such a key beside other values, and the shell that starts the command
-//! may have it in its environment. The placeholder takes the key's place there.
+//! A `.env` file that was imported as a whole may hold such a key beside other values, and the shell that starts the
+//! command may have it in its environment. The key is replaced with its placeholder there.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -10,29 +10,29 @@ use std::sync::Arc;
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::say;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_proxy::bound_service::Bound;
+use symbolon_proxy::bound_service::BoundService;
 use zeroize::Zeroizing;
 
-use super::proxy::Key;
+use super::proxy::ProxiedKey;
 
 /// A filter that replaces the keys of a run's proxied APIs with their placeholders.
-pub(super) struct Guard(Vec<Arc<Bound>>);
+pub(super) struct KeyGuard(Vec<Arc<BoundService>>);
 
-impl Guard {
-    pub(super) fn new(keys: &[Key]) -> Self {
+impl KeyGuard {
+    pub(super) fn new(keys: &[ProxiedKey]) -> Self {
         Self(keys.iter().map(|key| Arc::clone(&key.bound)).collect())
     }
 
     /// Returns whether the proxy controls this variable, because the clients of an API look for credentials there.
-    pub(super) fn owns(&self, variable: &str) -> bool {
+    pub(super) fn controls_variable(&self, variable: &str) -> bool {
         let services = self.0.iter().map(|bound| &bound.service);
-        let mut names = services.flat_map(|service| service.key_variables.iter().chain(&service.other_variables));
+        let mut names = services.flat_map(|service| service.key_variables.iter().chain(&service.variables_to_unset));
         names.any(|name| name == variable)
     }
 
     /// Returns the value with placeholders in place of keys. Fails if it contains a key in another encoding.
-    pub(super) fn keep_out(&self, label: &str, value: SecretBytes) -> Result<SecretBytes, Error> {
-        let replaced = self.without_keys(value.expose()).map_err(|api| {
+    pub(super) fn replace_keys_in_secret(&self, label: &str, value: SecretBytes) -> Result<SecretBytes, Error> {
+        let replaced = self.replace_keys(value.expose()).map_err(|api| {
             local(format!(
                 "{label} holds the key of {api} in another form, which the command must not get"
             ))
@@ -44,14 +44,14 @@ impl Guard {
     /// Rejects a command that has a key in its arguments, where a shell has expanded it. Every program on this machine
     /// can read the arguments of this process.
     pub(super) fn check_arguments(&self, args: &[OsString]) -> Result<(), Error> {
-        let find_key = |arg: &OsString| match self.without_keys(arg.as_bytes()) {
+        let find_key = |arg: &OsString| match self.replace_keys(arg.as_bytes()) {
             Ok(None) => None,
             Ok(Some(_)) => Some(String::new()),
             Err(api) => Some(format!(" of {api}")),
         };
         match args.iter().find_map(find_key) {
             Some(api_suffix) => Err(usage(format!(
-                "the command's words hold the key{api_suffix}, which other programs can read"
+                "the command's arguments contain the key{api_suffix}, which other programs can read"
             ))
             .next(
                 "leave it out, as the proxy adds it; or let the command read its variable: sh -c '… $OPENAI_API_KEY'",
@@ -61,9 +61,9 @@ impl Guard {
     }
 
     /// Returns a variable of this process with its keys replaced, or `None` if the command must not have it.
-    pub(super) fn variable(&self, name: &str) -> Option<OsString> {
+    pub(super) fn sanitized_variable(&self, name: &str) -> Option<OsString> {
         let value = std::env::var_os(name)?;
-        match self.without_keys(value.as_bytes()) {
+        match self.replace_keys(value.as_bytes()) {
             Ok(None) => Some(value),
             Ok(Some(replaced)) => Some(OsString::from_vec(replaced.to_vec())),
             Err(_) => None,
@@ -71,9 +71,9 @@ impl Guard {
     }
 
     /// Returns the text with its keys replaced, or an empty string if it contains a key in another encoding.
-    pub(super) fn text(&self, text: String) -> String {
-        match self.without_keys(text.as_bytes()) {
-            Ok(None) => text,
+    pub(super) fn text(&self, sanitize_text: String) -> String {
+        match self.replace_keys(sanitize_text.as_bytes()) {
+            Ok(None) => sanitize_text,
             Ok(Some(replaced)) => String::from_utf8_lossy(&replaced).into_owned(),
             Err(_) => String::new(),
         }
@@ -81,14 +81,14 @@ impl Guard {
 
     /// Returns the variables of this process that contain a key, each with its new value, or with `None` if the command
     /// must not have it.
-    pub(super) fn inherited(&self) -> Vec<(OsString, Option<OsString>)> {
-        let replacement = |(name, value): (OsString, OsString)| match self.without_keys(value.as_bytes()) {
+    pub(super) fn environment_overrides(&self) -> Vec<(OsString, Option<OsString>)> {
+        let replacement = |(name, value): (OsString, OsString)| match self.replace_keys(value.as_bytes()) {
             Ok(None) => None,
             Ok(Some(replaced)) => Some((name, Some(OsString::from_vec(replaced.to_vec())))),
             Err(api) => {
-                let shown = name.to_string_lossy();
+                let display_name = name.to_string_lossy();
                 say(&format!(
-                    "warning: the command does not get {shown}, which holds the key of {api} in another form"
+                    "warning: the command does not get {display_name}, which holds the key of {api} in another form"
                 ));
                 Some((name, None))
             }
@@ -103,12 +103,14 @@ impl Guard {
 
     /// Returns the text with its keys replaced, or `None` if it contains no key. The error is the name of an API whose
     /// key appears in another encoding.
-    fn without_keys(&self, text: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, &str> {
+    fn replace_keys(&self, text: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, &str> {
         self.0
             .iter()
             .try_fold(None, |previous: Option<Zeroizing<Vec<u8>>>, bound| {
                 let current = previous.as_ref().map_or(text, |previous| previous.as_slice());
-                let replaced = bound.keep_out(current).map_err(|_| bound.service.name.as_str())?;
+                let replaced = bound
+                    .replace_key_with_placeholder(current)
+                    .map_err(|_| bound.service.name.as_str())?;
                 Ok(replaced.or(previous))
             })
     }

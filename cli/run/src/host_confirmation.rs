@@ -4,21 +4,22 @@
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 
-use symbolon_cli_common::confirmation::answer;
+use symbolon_cli_common::confirmation::read_answer;
 use symbolon_cli_common::consent::Consents;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{AGREED_HOSTS, Settings};
 use symbolon_client::Client;
 use symbolon_proxy::apis::Site;
-use symbolon_proxy::host::HTTPS;
+use symbolon_proxy::host::HTTPS_PORT;
 
 use crate::proxy::Api;
 
 /// The metadata key that lists the hosts to which a secret may be sent.
 const HOSTS_KEY: &str = "hosts";
 
-/// Succeeds if the secret's metadata lists all of the API's hosts, or if the user confirms them now or did so before.
+/// Checks that an API's key may be sent to the API's hosts. This succeeds if the secret's metadata lists all of them,
+/// or if the user confirms them now or did so before.
 pub(super) async fn confirm(client: &Client, api: &Api, settings: &Settings) -> Result<(), Error> {
     let hosts: BTreeSet<&str> = api.service.sites.iter().map(|site| site.host.as_str()).collect();
     if hosts_in_metadata(client, api)
@@ -27,9 +28,10 @@ pub(super) async fn confirm(client: &Client, api: &Api, settings: &Settings) -> 
     {
         return Ok(());
     }
+
     let hosts = hosts.into_iter().collect::<Vec<_>>().join(",");
     let with_port = |site: &Site| match site.port {
-        HTTPS => site.host.clone(),
+        HTTPS_PORT => site.host.clone(),
         port => format!("{}:{port}", site.host),
     };
     let addresses = api.service.sites.iter().map(with_port).collect::<Vec<_>>().join(",");
@@ -38,12 +40,13 @@ pub(super) async fn confirm(client: &Client, api: &Api, settings: &Settings) -> 
     if consents.covers(&subject) {
         return Ok(());
     }
+
     let question = format!(
         "A file of this project sends {} to {hosts}. Allow that? [y/N]",
         api.path
     );
     let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
-    if is_interactive && matches!(answer(&question)?.as_str(), "y" | "yes") {
+    if is_interactive && matches!(read_answer(&question)?.as_str(), "y" | "yes") {
         return consents.add([subject]);
     }
     Err(usage(format!(

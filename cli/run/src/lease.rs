@@ -17,8 +17,8 @@ use symbolon_gateway::roles::RoleName;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::bindings::Binding;
-use super::files::Files;
-use crate::child::tell;
+use super::files::TempFiles;
+use crate::child::print_or_defer;
 use crate::lease_tls::{certificates_for, unverified_warning};
 
 /// The lease name that sets the variables that `psql` reads, such as `PGUSER`.
@@ -55,7 +55,7 @@ fn variable_prefix(name: &str) -> String {
 
 /// A lease, with the name of the variable through which the command gets it.
 struct NamedLease {
-    /// The name of its variable.
+    /// The name of the environment variable that holds the lease's URL.
     name: String,
     lease: Lease,
     /// The file with the certificates that the command should trust for this database.
@@ -100,11 +100,11 @@ pub(super) struct Leases(Vec<NamedLease>);
 
 impl Leases {
     /// Acquires all requested leases. If one fails, those already acquired are revoked.
-    pub(super) async fn begin(
+    pub(super) async fn acquire(
         client: &Client,
         requests: &[LeaseRequest],
         purpose: &str,
-        files: &mut Files,
+        files: &mut TempFiles,
     ) -> Result<Self, Error> {
         if let Some(duplicate) = requests.iter().find(|candidate| {
             requests
@@ -122,7 +122,7 @@ impl Leases {
         let mut leases = Self(Vec::new());
         for request in requests {
             if let Err(error) = leases.add(client, request, purpose, files).await {
-                leases.end().await;
+                leases.revoke().await;
                 return Err(error);
             }
         }
@@ -134,11 +134,11 @@ impl Leases {
         client: &Client,
         request: &LeaseRequest,
         purpose: &str,
-        files: &mut Files,
+        files: &mut TempFiles,
     ) -> Result<(), Error> {
-        let lease = while_waiting("asking for an account", Lease::begin(client, &request.role, purpose)).await?;
-        let unverified = unverified_warning(&request.role, lease.record());
-        for warning in lease.warnings().iter().chain(&unverified) {
+        let lease = while_waiting("asking for an account", Lease::acquire(client, &request.role, purpose)).await?;
+        let tls_warning = unverified_warning(&request.role, lease.record());
+        for warning in lease.warnings().iter().chain(&tls_warning) {
             say(&format!("warning: {}", printable(warning)));
         }
         let ca_file = lease.record().verification.as_ref().map(|verification| {
@@ -146,7 +146,7 @@ impl Leases {
             files.write(&format!("{}-ca.pem", request.name), pem.as_bytes())
         });
         let ca_file = ca_file.transpose();
-        // It is kept even after an error, so that the caller revokes it.
+        // The lease is stored even after an error, so that the caller revokes it.
         self.0.push(NamedLease {
             name: request.name.clone(),
             lease,
@@ -163,28 +163,31 @@ impl Leases {
         self.0.iter().flat_map(NamedLease::variables).collect()
     }
 
-    /// Renews each lease for as long as access is allowed. Then revokes it, and sends the path of its role to `lost`.
+    /// Renews each lease for as long as access is allowed. Then revokes it, and sends the path of its role to
+    /// `lost_roles`.
     pub(super) async fn keep_renewed(
         &mut self,
-        rights: Option<&Rights>,
+        permissions: Option<&Rights>,
         interval: Duration,
-        lost: Option<UnboundedSender<String>>,
+        lost_roles: Option<UnboundedSender<String>>,
     ) -> Infallible {
-        let Some(rights) = rights else { return pending().await };
+        let Some(permissions) = permissions else {
+            return pending().await;
+        };
         let renew = async |NamedLease { name, lease, .. }: &mut NamedLease| {
             let reason = lease
-                .keep(rights.clone(), interval, |line| tell(&printable(line)))
+                .keep_renewed(permissions.clone(), interval, |line| print_or_defer(&printable(line)))
                 .await;
-            tell(&printable(&format!(
+            print_or_defer(&printable(&format!(
                 "symbolon ends the account in {name}: {}",
                 reason.message
             )));
-            while lease.end().await.is_err() {
+            while lease.revoke().await.is_err() {
                 tokio::time::sleep(Duration::from_secs(3)).await;
             }
-            if let Some(lost) = &lost {
+            if let Some(lost_roles) = &lost_roles {
                 // Nobody listens once the command restarts for another reason.
-                let _ = lost.send(lease.role().path());
+                let _ = lost_roles.send(lease.role().path());
             }
         };
         join_all(self.0.iter_mut().map(renew)).await;
@@ -192,15 +195,15 @@ impl Leases {
     }
 
     /// Revokes all leases. A failure only prints a warning, and does not change the command's exit code.
-    pub(super) async fn end(self) {
-        let end = async |NamedLease { name, mut lease, .. }: NamedLease| {
-            if let Err(error) = lease.end().await {
+    pub(super) async fn revoke(self) {
+        let revoke = async |NamedLease { name, mut lease, .. }: NamedLease| {
+            if let Err(error) = lease.revoke().await {
                 say(&printable(&format!(
                     "warning: the account in {name} remains until its TTL expires: {}",
                     error.in_one_line()
                 )));
             }
         };
-        while_waiting("revoking the account", join_all(self.0.into_iter().map(end))).await;
+        while_waiting("revoking the account", join_all(self.0.into_iter().map(revoke))).await;
     }
 }

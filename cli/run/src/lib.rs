@@ -38,7 +38,7 @@ use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::limits::{RUN_VALUES_MAX, VARIABLE_BYTES_MAX};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_for_long, list_folder_hint};
+use symbolon_cli_common::session::{connect_without_deadline, list_folder_hint};
 use symbolon_cli_common::settings::{Global, Settings};
 use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
@@ -48,14 +48,14 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use crate::child::lines::LineFilter;
-use crate::run_log::Log;
+use crate::run_log::RunLog;
 use crate::sandbox::Isolation;
 use bindings::{Binding, EnvFileBindings};
 use env_files::{EnvFiles, PlainVariables};
-use files::Files;
-use guard::Guard;
+use files::TempFiles;
+use guard::KeyGuard;
 use lease::Leases;
-use proxy::Key;
+use proxy::ProxiedKey;
 pub(crate) use restart::RunOutcome;
 use restart::Watches;
 
@@ -179,7 +179,7 @@ pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
             "the command would get nothing: name a key for --proxy <API=PATH>, or a value for --env <NAME=PATH>";
         return Err(usage(message).next("symbolon run --help"));
     }
-    let outcome = run_with(run, None::<fn(Arc<Log>) -> Arc<dyn LineFilter>>, settings).await?;
+    let outcome = run_with(run, None::<fn(Arc<RunLog>) -> Arc<dyn LineFilter>>, settings).await?;
     if outcome.should_restart {
         match restart::exec_self()? {}
     }
@@ -190,7 +190,7 @@ pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
 /// log, so that it can record tool calls there.
 pub async fn run_with(
     run: &Run,
-    line_filter: Option<impl FnOnce(Arc<Log>) -> Arc<dyn LineFilter>>,
+    line_filter: Option<impl FnOnce(Arc<RunLog>) -> Arc<dyn LineFilter>>,
     settings: &Settings,
 ) -> Result<RunOutcome, Error> {
     let final_outcome = |code| RunOutcome {
@@ -202,21 +202,22 @@ pub async fn run_with(
     }
     let env_files = EnvFiles::read(run, settings)?;
     if !run.needs_cluster() && !env_files.have_secrets() {
-        let (_, plain) = env_files.confirm(run, &BTreeMap::new())?;
-        return run_without_cluster(run, &plain, line_filter, settings)
+        let (_, plain_variables) = env_files.confirm(run, &BTreeMap::new())?;
+        return run_without_cluster(run, &plain_variables, line_filter, settings)
             .await
             .map(final_outcome);
     }
-    let explicit = &run.proxied.apis;
-    let proxied = !explicit.is_empty() || env_files.have_apis();
-    let mut isolation = isolation_for(run, proxied || line_filter.is_some(), settings)?;
-    let client = if proxied || run.restart.is_some() || line_filter.is_some() || !run.given.leases.is_empty() {
-        connect_for_long(settings).await?
+
+    let explicit_apis = &run.proxied.apis;
+    let uses_proxy = !explicit_apis.is_empty() || env_files.have_apis();
+    let mut isolation = isolation_for(run, uses_proxy || line_filter.is_some(), settings)?;
+    let client = if uses_proxy || run.restart.is_some() || line_filter.is_some() || !run.given.leases.is_empty() {
+        connect_without_deadline(settings).await?
     } else {
         run.waiting.connect(settings).await?
     };
     // Start watching permissions before the first read, so that no change is missed.
-    let rights = match proxied || !run.given.leases.is_empty() {
+    let permissions = match uses_proxy || !run.given.leases.is_empty() {
         true => Some(client.rights().await),
         false => None,
     };
@@ -224,12 +225,12 @@ pub async fn run_with(
     if run.waiting.wait.is_some() || !run.given.env_file.is_empty() {
         folder_secrets = list_folder_secrets(run, &client).await?;
     }
-    let (file_bindings, plain) = env_files.confirm(run, &folder_secrets)?;
+    let (file_bindings, plain_variables) = env_files.confirm(run, &folder_secrets)?;
     wait_for_approvals(run, (&file_bindings, &folder_secrets), &client).await?;
 
     let purpose = marked(&run.purpose, "run --proxy");
     let mut keys = Vec::new();
-    for (spec, is_from_file) in explicit
+    for (spec, is_from_file) in explicit_apis
         .iter()
         .map(|api| (api, false))
         .chain(file_bindings.apis.iter().map(|api| (api, true)))
@@ -238,10 +239,10 @@ pub async fn run_with(
         if is_from_file && api.has_explicit_host {
             host_confirmation::confirm(&client, &api, settings).await?;
         }
-        let key = read(&client, &api.path, &purpose).await?;
+        let key = read_secret(&client, &api.path, &purpose).await?;
         keys.push(run.proxied.bind(api, &key)?);
     }
-    let guard = Guard::new(&keys);
+    let guard = KeyGuard::new(&keys);
 
     let folders = run
         .given
@@ -253,18 +254,18 @@ pub async fn run_with(
         .iter()
         .chain(&run.given.env)
         .chain(&run.given.files);
-    let mut watched: Vec<String> = folders
+    let mut watched_paths: Vec<String> = folders
         .chain(single_bindings.map(|binding| binding.path.to_string()))
         .collect();
     let watches = match run.restart {
         Some(_) if line_filter.is_some() => {
             return Err(usage("--restart would end the client's session with its server"));
         }
-        Some(within) => Some(Watches::begin(&client, std::mem::take(&mut watched), within, &run.purpose).await?),
+        Some(within) => Some(Watches::start(&client, std::mem::take(&mut watched_paths), within, &run.purpose).await?),
         None => None,
     };
     if line_filter.is_none() {
-        watched.clear();
+        watched_paths.clear();
     }
     // List the folders only now that the watches are running.
     let variables: BTreeMap<_, _> = list_folder_secrets(run, &client)
@@ -276,8 +277,8 @@ pub async fn run_with(
     // The command line overrides files, which override folders.
     let mut variables: BTreeMap<String, (Path, Option<String>)> =
         variables.into_iter().map(|(name, path)| (name, (path, None))).collect();
-    let explicit = file_bindings.variables.into_iter().chain(run.given.env.iter().cloned());
-    variables.extend(explicit.map(|Binding { name, path, part }| {
+    let explicit_bindings = file_bindings.variables.into_iter().chain(run.given.env.iter().cloned());
+    variables.extend(explicit_bindings.map(|Binding { name, path, part }| {
         folder_names.remove(&name);
         (name, (path, part))
     }));
@@ -285,11 +286,12 @@ pub async fn run_with(
         return Err(usage(format!("at most {RUN_VALUES_MAX} values")));
     }
     // The command gets placeholders in these variables.
-    variables.retain(|name, _| !guard.owns(name));
+    variables.retain(|name, _| !guard.controls_variable(name));
 
-    let is_from_folder = |name: &str| folder_names.contains(name) && !plain.reference_names.contains(name);
-    let is_explicit =
-        |name: &str| plain.reference_names.contains(name) || run.given.env.iter().any(|binding| binding.name == name);
+    let is_from_folder = |name: &str| folder_names.contains(name) && !plain_variables.reference_names.contains(name);
+    let is_explicit = |name: &str| {
+        plain_variables.reference_names.contains(name) || run.given.env.iter().any(|binding| binding.name == name)
+    };
     let mut values: Vec<(&str, &Path, SecretBytes)> = Vec::new();
     // Read each secret once, because another version may have other credentials.
     let mut split_secrets: BTreeMap<&Path, SecretBytes> = BTreeMap::new();
@@ -298,13 +300,13 @@ pub async fn run_with(
             (Some(part), whole) => {
                 let whole = match whole {
                     Some(whole) => whole,
-                    None => read(&client, path, &run.purpose).await?,
+                    None => read_secret(&client, path, &run.purpose).await?,
                 };
-                let value = parts::part(path, whole.expose(), part)?;
+                let value = parts::extract_part(path, whole.expose(), part)?;
                 split_secrets.insert(path, whole);
                 value
             }
-            (None, _) => match read(&client, path, &run.purpose).await {
+            (None, _) => match read_secret(&client, path, &run.purpose).await {
                 // Its latest version is hidden or has expired.
                 Err(error) if error.code == Code::NotFound && is_from_folder(name) => {
                     say(&format!("warning: the command does not get {name}: {}", error.message));
@@ -313,7 +315,7 @@ pub async fn run_with(
                 value => value?,
             },
         };
-        let value = match guard.keep_out(path.as_str(), value) {
+        let value = match guard.replace_keys_in_secret(path.as_str(), value) {
             // The folder's other secrets are still useful.
             Err(error) if !is_explicit(name) => {
                 say(&format!("warning: the command does not get {name}: {}", error.message));
@@ -324,53 +326,55 @@ pub async fn run_with(
         check_fits_variable(name, path, value.expose())?;
         values.push((name, path, value));
     }
+
     files::remove_stale_directories();
-    let mut files = Files::default();
+    let mut files = TempFiles::default();
     let mut file_variables = Vec::new();
     for binding @ Binding { name, path, .. } in &run.given.files {
-        let value = guard.keep_out(path.as_str(), binding.read(&client, &run.purpose).await?)?;
-        file_variables.push((name, files.add(name, path, value.expose())?));
+        let value = guard.replace_keys_in_secret(path.as_str(), binding.read(&client, &run.purpose).await?)?;
+        file_variables.push((name, files.write_secret(name, path, value.expose())?));
         values.push((name, path, value));
     }
     guard.check_arguments(&run.command)?;
+
     let mut proxy = None;
-    if proxied {
+    if uses_proxy {
         unreachable_processes::warn_about_containers(&run.command);
         // The command must not read this process's memory, which holds the login and the keys.
         let result = set_dumpable_behavior(DumpableBehavior::NotDumpable);
         result.map_err(|error| local(format!("other programs could read this one's memory: {error}")))?;
-        let started = run
+        let running_proxy = run
             .proxied
             .start(keys, &run.command, &guard, &mut files, settings)
             .await?;
         if let Some(isolation) = &mut isolation {
-            isolation.shown = files.system_certificates(&started)?;
-            isolation.shown.extend(files.ssh_settings()?);
+            isolation.shown = files.copy_system_certificates(&running_proxy)?;
+            isolation.shown.extend(files.copy_ssh_settings()?);
         }
         if run.proxied.has_own_network() {
-            started.configure_isolation(
+            running_proxy.configure_isolation(
                 isolation.get_or_insert_default(),
                 &run.proxied,
                 &run.command,
                 &mut files,
             )?;
         }
-        proxy = Some(started);
+        proxy = Some(running_proxy);
     }
 
     let log = match &proxy {
         Some(proxy) => Some(Arc::clone(&proxy.log)),
-        None if line_filter.is_some() => Some(Arc::new(Log::begin(&settings.user_file, &run.command, Vec::new())?)),
+        None if line_filter.is_some() => Some(Arc::new(RunLog::create(&settings.user_file, &run.command, Vec::new())?)),
         None => None,
     };
     let line_filter = log
         .clone()
         .and_then(|log| line_filter.map(|line_filter| line_filter(log)));
     // Acquire the leases last, so that nothing can fail before the command starts.
-    let mut leases = Leases::begin(&client, &run.given.leases, &run.purpose, &mut files).await?;
+    let mut leases = Leases::acquire(&client, &run.given.leases, &run.purpose, &mut files).await?;
     let lease_variables = leases.variables();
-    let lost = watches.as_ref().map(Watches::lost);
-    let masked = (!run.no_mask).then(|| masking::masked(&values, leases.passwords(), &guard));
+    let lost_roles = watches.as_ref().map(Watches::lost_roles_sender);
+    let masked = (!run.no_mask).then(|| masking::values_to_mask(&values, leases.passwords(), &guard));
     let variable_count = values.len() - file_variables.len();
     let variables = values.into_iter().take(variable_count);
     let command = child::run(&run.command, masked, isolation.as_ref(), line_filter, |command| {
@@ -385,8 +389,9 @@ pub async fn run_with(
         if let Some(proxy) = &proxy {
             command.envs(proxy.variables.iter().map(|(name, value)| (name, value)));
         }
-        plain.apply_to(command, &guard, isolation.is_some());
+        plain_variables.apply_to(command, &guard, isolation.is_some());
     });
+
     let proxied_keys = proxy
         .iter()
         .flat_map(|proxy| &proxy.keys)
@@ -396,28 +401,28 @@ pub async fn run_with(
     let command = async {
         let outcome = tokio::select! {
             outcome = restart::run_until_change(command, watches) => outcome,
-            never = restart::report_changes(&client, watched) => match never {},
-            never = leases.keep_renewed(rights.as_ref(), run.proxied.ask_every, lost) => match never {},
-            never = approval_extension::request_in_time(&client, rights.as_ref(), &renewed_paths, &run.purpose) => match never {},
+            never = restart::report_changes(&client, watched_paths) => match never {},
+            never = leases.keep_renewed(permissions.as_ref(), run.proxied.ask_every, lost_roles) => match never {},
+            never = approval_extension::request_before_expiry(&client, permissions.as_ref(), &renewed_paths, &run.purpose) => match never {},
         };
-        leases.end().await;
+        leases.revoke().await;
         outcome
     };
-    let Some((proxy, rights)) = proxy.as_ref().zip(rights.as_ref()) else {
+    let Some((proxy, permissions)) = proxy.as_ref().zip(permissions.as_ref()) else {
         let outcome = command.await?;
-        log.map_or(Ok(()), |log| log.end(outcome.code))?;
+        log.map_or(Ok(()), |log| log.log_exit(outcome.code))?;
         return Ok(outcome);
     };
     let outcome = tokio::select! {
         outcome = command => outcome?,
-        never = renew::renew((&client, rights), &proxy.keys, &purpose, run.proxied.ask_every, run.proxied.offline) => match never {},
+        never = renew::keep_keys_renewed((&client, permissions), &proxy.keys, &purpose, run.proxied.ask_every, run.proxied.offline) => match never {},
     };
-    // Shells give 126 and 127 to commands that do not start, and more to those that a signal ends.
+    // Shells use 126 and 127 for commands that do not start, and higher codes for those that a signal terminates.
     if (1..126).contains(&outcome.code) {
         proxy.report_unused_apis(&run.proxied);
     }
     unreachable_processes::warn_about_leftover_processes(proxy);
-    proxy.log.end(outcome.code)?;
+    proxy.log.log_exit(outcome.code)?;
     Ok(outcome)
 }
 
@@ -425,7 +430,7 @@ pub async fn run_with(
 async fn list_folder_secrets(run: &Run, client: &Client) -> Result<BTreeMap<String, Path>, Error> {
     let mut secrets = BTreeMap::new();
     for folder in &run.given.env_from {
-        secrets.extend(bindings::of_folder(client, folder).await?);
+        secrets.extend(bindings::from_folder(client, folder).await?);
     }
     Ok(secrets)
 }
@@ -454,7 +459,7 @@ async fn wait_for_approvals(
     paths.extend(run.given.leases.iter().map(|lease| lease.role.path()));
 
     run.waiting
-        .for_reads(
+        .await_read_approval(
             client,
             &paths.iter().map(String::as_str).collect::<Vec<_>>(),
             &run.purpose,
@@ -465,22 +470,22 @@ async fn wait_for_approvals(
 /// Runs a command that needs no secrets, without connecting to a cluster.
 async fn run_without_cluster(
     run: &Run,
-    plain: &PlainVariables,
-    line_filter: Option<impl FnOnce(Arc<Log>) -> Arc<dyn LineFilter>>,
+    plain_variables: &PlainVariables,
+    line_filter: Option<impl FnOnce(Arc<RunLog>) -> Arc<dyn LineFilter>>,
     settings: &Settings,
 ) -> Result<u8, Error> {
     let log = line_filter
         .as_ref()
-        .map(|_| Log::begin(&settings.user_file, &run.command, Vec::new()).map(Arc::new))
+        .map(|_| RunLog::create(&settings.user_file, &run.command, Vec::new()).map(Arc::new))
         .transpose()?;
     let line_filter = line_filter.zip(log.clone()).map(|(line_filter, log)| line_filter(log));
     let isolation = isolation_for(run, line_filter.is_some(), settings)?;
     let prepare = |command: &mut Command| {
         remove_oidc_tokens(command);
-        plain.apply_to(command, &Guard::new(&[]), isolation.is_some());
+        plain_variables.apply_to(command, &KeyGuard::new(&[]), isolation.is_some());
     };
     let code = child::run(&run.command, None, isolation.as_ref(), line_filter, prepare).await?;
-    log.map_or(Ok(()), |log| log.end(code))?;
+    log.map_or(Ok(()), |log| log.log_exit(code))?;
     Ok(code)
 }
 
@@ -489,15 +494,17 @@ async fn run_without_cluster(
 fn isolation_for(run: &Run, must_hide: bool, settings: &Settings) -> Result<Option<Isolation>, Error> {
     // Any command could try to guess an approver's passphrase.
     let private_files = settings
-        .private
+        .private_paths
         .iter()
-        .filter(|path| !run.no_hide && (must_hide || symbolon_cli_common::passphrase::guards(path)));
+        .filter(|path| !run.no_hide && (must_hide || symbolon_cli_common::passphrase::is_protected(path)));
     let local_identities = std::fs::read_dir(".")
         .into_iter()
         .flatten()
         .filter_map(|entry| Some(entry.ok()?.path()));
     let local_identities = Vec::from_iter(local_identities.filter(|path| {
-        !run.no_hide && path.extension() == Some("identity".as_ref()) && symbolon_cli_common::passphrase::guards(path)
+        !run.no_hide
+            && path.extension() == Some("identity".as_ref())
+            && symbolon_cli_common::passphrase::is_protected(path)
     }));
     let mut private_files = private_files.chain(&local_identities).peekable();
     if let Some(file) = private_files
@@ -510,6 +517,7 @@ fn isolation_for(run: &Run, must_hide: bool, settings: &Settings) -> Result<Opti
         ));
         return Ok(None);
     }
+
     let absolute =
         |path: &PathBuf| std::path::absolute(path).map_err(|error| symbolon_cli_common::failure::file(path, &error));
     let hidden = private_files
@@ -543,28 +551,28 @@ fn remove_oidc_tokens(command: &mut Command) {
 }
 
 /// Removes variables that locate this program's credentials, hold a key, or point clients to the user's other keys.
-fn remove_other_credentials(command: &mut Command, keys: &[Key], guard: &Guard) {
-    for (name, value) in guard.inherited() {
+fn remove_other_credentials(command: &mut Command, keys: &[ProxiedKey], guard: &KeyGuard) {
+    for (name, value) in guard.environment_overrides() {
         match value {
             Some(value) => command.env(name, value),
             None => command.env_remove(name),
         };
     }
-    let all = std::env::vars_os().map(|(name, _)| name);
-    let ours = all.filter(|name| name.as_encoded_bytes().starts_with(b"SYMBOLON_"));
-    let others = keys.iter().flat_map(|key| &key.bound.service.other_variables);
-    for name in ours.chain(others.map(OsString::from)) {
+    let names = std::env::vars_os().map(|(name, _)| name);
+    let symbolon_variables = names.filter(|name| name.as_encoded_bytes().starts_with(b"SYMBOLON_"));
+    let credential_variables = keys.iter().flat_map(|key| &key.bound.service.variables_to_unset);
+    for name in symbolon_variables.chain(credential_variables.map(OsString::from)) {
         command.env_remove(name);
     }
 }
 
-async fn read(client: &Client, path: &Path, purpose: &str) -> Result<SecretBytes, Error> {
-    let opened = while_waiting("reading", client.get(path.as_str(), None, purpose)).await;
-    let opened = opened.map_err(|error| match error.code {
+async fn read_secret(client: &Client, path: &Path, purpose: &str) -> Result<SecretBytes, Error> {
+    let result = while_waiting("reading", client.get(path.as_str(), None, purpose)).await;
+    let secret = result.map_err(|error| match error.code {
         Code::NotFound => error.next(list_folder_hint(path)),
         _ => error,
     })?;
-    Ok(opened.value)
+    Ok(secret.value)
 }
 
 /// Rejects a value that an environment variable cannot hold, with a clearer error than the operating system's.

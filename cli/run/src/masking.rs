@@ -2,28 +2,28 @@
 
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::forms::is_ordinary_text;
-use symbolon_proxy::mask::{MASKED_BYTES_MIN, Masked};
+use symbolon_proxy::mask::{MASKED_BYTES_MIN, MaskedValues};
 use symbolon_wire::path::Path;
 
 use symbolon_cli_common::output::say;
 use symbolon_proxy::forms::key_names::may_need_masking;
 
-use super::guard::Guard;
+use super::guard::KeyGuard;
 
 /// Builds the masker for the lease passwords and for the secrets among `values`. Each value comes with its variable
 /// name and its path.
-pub(super) fn masked<'a>(
+pub(super) fn values_to_mask<'a>(
     values: &'a [(&str, &Path, SecretBytes)],
     passwords: impl Iterator<Item = &'a [u8]>,
-    guard: &Guard,
-) -> Masked {
+    guard: &KeyGuard,
+) -> MaskedValues {
     let mut secrets: Vec<&[u8]> = passwords.collect();
     for (name, path, value) in values {
         secrets.extend(secrets_in(name, path, value.expose()));
     }
     // Anybody may see a placeholder.
     let secrets = secrets.into_iter().filter(|value| !guard.is_placeholder(value));
-    let (masked, is_masked) = Masked::new(secrets);
+    let (masked, is_masked) = MaskedValues::new(secrets);
     if is_masked.contains(&false) {
         say(&format!(
             "warning: values shorter than {MASKED_BYTES_MIN} bytes are not masked in the output"
@@ -38,7 +38,7 @@ pub fn secrets_in<'a>(name: &str, path: &Path, value: &'a [u8]) -> Vec<&'a [u8]>
     if value.is_empty() {
         return Vec::new();
     }
-    let password = password(value);
+    let password = url_password(value);
     let looks_secret = name_suggests_secret(name, path);
     if password.is_some() || !is_ordinary_text(value) || (looks_secret && !is_too_common(value)) {
         let password = password.filter(|password| !is_too_common(password));
@@ -60,16 +60,17 @@ fn name_suggests_secret(name: &str, path: &Path) -> bool {
     words.any(|word| may_need_masking(&word))
 }
 
-/// Returns whether an everyday value is too common to mask, whatever its name: it has one or two words, or is a number.
+/// Returns whether a value is too common to mask, whatever its name. That is ordinary text of one or two words or
+/// numbers that does not mix letters and digits.
 fn is_too_common(value: &[u8]) -> bool {
-    let letters = value.iter().any(u8::is_ascii_alphabetic);
-    let digits = value.iter().any(u8::is_ascii_digit);
+    let has_letters = value.iter().any(u8::is_ascii_alphabetic);
+    let has_digits = value.iter().any(u8::is_ascii_digit);
     let words = value.split(|byte| !byte.is_ascii_alphanumeric()).count();
-    is_ordinary_text(value) && !(letters && digits) && words < 3
+    is_ordinary_text(value) && !(has_letters && has_digits) && words < 3
 }
 
 /// Returns the password in a URL such as `postgres://app:PASSWORD@host/shop`.
-fn password(value: &[u8]) -> Option<&[u8]> {
+fn url_password(value: &[u8]) -> Option<&[u8]> {
     let (_, rest) = std::str::from_utf8(value).ok()?.split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next()?;
     let (_, password) = authority.rsplit_once('@')?.0.split_once(':')?;
@@ -86,12 +87,12 @@ mod tests {
     fn secrets_are_masked_and_settings_are_not() {
         let mask_text = |name: &str, value: &str, text: &str| {
             let path = Path::parse("prod/value").unwrap();
-            let masked = Arc::new(masked(
+            let masked = Arc::new(values_to_mask(
                 &[(name, &path, SecretBytes::copy_from(value.as_bytes()))],
                 std::iter::empty(),
-                &Guard::new(&[]),
+                &KeyGuard::new(&[]),
             ));
-            String::from_utf8(masked.whole(text.as_bytes(), Mask::Short)).unwrap()
+            String::from_utf8(masked.mask_text(text.as_bytes(), Mask::Short)).unwrap()
         };
         let data = r#"{"ok":true,"url":"http://localhost:3000","user":"postgres"}"#;
         for (name, value) in [

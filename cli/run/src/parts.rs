@@ -19,17 +19,17 @@ const NAME_SUFFIXES: [(&str, &[&str]); 3] = [
 ];
 
 /// Returns the named part of a value: a JSON member, a `.env` variable, or a part of the credentials or URL in it.
-pub(super) fn part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes, Error> {
+pub(super) fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes, Error> {
     let text = std::str::from_utf8(value).unwrap_or_default();
-    let pairs = pairs(text);
+    let pairs = parse_pairs(text);
     let exact = pairs.iter().find(|(key, _)| key == name);
-    let found = exact
+    let part = exact
         .map(|(_, value)| value.clone())
         .or_else(|| nested_member(text, name))
         .or_else(|| credentials_part(text, name))
         .or_else(|| url_part(text, name))
         .or_else(|| find_by_suffix(&pairs, name));
-    let found = found.ok_or_else(|| {
+    let part = part.ok_or_else(|| {
         let names: Vec<&str> = pairs.iter().map(|(name, _)| name.as_str()).collect();
         let choices = match names.is_empty() {
             true => "username, password, host, port or database of its login".to_owned(),
@@ -41,11 +41,11 @@ pub(super) fn part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes,
         ))
         .next(format!("name one of: {choices}"))
     })?;
-    Ok(SecretBytes::copy_from(found.as_bytes()))
+    Ok(SecretBytes::copy_from(part.as_bytes()))
 }
 
 /// Parses names and values from a JSON object, from lines as in `.env` files, or from a connection string.
-fn pairs(text: &str) -> Vec<(String, Zeroizing<String>)> {
+fn parse_pairs(text: &str) -> Vec<(String, Zeroizing<String>)> {
     if let Ok(members) = serde_json::from_str::<serde_json::Map<String, Value>>(text) {
         let json_to_text = |(name, value): (String, Value)| Some((name, json_to_text(value)?));
         return members.into_iter().filter_map(json_to_text).collect();
@@ -99,12 +99,12 @@ fn nested_member(text: &str, name: &str) -> Option<Zeroizing<String>> {
 }
 
 fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
-    let login = [Kind::Postgres, Kind::Mysql, Kind::Redis]
+    let credentials = [Kind::Postgres, Kind::Mysql, Kind::Redis]
         .into_iter()
         .find_map(|kind| Login::find(text, kind).ok())?;
     match name {
-        "username" | "user" => Some(Zeroizing::new(login.user)),
-        "password" => Some(Zeroizing::new(login.password.expose().to_owned())),
+        "username" | "user" => Some(Zeroizing::new(credentials.user)),
+        "password" => Some(Zeroizing::new(credentials.password.expose().to_owned())),
         _ => None,
     }
 }
@@ -161,13 +161,13 @@ mod tests {
                 ("port", "5432"),
                 ("database", "shop"),
             ] {
-                let found = part(&path, text.as_bytes(), name).unwrap();
-                assert_eq!(String::from_utf8_lossy(found.expose()), expected, "{text} {name}");
+                let value = extract_part(&path, text.as_bytes(), name).unwrap();
+                assert_eq!(String::from_utf8_lossy(value.expose()), expected, "{text} {name}");
             }
-            let error = part(&path, text.as_bytes(), "token").unwrap_err().to_string();
+            let error = extract_part(&path, text.as_bytes(), "token").unwrap_err().to_string();
             assert!(!error.contains("p/w") && error.contains("prod/db"), "{error}");
         }
-        let inner = part(&path, br#"{"db": {"password": "x"}}"#, "db.password").unwrap();
+        let inner = extract_part(&path, br#"{"db": {"password": "x"}}"#, "db.password").unwrap();
         assert_eq!(inner.expose(), b"x");
     }
 }

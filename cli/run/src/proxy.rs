@@ -15,22 +15,22 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::parse_duration;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::{ApiSpec, Apis, BadService, Service, Site};
-use symbolon_proxy::bound_service::Bound;
+use symbolon_proxy::bound_service::BoundService;
 use symbolon_proxy::clients::variables;
-use symbolon_proxy::host::{Host, Reach, Target};
+use symbolon_proxy::host::{Host, ReachRule, Target};
 use symbolon_proxy::journal::Journal;
 use symbolon_proxy::proxy::Proxy;
 use symbolon_proxy::roots::Roots;
-use symbolon_proxy::rules::{Allowed, Rules};
+use symbolon_proxy::rules::{AllowRule, Rules};
 use symbolon_proxy::upstream::Upstream;
 use symbolon_wire::path::Path;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use crate::files::Files;
-use crate::guard::Guard;
+use crate::files::TempFiles;
+use crate::guard::KeyGuard;
 use crate::run_log as runs;
-use crate::run_log::Log;
+use crate::run_log::RunLog;
 
 /// An argument of `--proxy`, written as `API=path/of/secret` or `NAME=path/of/secret@host`.
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ impl ProxySpec {
             service,
             path: self.path.clone(),
             has_explicit_host: self.api_spec.site.is_some(),
-            is_user_defined: apis.is_own(self.name()),
+            is_user_defined: apis.is_user_defined(self.name()),
         })
     }
 }
@@ -79,7 +79,7 @@ pub(super) struct Api {
     pub(super) path: Path,
     /// Whether the argument named the API's host, after `@`.
     pub(super) has_explicit_host: bool,
-    /// Whether the user has described it in a configuration file.
+    /// Whether the user has defined the API in a configuration file.
     is_user_defined: bool,
 }
 
@@ -103,14 +103,14 @@ impl<T: FromStr<Err: ToString>> FromStr for PerApi<T> {
     }
 }
 
-fn port(text: &str) -> Result<u16, &'static str> {
+fn parse_port(text: &str) -> Result<u16, &'static str> {
     text.parse()
         .ok()
         .filter(|port| *port > 0)
         .ok_or("write a port, such as 3000")
 }
 
-/// A number of requests.
+/// The value of `--requests`: the maximum number of requests to an API.
 #[derive(Debug, Clone, Copy)]
 struct RequestLimit(u64);
 
@@ -122,7 +122,7 @@ impl FromStr for RequestLimit {
     }
 }
 
-/// A number of bytes, such as 500M.
+/// The value of `--bytes`: the maximum number of bytes to exchange with an API, such as 500M.
 #[derive(Debug, Clone, Copy)]
 struct ByteLimit(u64);
 
@@ -171,7 +171,7 @@ pub(super) struct Options {
     pub(super) apis: Vec<ProxySpec>,
     /// Allow only matching requests, such as github='GET /repos/**' (repeatable)
     #[arg(long, value_name = "API=RULE")]
-    allow: Vec<PerApi<Allowed>>,
+    allow: Vec<PerApi<AllowRule>>,
     /// Block an API after this many requests
     #[arg(long, value_name = "API=COUNT")]
     requests: Vec<PerApi<RequestLimit>>,
@@ -180,7 +180,7 @@ pub(super) struct Options {
     bytes: Vec<PerApi<ByteLimit>>,
     /// Allow a local or private host; with --lock, allow any other host, such as '*.example.com' (repeatable)
     #[arg(long, value_name = "HOST[:PORT]")]
-    pub(super) reach: Vec<Reach>,
+    pub(super) reach: Vec<ReachRule>,
     /// Connect to this address for a host, instead of resolving its name
     #[arg(long, value_name = "HOST=ADDRESS:PORT")]
     resolve: Vec<HostOverride>,
@@ -196,7 +196,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "DIR", requires = "lock")]
     pub(super) write: Vec<PathBuf>,
     /// With --lock or --own-network, expose this port of the command (repeatable)
-    #[arg(long, value_name = "PORT", value_parser = port, requires = "network")]
+    #[arg(long, value_name = "PORT", value_parser = parse_port, requires = "network")]
     pub(super) serve: Vec<u16>,
     /// How often to check with the nodes that keys and leases may still be used
     #[arg(long, value_parser = parse_duration, default_value = "30s", value_name = "TIME")]
@@ -207,11 +207,11 @@ pub(super) struct Options {
 }
 
 /// An API key that the proxy holds for the command.
-pub(super) struct Key {
+pub(super) struct ProxiedKey {
     pub(super) path: Path,
-    /// Whether the user named its hosts, which may then be in a private network.
+    /// Whether the user named the API's hosts, which may then be in a private network.
     has_user_hosts: bool,
-    pub(super) bound: Arc<Bound>,
+    pub(super) bound: Arc<BoundService>,
 }
 
 /// The proxy's own runtime, with one thread for each processor. Dropping it does not wait for the threads, because
@@ -247,9 +247,9 @@ impl Drop for ProxyRuntime {
 pub(super) struct RunningProxy {
     /// The server, which listens until it is dropped.
     pub(super) server: Arc<Proxy>,
-    pub(super) threads: ProxyRuntime,
-    pub(super) keys: Vec<Key>,
-    pub(super) log: Arc<Log>,
+    pub(super) runtime: ProxyRuntime,
+    pub(super) keys: Vec<ProxiedKey>,
+    pub(super) log: Arc<RunLog>,
     /// Variables for the command's environment.
     pub(super) variables: Vec<(String, OsString)>,
 }
@@ -260,7 +260,7 @@ impl RunningProxy {
     pub(super) fn report_unused_apis(&self, options: &Options) {
         let unused = self.keys.iter().map(|key| &key.bound.service);
         let unused = unused.filter(|service| !self.log.has_used(&service.name));
-        let is_local = |site: &Site| site.host.parse().is_ok_and(|reach: Reach| reach.is_loopback());
+        let is_local = |site: &Site| site.host.parse().is_ok_and(|reach: ReachRule| reach.is_loopback());
         let (local_apis, remote_apis): (Vec<&Service>, Vec<&Service>) =
             unused.partition(|service| service.sites.iter().any(is_local));
         for service in &local_apis {
@@ -271,7 +271,7 @@ impl RunningProxy {
             ));
         }
         if options.has_own_network() {
-            if options.lock && local_apis.is_empty() && !options.reach.iter().any(Reach::is_loopback) {
+            if options.lock && local_apis.is_empty() && !options.reach.iter().any(ReachRule::is_loopback) {
                 say(
                     "note: with --lock the command reaches no server of this machine. If it needs one: --reach localhost:PORT",
                 );
@@ -296,32 +296,32 @@ impl Options {
     /// Starts the proxy with these keys.
     pub(super) async fn start(
         &self,
-        keys: Vec<Key>,
+        keys: Vec<ProxiedKey>,
         command_line: &[OsString],
-        guard: &Guard,
-        files: &mut Files,
+        guard: &KeyGuard,
+        files: &mut TempFiles,
         settings: &Settings,
     ) -> Result<RunningProxy, Error> {
         self.check(&keys)?;
-        let to_log_entry = |key: &Key| runs::Api {
+        let to_log_entry = |key: &ProxiedKey| runs::Api {
             name: key.bound.service.name.clone(),
             path: key.path.to_string(),
         };
         let apis = keys.iter().map(to_log_entry).collect();
-        let log = Arc::new(Log::begin(&settings.user_file, command_line, apis)?);
+        let log = Arc::new(RunLog::create(&settings.user_file, command_line, apis)?);
 
         let variable = |name: &str| std::env::var_os(name);
         let roots = Roots::from_system(variable).map_err(|error| local(error.to_string()))?;
         let user_hosts = keys.iter().filter(|key| key.has_user_hosts);
         let user_hosts = user_hosts.flat_map(|key| &key.bound.service.sites).filter_map(|site| {
             let host = site.host.parse().ok()?;
-            Some(Reach::only(&Target { host, port: site.port }))
+            Some(ReachRule::only(&Target { host, port: site.port }))
         });
         let upstream = Upstream {
-            opened: self.reach.iter().cloned().chain(user_hosts).collect(),
-            closed: self.lock,
-            loopback: !self.has_own_network(),
-            placed: self
+            allowed_hosts: self.reach.iter().cloned().chain(user_hosts).collect(),
+            blocks_other_hosts: self.lock,
+            allows_loopback: !self.has_own_network(),
+            address_overrides: self
                 .resolve
                 .iter()
                 .map(|HostOverride(host, address)| (host.clone(), *address))
@@ -329,29 +329,29 @@ impl Options {
             ..Upstream::from_system(roots.store())
         };
 
-        let threads = ProxyRuntime::start()?;
+        let runtime = ProxyRuntime::start()?;
         let bound = keys.iter().map(|key| Arc::clone(&key.bound)).collect();
         let journal: Arc<dyn Journal> = Arc::clone(&log) as _;
         let start_error = |error: &dyn std::fmt::Display| local(format!("the proxy does not start: {error}"));
-        let started = threads.spawn(Proxy::start(bound, upstream, journal));
-        let started = started.ok_or_else(|| start_error(&"its runtime has stopped"))?;
-        let server = while_waiting("starting the proxy", started)
+        let start_task = runtime.spawn(Proxy::start(bound, upstream, journal));
+        let start_task = start_task.ok_or_else(|| start_error(&"its runtime has stopped"))?;
+        let server = while_waiting("starting the proxy", start_task)
             .await
             .map_err(|error| start_error(&error))?
             .map_err(|error| start_error(&error))?;
 
-        let files = files.for_clients(&roots, &server, guard)?;
+        let files = files.write_client_files(&roots, &server, guard)?;
         Ok(RunningProxy {
-            variables: variables(&server, &files, |name| guard.variable(name)),
+            variables: variables(&server, &files, |name| guard.sanitized_variable(name)),
             server: Arc::new(server),
-            threads,
+            runtime,
             keys,
             log,
         })
     }
 
     /// Binds a key to its API, with the limits for it.
-    pub(super) fn bind(&self, api: Api, key: &SecretBytes) -> Result<Key, Error> {
+    pub(super) fn bind(&self, api: Api, key: &SecretBytes) -> Result<ProxiedKey, Error> {
         let name = &api.service.name;
         let allowed = self
             .allow
@@ -372,9 +372,9 @@ impl Options {
             .find(|option_value| option_value.api == *name)
             .map(|option_value| option_value.value.0);
         let rules = Rules::new(allowed, requests, bytes);
-        let bound = Bound::new(api.service, key, rules);
+        let bound = BoundService::new(api.service, key, rules);
         let bound = bound.map_err(|error| local(format!("{} cannot be sent as a key: {error}", api.path)))?;
-        Ok(Key {
+        Ok(ProxiedKey {
             path: api.path,
             has_user_hosts: api.has_explicit_host || api.is_user_defined,
             bound: Arc::new(bound),
@@ -382,7 +382,7 @@ impl Options {
     }
 
     /// Rejects an option that names an unused API or host, because that is a typo.
-    fn check(&self, keys: &[Key]) -> Result<(), Error> {
+    fn check(&self, keys: &[ProxiedKey]) -> Result<(), Error> {
         let apis = || keys.iter().map(|key| &key.bound.service);
         let options = self.allow.iter().map(|option_value| ("--allow", &option_value.api));
         let options = options.chain(
@@ -399,8 +399,8 @@ impl Options {
             );
         }
         for HostOverride(host, _) in &self.resolve {
-            let opened = self.reach.iter().any(|reach| reach.is_at(host));
-            if !opened && !apis().flat_map(|api| &api.sites).any(|site| host.is_in(&site.host)) {
+            let is_allowed = self.reach.iter().any(|reach| reach.covers_host(host));
+            if !is_allowed && !apis().flat_map(|api| &api.sites).any(|site| host.matches(&site.host)) {
                 let text = format!("--resolve names {}, which no --proxy or --reach uses", host.as_str());
                 return Err(usage(text).next("check its spelling"));
             }
@@ -416,16 +416,16 @@ mod tests {
     use clap::Parser;
 
     /// Returns the error for these options, with keys for OpenAI and acme.example, or `None` if they are valid.
-    fn refusal(options: &[&str]) -> Option<String> {
-        let words = [
+    fn validation_error(options: &[&str]) -> Option<String> {
+        let args = [
             "symbolon run",
             "--proxy",
             "openai=prod/a",
             "--proxy",
             "acme=prod/b@acme.example",
         ];
-        let words = [&words, options, &["--", "true"]].concat();
-        let run = RunArguments::try_parse_from(words).unwrap().run;
+        let args = [&args, options, &["--", "true"]].concat();
+        let run = RunArguments::try_parse_from(args).unwrap().run;
         let key = SecretBytes::copy_from(b"key");
         let api = |spec: &ProxySpec| spec.resolve_api(Apis::known()).unwrap();
         let keys = run
@@ -443,10 +443,10 @@ mod tests {
     fn an_option_for_an_api_or_host_that_is_not_used_is_refused() {
         let [openai, acme] = ["api.openai.com=127.0.0.1:1", "acme.example=127.0.0.1:2"];
         // The order does not matter: each host is looked for among all APIs.
-        assert_eq!(refusal(&["--resolve", openai, "--resolve", acme]), None);
-        assert_eq!(refusal(&["--resolve", acme, "--resolve", openai]), None);
-        let misspelt = refusal(&["--resolve", "api.opnai.com=127.0.0.1:1"]).unwrap();
+        assert_eq!(validation_error(&["--resolve", openai, "--resolve", acme]), None);
+        assert_eq!(validation_error(&["--resolve", acme, "--resolve", openai]), None);
+        let misspelt = validation_error(&["--resolve", "api.opnai.com=127.0.0.1:1"]).unwrap();
         assert!(misspelt.contains("api.opnai.com"), "{misspelt}");
-        assert!(refusal(&["--requests", "opnai=1"]).is_some_and(|message| message.contains("opnai")));
+        assert!(validation_error(&["--requests", "opnai=1"]).is_some_and(|message| message.contains("opnai")));
     }
 }

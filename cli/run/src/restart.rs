@@ -25,9 +25,9 @@ use crate::child::{SELF_EXE, signals};
 /// How long to wait for the notification of a change after the command has already failed.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The metadata key that marks a leak. All versions before its value have leaked, and programs that use them restart
-/// immediately.
-pub const LEAKED: &str = "leaked_before";
+/// The metadata key that marks a leak. Its value is a version number: all earlier versions have leaked, and programs
+/// that use them restart immediately.
+pub const LEAKED_BEFORE_KEY: &str = "leaked_before";
 
 /// How long a command may take to exit before it is killed for a restart.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,14 +45,14 @@ pub(super) struct Watches {
     client: Client,
     path_watches: Vec<(String, Watch)>,
     max_delay: Duration,
-    /// The user's purpose, which policies may require.
+    /// The `--purpose` of the run, which policies may require for reads.
     purpose: String,
-    lost: (UnboundedSender<String>, UnboundedReceiver<String>),
+    lost_roles: (UnboundedSender<String>, UnboundedReceiver<String>),
 }
 
 impl Watches {
     /// Starts the watches. Call this before reading the values, so that no change is missed.
-    pub(super) async fn begin(
+    pub(super) async fn start(
         client: &Client,
         paths: Vec<String>,
         max_delay: Duration,
@@ -69,23 +69,23 @@ impl Watches {
             path_watches,
             max_delay,
             purpose: purpose.to_owned(),
-            lost: unbounded_channel(),
+            lost_roles: unbounded_channel(),
         })
     }
 
     /// Returns a sender for the path of each role whose lease has ended.
-    pub(super) fn lost(&self) -> UnboundedSender<String> {
-        self.lost.0.clone()
+    pub(super) fn lost_roles_sender(&self) -> UnboundedSender<String> {
+        self.lost_roles.0.clone()
     }
 
     /// Waits until a secret changes or a lease ends, and returns its path.
-    async fn changed(&mut self) -> String {
+    async fn wait_for_change(&mut self) -> String {
         let path_watches = std::mem::take(&mut self.path_watches);
         let wait_for_new_value = |(path, watch)| wait_for_new_value(&self.client, &self.purpose, path, watch);
         let mut path_watches: FuturesUnordered<_> = path_watches.into_iter().map(wait_for_new_value).collect();
         tokio::select! {
             Some(path) = path_watches.next() => path,
-            path = self.lost.1.recv() => path.unwrap_or_default(),
+            path = self.lost_roles.1.recv() => path.unwrap_or_default(),
         }
     }
 }
@@ -132,7 +132,7 @@ async fn follows_a_leak(client: &Client, path: &str) -> bool {
     let Ok(metadata) = client.metadata(path).await else {
         return false;
     };
-    let mut entries = metadata.custom.iter().filter(|entry| entry.key == LEAKED);
+    let mut entries = metadata.custom.iter().filter(|entry| entry.key == LEAKED_BEFORE_KEY);
     let leaked_before = entries.next().and_then(|entry| entry.text.parse::<u64>().ok());
     leaked_before.is_some_and(|leaked_before| (leaked_before..=leaked_before + 1).contains(&metadata.latest))
 }
@@ -144,8 +144,8 @@ async fn repeats_value(client: &Client, change: &Change, purpose: &str) -> bool 
         return false;
     };
     let read = |version| client.get(&change.path, Some(version), purpose);
-    let both = tokio::try_join!(read(version - 1), read(version));
-    both.is_ok_and(|(before, now)| before.value.expose() == now.value.expose())
+    let versions = tokio::try_join!(read(version - 1), read(version));
+    versions.is_ok_and(|(previous, current)| previous.value.expose() == current.value.expose())
 }
 
 async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut watch: Watch) -> String {
@@ -186,7 +186,8 @@ pub(super) async fn run_until_change(
     let client = watches.client.clone();
     let max_delay = watches.max_delay;
     let purpose = watches.purpose.clone();
-    let mut change = pin!(watches.changed());
+    let mut change = pin!(watches.wait_for_change());
+
     let mut changed_path = None;
     let path = tokio::select! {
         code = &mut command => Err(code?),
@@ -206,17 +207,17 @@ pub(super) async fn run_until_change(
             } => {
                 say(&format!("{path} has changed: restarting the command"));
                 // The signal is forwarded to the command, as if it came from outside.
-                let descendants = Descendants::now();
+                let descendants = Descendants::of_this_process();
                 kill(getpid(), Signal::SIGTERM).map_err(|error| local(format!("the command cannot be stopped: {error}")))?;
                 let code = match timeout(STOP_TIMEOUT, &mut command).await {
                     Ok(code) => code?,
                     Err(_) => {
                         say(&format!("the command did not exit within {} s, and is killed", STOP_TIMEOUT.as_secs()));
-                        descendants.end(Duration::ZERO).await;
+                        descendants.terminate(Duration::ZERO).await;
                         command.await?
                     }
                 };
-                descendants.end(STOP_TIMEOUT).await;
+                descendants.terminate(STOP_TIMEOUT).await;
                 return Ok(outcome(code, true));
             }
         },
@@ -230,6 +231,7 @@ pub(super) async fn run_until_change(
     if exit_code == 0 || stopped_manually || !signals.is_empty() {
         return Ok(outcome(exit_code, false));
     }
+
     let path = match changed_path {
         Some(path) => path,
         None => match timeout(NOTIFICATION_TIMEOUT, change).await {

@@ -14,13 +14,13 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::{Error, file, local, usage};
-use symbolon_cli_common::limits::RUNS_KEPT;
+use symbolon_cli_common::limits::RUN_LOGS_MAX;
 use symbolon_cli_common::output::say;
-use symbolon_cli_common::times::{ms, now_ms, show_ms};
+use symbolon_cli_common::times::{format_timestamp, ms, now_ms};
 use symbolon_proxy::journal::{Journal, RequestEnd, RequestStart};
 use symbolon_proxy::refusal::Refusal;
 
-use crate::child::tell;
+use crate::child::print_or_defer;
 
 /// A line of a run's log.
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub(crate) enum Line {
         /// The reason why the call was blocked, if it was.
         refused: Option<String>,
     },
-    /// The command ended.
+    /// The command has exited.
     Ended { time_ms: u64, exit_code: u8 },
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Api {
 
 /// The open log of a running command.
 #[derive(Default)]
-pub struct Log {
+pub struct RunLog {
     /// The log file, or `None` if it cannot be created.
     file: Option<Mutex<File>>,
     /// The APIs that the command has called.
@@ -81,24 +81,24 @@ pub struct Log {
     shown_subjects: Mutex<HashSet<String>>,
 }
 
-impl Log {
-    /// Begins the log of a new run, and removes the oldest logs.
-    pub(crate) fn begin(user_file: &Path, command_line: &[OsString], apis: Vec<Api>) -> Result<Self, Error> {
+impl RunLog {
+    /// Creates the log of a new run, and removes the oldest logs.
+    pub(crate) fn create(user_file: &Path, command_line: &[OsString], apis: Vec<Api>) -> Result<Self, Error> {
         let command = command_line
             .iter()
             .map(|word| word.to_string_lossy().into_owned())
             .collect();
-        let folder = folder(user_file);
+        let directory = log_dir(user_file);
         let time_ms = now_ms()?;
         // The names sort by time.
-        let name = show_ms(time_ms).replace([':', '-'], "").replace('T', "-");
+        let name = format_timestamp(time_ms).replace([':', '-'], "").replace('T', "-");
         let name = name.get(..15).unwrap_or(&name);
-        let path = folder.join(format!("{name}-{}", std::process::id()));
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+        let path = directory.join(format!("{name}-{}", std::process::id()));
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&directory);
         let open = || File::options().append(true).create_new(true).mode(0o600).open(&path);
         let log = match created.and_then(|()| open()) {
-            Ok(open) => Self {
-                file: Some(Mutex::new(open)),
+            Ok(log_file) => Self {
+                file: Some(Mutex::new(log_file)),
                 ..Self::default()
             },
             // This happens in containers, where the home directory is read-only.
@@ -108,40 +108,43 @@ impl Log {
                     io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied
                 ) =>
             {
-                let folder = folder.display();
+                let directory = directory.display();
                 say(&format!(
-                    "warning: the requests of this run are not recorded: {folder}: {error}. \
+                    "warning: the requests of this run are not recorded: {directory}: {error}. \
                      To record them, set XDG_CONFIG_HOME to a writable directory"
                 ));
                 return Ok(Self::default());
             }
             Err(error) => return Err(file(&path, &error)),
         };
+
         log.write(&Line::Started { time_ms, command, apis })
             .map_err(|error| file(&path, &error))?;
-        let names = names(&folder)?;
-        for old in names.iter().rev().skip(RUNS_KEPT).filter(|name| !is_running(name)) {
-            match fs::remove_file(folder.join(old)) {
+        let names = run_names(&directory)?;
+        for old_name in names.iter().rev().skip(RUN_LOGS_MAX).filter(|name| !is_running(name)) {
+            match fs::remove_file(directory.join(old_name)) {
                 // Another run that begins now removes them too.
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(file(&folder.join(old), &error)),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(file(&directory.join(old_name), &error));
+                }
                 _ => {}
             }
         }
         Ok(log)
     }
 
-    /// Logs a call of a tool.
-    pub fn called(&self, tool: &str, arguments: String, refused: Option<String>) -> io::Result<()> {
+    /// Logs an MCP tool call. `refusal` is the reason why the call was blocked, if it was.
+    pub fn log_tool_call(&self, tool: &str, arguments: String, refusal: Option<String>) -> io::Result<()> {
         self.write(&Line::Call {
             time_ms: now_ms().map_err(|error| io::Error::other(error.to_string()))?,
             tool: tool.to_owned(),
             arguments,
-            refused,
+            refused: refusal,
         })
     }
 
-    /// Logs that the command ended.
-    pub(crate) fn end(&self, exit_code: u8) -> Result<(), Error> {
+    /// Logs that the command has exited.
+    pub(crate) fn log_exit(&self, exit_code: u8) -> Result<(), Error> {
         let line = Line::Ended {
             time_ms: now_ms()?,
             exit_code,
@@ -165,13 +168,13 @@ impl Log {
     /// Shows the user a message, once for each subject.
     fn print_once(&self, subject: String, text: &str) {
         if self.shown_subjects.lock().insert(subject) {
-            tell(text);
+            print_or_defer(text);
         }
     }
 }
 
-impl Journal for Log {
-    fn asked(&self, request: &RequestStart<'_>) -> io::Result<()> {
+impl Journal for RunLog {
+    fn log_start(&self, request: &RequestStart<'_>) -> io::Result<()> {
         let time_ms = now_ms().map_err(|error| io::Error::other(error.to_string()))?;
         if let Some(api) = request.service {
             let mut used_apis = self.used_apis.lock();
@@ -186,7 +189,7 @@ impl Journal for Log {
             method: request.method.to_owned(),
             host: request.target.to_string(),
             path: request.path.to_owned(),
-            refused: request.refused.map(|refusal| refusal.code().to_owned()),
+            refused: request.refusal.map(|refusal| refusal.code().to_owned()),
         })
     }
 
@@ -194,19 +197,21 @@ impl Journal for Log {
         self.print_once(text.to_owned(), &format!("note: {text}"));
     }
 
-    fn failed(&self, refusal: &Refusal) {
-        let next = refusal.next().map(|next| format!("; to allow it: {next}"));
+    fn report_failure(&self, refusal: &Refusal) {
+        let suggestion = refusal
+            .suggested_option()
+            .map(|suggestion| format!("; to allow it: {suggestion}"));
         let summary = match refusal.status().is_server_error() {
             true => "a request failed",
             false => "symbolon refused a request",
         };
         self.print_once(
             refusal.subject(),
-            &format!("{summary}: {refusal}{}", next.unwrap_or_default()),
+            &format!("{summary}: {refusal}{}", suggestion.unwrap_or_default()),
         );
     }
 
-    fn ended(&self, end: &RequestEnd) {
+    fn log_end(&self, end: &RequestEnd) {
         let result = self.write(&Line::Response {
             number: end.number,
             status: end.status,
@@ -223,14 +228,14 @@ impl Journal for Log {
     }
 }
 
-/// Returns whether the process whose id ends the log's name still exists.
+/// Returns whether the run with this log name is still running. The name ends with its process ID.
 fn is_running(name: &str) -> bool {
     let process = name.rsplit('-').next().unwrap_or_default();
     Path::new("/proc").join(process).exists()
 }
 
 /// Returns the directory of the run logs.
-fn folder(user_file: &Path) -> PathBuf {
+fn log_dir(user_file: &Path) -> PathBuf {
     user_file
         .parent()
         .unwrap_or_else(|| Path::new("."))
@@ -238,11 +243,11 @@ fn folder(user_file: &Path) -> PathBuf {
 }
 
 /// Returns the names of all runs, oldest first.
-fn names(folder: &Path) -> Result<Vec<String>, Error> {
-    let entries = match fs::read_dir(folder) {
+fn run_names(directory: &Path) -> Result<Vec<String>, Error> {
+    let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(file(folder, &error)),
+        Err(error) => return Err(file(directory, &error)),
     };
     let mut names: Vec<String> = entries
         .flatten()
@@ -253,30 +258,30 @@ fn names(folder: &Path) -> Result<Vec<String>, Error> {
 }
 
 /// Reads the logs of all runs, newest first.
-pub(crate) fn all(user_file: &Path) -> Result<Vec<(String, Vec<Line>)>, Error> {
-    let folder = folder(user_file);
-    let names = names(&folder)?.into_iter().rev();
+pub(crate) fn read_all_logs(user_file: &Path) -> Result<Vec<(String, Vec<Line>)>, Error> {
+    let directory = log_dir(user_file);
+    let names = run_names(&directory)?.into_iter().rev();
     names
-        .map(|name| lines(&folder.join(&name)).map(|lines| (name, lines)))
+        .map(|name| read_lines(&directory.join(&name)).map(|lines| (name, lines)))
         .collect()
 }
 
 /// Reads the log of the named run, or of the newest run.
-pub(crate) fn one(user_file: &Path, name: Option<&str>) -> Result<Vec<Line>, Error> {
-    let folder = folder(user_file);
-    let names = names(&folder)?;
+pub(crate) fn read_log(user_file: &Path, name: Option<&str>) -> Result<Vec<Line>, Error> {
+    let directory = log_dir(user_file);
+    let names = run_names(&directory)?;
     let run_name = match name {
         Some(name) => names.iter().find(|candidate| *candidate == name),
         None => names.last(),
     };
     let run_name = run_name.ok_or_else(|| usage("there is no such run").next("symbolon runs"))?;
-    lines(&folder.join(run_name))
+    read_lines(&directory.join(run_name))
 }
 
-fn lines(path: &Path) -> Result<Vec<Line>, Error> {
-    let open = File::open(path).map_err(|error| file(path, &error))?;
+fn read_lines(path: &Path) -> Result<Vec<Line>, Error> {
+    let log_file = File::open(path).map_err(|error| file(path, &error))?;
     let mut entries = Vec::new();
-    for line in BufReader::new(open).lines() {
+    for line in BufReader::new(log_file).lines() {
         // The last line may be incomplete if the machine stopped.
         if let Ok(line) = serde_json::from_str(&line.map_err(|error| file(path, &error))?) {
             entries.push(line);

@@ -7,9 +7,9 @@ use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::session::ensure_outside_run;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{brief, now_ms, time};
+use symbolon_cli_common::times::{format_short_time, now_ms, timestamp_json};
 
-use crate::run_log::{Line, all, one};
+use crate::run_log::{Line, read_all_logs, read_log};
 
 /// The options of `symbolon runs`.
 #[derive(Debug, Args)]
@@ -19,11 +19,11 @@ use crate::run_log::{Line, all, one};
 )]
 pub struct Runs {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<RunsCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum RunsCommand {
     /// Show the API requests and MCP tool calls of one run
     #[command(after_help = "Example:\n  symbolon runs show\n  symbolon runs show 20261221-104501-4711")]
     Show {
@@ -37,14 +37,14 @@ pub fn runs(runs: &Runs, settings: &Settings) -> Result<u8, Error> {
     ensure_outside_run()?;
     match &runs.verb {
         None => list(settings)?,
-        Some(Verb::Show { run }) => show(run.as_deref(), settings)?,
+        Some(RunsCommand::Show { run }) => show(run.as_deref(), settings)?,
     }
     Ok(DONE)
 }
 
 fn list(settings: &Settings) -> Result<(), Error> {
     let now = now_ms()?;
-    let runs = all(&settings.user_file)?;
+    let runs = read_all_logs(&settings.user_file)?;
     let records: Vec<Record> = runs
         .iter()
         .map(|(name, lines)| summary(name, lines, now, settings))
@@ -79,10 +79,11 @@ fn summary(name: &str, lines: &[Line], now: u64, settings: &Settings) -> Record 
             Line::Ended { exit_code, .. } => code = Some(*exit_code),
         }
     }
-    let started = if settings.output.for_people() {
-        brief(started_ms, now).into()
+
+    let started = if settings.output.is_human_readable() {
+        format_short_time(started_ms, now).into()
     } else {
-        time(started_ms)
+        timestamp_json(started_ms)
     };
     Record::new()
         .with("run", name)
@@ -97,7 +98,7 @@ fn summary(name: &str, lines: &[Line], now: u64, settings: &Settings) -> Record 
 
 fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
     let now = now_ms()?;
-    let lines = one(&settings.user_file, run)?;
+    let lines = read_log(&settings.user_file, run)?;
     let responses = lines.iter().filter_map(|line| match line {
         Line::Response {
             number,
@@ -109,12 +110,12 @@ fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
         _ => None,
     });
     let responses: HashMap<_, _> = responses.collect();
-    let format_time = |time_ms: u64| match settings.output.for_people() {
-        true => brief(time_ms, now).into(),
-        false => time(time_ms),
+    let format_time = |time_ms: u64| match settings.output.is_human_readable() {
+        true => format_short_time(time_ms, now).into(),
+        false => timestamp_json(time_ms),
     };
     let refusal = |refused: &Option<String>| refused.as_ref().map(|reason| format!("refused: {reason}"));
-    let record = |line: &Line| match line {
+    let to_record = |line: &Line| match line {
         Line::Request {
             number,
             time_ms,
@@ -158,7 +159,7 @@ fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
         }
         _ => None,
     };
-    let records: Vec<Record> = lines.iter().filter_map(record).collect();
+    let records: Vec<Record> = lines.iter().filter_map(to_record).collect();
     settings
         .output
         .list(&records, "this run made no request, and no client called a tool of it")

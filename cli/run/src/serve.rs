@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use symbolon_cli_common::limits::QUIET;
+use symbolon_cli_common::limits::MASK_FLUSH_DELAY;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::spawn_blocking;
@@ -13,14 +13,14 @@ use tokio::time::sleep;
 
 use crate::sandbox::SocketFactory;
 
-/// Forwards connections to the same port in the command's network.
+/// Accepts connections on `listener`, and forwards each to `port` in the network of the sandboxed command.
 pub(super) async fn serve(listener: TcpListener, port: u16, sockets: Arc<Mutex<SocketFactory>>) {
     loop {
         match listener.accept().await {
             // Ignore errors: if one side closes the connection, the other notices.
             Ok((client, _)) => drop(tokio::spawn(forward_connection(client, port, Arc::clone(&sockets)))),
             // Usually too many files are open; wait until some are closed.
-            Err(_) => sleep(QUIET).await,
+            Err(_) => sleep(MASK_FLUSH_DELAY).await,
         }
     }
 }

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-use symbolon_cli_common::output::{counted, say};
-use symbolon_proxy::clients::MARK;
+use symbolon_cli_common::output::{format_count, say};
+use symbolon_proxy::clients::RUN_VARIABLE;
 
 use super::proxy::RunningProxy;
 
@@ -27,22 +27,22 @@ pub(super) fn warn_about_containers(command_line: &[OsString]) {
 
 /// Warns if processes of the command still run. The proxy stops when the command exits, so they cannot use it.
 pub(super) fn warn_about_leftover_processes(proxy: &RunningProxy) {
-    let mark = format!("{MARK}={} ", proxy.server.address());
+    let run_variable_prefix = format!("{RUN_VARIABLE}={} ", proxy.server.address());
     let this_program = fs::read_link("/proc/self/exe").ok();
-    let is_ours = |process: &Path| {
-        // Helpers of the run itself end with it.
+    let belongs_to_run = |process: &Path| {
+        // The run's own helper processes exit with it.
         if fs::read_link(process.join("exe")).ok() == this_program {
             return false;
         }
         let environment = fs::read(process.join("environ")).unwrap_or_default();
         environment
             .split(|byte| *byte == 0)
-            .any(|variable| variable.starts_with(mark.as_bytes()))
+            .any(|variable| variable.starts_with(run_variable_prefix.as_bytes()))
     };
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let leftovers: Vec<String> = processes
         .map(|entry| entry.path())
-        .filter(|process| is_ours(process))
+        .filter(|process| belongs_to_run(process))
         .filter_map(|process| {
             let name = fs::read_to_string(process.join("comm")).ok()?;
             Some(format!(
@@ -56,6 +56,6 @@ pub(super) fn warn_about_leftover_processes(proxy: &RunningProxy) {
     say(&format!(
         "warning: the command has ended, and left {} in the background, such as {first}, without its keys and without \
          the proxy for other hosts. Keep such a program in the foreground, and put symbolon run itself into the background",
-        counted(leftovers.len(), "process", "processes"),
+        format_count(leftovers.len(), "process", "processes"),
     ));
 }

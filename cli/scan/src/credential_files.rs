@@ -38,11 +38,11 @@ pub const MCP_CONFIGS_IN_HOME: [&str; 19] = [
     ".config/opencode/opencode.jsonc",
     ".config/opencode/config.json",
 ];
-/// Antigravity's list of MCP servers.
+/// The path of Antigravity's MCP configuration, relative to the home directory.
 pub const ANTIGRAVITY: &str = ".gemini/config/mcp_config.json";
-/// Cline's list of MCP servers.
+/// The path of Cline's MCP configuration, relative to the home directory.
 pub const CLINE: &str = ".config/Code/User/globalStorage/saoudrizwan.claude-dev/settings/cline_mcp_settings.json";
-/// Roo Code's list of MCP servers.
+/// The path of Roo Code's MCP configuration, relative to the home directory.
 pub const ROO_CODE: &str = ".config/Code/User/globalStorage/rooveterinaryinc.roo-cline/settings/mcp_settings.json";
 
 /// The credential files and directories of common tools, relative to the home directory. Only a directory's direct

@@ -9,21 +9,22 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use parking_lot::{Mutex, MutexGuard};
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::{Record, counted, printable, say};
+use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::show_ms;
+use symbolon_cli_common::times::format_timestamp;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
-use symbolon_proxy::forms::{Forms, KeyMatch, Place};
-use symbolon_settings::text::shell_word;
+use symbolon_proxy::forms::{FileKind, KeyDetector, KeyMatch};
+use symbolon_settings::text::shell_quote;
 
-use super::history::{Commit, Read};
+use super::history::{Commit, ReadOutcome};
 use super::ignore_list::{self, IgnoreList};
 use super::others_can_read;
 use crate::credential_files::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJECT};
 
-/// The maximum number of keys that are recorded, and of locations for each key.
+/// The maximum number of keys that a scan records.
 const KEYS_MAX: usize = 10_000;
+/// The maximum number of locations that are recorded for one key.
 const LOCATIONS_MAX: usize = 20;
 /// The time after which a scan starts to print its first findings while it still runs.
 const EARLY_REPORT_AFTER: Duration = Duration::from_millis(400);
@@ -41,11 +42,11 @@ const CREDENTIAL_HELPER_FILES: [&str; 4] = [
 #[derive(Clone, Copy)]
 pub(super) struct Source<'a> {
     pub(super) path: &'a Path,
-    pub(super) place: Place,
+    pub(super) place: FileKind,
     pub(super) commit: Option<&'a Commit>,
 }
 
-/// A line of a file. Locations that `import --move` can import sort first.
+/// A line of a file in which a key was found. Locations whose keys `import --move` can import sort first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Location {
     is_unmovable: bool,
@@ -60,51 +61,53 @@ struct Finding {
     /// The number of further locations that are not recorded.
     omitted: usize,
     /// The commit and location at which the key first entered git.
-    first: Option<(Commit, Location)>,
+    first_commit: Option<(Commit, Location)>,
     /// Whether the key is in source code or in a shell's history.
-    is_spilled: bool,
+    is_in_code_or_shell_history: bool,
     /// Whether the project has accepted that git contains this key.
     is_accepted_in_git: bool,
 }
 
 #[derive(Default)]
-struct State {
+struct ScanState {
     keys: BTreeMap<Hash, Finding>,
     pending_messages: Vec<String>,
-    files: usize,
-    commits: usize,
-    binary: usize,
+    file_count: usize,
+    commit_count: usize,
+    binary_file_count: usize,
     accepted: IgnoreList,
-    unread: usize,
+    unreadable_count: usize,
 }
 
+/// The results of a running scan, shared by all its threads.
 pub(super) struct Findings {
-    forms: Forms,
+    forms: KeyDetector,
     current_dir: PathBuf,
     home: Option<PathBuf>,
     started: Instant,
-    bar: ProgressBar,
-    state: Mutex<State>,
+    progress_bar: ProgressBar,
+    state: Mutex<ScanState>,
 }
 
 impl Findings {
-    pub(super) fn new(forms: Forms, current_dir: PathBuf, home: Option<PathBuf>) -> Self {
+    pub(super) fn new(forms: KeyDetector, current_dir: PathBuf, home: Option<PathBuf>) -> Self {
         Self {
             forms,
             current_dir,
             home,
             started: Instant::now(),
-            bar: ProgressBar::new_spinner(),
+            progress_bar: ProgressBar::new_spinner(),
             state: Mutex::default(),
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ScanState> {
         self.state.lock()
     }
 
     fn print_line(&self, line: &str) {
-        self.bar.suspend(|| say(&printable(&self.forms.without_keys(line))));
+        self.progress_bar
+            .suspend(|| say(&printable(&self.forms.abbreviate_keys(line))));
     }
 
     /// Searches a text for keys. `line` is the number of its first line in the file.
@@ -115,14 +118,14 @@ impl Findings {
         let state = &mut *self.state();
         for key in keys {
             line += text
-                .get(counted_to..key.at.start)
+                .get(counted_to..key.range.start)
                 .unwrap_or_default()
                 .matches('\n')
                 .count();
-            counted_to = key.at.start;
-            let digest = sha256(text.get(key.at.clone()).unwrap_or_default().as_bytes());
+            counted_to = key.range.start;
+            let digest = sha256(text.get(key.range.clone()).unwrap_or_default().as_bytes());
             let location = Location {
-                is_unmovable: !Place::is_dotenv(path) || place != Place::Logins,
+                is_unmovable: !FileKind::is_dotenv(path) || place != FileKind::Credentials,
                 path: path.to_owned(),
                 line,
             };
@@ -140,8 +143,8 @@ impl Findings {
             }
             let finding = state.keys.entry(digest).or_default();
             finding.is_accepted_in_git |= is_accepted && commit.is_some();
-            finding.is_spilled |=
-                place <= Place::Code && key.kind != "private key" || path.to_string_lossy().ends_with("history");
+            finding.is_in_code_or_shell_history |=
+                place <= FileKind::Code && key.kind != "private key" || path.to_string_lossy().ends_with("history");
             // Pick the same name regardless of the order in which the threads arrive.
             if finding.key.kind.is_empty()
                 || commit.is_none() && finding.locations.first().is_none_or(|first| location < *first)
@@ -149,13 +152,13 @@ impl Findings {
                 finding.key = key;
             }
             match commit {
-                // Of commits within one second, git names the oldest last.
+                // Among commits with the same timestamp, git lists the oldest last.
                 Some(commit)
                     if finding
-                        .first
+                        .first_commit
                         .as_ref()
                         .is_some_and(|(first, _)| first.time_s < commit.time_s) => {}
-                Some(commit) => finding.first = Some((commit.clone(), location)),
+                Some(commit) => finding.first_commit = Some((commit.clone(), location)),
                 None => drop(finding.locations.insert(location)),
             }
             if finding.locations.len() > LOCATIONS_MAX {
@@ -165,59 +168,60 @@ impl Findings {
         }
         if self.started.elapsed() > EARLY_REPORT_AFTER {
             state.pending_messages.drain(..).for_each(|line| self.print_line(&line));
-            if !self.bar.is_hidden() {
+            if !self.progress_bar.is_hidden() {
                 let progress = commit.map_or_else(
-                    || counted(state.files, "file", "files"),
-                    |commit| format!("history back to {}", day(commit)),
+                    || format_count(state.file_count, "file", "files"),
+                    |commit| format!("history back to {}", commit_date(commit)),
                 );
-                self.bar
-                    .set_message(format!("{progress}, {}", counted(state.keys.len(), "key", "keys")));
-                self.bar.inc(1);
+                self.progress_bar
+                    .set_message(format!("{progress}, {}", format_count(state.keys.len(), "key", "keys")));
+                self.progress_bar.inc(1);
             }
         }
     }
 
     pub(super) fn count_file(&self) {
-        self.state().files += 1;
+        self.state().file_count += 1;
     }
 
     pub(super) fn count_binary_file(&self) {
-        self.state().binary += 1;
+        self.state().binary_file_count += 1;
     }
 
-    /// Loads the accepted findings that apply in this folder.
+    /// Loads the ignore files (`.symbolonignore`) that apply in `folder`.
     pub(super) fn load_accepted(&self, folder: &Path) {
         let loaded = self.state().accepted.load(folder);
         if let Err(error) = loaded {
-            self.report_unreadable(&folder.join(ignore_list::FILE), &error.in_one_line());
+            self.report_unreadable(&folder.join(ignore_list::IGNORE_FILE), &error.in_one_line());
         }
     }
 
     pub(super) fn report_unreadable(&self, path: &Path, reason: &dyn Display) {
         let mut state = self.state();
-        state.unread += 1;
-        if state.unread <= PRINTED_MAX {
-            self.print_line(&format!("warning: {} is not read: {reason}", self.name(path)));
+        state.unreadable_count += 1;
+        if state.unreadable_count <= PRINTED_MAX {
+            self.print_line(&format!("warning: {} is not read: {reason}", self.display_path(path)));
         }
     }
 
-    pub(super) fn record_history(&self, repository: &Path, read: &Read, max_commits: u32) {
-        self.state().commits += read.commits as usize;
+    /// Counts the commits that were read from a repository, and warns if its history was read only in part.
+    pub(super) fn record_history(&self, repository: &Path, outcome: &ReadOutcome, max_commits: u32) {
+        self.state().commit_count += outcome.commits as usize;
         let git = repository.join(".git");
-        let commits = counted(read.commits as usize, "commit", "commits");
-        let hint = match &read.failure {
+        let commits = format_count(outcome.commits as usize, "commit", "commits");
+        let hint = match &outcome.failure {
             Some(reason) => return self.report_unreadable(&git, &format!("after {commits}, {reason}")),
-            None if read.commits == max_commits => "--commits reads more",
+            None if outcome.commits == max_commits => "--commits reads more",
             None if git.join("shallow").exists() => "git fetch --unshallow gets the others",
             None => return,
         };
         self.print_line(&format!(
             "warning: only the newest {commits} of {} were read; {hint}",
-            self.name(&git)
+            self.display_path(&git)
         ));
     }
 
-    fn name(&self, path: &Path) -> String {
+    fn display_path(&self, path: &Path) -> String {
         let name = match (
             path.strip_prefix(&self.current_dir),
             self.home.as_ref().and_then(|home| path.strip_prefix(home).ok()),
@@ -226,19 +230,24 @@ impl Findings {
             (_, Some(relative)) => Path::new("~").join(relative),
             _ => path.to_owned(),
         };
-        self.forms.without_keys(&name.to_string_lossy())
+        self.forms.abbreviate_keys(&name.to_string_lossy())
     }
 
-    fn location(&self, location: &Location) -> String {
-        format!("{}:{}", self.name(&location.path), location.line)
+    fn location(&self, display_location: &Location) -> String {
+        format!(
+            "{}:{}",
+            self.display_path(&display_location.path),
+            display_location.line
+        )
     }
 
+    /// Returns the recommended action for a key at this location, if there is a specific one.
     fn next_step(&self, location: &Location) -> Option<String> {
         let is_one_of = |names: &[&str]| names.iter().any(|name| location.path.ends_with(name));
-        let name = self.name(&location.path);
+        let name = self.display_path(&location.path);
         let argument = name
             .strip_prefix("~/")
-            .map_or_else(|| shell_word(&name), |rest| format!("~/{}", shell_word(rest)));
+            .map_or_else(|| shell_quote(&name), |rest| format!("~/{}", shell_quote(rest)));
         Some(match () {
             () if !location.is_unmovable => format!("symbolon import {argument} --move --to FOLDER"),
             () if is_one_of(&MCP_CONFIGS_IN_HOME) || is_one_of(&MCP_CONFIGS_IN_PROJECT) => {
@@ -252,13 +261,14 @@ impl Findings {
         })
     }
 
+    /// Returns the output record for a finding, and the recommended next step.
     fn row(&self, finding: &Finding, for_people: bool) -> (Record, String) {
         let Finding {
             key,
             locations,
             omitted,
-            first,
-            is_spilled,
+            first_commit: first,
+            is_in_code_or_shell_history: is_spilled,
             ..
         } = finding;
         let mut places = locations
@@ -271,29 +281,29 @@ impl Findings {
                 .iter()
                 .map(|(commit, location)| format!("{}:{}", commit.hash, self.location(location))),
         );
-        let exposed = first
+        let exposure = first
             .as_ref()
-            .map(|(commit, _)| format!("in git since {}", day(commit)));
-        let exposed = exposed.or_else(|| {
+            .map(|(commit, _)| format!("in git since {}", commit_date(commit)));
+        let exposure = exposure.or_else(|| {
             locations
                 .iter()
                 .any(|location| others_can_read(&location.path))
                 .then(|| "all users can read it".to_owned())
         });
-        let is_leaked = exposed.is_some();
+        let is_leaked = exposure.is_some();
         let account = key.account.map(|account| format!("account {account:012}"));
-        let state = exposed.into_iter().chain(account).collect::<Vec<_>>().join(", ");
+        let state = exposure.into_iter().chain(account).collect::<Vec<_>>().join(", ");
         let steps = locations
             .iter()
             .find_map(|location| self.next_step(location))
             .into_iter()
-            .chain((is_leaked || *is_spilled).then(|| renewal(key, "PATH")));
+            .chain((is_leaked || *is_spilled).then(|| rotation_advice(key, "PATH")));
         let next = steps
             .reduce(|joined, next| format!("{joined}; {next}"))
             .unwrap_or("symbolon put PATH, and give it to its program with symbolon run".to_owned());
         let record = if for_people {
             let others = if count > 1 {
-                format!(", {}", counted(count - 1, "more place", "more places"))
+                format!(", {}", format_count(count - 1, "more place", "more places"))
             } else {
                 String::new()
             };
@@ -304,7 +314,7 @@ impl Findings {
         } else {
             Record::new()
                 .with("kind", key.kind.as_str())
-                .with("shown", key.shown.as_str())
+                .with("shown", key.abbreviation.as_str())
                 .with("places", places)
                 .with("leaked", is_leaked)
                 .with("state", state)
@@ -313,35 +323,42 @@ impl Findings {
         (record, next)
     }
 
-    /// Prints the findings and a summary. Returns whether everything was read and no key was found.
+    /// Prints the findings and a summary. Returns whether everything was read and no key was found, apart from accepted
+    /// ones.
     pub(super) fn show(&self, settings: &Settings) -> Result<bool, Error> {
-        self.bar.finish_and_clear();
+        self.progress_bar.finish_and_clear();
         let state = self.state();
-        let for_people = settings.output.for_people();
+        let for_people = settings.output.is_human_readable();
         let is_accepted = |finding: &&Finding| {
             let mut locations = finding.locations.iter();
-            (finding.first.is_none() || finding.is_accepted_in_git)
+            (finding.first_commit.is_none() || finding.is_accepted_in_git)
                 && finding.omitted == 0
                 && locations.all(|location| state.accepted.covers(&location.path, location.line, None))
         };
         let (accepted, mut reported): (Vec<_>, Vec<_>) = state.keys.values().partition(is_accepted);
-        reported.sort_by_key(|finding| (finding.locations.is_empty(), finding.locations.first(), &finding.first));
+        reported.sort_by_key(|finding| {
+            (
+                finding.locations.is_empty(),
+                finding.locations.first(),
+                &finding.first_commit,
+            )
+        });
         let mut rows = reported
             .iter()
             .map(|finding| self.row(finding, for_people))
             .collect::<Vec<_>>();
         // Consecutive findings with the same next step show it once, below the last of them.
-        let mut below = String::new();
+        let mut step_below = String::new();
         for (_, next) in rows.iter_mut().rev() {
-            if *next == below {
+            if *next == step_below {
                 next.clear()
             } else {
-                below.clone_from(next)
+                step_below.clone_from(next)
             }
         }
         match for_people {
             true if rows.is_empty() => {}
-            true => settings.output.folded(&rows, "")?,
+            true => settings.output.list_with_details(&rows, "")?,
             false => settings
                 .output
                 .list(&rows.into_iter().map(|(record, _)| record).collect::<Vec<_>>(), "")?,
@@ -349,14 +366,14 @@ impl Findings {
         let mut summary = format!(
             "{}{} in {} and {}",
             if state.keys.len() == KEYS_MAX { "the first " } else { "" },
-            counted(reported.len(), "key", "keys"),
-            counted(state.files, "file", "files"),
-            counted(state.commits, "commit", "commits")
+            format_count(reported.len(), "key", "keys"),
+            format_count(state.file_count, "file", "files"),
+            format_count(state.commit_count, "commit", "commits")
         );
         for (count, description) in [
             (accepted.len(), "accepted"),
-            (state.binary, "left out as binary"),
-            (state.unread, "not read"),
+            (state.binary_file_count, "left out as binary"),
+            (state.unreadable_count, "not read"),
         ] {
             summary.extend((count > 0).then(|| format!("; {count} {description}")));
         }
@@ -365,35 +382,35 @@ impl Findings {
         }
         if reported
             .iter()
-            .any(|finding| finding.first.is_some() && !finding.is_accepted_in_git)
+            .any(|finding| finding.first_commit.is_some() && !finding.is_accepted_in_git)
         {
             summary += &format!(
                 "\nto accept a revoked key in git, add its COMMIT:FILE:LINE to {}; -o yaml shows each commit",
-                ignore_list::FILE
+                ignore_list::IGNORE_FILE
             );
         }
         say(&format!(
             "{summary}\nnot looked for: passwords in source code (Gitleaks guesses at those), hashes, browsers' stores"
         ));
-        Ok(reported.is_empty() && state.unread == 0 && state.keys.len() < KEYS_MAX)
+        Ok(reported.is_empty() && state.unreadable_count == 0 && state.keys.len() < KEYS_MAX)
     }
 }
 
 fn label(key: &KeyMatch) -> String {
-    format!("{} {}", key.kind, key.shown).trim_end().to_owned()
+    format!("{} {}", key.kind, key.abbreviation).trim_end().to_owned()
 }
 
-fn day(commit: &Commit) -> String {
-    format!("{:.10}", show_ms(commit.time_s.min(u32::MAX.into()) * 1000))
+fn commit_date(commit: &Commit) -> String {
+    format!("{:.10}", format_timestamp(commit.time_s.min(u32::MAX.into()) * 1000))
 }
 
-/// Returns advice on how to replace a key that may have leaked, once it is stored as the secret at this path.
-pub fn renewal(key: &KeyMatch, path: &str) -> String {
+/// Returns advice on how to replace a key that may have leaked, once it is stored as the secret at `path`.
+pub fn rotation_advice(key: &KeyMatch, path: &str) -> String {
     let is_database = key.kind.ends_with(" login")
         && ["postgres", "mysql", "mariadb", "redis", "valkey"]
             .iter()
             .any(|scheme| key.kind.starts_with(scheme));
-    match &key.renew {
+    match &key.renewal_url {
         Some(page) => format!("new key: {page}"),
         None if is_database => {
             format!("new password: symbolon rotation add, then symbolon rotation run {path} --leaked")

@@ -10,14 +10,14 @@ use std::process::{Command, Stdio};
 use super::files;
 
 /// The default number of commits to read.
-pub const COMMITS: u32 = 10_000;
+pub const DEFAULT_MAX_COMMITS: u32 = 10_000;
 const BYTES_MAX: u64 = 2 << 20;
 
 /// Git settings that run no programs, use little memory, and leave file names unquoted.
 const GIT_SETTINGS: &str = "core.fsmonitor=false log.showSignature=false log.follow=false core.quotePath=false \
     core.bigFileThreshold=1m core.deltaBaseCacheLimit=16m core.packedGitLimit=32m core.packedGitWindowSize=4m";
 const LOG_COMMAND: &str = "log --all --full-history --no-notes --no-color --encoding=UTF-8 --format=%x00%at%x20%h";
-/// The options that include the changes of merges. A stash is a merge too.
+/// The options of `git log` that include the changes made by merge commits. A stash is a merge commit too.
 const MERGE_OPTIONS: &str = "--root --diff-merges=first-parent";
 const PATCH_OPTIONS: &str = "-p -U0 --inter-hunk-context=0 --no-ext-diff --no-textconv --no-renames --no-color --full-index \
     --submodule=short --no-prefix --relative";
@@ -34,7 +34,7 @@ pub(crate) struct Commit {
 
 /// A block of lines that a commit has added to one file.
 #[derive(Default)]
-pub struct Added {
+pub struct AddedLines {
     pub(super) commit: Commit,
     pub(super) path: PathBuf,
     pub(super) line: usize,
@@ -43,26 +43,28 @@ pub struct Added {
 }
 
 /// The outcome of reading a repository's history.
-pub struct Read {
+pub struct ReadOutcome {
     pub(super) commits: u32,
     /// The error that stopped the reading early, if any.
     pub failure: Option<io::Error>,
 }
 
-/// Returns whether this directory is inside a git repository.
+/// Returns whether `folder` is inside a git repository.
 pub fn is_in_repository(folder: &Path) -> bool {
     folder.ancestors().any(|ancestor| ancestor.join(".git").exists())
 }
 
-fn git(folder: &Path, arguments: &str) -> Command {
+/// Builds a git command for `folder` that neither runs configured programs nor fetches objects.
+fn git_command(folder: &Path, arguments: &str) -> Command {
     let mut git = Command::new("git");
-    // A hook's variables would lead to another repository, and traces are files.
+    // Remove git's variables: those of a hook would select another repository, and the tracing variables would write
+    // files.
     for (name, _) in std::env::vars_os()
         .filter(|(name, _)| name.as_bytes().starts_with(b"GIT_") && !name.as_bytes().starts_with(b"GIT_CONFIG"))
     {
         git.env_remove(name);
     }
-    // `-c protocol.allow=never` would yield to the repository's own settings.
+    // Use the environment, because the repository's own settings would override `-c protocol.allow=never`.
     git.envs([
         ("GIT_ALLOW_PROTOCOL", ""),
         ("GIT_NO_LAZY_FETCH", "1"),
@@ -78,16 +80,16 @@ fn git(folder: &Path, arguments: &str) -> Command {
     git
 }
 
-/// Returns whether a git command prints anything for a file, which is given by its real path.
+/// Runs git with `arguments` on `file`, and returns whether it prints anything. `file` must be a canonical path.
 fn git_prints_anything(file: &Path, arguments: &str) -> bool {
     let output = file
         .parent()
-        .and_then(|folder| git(folder, arguments).arg("--").arg(file).output().ok());
+        .and_then(|folder| git_command(folder, arguments).arg("--").arg(file).output().ok());
     output.is_some_and(|output| !output.stdout.is_empty())
 }
 
 /// Returns whether git tracks this file.
-pub fn tracks(file: &Path) -> bool {
+pub fn is_tracked(file: &Path) -> bool {
     git_prints_anything(file, "ls-files")
 }
 
@@ -96,29 +98,36 @@ pub fn was_ever_committed(file: &Path) -> bool {
     git_prints_anything(file, &format!("{LOG_COMMAND} -n1"))
 }
 
-/// Passes to `take` everything that the newest commits of all branches have added under a directory.
-pub fn read(folder: &Path, max_commits: u32, take: impl FnMut(&Added)) -> Read {
+/// Reads the newest `max_commits` commits of all branches, and calls `on_added` with each block of lines that they
+/// added under `folder`.
+pub fn read(folder: &Path, max_commits: u32, on_added: impl FnMut(&AddedLines)) -> ReadOutcome {
     let count = max_commits.min(i32::MAX.cast_unsigned());
     read_patches(
         folder,
-        git(
+        git_command(
             folder,
             &format!("{LOG_COMMAND} {MERGE_OPTIONS} {PATCH_OPTIONS} -n{count} -- ."),
         ),
-        take,
+        on_added,
     )
 }
 
-/// Passes the staged additions to `take`. In a hook, `index` is the index file that git has made for the commit.
-pub(super) fn read_staged(folder: &Path, index: Option<&Path>, take: impl FnMut(&Added)) -> Read {
-    let mut command = git(folder, &format!("diff --cached {PATCH_OPTIONS} -- ."));
+/// Calls `on_added` with each block of lines that is staged for commit. In a hook, `index` is the index file that git
+/// has created for the commit.
+pub(super) fn read_staged(folder: &Path, index: Option<&Path>, on_added: impl FnMut(&AddedLines)) -> ReadOutcome {
+    let mut command = git_command(folder, &format!("diff --cached {PATCH_OPTIONS} -- ."));
     command.envs(index.map(|index| ("GIT_INDEX_FILE", index)));
-    read_patches(folder, command, take)
+    read_patches(folder, command, on_added)
 }
 
 /// Reads a version of a file for which git shows no patch, because it is large, in UTF-16, or marked as binary.
-fn read_blob(folder: &Path, blob: &str, added: &mut Added, take: &mut impl FnMut(&Added)) -> io::Result<()> {
-    let mut command = git(folder, &format!("cat-file blob {blob}"));
+fn read_blob(
+    folder: &Path,
+    blob: &str,
+    added: &mut AddedLines,
+    on_added: &mut impl FnMut(&AddedLines),
+) -> io::Result<()> {
+    let mut command = git_command(folder, &format!("cat-file blob {blob}"));
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
     let mut reader = BufReader::new(output.take(files::BYTES_MAX + 1));
@@ -126,7 +135,7 @@ fn read_blob(folder: &Path, blob: &str, added: &mut Added, take: &mut impl FnMut
     if is_text {
         files::for_each_chunk(&mut reader, |bytes, line| {
             (added.text, added.line) = (bytes.to_vec(), line);
-            take(added);
+            on_added(added);
         })?;
     }
     let is_truncated = reader.get_ref().limit() == 0;
@@ -134,7 +143,7 @@ fn read_blob(folder: &Path, blob: &str, added: &mut Added, take: &mut impl FnMut
     drop(reader);
     let has_failed = !child.wait()?.success();
     let reason = match () {
-        () if is_truncated => files::TOO_LARGE,
+        () if is_truncated => files::TOO_LARGE_REASON,
         () if is_text && has_failed => "git cannot show it",
         () => return Ok(()),
     };
@@ -145,14 +154,14 @@ fn read_blob(folder: &Path, blob: &str, added: &mut Added, take: &mut impl FnMut
     )))
 }
 
-fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added)) -> Read {
+fn read_patches(folder: &Path, mut command: Command, mut on_added: impl FnMut(&AddedLines)) -> ReadOutcome {
     let mut commits = 0;
     let mut run_git = || {
         let mut child = command
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(|error| io::Error::other(format!("git does not start: {}", error.kind())))?;
+            .map_err(|error| io::Error::other(format!("cannot start git: {}", error.kind())))?;
         let (patches, messages) = child
             .stdout
             .take()
@@ -165,7 +174,7 @@ fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added
                 .filter(|line| line.starts_with("fatal: "))
                 .last()
         });
-        let parsed = parse(folder, BufReader::new(patches), &mut commits, &mut take);
+        let parsed = parse_patches(folder, BufReader::new(patches), &mut commits, &mut on_added);
         match child.wait()? {
             status if status.success() => parsed,
             status => Err(io::Error::other(
@@ -179,11 +188,11 @@ fn read_patches(folder: &Path, mut command: Command, mut take: impl FnMut(&Added
         }
     };
     let failure = run_git().err();
-    Read { commits, failure }
+    ReadOutcome { commits, failure }
 }
 
 /// Parses a file name in a patch. Git quotes unusual names, with the escapes of C.
-fn unquoted(name: &[u8]) -> PathBuf {
+fn parse_file_name(name: &[u8]) -> PathBuf {
     let [b'"', quoted @ .., b'"'] = name.trim_ascii_end() else {
         return OsStr::from_bytes(name.trim_ascii_end()).into();
     };
@@ -208,24 +217,29 @@ fn unquoted(name: &[u8]) -> PathBuf {
     OsStr::from_bytes(&name).into()
 }
 
-fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut impl FnMut(&Added)) -> io::Result<()> {
+fn parse_patches(
+    folder: &Path,
+    mut patches: impl BufRead,
+    commits: &mut u32,
+    on_added: &mut impl FnMut(&AddedLines),
+) -> io::Result<()> {
     let (mut blob, mut result) = (String::new(), Ok(()));
-    let mut added = Added::default();
+    let mut added = AddedLines::default();
     let mut line = Vec::new();
     let mut in_header = false;
     loop {
         line.clear();
         patches.by_ref().take(BYTES_MAX).read_until(b'\n', &mut line)?;
         if !added.text.is_empty() && (line.first() != Some(&b'+') || added.text.len() as u64 > BYTES_MAX) {
-            take(&added);
+            on_added(&added);
             added.line += added.text.iter().filter(|byte| **byte == b'\n').count();
             added.text.clear();
         }
         match line.as_slice() {
             [] => return result,
             [b'i', b'n', b'd', b'e', b'x', b' ', rest @ ..] if in_header => {
-                let new = rest.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
-                blob = new
+                let new_blob = rest.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
+                blob = new_blob
                     .iter()
                     .take_while(|byte| byte.is_ascii_hexdigit())
                     .map(|byte| char::from(*byte))
@@ -240,12 +254,12 @@ fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut
                     .trim_end_matches(" differ");
                 let same_name = || names.get(..names.len().saturating_sub(" and ".len()) / 2);
                 let name = names.strip_prefix("/dev/null and ").or_else(same_name).unwrap_or(names);
-                added.path = unquoted(name.as_bytes());
+                added.path = parse_file_name(name.as_bytes());
                 if !MEDIA_EXTENSIONS
                     .iter()
                     .any(|extension| added.path.extension() == Some(OsStr::new(extension)))
                 {
-                    result = result.and(read_blob(folder, &blob, &mut added, take));
+                    result = result.and(read_blob(folder, &blob, &mut added, on_added));
                     added.text.clear();
                 }
             }
@@ -259,7 +273,7 @@ fn parse(folder: &Path, mut patches: impl BufRead, commits: &mut u32, take: &mut
                 *commits += 1;
             }
             [b'd', b'i', b'f', b'f', ..] => in_header = true,
-            [b'+', b'+', b'+', b' ', name @ ..] if in_header => added.path = unquoted(name),
+            [b'+', b'+', b'+', b' ', name @ ..] if in_header => added.path = parse_file_name(name),
             [b'@', ..] => {
                 let number = |line: &str| line.split_once('+')?.1.split([',', ' ']).next()?.parse().ok();
                 (added.line, in_header) = (number(&String::from_utf8_lossy(&line)).unwrap_or(1), false);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::limits::CONFIG_BYTES_MAX;
 
-pub(super) const FILE: &str = ".symbolonignore";
+pub(super) const IGNORE_FILE: &str = ".symbolonignore";
 /// The minimum length of a commit hash. Git abbreviates hashes to more digits as a repository grows.
 const HASH_DIGITS_MIN: usize = 7;
 
@@ -18,11 +18,11 @@ const HASH_DIGITS_MIN: usize = 7;
 pub(super) struct IgnoreList(BTreeSet<(PathBuf, usize, String)>);
 
 impl IgnoreList {
-    /// Loads the ignore files of this directory and of its ancestors within the repository.
+    /// Loads the ignore files of `folder` and of its ancestors within the repository.
     pub(super) fn load(&mut self, folder: &Path) -> Result<(), Error> {
-        let top = folder.ancestors().position(|ancestor| ancestor.join(".git").exists());
-        for folder in folder.ancestors().take(top.unwrap_or(0) + 1) {
-            let path = folder.join(FILE);
+        let levels_to_repository_root = folder.ancestors().position(|ancestor| ancestor.join(".git").exists());
+        for folder in folder.ancestors().take(levels_to_repository_root.unwrap_or(0) + 1) {
+            let path = folder.join(IGNORE_FILE);
             let text = match path.symlink_metadata() {
                 Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => continue,
                 Err(error) => return Err(file(&path, &error)),
@@ -53,17 +53,19 @@ impl IgnoreList {
         Ok(())
     }
 
+    /// Returns whether the list accepts a finding at this location. `commit` is `None` for the working copy.
     pub(super) fn covers(&self, path: &Path, line: usize, commit: Option<&str>) -> bool {
-        let listed = self
+        let entries = self
             .0
             .range((path.to_owned(), line, String::new())..(path.to_owned(), line + 1, String::new()));
-        listed.map(|(.., listed)| listed).any(|listed| match commit {
+        entries.map(|(.., listed)| listed).any(|listed| match commit {
             None => listed.is_empty(),
             Some(commit) => !listed.is_empty() && (listed.starts_with(commit) || commit.starts_with(listed)),
         })
     }
 }
 
+/// Parses `COMMIT:FILE:LINE` or `FILE:LINE` into commit, file and line. The commit is empty in the second form.
 fn parse(location: &str) -> Option<(&str, &str, usize)> {
     let (rest, line) = location.rsplit_once(':')?;
     let is_hash = |text: &str| text.len() >= HASH_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error, file, local};
 use symbolon_cli_common::settings::{Settings, home};
-use symbolon_proxy::forms::{Forms, Place};
+use symbolon_proxy::forms::{FileKind, KeyDetector};
 use symbolon_wire::codes::Exit;
 
 pub use files::others_can_read;
-pub use findings::renewal;
+pub use findings::rotation_advice;
 use findings::{Findings, Source};
 
 /// The options of `symbolon scan`.
@@ -37,7 +37,7 @@ pub struct Scan {
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// Number of recent commits to scan in each repository
-    #[arg(long, default_value_t = history::COMMITS, value_name = "NUMBER")]
+    #[arg(long, default_value_t = history::DEFAULT_MAX_COMMITS, value_name = "NUMBER")]
     commits: u32,
     /// Scan only the staged changes under this directory
     #[arg(long, conflicts_with_all = ["paths", "commits"])]
@@ -47,17 +47,17 @@ pub struct Scan {
     check: bool,
 }
 
-/// Builds the key detector for the built-in APIs and the user's own.
-pub fn forms(settings: &Settings) -> Result<Forms, Error> {
-    Forms::new(&settings.apis).map_err(|error| local(format!("key_forms in the configuration: {error}")))
+/// Builds the detector for the key formats of the built-in APIs and of the APIs that the user has configured.
+pub fn key_detector(settings: &Settings) -> Result<KeyDetector, Error> {
+    KeyDetector::new(&settings.apis).map_err(|error| local(format!("key_forms in the configuration: {error}")))
 }
 
-/// Scans, prints the findings, and returns the exit code.
+/// Runs `symbolon scan`: searches for plaintext secrets, prints the findings, and returns the exit code.
 pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
     let canonical = |path: &Path| path.canonicalize().map_err(|error| file(path, &error));
     let current_dir = canonical(Path::new("."))?;
     let home = home().and_then(|home| home.canonicalize().ok());
-    let (input, named_paths): (Vec<_>, Vec<_>) = scan.paths.iter().partition(|path| path.as_os_str() == "-");
+    let (stdin_paths, named_paths): (Vec<_>, Vec<_>) = scan.paths.iter().partition(|path| path.as_os_str() == "-");
     let mut roots = named_paths
         .into_iter()
         .map(|path| canonical(path))
@@ -67,7 +67,7 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
         true => roots.push(current_dir.clone()),
         false => known_paths.retain(|path| roots.iter().any(|root| path.starts_with(root))),
     }
-    let findings = Findings::new(forms(settings)?, current_dir.clone(), home);
+    let findings = Findings::new(key_detector(settings)?, current_dir.clone(), home);
     roots.iter().for_each(|root| findings.load_accepted(root));
     if scan.staged {
         if !history::is_in_repository(&current_dir) {
@@ -78,59 +78,61 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
                 "warning: staged files outside this folder are not read; run it in the repository's top folder",
             );
         }
-        // A relative path stays as it is: git resolves it from the repository's top, wherever the hook has gone.
+        // Leave a relative path unchanged: git resolves it from the repository root, whatever the hook's working
+        // directory is.
         let index = std::env::var_os("GIT_INDEX_FILE").map(PathBuf::from);
-        read_staged(&current_dir, index.as_deref(), &findings);
-        return exit_code(scan, &findings, settings);
+        scan_staged(&current_dir, index.as_deref(), &findings);
+        return report_findings(scan, &findings, settings);
     }
-    if let Some(path) = input.first() {
+    if let Some(path) = stdin_paths.first() {
         let source = Source {
             path,
-            place: Place::Settings,
+            place: FileKind::Settings,
             commit: None,
         };
-        files::read_all(std::io::stdin().lock(), source, &findings).map_err(|error| file(path, &error))?;
+        files::scan_text(std::io::stdin().lock(), source, &findings).map_err(|error| file(path, &error))?;
     }
-    for repository in files::read(&known_paths, &roots, &settings.private, &findings)
+    for repository in files::scan_files(&known_paths, &roots, &settings.private_paths, &findings)
         .iter()
         .filter(|_| scan.commits > 0)
     {
         if !roots.contains(repository) {
             findings.load_accepted(repository);
         }
-        let read = history::read(repository, scan.commits, |added| {
+        let outcome = history::read(repository, scan.commits, |added| {
             let source = Source {
                 path: &repository.join(&added.path),
-                place: Place::of(&added.path),
+                place: FileKind::of(&added.path),
                 commit: Some(&added.commit),
             };
             findings.search(&added.text, source, added.line);
         });
-        findings.record_history(repository, &read, scan.commits);
-        if read.failure.is_none() {
-            read_staged(repository, None, &findings);
+        findings.record_history(repository, &outcome, scan.commits);
+        if outcome.failure.is_none() {
+            scan_staged(repository, None, &findings);
         }
     }
-    exit_code(scan, &findings, settings)
+    report_findings(scan, &findings, settings)
 }
 
-/// Searches the staged changes. The file in the working directory may no longer contain them.
-fn read_staged(repository: &Path, index: Option<&Path>, findings: &Findings) {
-    let read = history::read_staged(repository, index, |added| {
+/// Searches the staged changes for keys, because the files in the working directory may no longer contain those
+/// changes.
+fn scan_staged(repository: &Path, index: Option<&Path>, findings: &Findings) {
+    let outcome = history::read_staged(repository, index, |added| {
         let source = Source {
             path: &repository.join(&added.path),
-            place: Place::of(&added.path),
+            place: FileKind::of(&added.path),
             commit: None,
         };
         findings.search(&added.text, source, added.line);
     });
-    if let Some(failure) = read.failure {
+    if let Some(failure) = outcome.failure {
         findings.report_unreadable(&repository.join(".git/index"), &failure);
     }
 }
 
-/// Shows the findings, and returns the exit code.
-fn exit_code(scan: &Scan, findings: &Findings, settings: &Settings) -> Result<u8, Error> {
+/// Prints the findings, and returns the exit code.
+fn report_findings(scan: &Scan, findings: &Findings, settings: &Settings) -> Result<u8, Error> {
     Ok(match findings.show(settings)? || !scan.check {
         true => DONE,
         false => Exit::Failure as u8,

@@ -17,8 +17,8 @@ use symbolon_wire::ids::PrincipalKind as Wire;
 use symbolon_wire::path::Path;
 use symbolon_wire::v1;
 
-use super::agent::{expired, find};
-use super::policy::in_force;
+use super::agent::{find_principal, is_expired};
+use super::policy::compile_active;
 
 /// The tenant's name in policies.
 pub(super) const TENANT: &str = "default";
@@ -36,12 +36,12 @@ pub(crate) struct Access {
     #[arg(long)]
     path: Option<String>,
     /// Policy action
-    #[arg(long, default_value = "read", value_parser = action())]
+    #[arg(long, default_value = "read", value_parser = action_parser())]
     action: Action,
 }
 
 /// Returns the parser for `--action`.
-pub(super) fn action() -> impl TypedValueParser<Value = Action> {
+pub(super) fn action_parser() -> impl TypedValueParser<Value = Action> {
     PossibleValuesParser::new(
         Action::ALL
             .into_iter()
@@ -49,8 +49,8 @@ pub(super) fn action() -> impl TypedValueParser<Value = Action> {
             .map(Action::name),
     )
     .try_map(|name| {
-        let mut all = Action::ALL.into_iter();
-        all.find(|action| action.name() == name).ok_or("no such action")
+        let mut actions = Action::ALL.into_iter();
+        actions.find(|action| action.name() == name).ok_or("no such action")
     })
 }
 
@@ -60,17 +60,19 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
     if path.is_none() && access.agent.is_none() {
         return Err(usage("name an agent, or --path PATH").next("symbolon access --help"));
     }
+
     let client = connect(settings).await?;
     let policies = while_waiting("asking for the policies", client.policies()).await?;
-    let set = in_force(&policies)?;
+    let set = compile_active(&policies)?;
     let principals = match &access.agent {
-        Some(agent) => vec![find(&client, agent).await?],
+        Some(agent) => vec![find_principal(&client, agent).await?],
         None => {
             while_waiting("asking for principals", client.principals())
                 .await?
                 .principals
         }
     };
+
     let now_ms = now_ms()?;
     let Some(path) = path.as_ref().map(Path::as_str) else {
         let [agent] = principals.as_slice() else {
@@ -88,17 +90,18 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
                 super::agent_change::suspension(suspension)
             ));
         }
-        let rules = rules(&set, agent, access.action, None)?;
+        let rules = applicable_rules(&set, agent, access.action, None)?;
         let empty_message = format!("no policy lets {} {}", agent.name, access.action.name());
-        let permitted = rules.iter().any(|rule| rule.policy.effect == Effect::Permit);
+        let has_permit = rules.iter().any(|rule| rule.policy.effect == Effect::Permit);
         let records: Vec<Record> = rules
             .iter()
-            .filter(|_| permitted)
+            .filter(|_| has_permit)
             .map(|applicable| rule(applicable, &set))
             .collect();
         settings.output.list(&records, &empty_message)?;
         return Ok(DONE);
     };
+
     let records = map_allowed(&set, &principals, (access.action, path), |name, principal, verdict| {
         verdict_record(
             name,
@@ -106,7 +109,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
             verdict,
         )
     })?;
-    if while_waiting("looking there", client.list(path, "", 1))
+    if while_waiting("checking the path", client.list(path, "", 1))
         .await
         .is_ok_and(|page| !page.entries.is_empty())
     {
@@ -114,8 +117,8 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
             "note: {path} is a folder; for its secrets name one of them: symbolon list {path}"
         ));
     }
-    let nothing = format!("no policy lets anybody {} {path}", access.action.name());
-    settings.output.list(&records, &nothing)?;
+    let empty_message = format!("no policy lets anybody {} {path}", access.action.name());
+    settings.output.list(&records, &empty_message)?;
     Ok(DONE)
 }
 
@@ -130,7 +133,7 @@ fn map_allowed<T>(
     let resource = Resource::Secret { tenant: TENANT, path };
     let mut results = Vec::new();
     for principal in principals {
-        let rules = rules(set, principal, action, Some(resource))?;
+        let rules = applicable_rules(set, principal, action, Some(resource))?;
         results.extend(verdict(&rules).map(|verdict| render(&principal.name, Some(principal), verdict)));
     }
     for group in job_groups(set) {
@@ -143,22 +146,22 @@ fn map_allowed<T>(
 /// Returns everyone who may read a secret: the kind of principal (`None` for jobs), and the name with the locations of
 /// the permitting policies.
 pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<Wire>, String)>, Error> {
-    let set = in_force(&while_waiting("asking for the policies", client.policies()).await?)?;
+    let set = compile_active(&while_waiting("asking for the policies", client.policies()).await?)?;
     let principals = while_waiting("asking for principals", client.principals())
         .await?
         .principals;
     map_allowed(&set, &principals, (Action::Read, path), |name, principal, verdict| {
-        let places = verdict
+        let locations = verdict
             .permits
             .iter()
             .map(|policy| format!("{}:{}", policy.file, policy.line));
         let kind = principal.and_then(|principal| Wire::from_number(principal.kind));
-        (kind, format!("{name} ({})", Vec::from_iter(places).join(", ")))
+        (kind, format!("{name} ({})", Vec::from_iter(locations).join(", ")))
     })
 }
 
 /// Returns the policy rules that apply when a principal performs an action, on one resource or on any.
-pub(super) fn rules(
+pub(super) fn applicable_rules(
     set: &PolicySet,
     principal: &v1::Principal,
     action: Action,
@@ -217,30 +220,34 @@ fn rules_of_job(set: &PolicySet, group: &str, action: Action, resource: Resource
     }
 }
 
-/// Returns the reason why nodes deny all requests of a principal for this path, if they do.
+/// Returns `"suspended"` or `"expired"` if nodes deny all of the principal's requests for `path` for that reason, and
+/// `None` otherwise.
 fn blocking_state(principal: &v1::Principal, path: &str, now_ms: u64) -> Option<&'static str> {
     match principal.suspended || principal.suspensions.iter().any(|suspension| suspension.covers(path)) {
         true => Some("suspended"),
-        false => expired(principal, now_ms).then_some("expired"),
+        false => is_expired(principal, now_ms).then_some("expired"),
     }
 }
 
 /// Returns the output record for a policy rule.
-fn rule(rule: &Rule, set: &PolicySet) -> Record {
-    let condition = match (&rule.policy.note, rule.conditional) {
+fn rule(rule_record: &Rule, set: &PolicySet) -> Record {
+    let condition = match (&rule_record.policy.note, rule_record.conditional) {
         (Some(note), _) => note.to_string(),
-        (None, true) if set.asking_for_approvals().any(|policy| *policy == rule.policy) => {
+        (None, true) if set.asking_for_approvals().any(|policy| *policy == rule_record.policy) => {
             "depends on approvals".to_owned()
         }
         (None, true) => "if its condition holds".to_owned(),
         (None, false) => String::new(),
     };
     Record::new()
-        .with("effect", rule.policy.effect.to_string())
-        .with("resource", rule.resource.as_str())
+        .with("effect", rule_record.policy.effect.to_string())
+        .with("resource", rule_record.resource.as_str())
         .with("condition", condition)
-        .with("policy", rule.policy.id.as_ref())
-        .with("place", format!("{}:{}", rule.policy.file, rule.policy.line))
+        .with("policy", rule_record.policy.id.as_ref())
+        .with(
+            "place",
+            format!("{}:{}", rule_record.policy.file, rule_record.policy.line),
+        )
 }
 
 /// The finding that a principal may perform an action, either always or under conditions.
@@ -316,7 +323,7 @@ mod tests {
                 ..v1::Principal::default()
             };
             let resource = Resource::Secret { tenant: TENANT, path };
-            let rules = rules(&set, &principal, Action::Read, Some(resource)).unwrap();
+            let rules = applicable_rules(&set, &principal, Action::Read, Some(resource)).unwrap();
             verdict(&rules).map(|verdict| verdict.is_conditional_access)
         };
         let (agent, workload) = (1, 2);

@@ -9,7 +9,7 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{Expiry, now_ms, parse_duration, parse_expiry, show_ms, time};
+use symbolon_cli_common::times::{Expiry, format_timestamp, now_ms, parse_duration, parse_expiry, timestamp_json};
 use symbolon_client::Client;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
@@ -17,10 +17,10 @@ use symbolon_wire::path::Path as GroupName;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::verbs::agent_change::{AgentChange, change, rekey, resume, suspend, suspension};
-use crate::verbs::command::{self, Saving, submit_or_save};
-use crate::verbs::identity::Public;
+use crate::verbs::command::{self, SaveOptions, submit_or_save};
+use crate::verbs::identity::PublicIdentity;
 use crate::verbs::join::{Invite, invite};
-use crate::verbs::policy::in_force;
+use crate::verbs::policy::compile_active;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Agent {
@@ -58,7 +58,7 @@ pub(crate) enum Agent {
         #[arg(long = "for", value_parser = parse_duration, value_name = "TIME")]
         term: Option<std::time::Duration>,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
     /// Lift an agent's suspensions
     #[command(after_help = "Example:\n  symbolon agent resume spiffe://acme/agent/billing-bot")]
@@ -66,7 +66,7 @@ pub(crate) enum Agent {
         /// SPIFFE ID, short name or principal id
         agent: String,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
     /// Remove an agent permanently; its id and keys are never accepted again
     #[command(after_help = "Example:\n  symbolon agent remove spiffe://acme/agent/billing-bot")]
@@ -74,7 +74,7 @@ pub(crate) enum Agent {
         /// SPIFFE ID, short name or principal id
         agent: String,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
     /// Replace an agent's keys
     #[command(
@@ -89,7 +89,7 @@ pub(crate) enum Agent {
         #[arg(required = true, value_name = "FILE.pub")]
         keys: Vec<PathBuf>,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
 }
 
@@ -114,10 +114,10 @@ pub(crate) struct Register {
     #[arg(long, value_enum, default_value_t = Kind::Agent)]
     kind: Kind,
     #[command(flatten)]
-    saving: Saving,
+    saving: SaveOptions,
 }
 
-/// Kinds that are registered; operators and nodes stand in the roster.
+/// The kinds of principal that can be registered. Operators and nodes are listed in the roster instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Kind {
     Agent,
@@ -142,7 +142,7 @@ impl Kind {
 pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Agent::Register(register) => {
-            let public = Public::load(&register.public)?;
+            let public = PublicIdentity::load(&register.public)?;
             register.groups.iter().try_for_each(|group| check_group(group))?;
             let client = connect(settings).await?;
             note_unused_groups(&client, &register.groups).await?;
@@ -151,16 +151,16 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
                 [] => "no group".to_owned(),
                 groups => groups.join(", "),
             };
-            let done = format!(
+            let success_message = format!(
                 "{} is registered, in {groups}, until {}",
                 public.name,
-                show_ms(expires_ms)
+                format_timestamp(expires_ms)
             );
             let record = Record::new()
                 .with("name", public.name.to_string())
                 .with("principal", public.principal.to_string())
                 .with("groups", register.groups.clone())
-                .with("expires", time(expires_ms));
+                .with("expires", timestamp_json(expires_ms));
             let next = format!(
                 "symbolon --identity {} get PATH   (what policies allow it: symbolon policy show)",
                 private_identity_path(&register.public).display()
@@ -169,6 +169,7 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
                 Kind::Person => "symbolon allow AGENT --read PATH --if-approved-by GROUP --expires 365d".to_owned(),
                 _ => next,
             };
+
             let payload = Payload::Register(v1::RegisterPrincipal {
                 id: Bytes::copy_from_slice(public.principal.bytes()),
                 tenant: Bytes::copy_from_slice(client.roster().first_tenant.bytes()),
@@ -181,8 +182,15 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
                 keys: vec![Bytes::copy_from_slice(public.key.spki())],
             });
             let name = public.name;
-            let done = submit(&client, payload, (done, record, next), &register.saving, settings).await;
-            done.map_err(|error| match error.code {
+            let result = submit(
+                &client,
+                payload,
+                (success_message, record, next),
+                &register.saving,
+                settings,
+            )
+            .await;
+            result.map_err(|error| match error.code {
                 Code::Exists => error.next(format!(
                     "symbolon agent change {name} --expires 90d, where it is registered already; else symbolon identity new"
                 )),
@@ -229,21 +237,21 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
 
 /// Rejects a group name that nodes would reject, before anybody signs the command.
 pub(super) fn check_group(group: &str) -> Result<(), Error> {
-    let shown = symbolon_cli_common::output::printable(group);
+    let printable_group = symbolon_cli_common::output::printable(group);
     if group == "operators" {
         return Err(usage("the group 'operators' is reserved for the roster's operators").next("symbolon operator add"));
     }
     GroupName::parse(group)
         .map(|_| ())
-        .map_err(|error| Error::new(Code::BadPath, format!("the group '{shown}': {error}")))
+        .map_err(|error| Error::new(Code::BadPath, format!("the group '{printable_group}': {error}")))
 }
 
 /// Submits or saves a change, with the number of operator signatures that the cluster requires.
 pub(super) async fn submit(
     client: &Client,
     payload: Payload,
-    (done, record, next): (String, Record, String),
-    saving: &Saving,
+    (success_message, record, next): (String, Record, String),
+    saving: &SaveOptions,
     settings: &Settings,
 ) -> Result<u8, Error> {
     let operators = while_waiting("asking for the operators", client.operators()).await?;
@@ -253,15 +261,15 @@ pub(super) async fn submit(
             _ => operators.identity_signatures,
         },
         payload,
-        done,
+        success_message,
         record,
-        next,
+        next_step: next,
     };
     submit_or_save(client, change, saving, settings).await
 }
 
 /// Returns whether a principal's registration has expired.
-pub(super) fn expired(principal: &v1::Principal, now_ms: u64) -> bool {
+pub(super) fn is_expired(principal: &v1::Principal, now_ms: u64) -> bool {
     principal.expires_ms != 0 && principal.expires_ms <= now_ms
 }
 
@@ -280,13 +288,15 @@ pub(super) async fn note_unused_groups(client: &Client, groups: &[String]) -> Re
     }
     let policies = while_waiting("asking for the policies", client.policies()).await?;
     // A later build may have applied policies that this build cannot compile, and this is only a note.
-    let Ok(set) = in_force(&policies) else { return Ok(()) };
+    let Ok(set) = compile_active(&policies) else {
+        return Ok(());
+    };
     let is_unused = |group: &&String| !set.names().any(|name| name.kind == "Group" && name.id == **group);
-    let unnamed: Vec<&str> = groups.iter().filter(is_unused).map(String::as_str).collect();
-    if !unnamed.is_empty() {
+    let unused_groups: Vec<&str> = groups.iter().filter(is_unused).map(String::as_str).collect();
+    if !unused_groups.is_empty() {
         say(&format!(
             "note: no policy names the group {}, so it grants no access",
-            unnamed.join(", ")
+            unused_groups.join(", ")
         ));
     }
     Ok(())
@@ -294,29 +304,37 @@ pub(super) async fn note_unused_groups(client: &Client, groups: &[String]) -> Re
 
 /// Returns the registered agent with this name or id. Fails for operators, because other commands change them.
 pub(super) async fn find_agent(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
-    let principal = find(client, agent).await?;
+    let principal = find_principal(client, agent).await?;
     match principal.kind == PrincipalKind::Operator as u32 {
         true => Err(usage(format!("{} is an operator", principal.name)).next("symbolon operator --help")),
         false => Ok(principal),
     }
 }
 
-/// Returns the registered principal with this name or id.
-pub(super) async fn find(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
+/// Returns the registered principal with this full name, short name or id. Fails if there is none, or if the short name
+/// is ambiguous.
+pub(super) async fn find_principal(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
     let response = while_waiting("asking for principals", client.principals()).await?;
-    let all = response.principals;
-    let exact = |principal: &&v1::Principal| principal.name == agent || hex::encode(&principal.id) == agent;
-    let short = |principal: &&v1::Principal| principal.name.rsplit('/').next() == Some(agent);
-    if let Some(known) = all.iter().find(exact) {
-        return Ok(known.clone());
+    let principals = response.principals;
+    let matches_exactly = |principal: &&v1::Principal| principal.name == agent || hex::encode(&principal.id) == agent;
+    let matches_short_name = |principal: &&v1::Principal| principal.name.rsplit('/').next() == Some(agent);
+    if let Some(principal) = principals.iter().find(matches_exactly) {
+        return Ok(principal.clone());
     }
-    let shown = symbolon_cli_common::output::printable(agent);
-    match all.iter().filter(short).collect::<Vec<_>>().as_slice() {
-        [] => Err(Error::new(Code::NotFound, format!("nobody is registered as {shown}")).next("symbolon agent list")),
-        [known] => Ok((*known).clone()),
-        several => {
-            let names: Vec<&str> = several.iter().map(|principal| principal.name.as_str()).collect();
-            Err(usage(format!("{shown} may be {}", names.join(" or "))).next("write the whole name"))
+    let printable_name = symbolon_cli_common::output::printable(agent);
+    match principals
+        .iter()
+        .filter(matches_short_name)
+        .collect::<Vec<_>>()
+        .as_slice()
+    {
+        [] => Err(
+            Error::new(Code::NotFound, format!("nobody is registered as {printable_name}")).next("symbolon agent list"),
+        ),
+        [principal] => Ok((*principal).clone()),
+        candidates => {
+            let names: Vec<&str> = candidates.iter().map(|principal| principal.name.as_str()).collect();
+            Err(usage(format!("{printable_name} may be {}", names.join(" or "))).next("write the whole name"))
         }
     }
 }
@@ -328,14 +346,14 @@ fn principal_record(principal: &v1::Principal, now_ms: u64) -> Record {
         .with("kind", kind)
         .with("owner", principal.owner.as_str())
         .with("purpose", principal.purpose.as_str())
-        .with("expires", time(principal.expires_ms))
-        .with("expired", expired(principal, now_ms))
+        .with("expires", timestamp_json(principal.expires_ms))
+        .with("expired", is_expired(principal, now_ms))
         .with("suspended", principal.suspended)
         .with(
             "suspended_from",
             principal.suspensions.iter().map(suspension).collect::<Vec<_>>(),
         )
-        .with("invited_until", time(principal.invited_until_ms))
+        .with("invited_until", timestamp_json(principal.invited_until_ms))
         .with("groups", principal.groups.clone())
         .with("principal", hex::encode(&principal.id))
         .with("fingerprints", command::fingerprints(&principal.keys))

@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::Args;
 use symbolon_cli_common::failure::{Error, usage};
-use symbolon_cli_common::output::{Record, counted};
+use symbolon_cli_common::output::{Record, format_count};
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{Expiry, now_ms, parse_expiry, show_ms};
+use symbolon_cli_common::times::{Expiry, format_timestamp, now_ms, parse_expiry};
 use symbolon_client::Client;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use super::agent::{check_group, expired, find_agent, note_unused_groups, submit};
-use crate::verbs::command::Saving;
-use crate::verbs::identity::Public;
+use super::agent::{check_group, find_agent, is_expired, note_unused_groups, submit};
+use crate::verbs::command::SaveOptions;
+use crate::verbs::identity::PublicIdentity;
 
 #[derive(Debug, Args)]
 pub(crate) struct AgentChange {
@@ -37,7 +37,7 @@ pub(crate) struct AgentChange {
     #[arg(long)]
     purpose: Option<String>,
     #[command(flatten)]
-    saving: Saving,
+    saving: SaveOptions,
 }
 
 /// Runs `agent change`.
@@ -51,14 +51,15 @@ pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<
     let client = connect(settings).await?;
     let principal = find_changeable_agent(&client, &change.agent).await?;
     note_unused_groups(&client, &change.join).await?;
+
     let mut changes = Vec::new();
     let mut request = empty_change(&principal);
     if let Some(expires) = change.expires {
         request.expires_ms = expires.ms()?;
-        changes.push(format!("until {}", show_ms(request.expires_ms)));
+        changes.push(format!("until {}", format_timestamp(request.expires_ms)));
     }
     if !change.join.is_empty() || !change.leave.is_empty() {
-        let names = groups(&principal, &change.join, &change.leave)?;
+        let names = updated_groups(&principal, &change.join, &change.leave)?;
         changes.push(match names.as_slice() {
             [] => "in no group".to_owned(),
             names => format!("in {}", names.join(", ")),
@@ -73,6 +74,7 @@ pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<
         request.purpose.clone_from(purpose);
         changes.push(format!("for {purpose:?}"));
     }
+
     if changes.is_empty() {
         return Err(usage("nothing to change").next("give --expires, --join, --leave, --owner or --purpose"));
     }
@@ -83,14 +85,14 @@ pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<
 /// Runs `agent suspend`.
 pub(super) async fn suspend(
     agent: &str,
-    (path, term): (Option<&str>, Option<std::time::Duration>),
-    saving: &Saving,
+    (path, duration): (Option<&str>, Option<std::time::Duration>),
+    saving: &SaveOptions,
     settings: &Settings,
 ) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let principal = find_changeable_agent(&client, agent).await?;
     let id = principal.id.clone();
-    let (payload, summary) = if path.is_none() && term.is_none() {
+    let (payload, summary) = if path.is_none() && duration.is_none() {
         (
             Payload::Suspend(v1::SuspendPrincipal { id }),
             "is suspended: nodes refuse its requests".to_owned(),
@@ -107,50 +109,54 @@ pub(super) async fn suspend(
             && client.list(path, "", 1).await.is_ok_and(|page| page.entries.is_empty())
         {
             if symbolon_cli_common::times::parse_duration(path).is_ok() {
-                return Err(usage(format!("{path} is no secret or folder; nothing was suspended"))
-                    .next(format!("for a time, write --for {path}")));
+                return Err(
+                    usage(format!("{path} is not a secret or folder; nothing was suspended"))
+                        .next(format!("for a time, write --for {path}")),
+                );
             }
             symbolon_cli_common::output::say(&format!(
                 "warning: there is nothing in {path}, so this has no effect yet; check its spelling"
             ));
         }
         let now_ms = client.ask_the_time().await;
-        let new = v1::Suspension {
+        let new_suspension = v1::Suspension {
             path: path.map(|path| path.to_string()).unwrap_or_default(),
-            until_ms: term.map_or(0, |term| now_ms.saturating_add(symbolon_cli_common::times::ms(term))),
+            until_ms: duration.map_or(0, |duration| {
+                now_ms.saturating_add(symbolon_cli_common::times::ms(duration))
+            }),
         };
-        let others = principal
+        let descriptions = principal
             .suspensions
             .iter()
-            .filter(|old| !new.includes(old))
-            .chain([&new])
+            .filter(|existing| !new_suspension.includes(existing))
+            .chain([&new_suspension])
             .map(suspension);
-        let summary = format!("is suspended from {}", Vec::from_iter(others).join(", and from "));
+        let summary = format!("is suspended from {}", Vec::from_iter(descriptions).join(", and from "));
         (
             Payload::Limit(v1::LimitPrincipal {
                 id,
-                suspension: Some(new),
+                suspension: Some(new_suspension),
             }),
             summary,
         )
     };
-    let (done, record, _) = change_report(&principal, &summary);
+    let (success_message, record, _) = change_report(&principal, &summary);
     let next = format!("symbolon agent resume {}   (ends all its suspensions)", principal.name);
-    submit(&client, payload, (done, record, next), saving, settings).await
+    submit(&client, payload, (success_message, record, next), saving, settings).await
 }
 
 /// Formats a suspension, such as `prod/finance until 2027-01-15T07:20:00.000Z`.
-pub(super) fn suspension(suspension: &v1::Suspension) -> String {
-    let until = if suspension.until_ms == 0 {
+pub(super) fn suspension(format_suspension: &v1::Suspension) -> String {
+    let until = if format_suspension.until_ms == 0 {
         "it is resumed".to_owned()
     } else {
-        show_ms(suspension.until_ms)
+        format_timestamp(format_suspension.until_ms)
     };
-    format!("{} until {until}", suspension.scope())
+    format!("{} until {until}", format_suspension.scope())
 }
 
 /// Runs `agent resume`.
-pub(super) async fn resume(agent: &str, saving: &Saving, settings: &Settings) -> Result<u8, Error> {
+pub(super) async fn resume(agent: &str, saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let principal = find_changeable_agent(&client, agent).await?;
     if !principal.suspended && principal.suspensions.is_empty() {
@@ -160,25 +166,30 @@ pub(super) async fn resume(agent: &str, saving: &Saving, settings: &Settings) ->
         resume: true,
         ..empty_change(&principal)
     });
-    let report = change_report(&principal, "is served again");
+    let report = change_report(&principal, "is no longer suspended");
     submit(&client, payload, report, saving, settings).await
 }
 
 /// Runs `agent rekey`.
-pub(super) async fn rekey(agent: &str, keys: &[PathBuf], saving: &Saving, settings: &Settings) -> Result<u8, Error> {
-    let publics = keys
+pub(super) async fn rekey(
+    agent: &str,
+    keys: &[PathBuf],
+    saving: &SaveOptions,
+    settings: &Settings,
+) -> Result<u8, Error> {
+    let public_identities = keys
         .iter()
-        .map(|path| Public::load(path))
+        .map(|path| PublicIdentity::load(path))
         .collect::<Result<Vec<_>, _>>()?;
     let client = connect(settings).await?;
     let principal = find_agent(&client, agent).await?;
-    let keys = replacement_keys(&principal, &publics, now_ms()?)?;
-    let revoked = principal.keys.iter().filter(|key| !keys.contains(key)).count();
+    let keys = replacement_keys(&principal, &public_identities, now_ms()?)?;
+    let revoked_count = principal.keys.iter().filter(|key| !keys.contains(key)).count();
     let report = change_report(
         &principal,
         &format!(
-            "has {} now; {revoked} of its {} before are refused",
-            counted(keys.len(), "key", "keys"),
+            "has {} now; {revoked_count} of its {} before are refused",
+            format_count(keys.len(), "key", "keys"),
             principal.keys.len()
         ),
     );
@@ -192,7 +203,8 @@ pub(super) async fn rekey(agent: &str, keys: &[PathBuf], saving: &Saving, settin
     submit(&client, payload, report, saving, settings).await
 }
 
-/// Returns the agent with this name or id. Fails if the cluster cannot change agents yet.
+/// Returns the agent with this name or id. Fails if the cluster does not support changes to agents yet, because a node
+/// runs an earlier version.
 async fn find_changeable_agent(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
     let principal = find_agent(client, agent).await?;
     if principal.revision == 0 {
@@ -212,24 +224,24 @@ fn empty_change(principal: &v1::Principal) -> v1::ChangePrincipal {
 }
 
 /// Returns the success message, the output record and the next step for a change of an agent.
-fn change_report(principal: &v1::Principal, done: &str) -> (String, Record, String) {
+fn change_report(principal: &v1::Principal, summary: &str) -> (String, Record, String) {
     let record = Record::new()
         .with("name", principal.name.as_str())
         .with("principal", hex::encode(&principal.id));
     (
-        format!("{} {done}", principal.name),
+        format!("{} {summary}", principal.name),
         record,
         "symbolon agent list".to_owned(),
     )
 }
 
 /// Returns the agent's groups after it has joined `join` and left `leave`.
-fn groups(principal: &v1::Principal, join: &[String], leave: &[String]) -> Result<Vec<String>, Error> {
-    if let Some(absent) = leave.iter().find(|group| !principal.groups.contains(group)) {
+fn updated_groups(principal: &v1::Principal, join: &[String], leave: &[String]) -> Result<Vec<String>, Error> {
+    if let Some(absent_group) = leave.iter().find(|group| !principal.groups.contains(group)) {
         let message = format!(
             "{} is not in the group '{}'",
             principal.name,
-            symbolon_cli_common::output::printable(absent)
+            symbolon_cli_common::output::printable(absent_group)
         );
         return Err(usage(message).because(format!("it is in: {}", principal.groups.join(", "))));
     }
@@ -244,7 +256,11 @@ fn groups(principal: &v1::Principal, join: &[String], leave: &[String]) -> Resul
 }
 
 /// Returns the keys that replace the agent's current keys. Fails if the agent could not use them.
-fn replacement_keys(principal: &v1::Principal, publics: &[Public], now_ms: u64) -> Result<Vec<Bytes>, Error> {
+fn replacement_keys(
+    principal: &v1::Principal,
+    public_identities: &[PublicIdentity],
+    now_ms: u64,
+) -> Result<Vec<Bytes>, Error> {
     let name = &principal.name;
     let id = hex::encode(&principal.id);
     let rejection = |message: String| {
@@ -252,19 +268,19 @@ fn replacement_keys(principal: &v1::Principal, publics: &[Public], now_ms: u64) 
             "symbolon identity new {name} --principal {id} --out new.identity"
         ))
     };
-    if expired(principal, now_ms) {
-        let what = format!("{name} has expired; nodes would refuse its new keys as well");
-        return Err(usage(what).next(format!("symbolon agent change {name} --expires 90d")));
+    if is_expired(principal, now_ms) {
+        let message = format!("{name} has expired; nodes would refuse its new keys as well");
+        return Err(usage(message).next(format!("symbolon agent change {name} --expires 90d")));
     }
-    let is_for_other_principal = |public: &&Public| public.principal.bytes().as_slice() != principal.id;
-    if let Some(other) = publics.iter().find(is_for_other_principal) {
+    let is_for_other_principal = |public: &&PublicIdentity| public.principal.bytes().as_slice() != principal.id;
+    if let Some(other) = public_identities.iter().find(is_for_other_principal) {
         return Err(rejection(format!(
             "this key was made for principal {}; {name} is registered as {id}",
             other.principal
         )));
     }
-    let spki = |public: &Public| Bytes::copy_from_slice(public.key.spki());
-    let keys: Vec<Bytes> = publics.iter().map(spki).collect();
+    let spki = |public: &PublicIdentity| Bytes::copy_from_slice(public.key.spki());
+    let keys: Vec<Bytes> = public_identities.iter().map(spki).collect();
     if keys.iter().all(|key| principal.keys.contains(key)) && principal.keys.iter().all(|key| keys.contains(key)) {
         return Err(rejection(format!(
             "{name} has these keys already; nothing would be refused"
@@ -285,10 +301,10 @@ mod tests {
         };
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         assert_eq!(
-            groups(&principal, &names(&["invoices", "billing"]), &names(&["trial"])).unwrap(),
+            updated_groups(&principal, &names(&["invoices", "billing"]), &names(&["trial"])).unwrap(),
             ["billing", "invoices"]
         );
-        let absent = groups(&principal, &[], &names(&["Trial"])).unwrap_err();
-        assert!(absent.to_string().contains("it is in: billing, trial"), "{absent}");
+        let error = updated_groups(&principal, &[], &names(&["Trial"])).unwrap_err();
+        assert!(error.to_string().contains("it is in: billing, trial"), "{error}");
     }
 }

@@ -10,12 +10,12 @@ use symbolon_audit::follow::{Cursor, Entry, Follower};
 use symbolon_audit::labels::{decision, resource};
 use symbolon_audit::scan::scan;
 use symbolon_cli_common::failure::{DONE, Error, file, usage};
-use symbolon_cli_common::limits::FOLLOW_EVERY;
-use symbolon_cli_common::output::{Record, counted, json_line, printable, say, write_all};
+use symbolon_cli_common::limits::FOLLOW_INTERVAL;
+use symbolon_cli_common::output::{Record, format_count, json_line, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect, connect_for_long, endpoint};
+use symbolon_cli_common::session::{connect, connect_without_deadline, endpoint};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{brief as brief_time, now_ms, show_ms, time};
+use symbolon_cli_common::times::{format_short_time as brief_time, format_timestamp, now_ms, timestamp_json};
 use symbolon_client::Client;
 use symbolon_client::audit::{self, Audited};
 use symbolon_crypto::Hash;
@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use super::audit_saved_logs;
 use super::audit_search::{self, Search, TimeRange};
 use crate::verbs::prove::Prove;
-use crate::verbs::status::lost;
+use crate::verbs::status::lost_nodes;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Audit {
@@ -103,7 +103,7 @@ fn genesis_hash(text: &str) -> Result<Hash, String> {
 
 impl Verify {
     /// Returns the genesis hash against which files are verified.
-    fn pinned(&self, settings: &Settings) -> Result<Hash, Error> {
+    fn pinned_genesis(&self, settings: &Settings) -> Result<Hash, Error> {
         match self.genesis {
             Some(hash) => Ok(hash),
             None => endpoint(settings)
@@ -143,23 +143,23 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
         Audit::Search(search) => audit_search::search(search, settings).await,
         Audit::Export(export) => {
             if export.format == ExportFormat::Jsonl {
-                return lines(export, settings).await;
+                return export_jsonl(export, settings).await;
             }
             let (Some(node), Some(to)) = (export.node, &export.to) else {
                 let message = "a log is exported whole, from one node into a new folder";
                 return Err(usage(message).next("symbolon audit export --node 1 --to FOLDER, or --format jsonl"));
             };
             if export.when.is_given() {
-                let what = "--since, --until and --archive are for --format jsonl: a log is exported whole";
-                return Err(usage(what));
+                let message = "--since, --until and --archive are for --format jsonl: a log is exported whole";
+                return Err(usage(message));
             }
-            let client = connect_for_long(settings).await?;
+            let client = connect_without_deadline(settings).await?;
             if audit_saved_logs::replaced_nodes(&client)?.contains(&node) {
-                let saved = audit_saved_logs::folder(&client, node, settings);
+                let saved_directory = audit_saved_logs::log_directory(&client, node, settings);
                 return Err(
                     usage(format!("node {node} was replaced, and cannot be asked any more")).next(format!(
                         "the operator who signed last has its log in {}, if the node still answered then",
-                        saved.display()
+                        saved_directory.display()
                     )),
                 );
             }
@@ -174,75 +174,77 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
     }
 }
 
-/// Writes entries as JSON lines, node by node.
-async fn lines(export: &Export, settings: &Settings) -> Result<u8, Error> {
+/// Exports audit entries as JSON lines, one node after another.
+async fn export_jsonl(export: &Export, settings: &Settings) -> Result<u8, Error> {
     let archives = export.when.archives()?;
-    let client = connect_for_long(settings).await?;
+    let client = connect_without_deadline(settings).await?;
     let mut out: Box<dyn Write> = match &export.to {
         Some(path) => {
             let next = format!(
                 "another name, or: symbolon audit export --format jsonl >> {}",
                 path.display()
             );
-            let new = File::create_new(path).map_err(|error| file(path, &error).next(next))?;
-            Box::new(BufWriter::new(new))
+            let new_file = File::create_new(path).map_err(|error| file(path, &error).next(next))?;
+            Box::new(BufWriter::new(new_file))
         }
         None => Box::new(std::io::stdout().lock()),
     };
     let destination = export.to.as_deref().unwrap_or_else(|| Path::new("standard output"));
+
     let mut count = 0;
-    let mut stopped = false;
-    let mut closed = false;
-    let mut failed = None;
+    let mut write_failed = false;
+    let mut pipe_closed = false;
+    let mut last_error = None;
     let (nodes, replaced) = current_and_replaced_nodes(&client, export.node).await?;
     for &node in replaced.iter().chain(&nodes) {
         let write = |entry: Entry| {
             count += 1;
-            let written = out.write_all(json_line(&record(&entry))?.as_bytes());
-            written.map_err(|error| {
-                stopped = true;
-                closed |= export.to.is_none() && error.kind() == ErrorKind::BrokenPipe;
+            let write_result = out.write_all(json_line(&entry_record(&entry))?.as_bytes());
+            write_result.map_err(|error| {
+                write_failed = true;
+                pipe_closed |= export.to.is_none() && error.kind() == ErrorKind::BrokenPipe;
                 file(destination, &error)
             })
         };
         let span = export.when.span();
-        let scanned = match replaced.contains(&node) {
+        let scan_result = match replaced.contains(&node) {
             true => audit_saved_logs::scan(&client, node, span, settings, write).map(Option::unwrap_or_default),
             false => while_waiting("writing entries", scan(&client, node, span, &archives, write)).await,
         };
-        match scanned {
-            Ok(scanned) => audit_search::missing(node, scanned),
+        match scan_result {
+            Ok(scanned) => audit_search::note_archived_entries(node, scanned),
             // The reader has closed the pipe.
-            Err(_) if closed => return Ok(DONE),
-            Err(error) if stopped => return Err(error),
+            Err(_) if pipe_closed => return Ok(DONE),
+            Err(error) if write_failed => return Err(error),
             Err(error) => {
                 say(&format!(
                     "warning: the log of node {node} is incomplete here: {}",
                     error.message
                 ));
-                failed = Some(error);
+                last_error = Some(error);
             }
         }
     }
+
     out.flush().map_err(|error| file(destination, &error))?;
     if export.to.is_some() {
         say(&format!(
             "{} in {}",
-            counted(count, "entry", "entries"),
+            format_count(count, "entry", "entries"),
             destination.display()
         ));
     }
-    Ok(failed.map_or(DONE, |error| error.code.exit() as u8))
+    Ok(last_error.map_or(DONE, |error| error.code.exit() as u8))
 }
 
 /// Runs `audit verify`.
 async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     if let Some(proof) = &verify.proof {
-        return crate::verbs::prove::verify(proof, &verify.pinned(settings)?, settings);
+        return crate::verbs::prove::verify(proof, &verify.pinned_genesis(settings)?, settings);
     }
     if let Some(dir) = &verify.dir {
-        let pinned = verify.pinned(settings)?;
-        let result = audit::verify_dir(dir, &pinned).map_err(|error| match error.code {
+        let genesis = verify.pinned_genesis(settings)?;
+        let result = audit::verify_dir(dir, &genesis).map_err(|error| match error.code {
             Code::AuditBroken => error.because(format!(
                 "unless {} was changed since it was exported: symbolon audit verify asks the node itself",
                 dir.display()
@@ -255,31 +257,32 @@ async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     if verify.genesis.is_some() {
         return Err(usage("--genesis is for a log or a proof in files").next("add --dir FOLDER or --proof FILE"));
     }
-    let client = connect_for_long(settings).await?;
+
+    let client = connect_without_deadline(settings).await?;
     let mut records = Vec::new();
     // Check all nodes, so that every error is shown. A bad log outweighs an unreachable node.
-    let mut worst: Option<Error> = None;
+    let mut worst_error: Option<Error> = None;
     // Check them in parallel, so that the waits for unreachable nodes do not add up.
-    let mut verifying = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for node in selected_nodes(&client, verify.node).await? {
         let client = client.clone();
-        verifying.spawn(async move { (node, audit::verify(&client, node).await) });
+        tasks.spawn(async move { (node, audit::verify(&client, node).await) });
     }
-    let mut verified = while_waiting("verifying the logs", verifying.join_all()).await;
-    verified.sort_by_key(|(node, _)| *node);
-    for (_, done) in verified {
-        match done {
-            Ok(done) => records.push(verification_record(&done)),
+    let mut results = while_waiting("verifying the logs", tasks.join_all()).await;
+    results.sort_by_key(|(node, _)| *node);
+    for (_, result) in results {
+        match result {
+            Ok(verification) => records.push(verification_record(&verification)),
             Err(error) => {
                 symbolon_cli_common::failure::show(&error);
-                if worst.as_ref().is_none_or(|worst| worst.code != Code::AuditBroken) {
-                    worst = Some(error);
+                if worst_error.as_ref().is_none_or(|worst| worst.code != Code::AuditBroken) {
+                    worst_error = Some(error);
                 }
             }
         }
     }
     settings.output.list(&records, "no log could be verified")?;
-    Ok(worst.map_or(DONE, |error| error.code.exit() as u8))
+    Ok(worst_error.map_or(DONE, |error| error.code.exit() as u8))
 }
 
 fn verification_record(result: &Audited) -> Record {
@@ -305,9 +308,9 @@ pub(super) async fn current_and_replaced_nodes(
         Some(_) => Ok((selected_nodes(client, node).await?, Vec::new())),
         None => {
             let nodes = selected_nodes(client, None).await?;
-            for lost in client.roster().indices().iter().filter(|node| !nodes.contains(node)) {
+            for lost_node in client.roster().indices().iter().filter(|node| !nodes.contains(node)) {
                 say(&format!(
-                    "warning: the log of node {lost} is missing, because operators declared that node lost"
+                    "warning: the log of node {lost_node} is missing, because operators declared that node lost"
                 ));
             }
             Ok((nodes, replaced))
@@ -317,45 +320,45 @@ pub(super) async fn current_and_replaced_nodes(
 
 /// Returns the requested node or, by default, all nodes that operators have not declared lost.
 pub(super) async fn selected_nodes(client: &Client, node: Option<u16>) -> Result<Vec<u16>, Error> {
-    let mut all = client.roster().indices();
+    let mut nodes = client.roster().indices();
     match node {
         None => {
-            let lost = lost(&while_waiting("asking every node", client.status()).await);
-            all.retain(|node| !lost.contains(node));
-            Ok(all)
+            let lost_nodes = lost_nodes(&while_waiting("asking every node", client.status()).await);
+            nodes.retain(|node| !lost_nodes.contains(node));
+            Ok(nodes)
         }
-        Some(node) if all.contains(&node) => Ok(vec![node]),
-        Some(node) => Err(usage(format!("the roster has no node {node}")).next(format!("one of {all:?}"))),
+        Some(node) if nodes.contains(&node) => Ok(vec![node]),
+        Some(node) => Err(usage(format!("the roster has no node {node}")).next(format!("one of {nodes:?}"))),
     }
 }
 
 /// Runs `audit tail`.
 async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
     let client = match tail.follow {
-        true => connect_for_long(settings).await?,
+        true => connect_without_deadline(settings).await?,
         false => connect(settings).await?,
     };
     let mut nodes = selected_nodes(&client, tail.node).await?;
     let mut follower = Follower::new(client.clone(), Cursor::new(), tail.limit);
     let mut timeout = 2 * settings.timeout;
     loop {
-        let turn = while_waiting("asking for entries", follower.turn(&nodes, timeout)).await?;
-        for (node, error) in &turn.failed {
+        let batch = while_waiting("asking for entries", follower.poll(&nodes, timeout)).await?;
+        for (node, error) in &batch.failed {
             say(&format!("warning: node {node}: {}", error.message));
         }
         if !tail.follow {
-            return show_all(&turn.entries, tail.wide, settings).map(|()| DONE);
+            return print_entries(&batch.entries, tail.wide, settings).map(|()| DONE);
         }
-        let own = client.identity().principal();
-        let others =
-            |entry: &&Entry| entry.leaf.action != Action::ReadAudit.name() || entry.leaf.principal != own.0[..];
-        for entry in turn.entries.iter().filter(others) {
-            settings.output.streamed(&record(entry), &line(entry))?;
+        let own_id = client.identity().principal();
+        let is_not_own_audit_read =
+            |entry: &&Entry| entry.leaf.action != Action::ReadAudit.name() || entry.leaf.principal != own_id.0[..];
+        for entry in batch.entries.iter().filter(is_not_own_audit_read) {
+            settings.output.stream(&entry_record(entry), &format_line(entry))?;
         }
-        if !turn.more {
-            tokio::time::sleep(FOLLOW_EVERY).await;
+        if !batch.has_more {
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
         }
-        timeout = FOLLOW_EVERY;
+        timeout = FOLLOW_INTERVAL;
         if tail.node.is_none() {
             // Lost nodes may have been replaced in the meantime.
             nodes = client.roster().indices();
@@ -364,23 +367,25 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
 }
 
 /// Prints audit entries in the selected output format.
-fn show_all(entries: &[Entry], wide: bool, settings: &Settings) -> Result<(), Error> {
-    if settings.output.for_people() && wide {
-        let lines = entries.iter().map(|entry| format!("{}\n", printable(&line(entry))));
+fn print_entries(entries: &[Entry], wide: bool, settings: &Settings) -> Result<(), Error> {
+    if settings.output.is_human_readable() && wide {
+        let lines = entries
+            .iter()
+            .map(|entry| format!("{}\n", printable(&format_line(entry))));
         return write_all(&lines.collect::<String>());
     }
-    if settings.output.for_people() {
+    if settings.output.is_human_readable() {
         let now_ms = now_ms()?;
-        let rows: Vec<(Record, String)> = entries.iter().map(|entry| brief(entry, now_ms)).collect();
-        return settings.output.folded(&rows, "no entries");
+        let rows: Vec<(Record, String)> = entries.iter().map(|entry| table_row(entry, now_ms)).collect();
+        return settings.output.list_with_details(&rows, "no entries");
     }
-    let records: Vec<Record> = entries.iter().map(record).collect();
+    let records: Vec<Record> = entries.iter().map(entry_record).collect();
     settings.output.list(&records, "no entries")
 }
 
-/// Returns the fields that fit into one line, with the entry as node:index, and the deciding policies for the line
-/// below.
-fn brief(entry: &Entry, now_ms: u64) -> (Record, String) {
+/// Returns the table row for an audit entry, and the deciding policies, which are printed below the row. The row
+/// identifies the entry as `node:index`.
+fn table_row(entry: &Entry, now_ms: u64) -> (Record, String) {
     let leaf = &entry.leaf;
     let who = &leaf.principal_name;
     let record = Record::new()
@@ -394,7 +399,7 @@ fn brief(entry: &Entry, now_ms: u64) -> (Record, String) {
 }
 
 /// Formats an audit entry as one line for people.
-fn line(entry: &Entry) -> String {
+fn format_line(entry: &Entry) -> String {
     let leaf = &entry.leaf;
     let who = if leaf.principal_name.is_empty() {
         "unknown"
@@ -403,7 +408,7 @@ fn line(entry: &Entry) -> String {
     };
     let mut line = format!(
         "{}  {:<10}  {who} {} {}",
-        show_ms(leaf.local_time_ms),
+        format_timestamp(leaf.local_time_ms),
         format!("{}:{}", entry.node, entry.index),
         leaf.action,
         resource(leaf),
@@ -425,14 +430,14 @@ fn line(entry: &Entry) -> String {
 }
 
 /// Returns a record with all fields of an entry.
-fn record(entry: &Entry) -> Record {
+fn entry_record(entry: &Entry) -> Record {
     let leaf = &entry.leaf;
     Record::new()
         .with("node", entry.node)
         .with("entry", entry.index)
         .with("boot", leaf.boot_counter)
-        .with("local_time", time(leaf.local_time_ms))
-        .with("log_time", time(leaf.log_time_ms))
+        .with("local_time", timestamp_json(leaf.local_time_ms))
+        .with("log_time", timestamp_json(leaf.log_time_ms))
         .with("principal", hex::encode(&leaf.principal))
         .with("principal_name", leaf.principal_name.as_str())
         .with("client_key", hex::encode(&leaf.client_key))
@@ -473,7 +478,7 @@ mod tests {
             ..AuditLeaf::default()
         };
         assert_eq!(
-            line(&Entry {
+            format_line(&Entry {
                 node: 3,
                 index: 48_213,
                 leaf
@@ -492,16 +497,16 @@ mod tests {
                 code: 402,
                 ..AuditLeaf::default()
             };
-            line(&Entry {
+            format_line(&Entry {
                 node: 1,
                 index: 2,
                 leaf,
             })
         };
-        let faked = line_for("prod/key  allowed  permit \"all\"");
+        let forged_line = line_for("prod/key  allowed  permit \"all\"");
         assert!(
-            faked.contains(r#" read "prod/key  allowed  permit \"all\""  refused"#),
-            "{faked}"
+            forged_line.contains(r#" read "prod/key  allowed  permit \"all\""  refused"#),
+            "{forged_line}"
         );
         let reordered = line_for("prod/\u{202e}yek");
         assert!(
@@ -526,14 +531,14 @@ mod tests {
             index: 48_213,
             leaf,
         };
-        let (row, below) = brief(&entry, 2_000);
+        let (row, details) = table_row(&entry, 2_000);
         let text = symbolon_cli_common::output::table(&[row]);
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
         assert!(
             text.contains("00:00:01") && text.contains("local/billing-bot"),
             "{text}"
         );
-        assert_eq!(below, "forbid \"office-hours\"  policies/billing.cedar:14");
+        assert_eq!(details, "forbid \"office-hours\"  policies/billing.cedar:14");
     }
 
     #[test]

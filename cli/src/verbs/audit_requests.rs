@@ -8,18 +8,19 @@ use symbolon_audit::labels::decision;
 use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
 
-/// Entries of one request are at most this far apart, because of network delay and clock differences.
+/// The maximum time between the audit entries of one request. It allows for network delay and clock differences.
 const REQUEST_WINDOW_MS: u64 = 2_000;
 
-/// A change is applied at most this long after its lookup.
+/// The maximum time between a client's path lookup and the application of the change that the lookup prepares.
 const LOOKUP_WINDOW_MS: u64 = 60_000;
 
-/// The records of one request, from each node that it reached.
+/// The audit entries of one request, from each node that the request reached.
 pub(super) type Request = Vec<Entry>;
 
-/// Groups the entries of each request, sorted by time. `threshold` nodes release a value.
+/// Groups audit entries by request, and sorts the requests by time. `nodes` is the size of the cluster, and `threshold`
+/// is the number of nodes that a read needs.
 pub(super) fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
-    let (applied, mut others): (Vec<Entry>, Vec<Entry>) = entries
+    let (applied_changes, mut other_entries): (Vec<Entry>, Vec<Entry>) = entries
         .into_iter()
         .partition(|entry| is_change(&entry.leaf) && entry.leaf.source.is_empty());
     // Keyed by who changed what, and by log index. A node that restarts may record a change twice.
@@ -28,16 +29,18 @@ pub(super) fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usi
         let subject = (leaf.principal.clone(), leaf.action.clone(), leaf.resource.clone());
         (subject, leaf.state_index)
     };
-    for entry in applied {
+    for entry in applied_changes {
         changes.entry(key(&entry.leaf)).or_default().push(entry);
     }
-    others.retain(|entry| {
+
+    other_entries.retain(|entry| {
         let (subject, index) = key(&entry.leaf);
-        let mut later = changes.range_mut((subject.clone(), index.saturating_add(1))..=(subject, u64::MAX));
-        let change = later.next().filter(|_| is_lookup(&entry.leaf));
+        let mut later_changes = changes.range_mut((subject.clone(), index.saturating_add(1))..=(subject, u64::MAX));
+        let change = later_changes.next().filter(|_| is_lookup(&entry.leaf));
         !change.is_some_and(|(_, change)| add_lookup(change, entry))
     });
-    let mut requests = group_decisions(others, nodes, threshold);
+
+    let mut requests = group_decisions(other_entries, nodes, threshold);
     requests.extend(changes.into_values());
     requests.sort_by_key(|request| request.iter().map(|entry| entry.leaf.local_time_ms).min());
     requests
@@ -49,7 +52,8 @@ fn is_change(leaf: &AuditLeaf) -> bool {
     Action::ALL.iter().any(is_named)
 }
 
-/// Returns whether this is the permitted lookup with which a client prepares a change. Only one node sees it.
+/// Returns whether an audit entry records the permitted path lookup with which a client prepares a change. Only one
+/// node sees such a lookup.
 pub(super) fn is_lookup(leaf: &AuditLeaf) -> bool {
     leaf.allowed && !leaf.source.is_empty() && is_change(leaf)
 }
@@ -78,7 +82,7 @@ fn add_lookup(change: &mut Request, lookup: &Entry) -> bool {
 fn group_decisions(mut entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
     entries.sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
     let mut requests: Vec<Request> = Vec::new();
-    let mut of_kind: HashMap<_, Vec<usize>> = HashMap::new();
+    let mut indices_by_key: HashMap<_, Vec<usize>> = HashMap::new();
     for entry in entries {
         let leaf = &entry.leaf;
         let expected_entries = match (leaf.action.as_str(), leaf.allowed) {
@@ -87,7 +91,7 @@ fn group_decisions(mut entries: Vec<Entry>, nodes: usize, threshold: usize) -> V
             _ => 0,
         };
         // Repeated lookups of a path have the same bytes, so only a shorter time window distinguishes them.
-        let within_ms = if expected_entries > 0 {
+        let window_ms = if expected_entries > 0 {
             REQUEST_WINDOW_MS
         } else {
             REQUEST_WINDOW_MS / 8
@@ -96,22 +100,31 @@ fn group_decisions(mut entries: Vec<Entry>, nodes: usize, threshold: usize) -> V
         let fits = |request: &Request| {
             request.first().is_some_and(|first| {
                 // Each node applies a change by operators when it reaches the entry, which may be late.
-                let applied = first.leaf.state_index == leaf.state_index && leaf.source.is_empty();
-                (applied || leaf.local_time_ms - first.leaf.local_time_ms < within_ms)
+                let is_same_change = first.leaf.state_index == leaf.state_index && leaf.source.is_empty();
+                (is_same_change || leaf.local_time_ms - first.leaf.local_time_ms < window_ms)
                     && (same_bytes(first) || request.len() < expected_entries)
                     && request.iter().all(|other| other.node != entry.node)
             })
         };
-        let similar = of_kind.entry((what(&entry), decision(leaf))).or_default();
-        let candidates = similar.iter().copied().filter(|at| requests.get(*at).is_some_and(fits));
+
+        let similar = indices_by_key
+            .entry((grouping_key(&entry), decision(leaf)))
+            .or_default();
+        let candidates = similar
+            .iter()
+            .copied()
+            .filter(|index| requests.get(*index).is_some_and(fits));
         let candidates: Vec<usize> = candidates.collect();
-        let exact = candidates.iter().find(|at| {
+        let exact_match = candidates.iter().find(|index| {
             requests
-                .get(**at)
+                .get(**index)
                 .and_then(|request| request.first())
                 .is_some_and(same_bytes)
         });
-        match exact.or(candidates.first()).and_then(|at| requests.get_mut(*at)) {
+        match exact_match
+            .or(candidates.first())
+            .and_then(|index| requests.get_mut(*index))
+        {
             Some(request) => request.push(entry),
             None => {
                 similar.push(requests.len());
@@ -128,16 +141,19 @@ fn merge_extra_releases(requests: Vec<Request>, threshold: usize) -> Vec<Request
     let mut merged: Vec<Request> = Vec::new();
     for request in requests {
         let Some(first) = request.first() else { continue };
-        let spare = first.leaf.action == "read" && first.leaf.allowed && request.len() < threshold;
-        let near = |earlier: &&mut Request| {
-            let other = earlier.first().filter(|_| spare);
+        let is_extra_release = first.leaf.action == "read" && first.leaf.allowed && request.len() < threshold;
+        let is_near = |earlier: &&mut Request| {
+            let other = earlier.first().filter(|_| is_extra_release);
             other.is_some_and(|other| first.leaf.local_time_ms - other.leaf.local_time_ms < REQUEST_WINDOW_MS)
         };
-        let earlier = merged.iter_mut().rev().take_while(near).find(|earlier| {
-            let shared = earlier
+        let earlier = merged.iter_mut().rev().take_while(is_near).find(|earlier| {
+            let shares_node = earlier
                 .iter()
                 .any(|entry| request.iter().any(|other| entry.node == other.node));
-            !shared && earlier.first().is_some_and(|other| what(other) == what(first))
+            !shares_node
+                && earlier
+                    .first()
+                    .is_some_and(|other| grouping_key(other) == grouping_key(first))
         });
         match earlier {
             Some(earlier) => earlier.extend(request),
@@ -151,7 +167,7 @@ fn merge_extra_releases(requests: Vec<Request>, threshold: usize) -> Vec<Request
 }
 
 /// Returns the key by which similar requests are grouped: the client key, action, resource and purpose.
-pub(super) fn what(entry: &Entry) -> (Bytes, String, String, String) {
+pub(super) fn grouping_key(entry: &Entry) -> (Bytes, String, String, String) {
     let leaf = &entry.leaf;
     (
         leaf.client_key.clone(),
@@ -184,9 +200,9 @@ mod tests {
         let lookups = [entry(1, 10, "10.0.0.9"), entry(3, 20, "10.0.0.9")];
         let applied = [(1, 11), (2, 11), (2, 11), (1, 12), (2, 12)].map(|(node, index)| entry(node, index, ""));
         let requests = group_by_request([&lookups[..], &applied[..]].concat(), 3, 2);
-        let shown = requests
+        let summaries = requests
             .iter()
             .map(|request| (request.len(), request[0].leaf.source.as_str()));
-        assert_eq!(Vec::from_iter(shown), [(4, "10.0.0.9"), (2, ""), (1, "10.0.0.9")]);
+        assert_eq!(Vec::from_iter(summaries), [(4, "10.0.0.9"), (2, ""), (1, "10.0.0.9")]);
     }
 }

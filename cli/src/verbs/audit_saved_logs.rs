@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use symbolon_audit::follow::{Entry, decode};
-use symbolon_audit::scan::{Scanned, Span};
+use symbolon_audit::scan::{ScanCounts, ScanRange};
 use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
@@ -20,7 +20,7 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
 
 /// Returns the directory for the saved log of a node.
-pub(super) fn folder(client: &Client, node: u16, settings: &Settings) -> PathBuf {
+pub(super) fn log_directory(client: &Client, node: u16, settings: &Settings) -> PathBuf {
     let name = format!("{}-node-{node}", client.roster().cluster);
     settings.user_file.with_file_name("audit-logs").join(name)
 }
@@ -28,7 +28,7 @@ pub(super) fn folder(client: &Client, node: u16, settings: &Settings) -> PathBuf
 /// Returns the nodes that earlier rosters name, and the current one does not.
 pub(super) fn replaced_nodes(client: &Client) -> Result<Vec<u16>, Error> {
     let rosters = Rosters::known(client.rosters(), client.endpoint().genesis(), &AwsLc);
-    let rosters = rosters.map_err(|invalid| local(invalid.to_string()))?;
+    let rosters = rosters.map_err(|error| local(error.to_string()))?;
     let mut nodes: Vec<u16> = rosters.all().flat_map(Roster::indices).collect();
     nodes.retain(|node| client.roster().node(*node).is_none());
     nodes.sort_unstable();
@@ -36,19 +36,20 @@ pub(super) fn replaced_nodes(client: &Client) -> Result<Vec<u16>, Error> {
     Ok(nodes)
 }
 
-/// Saves the log of a node that is about to leave. A node that cannot show a valid log can still be replaced.
+/// Saves the audit log of a node that is about to leave the cluster. If the node cannot provide a valid log, this only
+/// prints a warning, so that the node can still be replaced.
 pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Result<(), Error> {
-    let target = folder(client, node, settings);
-    let unfinished = target.with_extension("unfinished");
+    let target = log_directory(client, node, settings);
+    let partial_directory = target.with_extension("unfinished");
     if let Some(parent) = target.parent() {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(parent);
-        created.map_err(|error| file(parent, &error))?;
+        let result = DirBuilder::new().recursive(true).mode(0o700).create(parent);
+        result.map_err(|error| file(parent, &error))?;
     }
-    remove(&unfinished)?;
-    match while_waiting("saving the audit log", audit::export(client, node, &unfinished)).await {
+    remove_directory(&partial_directory)?;
+    match while_waiting("saving the audit log", audit::export(client, node, &partial_directory)).await {
         Ok(_) => {
-            remove(&target)?;
-            std::fs::rename(&unfinished, &target).map_err(|error| file(&target, &error))?;
+            remove_directory(&target)?;
+            std::fs::rename(&partial_directory, &target).map_err(|error| file(&target, &error))?;
             say(&format!(
                 "saved the audit log of node {node} in {}; give your auditors a copy",
                 target.display()
@@ -64,16 +65,16 @@ pub(super) async fn save(client: &Client, node: u16, settings: &Settings) -> Res
         Err(error) => say(&format!(
             "warning: the audit log of node {node} was not saved: {}. What it sent is in {}",
             error.message,
-            unfinished.display()
+            partial_directory.display()
         )),
     }
     Ok(())
 }
 
 /// Removes a directory with its contents, if it exists.
-fn remove(folder: &Path) -> Result<(), Error> {
-    match std::fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(file(folder, &error)),
+fn remove_directory(directory: &Path) -> Result<(), Error> {
+    match std::fs::remove_dir_all(directory) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(file(directory, &error)),
         _ => Ok(()),
     }
 }
@@ -83,28 +84,28 @@ fn remove(folder: &Path) -> Result<(), Error> {
 pub(super) fn scan(
     client: &Client,
     node: u16,
-    span: Span,
+    span: ScanRange,
     settings: &Settings,
     mut visit: impl FnMut(Entry) -> Result<(), Error>,
-) -> Result<Option<Scanned>, Error> {
-    let folder = folder(client, node, settings);
-    if !folder.exists() {
+) -> Result<Option<ScanCounts>, Error> {
+    let directory = log_directory(client, node, settings);
+    if !directory.exists() {
         say(&format!(
             "warning: the log of node {node} is missing, because that node was replaced. What only it recorded is not \
              shown, such as requests that it refused. If you have its exported log, copy that to {}",
-            folder.display()
+            directory.display()
         ));
         return Ok(None);
     }
-    audit::verify_dir(&folder, client.endpoint().genesis())?;
-    let path = folder.join("leaves");
-    let failed = |error| file(&path, &error);
-    let mut reader = BufReader::new(File::open(&path).map_err(failed)?);
-    let mut scanned = Scanned::default();
-    while let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(failed)? {
-        let index = scanned.entries + scanned.archived;
+    audit::verify_dir(&directory, client.endpoint().genesis())?;
+    let path = directory.join("leaves");
+    let read_error = |error| file(&path, &error);
+    let mut reader = BufReader::new(File::open(&path).map_err(read_error)?);
+    let mut scanned = ScanCounts::default();
+    while let Some(leaf) = read_framed(&mut reader, LEAF_BYTES_MAX).map_err(read_error)? {
+        let index = scanned.entries + scanned.unavailable;
         if leaf.is_empty() {
-            scanned.archived += 1;
+            scanned.unavailable += 1;
             continue;
         }
         scanned.entries += 1;
@@ -112,7 +113,7 @@ pub(super) fn scan(
         if leaf.node != u32::from(node) {
             return Err(local(format!(
                 "{} holds the log of node {}",
-                folder.display(),
+                directory.display(),
                 leaf.node
             )));
         }

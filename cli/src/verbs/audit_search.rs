@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use clap::Args;
 use symbolon_audit::labels::{decision, resource};
-use symbolon_audit::scan::{Archives, Scanned, Span, scan};
+use symbolon_audit::scan::{Archives, ScanCounts, ScanRange, scan};
 use symbolon_cli_common::failure::{DONE, Error, usage};
-use symbolon_cli_common::output::{Output, Record, counted, printable, say};
+use symbolon_cli_common::output::{Output, Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::connect_for_long;
+use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{brief as brief_time, now_ms, parse_past, time};
+use symbolon_cli_common::times::{format_short_time as brief_time, now_ms, parse_past, timestamp_json};
 use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
 use tokio::task::JoinSet;
 
 use super::audit::current_and_replaced_nodes;
-use super::audit_requests::{Request, group_by_request, is_lookup, what};
+use super::audit_requests::{Request, group_by_request, grouping_key, is_lookup};
 use super::audit_saved_logs;
 use symbolon_audit::follow::Entry;
 
@@ -51,7 +51,7 @@ pub(crate) struct Search {
     node: Option<u16>,
 }
 
-/// Which time, and where older entries lie.
+/// The options that select a time range of audit entries, and the directories that hold archived entries.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct TimeRange {
     /// Start time, such as 7d (ago), 2027-01-15 or 2027-01-15T10:00+02:00
@@ -67,8 +67,8 @@ pub(crate) struct TimeRange {
 
 impl TimeRange {
     /// Returns the time span between `--since` and `--until`.
-    pub(super) fn span(&self) -> Span {
-        Span {
+    pub(super) fn span(&self) -> ScanRange {
+        ScanRange {
             since_ms: self.since.unwrap_or(0),
             until_ms: self.until.unwrap_or(u64::MAX),
         }
@@ -105,19 +105,23 @@ impl Search {
             below.is_some_and(|below| path.is_empty() || below.is_empty() || below.starts_with('/'))
         });
         let has_name = |agent: &str, name: &str| name == agent || name.rsplit('/').next() == Some(agent);
-        let of_agent = self.agent.as_deref().is_none_or(|agent| {
-            let changed = leaf.resource.starts_with("spiffe://") && has_name(agent, &leaf.resource);
-            has_name(agent, &leaf.principal_name) || hex::encode(&leaf.principal) == agent || changed
+        let matches_agent = self.agent.as_deref().is_none_or(|agent| {
+            let changes_agent = leaf.resource.starts_with("spiffe://") && has_name(agent, &leaf.resource);
+            has_name(agent, &leaf.principal_name) || hex::encode(&leaf.principal) == agent || changes_agent
         });
-        let decided = self
+        let matches_decision = self
             .decision
             .is_none_or(|decision| (decision == Decision::Allowed) == leaf.allowed);
-        let purpose = self.purpose.as_deref().is_none_or(|text| leaf.purpose.contains(text));
-        in_path && of_agent && decided && purpose && (self.action.is_empty() || self.action.contains(&leaf.action))
+        let matches_purpose = self.purpose.as_deref().is_none_or(|text| leaf.purpose.contains(text));
+        in_path
+            && matches_agent
+            && matches_decision
+            && matches_purpose
+            && (self.action.is_empty() || self.action.contains(&leaf.action))
     }
 }
 
-/// Actions in audit logs that policies do not have.
+/// The actions that appear in audit logs but are not policy actions.
 const OTHER_ACTIONS: [&str; 16] = [
     "changeNodes",
     "refuse",
@@ -151,7 +155,7 @@ struct NewestMatches {
 
 impl NewestMatches {
     /// Adds an entry if it matches the search, and drops the oldest entry beyond the limit.
-    fn keep(&mut self, search: &Search, entry: Entry) -> Result<(), Error> {
+    fn add_if_matching(&mut self, search: &Search, entry: Entry) -> Result<(), Error> {
         let queue = match is_lookup(&entry.leaf) {
             true => &mut self.lookups,
             false => &mut self.decisions,
@@ -168,47 +172,49 @@ impl NewestMatches {
 
 /// Runs `audit search`.
 pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, Error> {
-    let known = |action: &String| {
+    let is_known = |action: &String| {
         let mut actions = Action::ALL.iter().map(|action| action.name()).chain(OTHER_ACTIONS);
         actions.any(|name| name == action)
     };
-    if let Some(unknown) = search.action.iter().find(|action| !known(action)) {
+    if let Some(unknown) = search.action.iter().find(|action| !is_known(action)) {
         let names = Action::ALL.map(Action::name).into_iter().chain(OTHER_ACTIONS);
         let names = names.collect::<Vec<_>>().join(", ");
         return Err(usage(format!("no action is called {}", printable(unknown))).because(format!("they are {names}")));
     }
+
     let archives = Arc::new(search.when.archives()?);
     let search = Arc::new(search.clone());
-    let client = connect_for_long(settings).await?;
-    let mut scanning = JoinSet::new();
+    let client = connect_without_deadline(settings).await?;
+    let mut tasks = JoinSet::new();
     let (nodes, replaced) = current_and_replaced_nodes(&client, search.node).await?;
     for node in nodes {
         let client = client.clone();
         let search = Arc::clone(&search);
         let archives = Arc::clone(&archives);
-        scanning.spawn(async move {
+        tasks.spawn(async move {
             let mut newest = NewestMatches::default();
-            let keep = |entry| newest.keep(&search, entry);
+            let keep = |entry| newest.add_if_matching(&search, entry);
             let scanned = scan(&client, node, search.when.span(), &archives, keep).await;
             (node, scanned.map(|scanned| (scanned, newest)))
         });
     }
-    let mut scanned = while_waiting("searching the logs", scanning.join_all()).await;
+    let mut results = while_waiting("searching the logs", tasks.join_all()).await;
     for node in replaced {
         let mut newest = NewestMatches::default();
-        let keep = |entry| newest.keep(&search, entry);
+        let keep = |entry| newest.add_if_matching(&search, entry);
         let saved = audit_saved_logs::scan(&client, node, search.when.span(), settings, keep).transpose();
-        scanned.extend(saved.map(|saved| (node, saved.map(|saved| (saved, newest)))));
+        results.extend(saved.map(|saved| (node, saved.map(|saved| (saved, newest)))));
     }
-    scanned.sort_by_key(|(node, _)| *node);
+    results.sort_by_key(|(node, _)| *node);
+
     let mut matches = Vec::new();
-    let mut failed = None;
-    let mut answered = 0;
-    for (node, result) in scanned {
+    let mut last_error = None;
+    let mut searched_count = 0;
+    for (node, result) in results {
         match result {
             Ok((scanned, entries)) => {
-                answered += 1;
-                missing(node, scanned);
+                searched_count += 1;
+                note_archived_entries(node, scanned);
                 matches.extend(entries.decisions.into_iter().chain(entries.lookups));
             }
             Err(error) => {
@@ -216,53 +222,58 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
                     "warning: the log of node {node} was not searched: {}",
                     error.message
                 ));
-                failed = Some(error);
+                last_error = Some(error);
             }
         }
     }
-    if let Some(error) = failed {
-        if answered == 0 {
+    if let Some(error) = last_error {
+        if searched_count == 0 {
             return Err(error);
         }
         say("warning: what only one node has recorded may be missing here, such as a refused write");
     }
+
     let roster = client.roster();
     let mut requests = group_by_request(matches, roster.nodes.len(), roster.threshold.into());
-    let more = requests.len().saturating_sub(search.limit());
-    requests.drain(..more);
-    if more > 0 {
-        let shown = counted(requests.len(), "request", "requests");
-        let or = if search.by_purpose {
+    let omitted_count = requests.len().saturating_sub(search.limit());
+    requests.drain(..omitted_count);
+    if omitted_count > 0 {
+        let shown_count = format_count(requests.len(), "request", "requests");
+        let grouping_hint = if search.by_purpose {
             ""
         } else {
             "; --by-purpose counts similar requests together"
         };
         say(&format!(
-            "the newest {shown}; --limit shows more, --until earlier ones{or}"
+            "the newest {shown_count}; --limit shows more, --until earlier ones{grouping_hint}"
         ));
     }
+
     if search.by_purpose {
         settings
             .output
-            .list(&by_purpose(&requests, &settings.output)?, NO_MATCH_MESSAGE)?;
+            .list(&records_by_purpose(&requests, &settings.output)?, NO_MATCH_MESSAGE)?;
         return Ok(DONE);
     }
-    if settings.output.for_people() {
+    if settings.output.is_human_readable() {
         let now_ms = now_ms()?;
-        let rows: Vec<(Record, String)> = requests.iter().filter_map(|request| brief(request, now_ms)).collect();
-        settings.output.folded(&rows, NO_MATCH_MESSAGE)?;
+        let rows: Vec<(Record, String)> = requests
+            .iter()
+            .filter_map(|request| table_row(request, now_ms))
+            .collect();
+        settings.output.list_with_details(&rows, NO_MATCH_MESSAGE)?;
     } else {
-        let records: Vec<Record> = requests.iter().filter_map(record).collect();
+        let records: Vec<Record> = requests.iter().filter_map(request_record).collect();
         settings.output.list(&records, NO_MATCH_MESSAGE)?;
     }
     Ok(DONE)
 }
 
 /// Prints a note if a node's older entries are archived elsewhere.
-pub(super) fn missing(node: u16, scanned: Scanned) {
-    if scanned.archived > 0 {
-        let entries = counted(
-            usize::try_from(scanned.archived).unwrap_or(usize::MAX),
+pub(super) fn note_archived_entries(node: u16, scanned: ScanCounts) {
+    if scanned.unavailable > 0 {
+        let entries = format_count(
+            usize::try_from(scanned.unavailable).unwrap_or(usize::MAX),
             "entry",
             "entries",
         );
@@ -279,7 +290,7 @@ fn entry_positions(request: &Request) -> Vec<String> {
 }
 
 /// Describes the nodes' decisions, as a single decision if all nodes agree.
-fn decisions(request: &Request) -> String {
+fn describe_decisions(request: &Request) -> String {
     let mut by_decision: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for entry in request {
         let nodes = by_decision.entry(decision(&entry.leaf)).or_default();
@@ -288,28 +299,28 @@ fn decisions(request: &Request) -> String {
     if by_decision.len() == 1 {
         return by_decision.into_keys().collect();
     }
-    let each = by_decision
+    let descriptions = by_decision
         .into_iter()
         .map(|(decision, nodes)| format!("{decision} by {}", nodes.join(", ")));
-    each.collect::<Vec<_>>().join("; ")
+    descriptions.collect::<Vec<_>>().join("; ")
 }
 
 /// Returns one record for each group of similar requests, the most recent last.
-fn by_purpose(requests: &[Request], output: &Output) -> Result<Vec<Record>, Error> {
+fn records_by_purpose(requests: &[Request], output: &Output) -> Result<Vec<Record>, Error> {
     let now_ms = now_ms()?;
     let mut groups: HashMap<_, (usize, &AuditLeaf, &AuditLeaf)> = HashMap::new();
     for request in requests {
         let Some(first) = request.first() else { continue };
         let (count, _, last) = groups
-            .entry((what(first), decisions(request)))
+            .entry((grouping_key(first), describe_decisions(request)))
             .or_insert((0, &first.leaf, &first.leaf));
         (*count, *last) = (*count + 1, &first.leaf);
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, (_, _, last))| last.local_time_ms);
-    let moment = |ms: u64| match output.for_people() {
+    let format_time = |ms: u64| match output.is_human_readable() {
         true => brief_time(ms, now_ms).into(),
-        false => time(ms),
+        false => timestamp_json(ms),
     };
     let record = |((_, decisions), (count, first, last)): ((_, String), (usize, &AuditLeaf, &AuditLeaf))| {
         let who = &last.principal_name;
@@ -320,14 +331,14 @@ fn by_purpose(requests: &[Request], output: &Output) -> Result<Vec<Record>, Erro
             .with("purpose", last.purpose.as_str())
             .with("decision", decisions)
             .with("requests", count)
-            .with("first", moment(first.local_time_ms))
-            .with("last", moment(last.local_time_ms))
+            .with("first", format_time(first.local_time_ms))
+            .with("last", format_time(last.local_time_ms))
     };
     Ok(groups.into_iter().map(record).collect())
 }
 
 /// Returns the table row for a request, and the line of details below it.
-fn brief(request: &Request, now_ms: u64) -> Option<(Record, String)> {
+fn table_row(request: &Request, now_ms: u64) -> Option<(Record, String)> {
     let leaf = &request.first()?.leaf;
     let who = &leaf.principal_name;
     let record = Record::new()
@@ -335,23 +346,23 @@ fn brief(request: &Request, now_ms: u64) -> Option<(Record, String)> {
         .with("who", who.strip_prefix("spiffe://").unwrap_or(who))
         .with("action", leaf.action.as_str())
         .with("resource", resource(leaf))
-        .with("decision", decisions(request));
+        .with("decision", describe_decisions(request));
     let purpose = (!leaf.purpose.is_empty()).then(|| format!("for {:?}", leaf.purpose));
-    let below = [
+    let details = [
         purpose,
         Some(leaf.policies.join("; ")),
         Some(format!("entries {}", entry_positions(request).join(" "))),
     ];
-    let below = below.into_iter().flatten().filter(|text| !text.is_empty());
-    Some((record, below.collect::<Vec<_>>().join("; ")))
+    let details = details.into_iter().flatten().filter(|text| !text.is_empty());
+    Some((record, details.collect::<Vec<_>>().join("; ")))
 }
 
 /// Returns a record with all fields of a request.
-fn record(request: &Request) -> Option<Record> {
+fn request_record(request: &Request) -> Option<Record> {
     let leaf = &request.first()?.leaf;
     Some(
         Record::new()
-            .with("local_time", time(leaf.local_time_ms))
+            .with("local_time", timestamp_json(leaf.local_time_ms))
             .with("principal_name", leaf.principal_name.as_str())
             .with("principal", hex::encode(&leaf.principal))
             .with("source", leaf.source.as_str())
@@ -360,7 +371,7 @@ fn record(request: &Request) -> Option<Record> {
             .with("version", leaf.version)
             .with("purpose", leaf.purpose.as_str())
             .with("allowed", request.iter().all(|entry| entry.leaf.allowed))
-            .with("decision", decisions(request))
+            .with("decision", describe_decisions(request))
             .with("policies", leaf.policies.clone())
             .with("entries", entry_positions(request))
             .with("request_hash", hex::encode(&leaf.request_hash)),
@@ -395,13 +406,17 @@ mod tests {
 
     #[test]
     fn requests_that_are_alike_are_counted() {
-        let other = |request, purpose: &str| {
+        let request_with_purpose = |request, purpose: &str| {
             let mut entry = entry(1, request, "prod/key", 0);
             entry.leaf.purpose = purpose.to_owned();
             vec![entry]
         };
-        let requests = [other(1, "run --proxy"), other(2, "invoices"), other(3, "run --proxy")];
-        let records = by_purpose(&requests, &Output::default()).unwrap();
+        let requests = [
+            request_with_purpose(1, "run --proxy"),
+            request_with_purpose(2, "invoices"),
+            request_with_purpose(3, "run --proxy"),
+        ];
+        let records = records_by_purpose(&requests, &Output::default()).unwrap();
         let records: Vec<String> = records
             .iter()
             .map(|record| symbolon_cli_common::output::json_line(record).unwrap())
@@ -442,13 +457,13 @@ mod tests {
 
     #[test]
     fn the_records_of_one_request_are_shown_as_one() {
-        let at = |node: u16, ms: u64, request: u8, code: u32| {
+        let entry_at = |node: u16, ms: u64, request: u8, code: u32| {
             let mut entry = entry(node, request, "prod/key", code);
             entry.leaf.local_time_ms = ms;
             entry.leaf.source = "10.0.0.9".into();
             entry
         };
-        let shown = |entries: Vec<Entry>| -> Vec<String> {
+        let grouped_nodes = |entries: Vec<Entry>| -> Vec<String> {
             let requests = group_by_request(entries, 3, 2);
             let nodes = |request: &Request| {
                 request
@@ -461,28 +476,32 @@ mod tests {
         };
         // Consecutive reads, in each of which one node was asked in other bytes; the last read asked a third node too.
         let reads = vec![
-            at(2, 0, 1, 0),
-            at(3, 2, 2, 0),
-            at(1, 800, 3, 0),
-            at(2, 802, 4, 0),
-            at(3, 1_600, 5, 0),
-            at(1, 1_601, 6, 0),
-            at(2, 1_700, 7, 0),
+            entry_at(2, 0, 1, 0),
+            entry_at(3, 2, 2, 0),
+            entry_at(1, 800, 3, 0),
+            entry_at(2, 802, 4, 0),
+            entry_at(3, 1_600, 5, 0),
+            entry_at(1, 1_601, 6, 0),
+            entry_at(2, 1_700, 7, 0),
         ];
-        assert_eq!(shown(reads), ["2 3", "1 2", "1 2 3"]);
+        assert_eq!(grouped_nodes(reads), ["2 3", "1 2", "1 2 3"]);
         // A read that is refused asks all nodes.
         assert_eq!(
-            shown(vec![at(1, 0, 1, 403), at(3, 1, 2, 403), at(2, 40, 2, 403)]),
+            grouped_nodes(vec![
+                entry_at(1, 0, 1, 403),
+                entry_at(3, 1, 2, 403),
+                entry_at(2, 40, 2, 403)
+            ]),
             ["1 2 3"]
         );
         // The path lookup before a write has the same bytes each time.
         let write = |node, ms| {
-            let mut entry = at(node, ms, 1, 0);
+            let mut entry = entry_at(node, ms, 1, 0);
             entry.leaf.action = "write".into();
             entry
         };
         assert_eq!(
-            shown(vec![write(1, 0), write(1, 100), write(1, 3_000), write(2, 4_000)]),
+            grouped_nodes(vec![write(1, 0), write(1, 100), write(1, 3_000), write(2, 4_000)]),
             ["1", "1", "1", "2"]
         );
         // Each node applies a change by operators when it reaches the entry.
@@ -492,6 +511,9 @@ mod tests {
             entry.leaf.source.clear();
             entry
         };
-        assert_eq!(shown(vec![change(1, 0), change(2, 1), change(3, 60_000)]), ["1 2 3"]);
+        assert_eq!(
+            grouped_nodes(vec![change(1, 0), change(2, 1), change(3, 60_000)]),
+            ["1 2 3"]
+        );
     }
 }

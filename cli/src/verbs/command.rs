@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Subcommand;
-use symbolon_cli_common::confirmation::{self, Signing};
-use symbolon_cli_common::failure::{DONE, Error, file, not_empty, usage};
+use symbolon_cli_common::confirmation::{self, SigningPrompt};
+use symbolon_cli_common::failure::{DONE, Error, ensure_not_empty, file, usage};
 use symbolon_cli_common::output::{Record, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, identity, roster};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
-use symbolon_cli_common::times::{show_ms, time};
+use symbolon_cli_common::times::{format_timestamp, timestamp_json};
 use symbolon_client::{Client, Identity, Level, Submitted, sign_command};
 use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::command::ParsedCommand;
@@ -23,8 +23,8 @@ use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, Message};
 
 use super::operators::differences;
-pub(crate) use super::saving::Saving;
-use super::saving::{Delivered, deliver};
+pub(crate) use super::saving::SaveOptions;
+use super::saving::{Delivery, deliver};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -53,17 +53,17 @@ pub(crate) enum Command {
     },
 }
 
-/// A change that operators sign.
+/// A change to the cluster that needs operators' signatures, together with the output to print once it is applied.
 pub(crate) struct SignedChange {
     pub(crate) payload: Payload,
     /// The number of operators who must sign the change.
     pub(crate) signatures_needed: u32,
     /// The message that reports success to the user.
-    pub(crate) done: String,
+    pub(crate) success_message: String,
     /// The result as a structured record.
     pub(crate) record: Record,
     /// The next step to suggest after the change.
-    pub(crate) next: String,
+    pub(crate) next_step: String,
 }
 
 /// Runs a subcommand of `command`.
@@ -89,19 +89,19 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             check_not_expired(&parsed, settings).await?;
             check_nodes_still_down(&parsed.payload, settings).await?;
             print_operator_changes(&parsed, settings).await;
-            agreed(&parsed, file, body_hash.as_deref(), settings)?;
+            confirm_signing(&parsed, file, body_hash.as_deref(), settings)?;
             sign_command(&mut message, &identity)?;
             let encoded = Bytes::from(message.encode_to_vec());
             replace_file(file, &encoded, Readers::All)?;
             settings
                 .output
-                .one(&command_record(&parse(&encoded)?, settings.output.for_people()))?;
+                .one(&command_record(&parse(&encoded)?, settings.output.is_human_readable()))?;
         }
         Command::Submit { file } => {
             let bytes = read(file)?;
             let message = decode(&bytes)?;
             let parsed = parse(&bytes)?;
-            let (kind, what) = describe_command(&parsed);
+            let (kind, description) = describe_command(&parsed);
             check_nodes_still_down(&parsed.payload, settings).await?;
             let client = connect(settings).await?;
             let submission = while_waiting("submitting", send(&client, message)).await;
@@ -117,13 +117,13 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
                 }
                 _ => error,
             })?;
-            let when = if submission.repeated {
+            let outcome = if submission.repeated {
                 "was done before, and counts once"
             } else {
                 "is done"
             };
-            say(&format!("{kind} {when}: {}", printable(&what)));
-            let record = Record::new().with("kind", kind).with("what", what);
+            say(&format!("{kind} {outcome}: {}", printable(&description)));
+            let record = Record::new().with("kind", kind).with("what", description);
             settings.output.one(&with_submission(record, &submission))?;
             if matches!(parsed.payload, Payload::SetOperators(_)) {
                 super::unseal_keys::print_warnings(&client).await?;
@@ -149,8 +149,8 @@ fn registration_expiry(command: &ParsedCommand) -> Option<u64> {
 async fn check_not_expired(command: &ParsedCommand, settings: &Settings) -> Result<(), Error> {
     let end_ms = registration_expiry(command).unwrap_or(u64::MAX).min(command.expires_ms);
     // These commands recover a cluster whose log time has stopped.
-    let is_rescue = matches!(command.payload, Payload::GoOn(_) | Payload::LoseNode(_));
-    if is_rescue || symbolon_cli_common::times::now_ms()? < end_ms {
+    let is_recovery = matches!(command.payload, Payload::GoOn(_) | Payload::LoseNode(_));
+    if is_recovery || symbolon_cli_common::times::now_ms()? < end_ms {
         return Ok(());
     }
     // The cluster's clock decides, if the cluster is reachable.
@@ -159,19 +159,22 @@ async fn check_not_expired(command: &ParsedCommand, settings: &Settings) -> Resu
     {
         return Ok(());
     }
-    let (what, next) = match end_ms == command.expires_ms {
+    let (subject, next) = match end_ms == command.expires_ms {
         true => (
             "this command",
             "make it again with --save FILE --force, and a longer --sign-within",
         ),
         false => ("the registration in this command", LATER_EXPIRY_HINT),
     };
-    let message = format!("{what} expired at {}", symbolon_cli_common::times::show_ms(end_ms));
+    let message = format!(
+        "{subject} expired at {}",
+        symbolon_cli_common::times::format_timestamp(end_ms)
+    );
     Err(Error::new(Code::Expired, message).next(next))
 }
 
-/// Refuses to give up nodes that have come back since the command was created. If the cluster is unreachable from here,
-/// the check is left to the nodes.
+/// Rejects a command that declares nodes lost, or continues without them, if these nodes have come back since it was
+/// created. If the cluster is unreachable from here, the check is left to the nodes.
 async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Result<(), Error> {
     let nodes: Vec<u16> = match payload {
         Payload::LoseNode(lose) => u16::try_from(lose.node).into_iter().collect(),
@@ -201,8 +204,8 @@ async fn print_operator_changes(command: &ParsedCommand, settings: &Settings) {
         return;
     };
     match current_operators(settings).await {
-        Ok(now) => match now.after(set, command.body_hash()) {
-            Ok(next) => say(&differences(&now, &next).join("\n")),
+        Ok(current) => match current.after(set, command.body_hash()) {
+            Ok(next) => say(&differences(&current, &next).join("\n")),
             Err(reason) => say(&format!("warning: nodes will refuse it: {reason}")),
         },
         Err(error) => say(&format!(
@@ -214,10 +217,10 @@ async fn print_operator_changes(command: &ParsedCommand, settings: &Settings) {
 
 /// Shows a command. In human-readable output, the full text of its policies follows.
 fn show(command: &ParsedCommand, settings: &Settings) -> Result<(), Error> {
-    let people = settings.output.for_people();
-    settings.output.one(&command_record(command, people))?;
+    let for_people = settings.output.is_human_readable();
+    settings.output.one(&command_record(command, for_people))?;
     match &command.payload {
-        Payload::Policies(policies) if people => write_all(&policy_texts(&policies.sources)),
+        Payload::Policies(policies) if for_people => write_all(&policy_texts(&policies.sources)),
         _ => Ok(()),
     }
 }
@@ -226,27 +229,34 @@ fn show(command: &ParsedCommand, settings: &Settings) -> Result<(), Error> {
 fn policy_texts(sources: &[v1::PolicySource]) -> String {
     let lines = sources.iter().flat_map(|source| {
         let heading = format!("\n--- {} ---\n", printable(&source.name));
-        let lines = lines(&source.text).map(|line| format!("{}\n", printable(&line.replace('\t', "    "))));
+        let lines =
+            split_policy_lines(&source.text).map(|line| format!("{}\n", printable(&line.replace('\t', "    "))));
         std::iter::once(heading).chain(lines)
     });
     lines.collect()
 }
 
 /// Splits lines as the policy parser does: a carriage return alone also ends a comment.
-fn lines(text: &str) -> impl Iterator<Item = &str> {
+fn split_policy_lines(text: &str) -> impl Iterator<Item = &str> {
     text.split_terminator('\n')
         .flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
 }
 
-/// Fails unless the signer has seen the command.
-fn agreed(command: &ParsedCommand, path: &Path, body_hash: Option<&str>, settings: &Settings) -> Result<(), Error> {
-    let signing = Signing {
+/// Asks the signer to review and confirm the command, unless `body_hash` is given, which must then match it. Fails
+/// without a confirmation.
+fn confirm_signing(
+    command: &ParsedCommand,
+    path: &Path,
+    body_hash: Option<&str>,
+    settings: &Settings,
+) -> Result<(), Error> {
+    let signing = SigningPrompt {
         hash: hex::encode(command.body_hash()),
-        what: "the command of that body hash",
-        look: format!("symbolon command show {}", path.display()),
-        named: format!("symbolon command sign {} --body-hash HASH", path.display()),
+        description: "the command of that body hash",
+        show_command: format!("symbolon command show {}", path.display()),
+        sign_command: format!("symbolon command sign {} --body-hash HASH", path.display()),
     };
-    confirmation::agreed(&signing, body_hash, settings, || show(command, settings))
+    confirmation::confirm_signing(&signing, body_hash, settings, || show(command, settings))
 }
 
 /// The hint that explains how several operators sign one change.
@@ -257,19 +267,19 @@ pub(super) const COLLECT_SIGNATURES_HINT: &str =
 pub(crate) async fn submit_or_save(
     client: &Client,
     change: SignedChange,
-    saving: &Saving,
+    saving: &SaveOptions,
     settings: &Settings,
 ) -> Result<u8, Error> {
     let submission = match deliver(client, change.payload, change.signatures_needed, saving).await? {
-        Delivered::Submitted(submission) => submission,
-        Delivered::Saved(encoded) => {
+        Delivery::Submitted(submission) => submission,
+        Delivery::Saved(encoded) => {
             settings
                 .output
-                .one(&command_record(&parse(&encoded)?, settings.output.for_people()))?;
+                .one(&command_record(&parse(&encoded)?, settings.output.is_human_readable()))?;
             return Ok(DONE);
         }
     };
-    say(&format!("{}\n  next     {}", change.done, change.next));
+    say(&format!("{}\n  next     {}", change.success_message, change.next_step));
     settings.output.one(&with_submission(change.record, &submission))?;
     Ok(DONE)
 }
@@ -282,7 +292,7 @@ pub(super) async fn send(client: &Client, message: v1::Command) -> Result<Submit
         _ => false,
     };
     if needs_wake {
-        super::operators::wake(client, &message).await?;
+        super::operators::resume_waiting_nodes(client, &message).await?;
     }
     client.submit_signed(message, Level::Committed).await
 }
@@ -299,7 +309,7 @@ async fn current_operators_if_available(settings: &Settings) -> Result<Option<Op
             ) =>
         {
             say(
-                "warning: too few nodes serve to say whether you are an operator; they check it when the command comes",
+                "warning: too few nodes are serving to say whether you are an operator; they check that when the command is submitted",
             );
             Ok(None)
         }
@@ -322,7 +332,7 @@ fn check_may_sign(
         );
         return Err(Error::new(Code::WrongCluster, message).next("symbolon --context NAME command sign FILE"));
     }
-    let operator = is_operator(identity, operators);
+    let signer_is_operator = is_operator(identity, operators);
     let rejection = |message: String| {
         let operators = operators.into_iter().flat_map(|operators| &operators.list);
         let names: Vec<&str> = operators.map(|signer| signer.name.as_str()).collect();
@@ -342,7 +352,7 @@ fn check_may_sign(
         | Payload::Invite(_)
         | Payload::SetIssuer(_)
         | Payload::RemoveIssuer(_)
-            if operator =>
+            if signer_is_operator =>
         {
             Ok(())
         }
@@ -391,27 +401,27 @@ pub(crate) fn save_if_outcome_unknown(error: Error, settings: &Settings) -> Erro
     let Some(bytes) = error.unknown_outcome_command.clone() else {
         return error;
     };
-    let folder = settings
+    let directory = settings
         .user_file
         .parent()
         .map(Path::to_path_buf)
         .unwrap_or_default()
         .join("unknown");
     let name = hex::encode(symbolon_crypto::enc::sha256(&bytes).get(..8).unwrap_or_default());
-    let path = folder.join(format!("{name}.command"));
+    let path = directory.join(format!("{name}.command"));
     match replace_file(&path, &bytes, Readers::Owner) {
         Ok(()) => error.next(format!(
             "symbolon command submit {}   (sends the same bytes, which count once)",
             path.display()
         )),
-        Err(cause) => error.because(format!("the command could not be kept: {}", cause.message)),
+        Err(cause) => error.because(format!("the command could not be saved: {}", cause.message)),
     }
 }
 
 /// Reads a command file. Fails if it is empty or too large.
 fn read(path: &Path) -> Result<Bytes, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
-    not_empty(path, &bytes)?;
+    ensure_not_empty(path, &bytes)?;
     if bytes.len() > COMMAND_BYTES_MAX {
         return Err(Error::new(
             Code::TooLarge,
@@ -444,7 +454,7 @@ fn describe_versions(selection: &v1::SecretVersions) -> String {
 }
 
 /// Describes a change of metadata.
-fn metadata(change: &v1::SetMetadata) -> String {
+fn describe_metadata_change(change: &v1::SetMetadata) -> String {
     let keys = change.set.iter().map(|entry| format!("sets {}", entry.key));
     let removals = change.remove.iter().map(|key| format!("removes {key}"));
     let rest = change.replace.then(|| "removes all others".to_owned());
@@ -467,10 +477,10 @@ fn metadata(change: &v1::SetMetadata) -> String {
 fn describe_command(command: &ParsedCommand) -> (&'static str, String) {
     match &command.payload {
         Payload::Put(put) => ("put", format!("version {} of {}", put.version, put.path)),
-        Payload::Delete(named) => ("delete", describe_versions(named)),
-        Payload::Undelete(named) => ("undelete", describe_versions(named)),
-        Payload::Destroy(named) => ("destroy", describe_versions(named)),
-        Payload::Metadata(change) => ("metadata set", metadata(change)),
+        Payload::Delete(selection) => ("delete", describe_versions(selection)),
+        Payload::Undelete(selection) => ("undelete", describe_versions(selection)),
+        Payload::Destroy(selection) => ("destroy", describe_versions(selection)),
+        Payload::Metadata(change) => ("metadata set", describe_metadata_change(change)),
         Payload::Policies(policies) => {
             let names: Vec<&str> = policies.sources.iter().map(|source| source.name.as_str()).collect();
             (
@@ -523,7 +533,7 @@ fn describe_command(command: &ParsedCommand) -> (&'static str, String) {
                     "{}: {} until {}",
                     decision.holder_name,
                     v1::Approved::in_words(&decision.what),
-                    show_ms(decision.until_ms)
+                    format_timestamp(decision.until_ms)
                 ),
             )
         }
@@ -567,12 +577,12 @@ fn describe_command(command: &ParsedCommand) -> (&'static str, String) {
 
 /// Describes each field that a change of an agent sets.
 fn describe_changes(change: &v1::ChangePrincipal) -> Vec<String> {
-    let text = |what, text: &String| (!text.is_empty()).then(|| format!("{what} {text:?}"));
+    let text = |field, text: &String| (!text.is_empty()).then(|| format!("{field} {text:?}"));
     let keys = (!change.keys.is_empty()).then(|| format!("keys {}", fingerprints(&change.keys).join(", ")));
     let parts = [
         text("owner", &change.owner),
         text("purpose", &change.purpose),
-        (change.expires_ms != 0).then(|| format!("expires {}", show_ms(change.expires_ms))),
+        (change.expires_ms != 0).then(|| format!("expires {}", format_timestamp(change.expires_ms))),
         change
             .groups
             .as_ref()
@@ -585,11 +595,11 @@ fn describe_changes(change: &v1::ChangePrincipal) -> Vec<String> {
 
 /// Returns the SHA-256 hash of each key, as `symbolon identity show` and `agent list` print it.
 pub(super) fn fingerprints<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Vec<String> {
-    let named = keys.into_iter().map(|spki| match VerifyingKey::parse(spki) {
+    let fingerprints = keys.into_iter().map(|spki| match VerifyingKey::parse(spki) {
         Ok(key) => hex::encode(key.fingerprint()),
         Err(_) => "not a key".to_owned(),
     });
-    named.collect()
+    fingerprints.collect()
 }
 
 /// Adds the fields of a principal's registration to a record.
@@ -604,25 +614,25 @@ fn with_registration(record: Record, register: &v1::RegisterPrincipal) -> Record
         .with("name", register.name.as_str())
         .with("owner", register.owner.as_str())
         .with("purpose", register.purpose.as_str())
-        .with("agent_expires", time(register.expires_ms))
+        .with("agent_expires", timestamp_json(register.expires_ms))
         .with("groups", register.groups.clone())
         .with("fingerprints", fingerprints(&register.keys))
 }
 
 /// Returns a record of everything in a command, so that nothing surprises its signers later. Human-readable output
 /// omits the policies here, because they are printed below the record.
-fn command_record(command: &ParsedCommand, people: bool) -> Record {
-    let (kind, what) = describe_command(command);
-    let record = Record::new().with("kind", kind).with("what", what);
+fn command_record(command: &ParsedCommand, for_people: bool) -> Record {
+    let (kind, description) = describe_command(command);
+    let record = Record::new().with("kind", kind).with("what", description);
     let record = match &command.payload {
-        Payload::Policies(policies) if !people => {
+        Payload::Policies(policies) if !for_people => {
             let files = policies.sources.iter();
             let files = files.map(|source| serde_json::json!({ "name": source.name, "text": source.text }));
             record.with("policies", files.collect::<Vec<_>>())
         }
         Payload::Register(register) => with_registration(record, register),
         Payload::Invite(invite) => with_registration(record, &invite.register.clone().unwrap_or_default())
-            .with("joins_until", time(invite.until_ms)),
+            .with("joins_until", timestamp_json(invite.until_ms)),
         Payload::SetIssuer(set) => record
             .with("id", hex::encode(&set.id))
             .with("follows", set.previous)
@@ -662,7 +672,7 @@ fn command_record(command: &ParsedCommand, people: bool) -> Record {
     record
         .with("cluster", command.cluster.to_string())
         .with("principal", command.principal.to_string())
-        .with("expires", time(command.expires_ms))
+        .with("expires", timestamp_json(command.expires_ms))
         .with(
             "signed_by",
             command
@@ -727,14 +737,14 @@ mod tests {
             structured.contains("permit(principal, action, resource)"),
             "{structured}"
         );
-        let people = policy_texts(&policies.sources);
-        assert!(people.contains("\npermit(principal, action, resource);\n"), "{people}");
-        assert!(!people.contains('\u{202e}'), "{people}");
+        let text = policy_texts(&policies.sources);
+        assert!(text.contains("\npermit(principal, action, resource);\n"), "{text}");
+        assert!(!text.contains('\u{202e}'), "{text}");
         assert!(
-            people.contains("harmless\nforbid(principal"),
-            "what ends a comment is no part of it: {people}"
+            text.contains("harmless\nforbid(principal"),
+            "what ends a comment is no part of it: {text}"
         );
-        assert_eq!(people.matches('\u{fffd}').count(), 1, "{people}");
+        assert_eq!(text.matches('\u{fffd}').count(), 1, "{text}");
 
         let key = symbolon_crypto::sign::SigningKey::generate(&mut rand::rng());
         let key = key.verifying_key();

@@ -9,8 +9,8 @@ use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
-use symbolon_cli_common::settings::{Displaced, Global, Places, Settings, Variables, write_context};
-use symbolon_devcluster::limits::READY_WITHIN;
+use symbolon_cli_common::settings::{ConfigPaths, Global, PreviousCluster, Settings, Variables, write_context};
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_devcluster::{Cluster, Paths, Spec, TokenKind, softhsm_installed};
 use symbolon_run::child::signals::is_ignored;
 use symbolon_wire::v1;
@@ -54,7 +54,7 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     }
     let folder = match &dev.dir {
         Some(folder) => std::path::absolute(folder).map_err(|error| file(folder, &error))?,
-        None => default_folder()?,
+        None => default_directory()?,
     };
     if dev.fresh && Paths::new(&folder).description().is_file() {
         confirm_deletion(&folder)?;
@@ -62,28 +62,34 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     // Do this before anything starts: Ctrl-C must always reach this process, which stops the nodes.
     let mut stop = stop_signals()?;
     let mut cluster = open_or_create(&folder, dev).await?;
-    let started = while_waiting("starting the nodes", cluster.start_all(READY_WITHIN)).await;
-    started?;
+    let start_result = while_waiting("starting the nodes", cluster.start_all(READY_TIMEOUT)).await;
+    start_result?;
+
     let identity = cluster
         .paths()
         .identity(cluster.operators().first().map_or("op-1", String::as_str));
-    let written = write_context(&settings.user_file, CONTEXT, cluster.endpoint(), &identity)?;
-    show(&cluster, &identity, settings).await?;
+    let context_update = write_context(&settings.user_file, CONTEXT, cluster.endpoint(), &identity)?;
+    initialize_and_print_status(&cluster, &identity, settings).await?;
     say(&format!(
         "\ncluster   {}\naddress   {}\noperator  {}",
         folder.display(),
         cluster.endpoint(),
         identity.display()
     ));
-    if let Some(before) = written.displaced {
-        say(&displaced_context_warning(&before));
+    if let Some(displaced) = context_update.previous_cluster {
+        say(&displaced_context_warning(&displaced));
     }
-    let flag = if written.chosen { "" } else { " --context dev" };
+    let flag = if context_update.is_selected {
+        ""
+    } else {
+        " --context dev"
+    };
     say(&format!(
         "\nIn another terminal:\n  symbolon{flag} put prod/stripe/key\n  symbolon{flag} get prod/stripe/key --reveal\n  \
          symbolon{flag} policy show --text\n\nCtrl-C stops the nodes; their data stays."
     ));
-    let failure = watch(&mut cluster, &mut stop).await?;
+
+    let failure = supervise_nodes(&mut cluster, &mut stop).await?;
     say("\nstopping");
     cluster.stop_all().await?;
     match failure {
@@ -94,24 +100,24 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
 
 /// Returns a warning that the `dev` context no longer points to its previous cluster, which another terminal may still
 /// be using.
-fn displaced_context_warning(before: &Displaced) -> String {
-    let (place, back) = match before {
-        Displaced::DevFolder(folder) => {
+fn displaced_context_warning(displaced: &PreviousCluster) -> String {
+    let (previous_cluster, restore_step) = match displaced {
+        PreviousCluster::DevFolder(folder) => {
             let folder = folder.display();
             (
                 format!("the cluster in {folder}"),
                 format!("symbolon dev --dir {folder}"),
             )
         }
-        Displaced::Endpoint(endpoint) => (endpoint.clone(), "edit the configuration file".to_owned()),
+        PreviousCluster::Endpoint(endpoint) => (endpoint.clone(), "edit the configuration file".to_owned()),
     };
     format!(
-        "\nwarning: context '{CONTEXT}' led to {place}; from now on it leads here\n  next     {back}   (leads it back)"
+        "\nwarning: context '{CONTEXT}' pointed to {previous_cluster}, and now points to this cluster\n  next     {restore_step}   (restores it)"
     )
 }
 
-/// Returns `$XDG_DATA_HOME/symbolon/dev-cluster`.
-fn default_folder() -> Result<PathBuf, Error> {
+/// Returns the default directory of the development cluster, `$XDG_DATA_HOME/symbolon/dev-cluster`.
+fn default_directory() -> Result<PathBuf, Error> {
     let absolute = |variable: &str| {
         std::env::var_os(variable)
             .map(PathBuf::from)
@@ -122,7 +128,7 @@ fn default_folder() -> Result<PathBuf, Error> {
     Ok(base.join("symbolon/dev-cluster"))
 }
 
-/// Asks on a terminal before a cluster is deleted. Scripts are not asked.
+/// Asks for confirmation before the cluster in `folder` is deleted. Does not ask if there is no terminal.
 fn confirm_deletion(folder: &Path) -> Result<(), Error> {
     use std::io::IsTerminal as _;
     if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
@@ -132,7 +138,7 @@ fn confirm_deletion(folder: &Path) -> Result<(), Error> {
         "--fresh deletes all secrets in {}. Keys that import --move or mcp import have taken out of files have no other copy",
         folder.display()
     ));
-    match symbolon_cli_common::confirmation::answer("Delete them? [y/N]")?.as_str() {
+    match symbolon_cli_common::confirmation::read_answer("Delete them? [y/N]")?.as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(usage("nothing was deleted").next("leave out --fresh; symbolon import FILE --undo puts keys back")),
     }
@@ -160,6 +166,7 @@ async fn open_or_create(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
             }));
         }
     }
+
     let token = if dev.software_token {
         TokenKind::Software
     } else if softhsm_installed() {
@@ -176,6 +183,7 @@ async fn open_or_create(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
         token,
         ..Spec::default()
     };
+
     let existed = folder.exists();
     let result = while_waiting("making tokens and a genesis roster", Cluster::create(folder, spec)).await;
     if result.is_err() {
@@ -197,8 +205,9 @@ fn remove_all_in(folder: &Path) {
     }
 }
 
-/// Shows the status table, as a user of the new context would see it; a new cluster first gets its policies.
-async fn show(cluster: &Cluster, identity: &Path, settings: &Settings) -> Result<(), Error> {
+/// Applies the initial policies if the cluster is new, and prints the status table as a user of the new context would
+/// see it.
+async fn initialize_and_print_status(cluster: &Cluster, identity: &Path, settings: &Settings) -> Result<(), Error> {
     let global = Global {
         endpoint: Some(cluster.endpoint().to_owned()),
         identity: Some(identity.to_path_buf()),
@@ -210,7 +219,7 @@ async fn show(cluster: &Cluster, identity: &Path, settings: &Settings) -> Result
     let dev_settings = Settings::resolve(
         global,
         &Variables::default(),
-        &Places::new(&Variables::of_this_process())?,
+        &ConfigPaths::new(&Variables::of_this_process())?,
     )?;
     let client = connect(&dev_settings).await?;
     if client.policies().await?.version == 0 {
@@ -245,16 +254,17 @@ fn stop_signals() -> Result<StopSignals, Error> {
     ))
 }
 
-/// A node that fails within this time after a restart is not restarted again.
+/// The time after a restart within which another failure counts as a crash loop, so that the node is not restarted
+/// again.
 const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(10);
 
-/// Waits for SIGINT, SIGTERM or SIGHUP. Restarts a node that exits, as a service manager would, so that users can kill
-/// one and see what happens.
-async fn watch(
+/// Restarts nodes that exit, as a service manager would, until SIGINT, SIGTERM or SIGHUP arrives. This lets users kill
+/// a node and see what happens. Returns `Some` with an error if a node is in a crash loop.
+async fn supervise_nodes(
     cluster: &mut Cluster,
     (interrupt, terminate, hangup): &mut StopSignals,
 ) -> Result<Option<Error>, Error> {
-    let mut restarted: BTreeMap<u16, Instant> = BTreeMap::new();
+    let mut last_restarts: BTreeMap<u16, Instant> = BTreeMap::new();
     let mut poll = tokio::time::interval(Duration::from_millis(500));
     loop {
         tokio::select! {
@@ -263,11 +273,11 @@ async fn watch(
             Some(()) = async { hangup.as_mut()?.recv().await } => return Ok(None),
             _ = poll.tick() => {
                 for node in cluster.nodes() {
-                    if let Some(status) = cluster.ended(node)? {
+                    if let Some(status) = cluster.exit_status(node)? {
                         let log = cluster.paths().log(node);
-                        let last = restarted.insert(node, Instant::now());
+                        let previous_restart = last_restarts.insert(node, Instant::now());
                         // A node that somebody stopped with SIGTERM has not failed.
-                        if !status.success() && last.is_some_and(|last| last.elapsed() < CRASH_LOOP_WINDOW) {
+                        if !status.success() && previous_restart.is_some_and(|last| last.elapsed() < CRASH_LOOP_WINDOW) {
                             let error = local(format!("node {node} exited unexpectedly again ({status})"));
                             return Ok(Some(error.next(format!("less {}", log.display()))));
                         }

@@ -39,25 +39,25 @@ pub(crate) struct Man {
 /// Runs `explain`.
 pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
     let Some(text) = &explain.code else {
-        match output.for_people() {
+        match output.is_human_readable() {
             true => write_all(&document())?,
-            false => output.list(&Code::ALL.iter().map(|code| entry(*code)).collect::<Vec<_>>(), "")?,
+            false => output.list(&Code::ALL.iter().map(|code| code_record(*code)).collect::<Vec<_>>(), "")?,
         }
         return Ok(DONE);
     };
-    let code = parse(text).ok_or_else(|| {
+    let code = parse_code(text).ok_or_else(|| {
         usage(format!(
             "'{}' is not an error code of this version",
             symbolon_cli_common::output::printable(text)
         ))
         .next("symbolon explain --all")
     })?;
-    output.one(&entry(code))?;
+    output.one(&code_record(code))?;
     Ok(DONE)
 }
 
 /// Returns the record that explains an error code.
-fn entry(code: Code) -> Record {
+fn code_record(code: Code) -> Record {
     Record::new()
         .with("code", code.to_string())
         .with("what", code.title())
@@ -66,7 +66,7 @@ fn entry(code: Code) -> Record {
 }
 
 /// Parses an error code written as `SY0403`, `sy403` or `403`.
-fn parse(text: &str) -> Option<Code> {
+fn parse_code(text: &str) -> Option<Code> {
     let digits = text
         .strip_prefix("SY")
         .or_else(|| text.strip_prefix("sy"))
@@ -88,9 +88,9 @@ pub(crate) fn completions(completions: &Completions, mut command: clap::Command)
 
 /// Runs `man`.
 pub(crate) fn man(man: &Man, command: clap::Command) -> Result<u8, Error> {
-    let failed = |error: std::io::Error| file(&man.folder, &error);
-    std::fs::create_dir_all(&man.folder).map_err(failed)?;
-    clap_mangen::generate_to(command, &man.folder).map_err(failed)?;
+    let write_error = |error: std::io::Error| file(&man.folder, &error);
+    std::fs::create_dir_all(&man.folder).map_err(write_error)?;
+    clap_mangen::generate_to(command, &man.folder).map_err(write_error)?;
     say(&format!("the pages are in {}", man.folder.display()));
     Ok(DONE)
 }
@@ -102,10 +102,10 @@ mod tests {
     #[test]
     fn a_code_is_understood_as_people_write_it() {
         for text in ["SY0403", "sy0403", "403", "0403", "error[SY0403]"] {
-            assert_eq!(parse(text), Some(Code::Denied), "{text}");
+            assert_eq!(parse_code(text), Some(Code::Denied), "{text}");
         }
         for text in ["", "SY", "SY9999", "abc", "-1"] {
-            assert_eq!(parse(text), None, "{text}");
+            assert_eq!(parse_code(text), None, "{text}");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use clap::Args;
-use symbolon_cli_common::failure::{DONE, Error, colour};
+use symbolon_cli_common::failure::{DONE, Error, should_use_colour};
 use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, CLOCK_SKEW_WARN};
 use symbolon_cli_common::output::{Format, Record, write_all};
 use symbolon_cli_common::session;
@@ -86,38 +86,38 @@ impl CheckResults {
 
     /// Returns the most severe verdict so far.
     fn worst(&self) -> Verdict {
-        self.0.iter().map(|line| line.verdict).max().unwrap_or(Verdict::Ok)
+        self.0.iter().map(|result| result.verdict).max().unwrap_or(Verdict::Ok)
     }
 }
 
 /// Runs `doctor`.
 pub(crate) async fn doctor(settings: &Settings) -> Result<u8, Error> {
-    let mut lines = CheckResults::default();
-    check_configuration(settings, &mut lines);
-    let has_identity = identity(settings, &mut lines);
+    let mut results = CheckResults::default();
+    check_configuration(settings, &mut results);
+    let has_identity = check_identity(settings, &mut results);
     match session::endpoint(settings) {
         Ok(_) => {
-            lines.ok("cluster", settings.endpoint.as_deref().unwrap_or_default().trim());
+            results.ok("cluster", settings.endpoint.as_deref().unwrap_or_default().trim());
             if has_identity {
-                cluster(settings, &mut lines).await?;
+                check_cluster(settings, &mut results).await?;
             }
         }
-        Err(error) => lines.fail("cluster", &error),
+        Err(error) => results.fail("cluster", &error),
     }
-    check_development_tools(&mut lines);
-    show(&lines, settings)?;
-    Ok(if lines.worst() == Verdict::Fail {
+    check_development_tools(&mut results);
+    print_results(&results, settings)?;
+    Ok(if results.worst() == Verdict::Fail {
         Exit::Failure as u8
     } else {
         DONE
     })
 }
 
-fn check_configuration(settings: &Settings, lines: &mut CheckResults) {
+fn check_configuration(settings: &Settings, results: &mut CheckResults) {
     match settings.files.as_slice() {
         // A CI job needs no file, because its platform provides the address and the login.
         [] if settings.endpoint.is_some() => return,
-        [] => lines.add(
+        [] => results.add(
             Verdict::Warn,
             "configuration",
             "no configuration file",
@@ -125,12 +125,12 @@ fn check_configuration(settings: &Settings, lines: &mut CheckResults) {
         ),
         files => {
             let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
-            lines.ok("configuration", names.join(", "));
+            results.ok("configuration", names.join(", "));
         }
     }
     match &settings.context {
-        Some(context) => lines.ok("context", context.clone()),
-        None => lines.add(
+        Some(context) => results.ok("context", context.clone()),
+        None => results.add(
             Verdict::Warn,
             "context",
             "none is chosen",
@@ -140,19 +140,19 @@ fn check_configuration(settings: &Settings, lines: &mut CheckResults) {
 }
 
 /// Checks the identity and its directory. Returns whether the identity could be loaded.
-fn identity(settings: &Settings, lines: &mut CheckResults) -> bool {
+fn check_identity(settings: &Settings, results: &mut CheckResults) -> bool {
     let identity = match session::identity(settings) {
         Ok(identity) => identity,
         Err(error) => {
-            lines.fail("identity", &error);
+            results.fail("identity", &error);
             return false;
         }
     };
     if let Some(tokens) = identity.tokens() {
-        lines.ok("identity", format!("tokens of {}", tokens.name()));
+        results.ok("identity", format!("tokens of {}", tokens.name()));
         return true;
     }
-    lines.ok(
+    results.ok(
         "identity",
         format!("{} ({})", identity.name(), hex::encode(identity.fingerprint())),
     );
@@ -167,32 +167,32 @@ fn identity(settings: &Settings, lines: &mut CheckResults) -> bool {
         match mode {
             Ok(mode) if mode & 0o022 != 0 => {
                 let next = format!("chmod go-w {}", folder.display());
-                lines.add(
+                results.add(
                     Verdict::Warn,
                     "folder",
                     format!("{} can be changed by others", folder.display()),
                     Some(&next),
                 );
             }
-            Ok(_) => lines.ok("folder", format!("{} belongs to you alone", folder.display())),
-            Err(error) => lines.add(Verdict::Warn, "folder", format!("{}: {error}", folder.display()), None),
+            Ok(_) => results.ok("folder", format!("{} belongs to you alone", folder.display())),
+            Err(error) => results.add(Verdict::Warn, "folder", format!("{}: {error}", folder.display()), None),
         }
     }
     true
 }
 
 /// Connects to the cluster, and checks its roster, nodes and policies.
-async fn cluster(settings: &Settings, lines: &mut CheckResults) -> Result<(), Error> {
+async fn check_cluster(settings: &Settings, results: &mut CheckResults) -> Result<(), Error> {
     let client = match session::connect(settings).await {
         Ok(client) => client,
         Err(error) => {
-            lines.fail("connection", &error);
+            results.fail("connection", &error);
             return Ok(());
         }
     };
     let roster = client.roster();
     let (n, t) = (roster.nodes.len(), roster.threshold);
-    lines.ok(
+    results.ok(
         "roster",
         format!(
             "version {}, {n} nodes, threshold {t}, verified from the pinned genesis",
@@ -200,23 +200,23 @@ async fn cluster(settings: &Settings, lines: &mut CheckResults) -> Result<(), Er
         ),
     );
     if let Some(login) = client.login() {
-        lines.ok("job", format!("{}; its token says {}", login.name, login.claims));
+        results.ok("job", format!("{}; its token says {}", login.name, login.claims));
     }
-    nodes(&client, settings, lines).await?;
-    policies(&client, lines).await;
+    check_nodes(&client, settings, results).await?;
+    check_policies(&client, results).await;
     Ok(())
 }
 
 /// Warns about policies and issuers that give outside contributors access to secrets. Reports nothing if the caller may
 /// not read policies.
-async fn policies(client: &Client, lines: &mut CheckResults) {
+async fn check_policies(client: &Client, results: &mut CheckResults) {
     let Ok(current) = client.policies().await else {
         return;
     };
     for name in forks::policies_admitting_forks(&current.sources) {
         let finding = format!("{name} lets builds of forks read the project's secrets");
         let next = "run the symbolon allow in its first line again, with --claim, and delete this file";
-        lines.add(Verdict::Warn, "policies", finding, Some(next));
+        results.add(Verdict::Warn, "policies", finding, Some(next));
     }
     let issuers = client
         .issuers()
@@ -229,7 +229,7 @@ async fn policies(client: &Client, lines: &mut CheckResults) {
                 "jobs of {} that outsiders can start count as its own: {events}",
                 issuer.name
             );
-            lines.add(
+            results.add(
                 Verdict::Warn,
                 "issuers",
                 finding,
@@ -240,42 +240,43 @@ async fn policies(client: &Client, lines: &mut CheckResults) {
 }
 
 /// Checks each node's state, TLS group, clock and audit log, and whether a quorum is serving.
-async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -> Result<(), Error> {
-    let mut serving = 0_u16;
-    let asked_ms = now_ms()?;
+async fn check_nodes(client: &Client, settings: &Settings, results: &mut CheckResults) -> Result<(), Error> {
+    let mut serving_count = 0_u16;
+    let request_time_ms = now_ms()?;
     let answers = client.status().await;
     let n = client.roster().nodes.len();
     let needed = client.roster().threshold;
-    let advances = log_time_advances(&answers, needed);
-    let lost = status::lost(&answers);
-    let known = answers
+    let is_log_time_advancing = log_time_advances(&answers, needed);
+    let lost_nodes = status::lost_nodes(&answers);
+    let statuses = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
-    let odd = skewed_clocks(&Vec::from_iter(known), now_ms()?);
-    old_clients(&answers, lines);
+    let skewed_nodes = skewed_clocks(&Vec::from_iter(statuses), now_ms()?);
+    check_old_clients(&answers, results);
     for warning in unseal_keys::check(client, &answers).await.unwrap_or_default() {
-        lines.add(Verdict::Warn, "unseal keys", warning, None);
+        results.add(Verdict::Warn, "unseal keys", warning, None);
     }
+
     for (node, answer) in answers {
         let status = match answer {
             Ok(status) => status,
             Err(error) if error.code == Code::UnknownKey => {
-                lines.fail("registration", &explain_unknown_key(error, settings));
+                results.fail("registration", &explain_unknown_key(error, settings));
                 return Ok(());
             }
-            Err(_) if lost.contains(&node) => {
-                lines.ok("node", format!("node {node}: operators declared it lost"));
+            Err(_) if lost_nodes.contains(&node) => {
+                results.ok("node", format!("node {node}: operators declared it lost"));
                 continue;
             }
             Err(error) => {
                 let finding = format!("node {node}: {}", error.message);
-                lines.add(Verdict::Warn, "node", finding, error.next.as_deref());
+                results.add(Verdict::Warn, "node", finding, error.next.as_deref());
                 continue;
             }
         };
         // Earlier builds report only log time. While that is stopped, every clock would seem wrong.
         let node_time_ms = match status.clock_ms {
-            0 => Some(status.log_time_ms).filter(|_| advances),
+            0 => Some(status.log_time_ms).filter(|_| is_log_time_advancing),
             clock_ms => Some(clock_ms),
         };
         // An unresponsive node delays the other nodes' answers here.
@@ -283,15 +284,16 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -
         let skew_ms = node_time_ms.map_or(0, |node_time_ms| {
             node_time_ms
                 .saturating_sub(now)
-                .max(asked_ms.saturating_sub(node_time_ms))
+                .max(request_time_ms.saturating_sub(node_time_ms))
         });
         let clock = match node_time_ms {
             Some(_) => format!("clock {skew_ms} ms apart"),
             None => "clock not compared: log time does not advance without a quorum".to_owned(),
         };
         let finding = format!("node {node} {}, {}, {clock}", status.state, status.tls_group);
+
         if status.tls_group != tls::GROUP {
-            lines.add(
+            results.add(
                 Verdict::Fail,
                 "node",
                 finding,
@@ -299,40 +301,44 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -
             );
         } else if skew_ms > ms(CLOCK_SKEW_FAIL) {
             // The majority of the nodes decides whose clock is wrong.
-            let next = match odd.contains_key(&node) {
+            let next = match skewed_nodes.contains_key(&node) {
                 true => format!("set the clock of node {node} (NTP)"),
                 false => "set this machine's clock (NTP)".to_owned(),
             };
-            lines.add(Verdict::Fail, "node", finding, Some(&next));
+            results.add(Verdict::Fail, "node", finding, Some(&next));
         } else if status.state != "serving" {
-            lines.add(
+            results.add(
                 Verdict::Warn,
                 "node",
                 format!("{finding}: {}", status.reason),
                 Some("symbolon status"),
             );
         } else if skew_ms > ms(CLOCK_SKEW_WARN) {
-            lines.add(
+            results.add(
                 Verdict::Warn,
                 "node",
                 finding,
                 Some("compare this machine's clock with the nodes' (NTP)"),
             );
         } else {
-            lines.ok("node", finding);
+            results.ok("node", finding);
         }
         for fault in audit_faults(node, &status) {
             let next = "symbolon status; keep that node's disk and log: they are the evidence";
-            lines.add(Verdict::Fail, "audit", fault, Some(next));
+            results.add(Verdict::Fail, "audit", fault, Some(next));
         }
-        serving += u16::from(status.state == "serving");
+        serving_count += u16::from(status.state == "serving");
     }
-    match serving >= needed {
-        true => lines.ok("quorum", format!("{serving} of {n} nodes serve, {needed} are needed")),
-        false => lines.add(
+
+    match serving_count >= needed {
+        true => results.ok(
+            "quorum",
+            format!("{serving_count} of {n} nodes serve, {needed} are needed"),
+        ),
+        false => results.add(
             Verdict::Fail,
             "quorum",
-            format!("{serving} of {n} nodes serve, {needed} are needed"),
+            format!("{serving_count} of {n} nodes serve, {needed} are needed"),
             Some("symbolon status"),
         ),
     }
@@ -340,9 +346,9 @@ async fn nodes(client: &Client, settings: &Settings, lines: &mut CheckResults) -
 }
 
 /// Warns about principals whose clients use older formats than the nodes.
-fn old_clients(answers: &[Answer], lines: &mut CheckResults) {
-    let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let names: BTreeSet<&str> = known
+fn check_old_clients(answers: &[Answer], results: &mut CheckResults) {
+    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let names: BTreeSet<&str> = statuses
         .flat_map(|status| &status.old_clients)
         .map(String::as_str)
         .collect();
@@ -353,34 +359,35 @@ fn old_clients(answers: &[Answer], lines: &mut CheckResults) {
              when nodes are replaced: {names}"
         );
         let next = "install this version of symbolon there";
-        lines.add(Verdict::Warn, "clients", finding, Some(next));
+        results.add(Verdict::Warn, "clients", finding, Some(next));
     }
 }
 
 /// Returns whether log time advances. It does while a quorum has a leader, which logs the nodes' clocks every second.
 fn log_time_advances(answers: &[Answer], needed: u16) -> bool {
-    let led = |(_, answer): &&Answer| matches!(answer, Ok(status) if status.state == "serving" && status.leader != 0);
-    answers.iter().filter(led).count() >= usize::from(needed)
+    let serves_with_leader =
+        |(_, answer): &&Answer| matches!(answer, Ok(status) if status.state == "serving" && status.leader != 0);
+    answers.iter().filter(serves_with_leader).count() >= usize::from(needed)
 }
 
 /// Checks the tools that only `dev` and `demo` need.
-fn check_development_tools(lines: &mut CheckResults) {
+fn check_development_tools(results: &mut CheckResults) {
     let tools = [
         ("softhsm2-util", "apt-get install softhsm2"),
         ("gcore", "apt-get install gdb"),
     ];
-    let folders: Vec<std::path::PathBuf> = std::env::var_os("PATH")
+    let directories: Vec<std::path::PathBuf> = std::env::var_os("PATH")
         .iter()
         .flat_map(std::env::split_paths)
         .collect();
     for (tool, next) in tools {
-        match folders
+        match directories
             .iter()
-            .map(|folder| folder.join(tool))
+            .map(|directory| directory.join(tool))
             .find(|path| path.is_file())
         {
-            Some(path) => lines.ok("for dev and demo", path.display().to_string()),
-            None => lines.add(
+            Some(path) => results.ok("for dev and demo", path.display().to_string()),
+            None => results.add(
                 Verdict::Warn,
                 "development",
                 format!("{tool} is not installed; dev and demo need it"),
@@ -391,36 +398,36 @@ fn check_development_tools(lines: &mut CheckResults) {
 }
 
 /// Prints the results in the selected output format.
-fn show(lines: &CheckResults, settings: &Settings) -> Result<(), Error> {
+fn print_results(results: &CheckResults, settings: &Settings) -> Result<(), Error> {
     if settings.output.format != Format::Table || settings.output.field.is_some() {
-        let record = |line: &CheckResult| {
+        let record = |result: &CheckResult| {
             Record::new()
-                .with("verdict", line.verdict.label())
-                .with("check", line.check)
-                .with("found", line.finding.as_str())
-                .with("next", line.next.clone())
+                .with("verdict", result.verdict.label())
+                .with("check", result.check)
+                .with("found", result.finding.as_str())
+                .with("next", result.next.clone())
         };
         return settings
             .output
-            .list(&lines.0.iter().map(record).collect::<Vec<_>>(), "");
+            .list(&results.0.iter().map(record).collect::<Vec<_>>(), "");
     }
-    let use_colour = colour(std::io::IsTerminal::is_terminal(&std::io::stdout()));
-    let text = lines.0.iter().map(|line| {
-        let label = match (use_colour, line.verdict) {
+    let use_colour = should_use_colour(std::io::IsTerminal::is_terminal(&std::io::stdout()));
+    let text = results.0.iter().map(|result| {
+        let label = match (use_colour, result.verdict) {
             (false, verdict) => format!("{:4}", verdict.label()),
             (true, Verdict::Ok) => "\x1b[32mok  \x1b[0m".to_owned(),
             (true, Verdict::Warn) => "\x1b[33mwarn\x1b[0m".to_owned(),
             (true, Verdict::Fail) => "\x1b[31mfail\x1b[0m".to_owned(),
         };
-        let next = line
+        let next = result
             .next
             .as_ref()
             .map(|next| format!("      next  {}\n", next.replace('\n', "\n            ")))
             .unwrap_or_default();
         format!(
             "{label}  {:13}  {}\n{next}",
-            line.check,
-            symbolon_cli_common::output::printable(&line.finding)
+            result.check,
+            symbolon_cli_common::output::printable(&result.finding)
         )
     });
     write_all(&text.collect::<String>())
@@ -433,55 +440,64 @@ mod tests {
 
     #[test]
     fn without_a_quorum_log_time_stands_still_and_clocks_are_not_compared() {
-        let led = |leader| {
+        let with_leader = |leader| {
             Ok(StatusReply {
                 state: "serving".into(),
                 leader,
                 ..StatusReply::default()
             })
         };
-        let silent = || Err(Error::new(Code::Timeout, "no answer"));
-        assert!(log_time_advances(&[(1, led(1)), (2, led(1)), (3, silent())], 2));
-        assert!(!log_time_advances(&[(1, led(1)), (2, silent()), (3, silent())], 2));
-        assert!(!log_time_advances(&[(1, led(0)), (2, led(0)), (3, led(0))], 2));
+        let no_answer = || Err(Error::new(Code::Timeout, "no answer"));
+        assert!(log_time_advances(
+            &[(1, with_leader(1)), (2, with_leader(1)), (3, no_answer())],
+            2
+        ));
+        assert!(!log_time_advances(
+            &[(1, with_leader(1)), (2, no_answer()), (3, no_answer())],
+            2
+        ));
+        assert!(!log_time_advances(
+            &[(1, with_leader(0)), (2, with_leader(0)), (3, with_leader(0))],
+            2
+        ));
     }
 
     #[test]
     fn each_owner_of_an_old_build_is_named_once() {
-        let knows = |names: &[&str]| {
+        let with_old_clients = |names: &[&str]| {
             Ok(StatusReply {
                 old_clients: names.iter().map(|name| (*name).to_owned()).collect(),
                 ..StatusReply::default()
             })
         };
-        let mut lines = CheckResults::default();
-        old_clients(&[(1, knows(&[]))], &mut lines);
-        assert!(lines.0.is_empty());
-        old_clients(
+        let mut results = CheckResults::default();
+        check_old_clients(&[(1, with_old_clients(&[]))], &mut results);
+        assert!(results.0.is_empty());
+        check_old_clients(
             &[
-                (1, knows(&["spiffe://a/b", "spiffe://a/a"])),
-                (2, knows(&["spiffe://a/b"])),
+                (1, with_old_clients(&["spiffe://a/b", "spiffe://a/a"])),
+                (2, with_old_clients(&["spiffe://a/b"])),
             ],
-            &mut lines,
+            &mut results,
         );
-        assert_eq!(lines.worst(), Verdict::Warn);
+        assert_eq!(results.worst(), Verdict::Warn);
         assert!(
-            lines.0[0].finding.ends_with(": spiffe://a/a, spiffe://a/b"),
+            results.0[0].finding.ends_with(": spiffe://a/a, spiffe://a/b"),
             "{}",
-            lines.0[0].finding
+            results.0[0].finding
         );
     }
 
     #[test]
     fn the_worst_line_decides() {
-        let mut lines = CheckResults::default();
-        assert_eq!(lines.worst(), Verdict::Ok);
-        lines.add(Verdict::Warn, "x", "y", None);
-        lines.ok("x", "y");
-        assert_eq!(lines.worst(), Verdict::Warn);
-        lines.fail("x", &Error::new(Code::Local, "what").because("why").next("do"));
-        assert_eq!(lines.worst(), Verdict::Fail);
-        assert_eq!(lines.0[2].finding, "what; why");
-        assert_eq!(lines.0[2].next.as_deref(), Some("do"));
+        let mut results = CheckResults::default();
+        assert_eq!(results.worst(), Verdict::Ok);
+        results.add(Verdict::Warn, "x", "y", None);
+        results.ok("x", "y");
+        assert_eq!(results.worst(), Verdict::Warn);
+        results.fail("x", &Error::new(Code::Local, "what").because("why").next("do"));
+        assert_eq!(results.worst(), Verdict::Fail);
+        assert_eq!(results.0[2].finding, "what; why");
+        assert_eq!(results.0[2].next.as_deref(), Some("do"));
     }
 }

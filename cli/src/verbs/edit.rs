@@ -41,17 +41,17 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
         return Err(usage("an editor needs a terminal").next(format!("symbolon put {path} @file, or - for stdin")));
     }
     let client = connect(settings).await?;
-    let read = while_waiting("reading", client.get(path.as_str(), None, "edit")).await;
-    let (before, options) = match read {
-        Ok(opened) => {
-            let ttl_ms = remaining_ttl_ms(&client, &path, opened.version).await?;
+    let read_result = while_waiting("reading", client.get(path.as_str(), None, "edit")).await;
+    let (original, options) = match read_result {
+        Ok(secret) => {
+            let ttl_ms = remaining_ttl_ms(&client, &path, secret.version).await?;
             let options = PutOptions {
-                content_type: opened.content_type,
+                content_type: secret.content_type,
                 ttl_ms,
-                cas: Some(opened.version),
+                cas: Some(secret.version),
                 ..PutOptions::default()
             };
-            (Zeroizing::new(opened.value.expose().to_vec()), options)
+            (Zeroizing::new(secret.value.expose().to_vec()), options)
         }
         Err(error) if error.code == Code::NotFound => {
             // A secret whose versions are all deleted still has a latest version.
@@ -68,27 +68,29 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
         }
         Err(error) => return Err(error),
     };
-    let editor_file = EditorFile::make(&before, path.split().1)?;
-    let opened = std::time::Instant::now();
-    editor_file.open().await?;
-    let after = editor_file.read(&before)?;
-    if *after == *before {
+
+    let editor_file = EditorFile::create(&original, path.split().1)?;
+    let opened_at = std::time::Instant::now();
+    editor_file.run_editor().await?;
+    let edited = editor_file.read(&original)?;
+    if *edited == *original {
         say("nothing was changed");
-        if opened.elapsed() < std::time::Duration::from_secs(2) {
+        if opened_at.elapsed() < std::time::Duration::from_secs(2) {
             say("  next     if your editor opens a window, make it wait until you close that: EDITOR='code --wait'");
         }
         return Ok(DONE);
     }
+
     // The settings limit the time for requests, and an editor may be open for hours.
     let client = connect(settings).await?;
-    let put = while_waiting("writing", client.put(path.as_str(), &after, options)).await;
+    let put = while_waiting("writing", client.put(path.as_str(), &edited, options)).await;
     let put = match put {
         Ok(put) => put,
         Err(error) => {
-            let text = editor_file.keep();
+            let saved_path = editor_file.keep();
             return Err(error.next(format!(
                 "your text is in {}, in memory: store it with symbolon put {path} @{0}, then remove it",
-                text.display()
+                saved_path.display()
             )));
         }
     };
@@ -103,7 +105,7 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
 /// Returns the remaining lifetime of a version in milliseconds, or 0 if it does not expire.
 async fn remaining_ttl_ms(client: &Client, path: &Path, version: u64) -> Result<u64, Error> {
     let metadata = client.metadata(path.as_str()).await;
-    let metadata = metadata.map_err(|error| error.because("whether the value expires is kept with its metadata"))?;
+    let metadata = metadata.map_err(|error| error.because("the value's expiry is stored in its metadata"))?;
     let info = metadata.versions.iter().find(|info| info.version == version);
     match info.map_or(0, |info| info.expires_ms) {
         0 => Ok(0),
@@ -113,51 +115,53 @@ async fn remaining_ttl_ms(client: &Client, path: &Path, version: u64) -> Result<
 
 /// A file on an in-memory file system that holds the text for the editor. It is removed when this value is dropped.
 struct EditorFile {
-    folder: PathBuf,
+    directory: PathBuf,
     file: PathBuf,
 }
 
 impl EditorFile {
     /// Creates the file `name` with `text`, in a new private directory in memory.
-    fn make(text: &[u8], name: &str) -> Result<Self, Error> {
-        let memory = [
+    fn create(text: &[u8], name: &str) -> Result<Self, Error> {
+        let candidates = [
             std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from),
             Some("/dev/shm".into()),
         ];
-        let mut memory = memory.into_iter().flatten().filter(|folder| folder.is_dir());
-        let memory = memory.next().ok_or_else(|| {
+        let mut directories = candidates.into_iter().flatten().filter(|folder| folder.is_dir());
+        let memory_directory = directories.next().ok_or_else(|| {
             local("there is no in-memory directory, and a value must not reach a disk").next("mount /dev/shm")
         })?;
-        let folder = memory.join(format!(
+        let folder = memory_directory.join(format!(
             "symbolon-edit.{}.{:08x}",
             std::process::id(),
             rand::random::<u32>()
         ));
-        let failed = |error: std::io::Error| file(&folder, &error);
-        DirBuilder::new().mode(0o700).create(&folder).map_err(failed)?;
+        let file_error = |error: std::io::Error| file(&folder, &error);
+        DirBuilder::new().mode(0o700).create(&folder).map_err(file_error)?;
         let editor_file = Self {
             file: folder.join(name),
-            folder: folder.clone(),
+            directory: folder.clone(),
         };
         let mut options = OpenOptions::new();
-        let created = options.write(true).create_new(true).mode(0o600).open(&editor_file.file);
-        created.and_then(|mut new| new.write_all(text)).map_err(failed)?;
+        let open_result = options.write(true).create_new(true).mode(0o600).open(&editor_file.file);
+        open_result
+            .and_then(|mut new_file| new_file.write_all(text))
+            .map_err(file_error)?;
         Ok(editor_file)
     }
 
     /// Runs the editor. Ctrl-C in the editor also reaches this process, which must not exit, because the file would be
     /// left behind.
-    async fn open(&self) -> Result<(), Error> {
-        let named = ["VISUAL", "EDITOR"].map(std::env::var_os);
-        let editor = named
+    async fn run_editor(&self) -> Result<(), Error> {
+        let configured_editors = ["VISUAL", "EDITOR"].map(std::env::var_os);
+        let editor = configured_editors
             .into_iter()
             .flatten()
             .find(|name| !name.is_empty())
             .unwrap_or("vi".into());
-        let shown = editor.to_string_lossy().into_owned();
-        // As git does it: the setting may have arguments.
-        let failed = |error: std::io::Error| local(format!("the editor: {error}"));
-        let catch = |kind| signal(kind).map_err(failed);
+        let editor_command = editor.to_string_lossy().into_owned();
+        // The editor runs through a shell, as in git, because the setting may contain arguments.
+        let editor_error = |error: std::io::Error| local(format!("the editor: {error}"));
+        let catch = |kind| signal(kind).map_err(editor_error);
         let mut interrupt = catch(SignalKind::interrupt())?;
         let mut quit = catch(SignalKind::quit())?;
         let mut terminate = catch(SignalKind::terminate())?;
@@ -165,13 +169,13 @@ impl EditorFile {
         let mut command = tokio::process::Command::new("sh");
         command
             .arg("-c")
-            .arg(format!("{shown} \"$@\""))
+            .arg(format!("{editor_command} \"$@\""))
             .arg(&editor)
             .arg(&self.file);
-        let mut running = command.kill_on_drop(true).spawn().map_err(failed)?;
+        let mut child = command.kill_on_drop(true).spawn().map_err(editor_error)?;
         let status = loop {
             tokio::select! {
-                status = running.wait() => break status.map_err(failed)?,
+                status = child.wait() => break status.map_err(editor_error)?,
                 _ = interrupt.recv() => {}
                 _ = quit.recv() => {}
                 _ = terminate.recv() => return Err(local("interrupted by a signal; nothing was stored")),
@@ -180,17 +184,18 @@ impl EditorFile {
         };
         match status.success() {
             true => Ok(()),
-            false => {
-                Err(local(format!("{shown} ended with {status}; nothing was stored")).next("set EDITOR to your editor"))
-            }
+            false => Err(
+                local(format!("{editor_command} ended with {status}; nothing was stored"))
+                    .next("set EDITOR to your editor"),
+            ),
         }
     }
 
     /// Reads the edited text. Editors end a file with a newline, so a final newline is dropped unless `before` had one.
     fn read(&self, before: &[u8]) -> Result<Zeroizing<Vec<u8>>, Error> {
-        let open = std::fs::File::open(&self.file).map_err(|error| file(&self.file, &error))?;
-        let read = read_limited(open, "the text", VALUE_BYTES_MAX)?;
-        Ok(Zeroizing::new(strip_added_newline(read.expose(), before).to_vec()))
+        let handle = std::fs::File::open(&self.file).map_err(|error| file(&self.file, &error))?;
+        let contents = read_limited(handle, "the text", VALUE_BYTES_MAX)?;
+        Ok(Zeroizing::new(strip_added_newline(contents.expose(), before).to_vec()))
     }
 
     /// Keeps the file instead of removing it, and returns its path.
@@ -201,10 +206,10 @@ impl EditorFile {
 
 impl Drop for EditorFile {
     fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.folder) {
+        if let Err(error) = std::fs::remove_dir_all(&self.directory) {
             say(&format!(
                 "warning: {} still holds the value: {error}",
-                self.folder.display()
+                self.directory.display()
             ));
         }
     }
@@ -232,8 +237,8 @@ mod tests {
 
     #[test]
     fn the_text_is_gone_afterwards() {
-        let editor_file = EditorFile::make(b"value", "key").unwrap();
-        let folder = editor_file.folder.clone();
+        let editor_file = EditorFile::create(b"value", "key").unwrap();
+        let folder = editor_file.directory.clone();
         assert_eq!(*editor_file.read(b"value").unwrap(), b"value");
         drop(editor_file);
         assert!(!folder.exists());

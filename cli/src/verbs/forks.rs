@@ -1,63 +1,65 @@
-//! Guards against builds of forks that an identity provider treats as the project itself, in which outside contributors
-//! could read the project's secrets.
+//! Guards against CI builds of forks to which an identity provider gives the project's own identity. Outside
+//! contributors could read the project's secrets in such builds.
 
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::say;
-use symbolon_logins::job::group;
+use symbolon_logins::job::group_name;
 use symbolon_wire::v1;
 
-use crate::platforms::{Forks, PLATFORMS, Platform};
+use crate::platforms::{ForkIdentity, PLATFORMS, Platform};
 
 /// Rejects a policy for an issuer's jobs that would admit builds of forks, or warns if no claim distinguishes such
 /// builds.
 pub(crate) fn check_excludes_forks(issuer: &v1::SetIssuer, claims: &[String]) -> Result<(), Error> {
-    let Some(platform) = Platform::of(issuer) else {
+    let Some(platform) = Platform::for_issuer(issuer) else {
         return Ok(());
     };
     let has_claim = |origin: &str| {
-        let names = |claim: &String| claim.split_once('=').is_some_and(|(claim, _)| claim == origin);
-        claims.iter().any(names)
+        let is_origin_claim = |claim: &String| claim.split_once('=').is_some_and(|(claim, _)| claim == origin);
+        claims.iter().any(is_origin_claim)
     };
-    match platform.forks {
-        Forks::Claim(origin) if !has_claim(origin) => Err(usage(
+    match platform.fork_identity {
+        ForkIdentity::DiffersInClaim(origin) if !has_claim(origin) => Err(usage(
             "outside contributors could read these secrets: builds of forks have the project's own id",
         )
         .because("a project may pass secrets to builds of forks")
         .next(format!(
             "name the repository, too: --claim {origin}=github.com/acme/shop; --also-by-outsiders lets forks in"
         ))),
-        Forks::Same => {
+        ForkIdentity::Indistinguishable => {
             say(&format!(
-                "warning: tokens of {} do not tell builds of forks from others: in the pipeline's settings, switch builds of \
+                "warning: tokens of {} do not distinguish builds of forks from others: in the pipeline's settings, switch builds of \
                  third-party forks off",
                 issuer.name
             ));
             Ok(())
         }
-        Forks::Others | Forks::Claim(_) => Ok(()),
+        ForkIdentity::Distinct | ForkIdentity::DiffersInClaim(_) => Ok(()),
     }
 }
 
 /// Returns the names of the policies that admit builds of forks, although a claim could exclude them.
 pub(crate) fn policies_admitting_forks(sources: &[v1::PolicySource]) -> Vec<&str> {
-    let is_open = |policy: &str| {
+    let admits_forks = |policy: &str| {
         PLATFORMS.iter().any(|platform| {
-            let Forks::Claim(origin) = platform.forks else {
+            let ForkIdentity::DiffersInClaim(origin) = platform.fork_identity else {
                 return false;
             };
-            let names = |claim: &str, by_anyone| policy.contains(&group("", claim, "", by_anyone));
-            let admits = |claim: &&str| names(claim, false) && !names(claim, true);
-            platform.who.iter().any(admits) && !policy.contains(origin)
+            let names_group = |claim: &str, by_anyone| policy.contains(&group_name("", claim, "", by_anyone));
+            let admits = |claim: &&str| names_group(claim, false) && !names_group(claim, true);
+            platform.identity_claims.iter().any(admits) && !policy.contains(origin)
         })
     };
-    let open = sources.iter().filter(|source| source.text.split("permit").any(is_open));
-    open.map(|source| source.name.as_str()).collect()
+    let admitting_sources = sources
+        .iter()
+        .filter(|source| source.text.split("permit").any(admits_forks));
+    admitting_sources.map(|source| source.name.as_str()).collect()
 }
 
-/// Returns the events that outside contributors can trigger but that the issuer's settings do not list, because an
-/// earlier build wrote them.
+/// Returns, as a comma-separated list, the events that outside contributors can trigger but that the issuer's stored
+/// settings do not list, because an earlier build wrote the settings. Returns `None` if none is missing.
 pub(crate) fn missing_outsider_events(issuer: &v1::SetIssuer) -> Option<String> {
-    let mut missing = Platform::of(issuer)?.rules().outside;
+    let mut missing = Platform::for_issuer(issuer)?.issuer_settings().outside;
     missing.retain(|event| !issuer.outside.contains(event));
     let names: Vec<String> = missing.into_iter().map(|event| event.text).collect();
     (!names.is_empty()).then(|| names.join(", "))
@@ -69,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_platform_that_an_earlier_build_has_set_lacks_events() {
-        let mut github = Platform::find("github").unwrap().rules();
+        let mut github = Platform::find("github").unwrap().issuer_settings();
         assert_eq!(missing_outsider_events(&github), None);
         github.outside.retain(|event| event.text != "check_run");
         assert_eq!(missing_outsider_events(&github).unwrap(), "check_run");
@@ -77,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_build_of_a_fork_gets_no_secrets_of_the_project_unless_a_policy_says_so() {
-        let circleci = Platform::find("circleci").unwrap().rules();
+        let circleci = Platform::find("circleci").unwrap().issuer_settings();
         assert!(check_excludes_forks(&circleci, &["oidc.circleci.com/vcs-ref=refs/heads/main".to_owned()]).is_err());
         assert!(
             check_excludes_forks(
@@ -86,7 +88,7 @@ mod tests {
             )
             .is_ok()
         );
-        assert!(check_excludes_forks(&Platform::find("github").unwrap().rules(), &[]).is_ok());
+        assert!(check_excludes_forks(&Platform::find("github").unwrap().issuer_settings(), &[]).is_ok());
     }
 
     #[test]
@@ -96,7 +98,7 @@ mod tests {
             text: text.to_owned(),
         };
         let permit = |by_anyone| {
-            let group = group("ci", "oidc.circleci.com/project-id", "5f2", by_anyone);
+            let group = group_name("ci", "oidc.circleci.com/project-id", "5f2", by_anyone);
             format!("permit(principal in Group::\"{group}\", action, resource)")
         };
         let origin = " when { principal.getTag(\"oidc.circleci.com/vcs-origin\") == \"github.com/acme/shop\" };";

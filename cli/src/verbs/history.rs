@@ -6,7 +6,7 @@ use symbolon_cli_common::output::Record;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, list_folder_hint, secret_path};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{now_ms, time};
+use symbolon_cli_common::times::{now_ms, timestamp_json};
 use symbolon_crypto::limits::TAG_BYTES;
 use symbolon_crypto::padme::LENGTH_BYTES;
 use symbolon_wire::{Code, v1};
@@ -63,10 +63,10 @@ fn version_record(version: &v1::VersionInfo, n: u16, now_ms: u64) -> Record {
     Record::new()
         .with("version", version.version)
         .with("state", version_state(version, now_ms))
-        .with("created", time(version.created_ms))
-        .with("expires", time(version.expires_ms))
+        .with("created", timestamp_json(version.created_ms))
+        .with("expires", timestamp_json(version.expires_ms))
         .with("author", author)
-        .with("bytes_at_most", bytes_at_most(version.ciphertext_bytes))
+        .with("bytes_at_most", max_value_bytes(version.ciphertext_bytes))
         .with(
             "fragments_checked",
             format!("{}/{n}", version.fragments_ok.count_ones()),
@@ -75,7 +75,7 @@ fn version_record(version: &v1::VersionInfo, n: u16, now_ms: u64) -> Record {
 }
 
 /// Returns the maximum length of a value whose ciphertext has this length.
-fn bytes_at_most(ciphertext_bytes: u32) -> u64 {
+fn max_value_bytes(ciphertext_bytes: u32) -> u64 {
     u64::from(ciphertext_bytes).saturating_sub((TAG_BYTES + LENGTH_BYTES) as u64)
 }
 
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn the_size_shown_is_that_of_the_longest_value_with_this_padding() {
-        assert_eq!(bytes_at_most(256 + 16), 252);
-        assert_eq!(bytes_at_most(0), 0);
+        assert_eq!(max_value_bytes(256 + 16), 252);
+        assert_eq!(max_value_bytes(0), 0);
     }
 }

@@ -67,14 +67,14 @@ struct PublicFile {
 
 /// The public half of an identity, parsed and validated.
 #[derive(Debug, Clone)]
-pub(crate) struct Public {
+pub(crate) struct PublicIdentity {
     pub(crate) name: SpiffeId,
     pub(crate) principal: PrincipalId,
     pub(crate) key: VerifyingKey,
 }
 
-impl Public {
-    /// Reads `FILE.pub`.
+impl PublicIdentity {
+    /// Reads and validates a public identity file (`FILE.pub`).
     pub(crate) fn load(path: &Path) -> Result<Self, Error> {
         let text = text::read(path)?;
         let invalid = |reason: String| {
@@ -89,7 +89,7 @@ impl Public {
         let spki = hex::decode(&parsed.key).map_err(|_| invalid("'key' is not hex".to_owned()))?;
         Ok(Self {
             name: SpiffeId::parse(&parsed.name).map_err(|error| invalid(format!("'name': {error}")))?,
-            principal: principal_id(&parsed.principal)
+            principal: parse_principal_id(&parsed.principal)
                 .ok_or_else(|| invalid("'principal' is not 32 hex digits".to_owned()))?,
             key: VerifyingKey::parse(&spki).map_err(|error| invalid(format!("'key': {error}")))?,
         })
@@ -97,7 +97,7 @@ impl Public {
 }
 
 /// Parses a principal id from hex digits.
-fn principal_id(text: &str) -> Option<PrincipalId> {
+fn parse_principal_id(text: &str) -> Option<PrincipalId> {
     PrincipalId::parse(&hex::decode(text).ok()?).ok()
 }
 
@@ -153,13 +153,13 @@ fn create_identity(new: &New, principal: Option<&str>, settings: &Settings) -> R
         )
     })?;
     if let Some(principal) = principal {
-        let bad = || usage("--principal takes an id of 32 hex digits").next("symbolon agent list");
-        key = key.registered_as(principal_id(principal).ok_or_else(bad)?);
+        let invalid_id_error = || usage("--principal takes an id of 32 hex digits").next("symbolon agent list");
+        key = key.registered_as(parse_principal_id(principal).ok_or_else(invalid_id_error)?);
     }
-    let chosen = (new.passphrase && !new.out.exists())
+    let new_passphrase = (new.passphrase && !new.out.exists())
         .then(passphrase::choose)
         .transpose()?;
-    key.save_with(&new.out, Overwrite::Never, chosen.as_ref())?;
+    key.save_with(&new.out, Overwrite::Never, new_passphrase.as_ref())?;
     let mut public_path = new.out.clone().into_os_string();
     public_path.push(".pub");
     let public = PublicFile {

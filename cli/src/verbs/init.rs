@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use symbolon_cli_common::confirmation::{self, Signing};
-use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
+use symbolon_cli_common::confirmation::{self, SigningPrompt};
+use symbolon_cli_common::failure::{DONE, Error, ensure_not_empty, file, local, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::session;
 use symbolon_cli_common::settings::{Readers, Settings, replace_file, write_context};
@@ -19,7 +19,7 @@ use symbolon_wire::v1;
 
 use crate::genesis::Draft;
 use crate::verbs::command::fingerprints;
-use crate::verbs::identity::Public;
+use crate::verbs::identity::PublicIdentity;
 
 #[derive(Debug, Args)]
 #[command(
@@ -120,29 +120,31 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
     if propose.operators.is_empty() || propose.nodes.is_empty() {
         return Err(usage("a roster needs at least one --operator and three --node").next("symbolon init --help"));
     }
+
     let operators = propose
         .operators
         .iter()
-        .map(|path| operator(path))
+        .map(|path| load_operator_entry(path))
         .collect::<Result<Vec<_>, _>>()?;
     let mut nodes = propose
         .nodes
         .iter()
-        .map(|path| node(path))
+        .map(|path| load_node_entry(path))
         .collect::<Result<Vec<_>, _>>()?;
     nodes.sort_by_key(|node| node.index);
     if let Some([node, _]) = nodes
         .windows(2)
-        .find(|pair| matches!(pair, [one, two] if one.index == two.index))
+        .find(|pair| matches!(pair, [first, second] if first.index == second.index))
     {
         return Err(usage(format!("two entries are for node {}", node.index)).next("give each node's file once"));
     }
     check_region_spellings(&nodes)?;
     // Nobody should sign a roster whose address clients would refuse.
     let hosts = nodes.iter().map(|node| node.address.as_str());
-    Endpoint::parse(&address(hosts, &[0; 32])).map_err(|error| {
+    Endpoint::parse(&format_address(hosts, &[0; 32])).map_err(|error| {
         Error::from(error).next("correct `address` in that node's configuration, and prepare it again")
     })?;
+
     let threshold = u32::try_from(nodes.len() / 2 + 1).map_err(|_| usage("too many nodes"))?;
     let operator_count = u32::try_from(operators.len()).map_err(|_| usage("too many operators"))?;
     let needed = propose.signatures.unwrap_or(operator_count);
@@ -164,6 +166,7 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
     };
     let draft = Draft::propose(&body)?;
     replace_file(out, &draft.encode(), Readers::All)?;
+
     if operator_count == 1 {
         say(
             "warning: if the only operator loses the key, nobody can change policies or identities. That is enough to try it; \
@@ -212,8 +215,8 @@ fn random_id() -> Bytes {
 }
 
 /// Reads an operator's roster entry from a public identity file.
-fn operator(path: &Path) -> Result<v1::Operator, Error> {
-    let public = Public::load(path)?;
+fn load_operator_entry(path: &Path) -> Result<v1::Operator, Error> {
+    let public = PublicIdentity::load(path)?;
     Ok(v1::Operator {
         id: Bytes::copy_from_slice(public.principal.bytes()),
         key: Bytes::copy_from_slice(public.key.spki()),
@@ -221,21 +224,21 @@ fn operator(path: &Path) -> Result<v1::Operator, Error> {
     })
 }
 
-/// Reads the entry of a node.
-pub(super) fn node(path: &Path) -> Result<v1::RosterNode, Error> {
+/// Reads and validates a node's roster entry from the file that `symbolon-node prepare` writes.
+pub(super) fn load_node_entry(path: &Path) -> Result<v1::RosterNode, Error> {
     let text = text::read(path)?;
     let invalid = |reason: &str| {
         local(format!("{} is not a node's entry: {reason}", path.display())).next("symbolon-node prepare writes it")
     };
     let entry: NodeEntry = toml::from_str(&text).map_err(|error| invalid(error.message()))?;
     // Nodes and clients will connect to this address.
-    Endpoint::parse(&address(std::iter::once(entry.address.as_str()), &[0; 32]))
+    Endpoint::parse(&format_address(std::iter::once(entry.address.as_str()), &[0; 32]))
         .map_err(|error| invalid(&format!("clients cannot use the address {:?}: {error}", entry.address)))?;
-    let decoded = |name: &str, text: &str| hex::decode(text).map_err(|_| invalid(&format!("'{name}' is not hex")));
+    let decode_hex = |name: &str, text: &str| hex::decode(text).map_err(|_| invalid(&format!("'{name}' is not hex")));
     Ok(v1::RosterNode {
         index: u32::from(entry.index),
-        identity_key: decoded("identity_key", &entry.identity_key)?.into(),
-        sealing_key: decoded("sealing_key", &entry.sealing_key)?.into(),
+        identity_key: decode_hex("identity_key", &entry.identity_key)?.into(),
+        sealing_key: decode_hex("sealing_key", &entry.sealing_key)?.into(),
         region: entry.region,
         address: entry.address,
     })
@@ -246,19 +249,24 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
     let mut draft = load(path)?;
     let identity = session::identity(settings)?;
     draft.check_operator(&identity)?;
-    let signing = Signing {
+    let signing = SigningPrompt {
         hash: hex::encode(draft.hash()),
-        what: "the roster of that hash",
-        look: format!("symbolon init check {}", path.display()),
-        named: format!("symbolon init sign {} --hash HASH", path.display()),
+        description: "the roster of that hash",
+        show_command: format!("symbolon init check {}", path.display()),
+        sign_command: format!("symbolon init sign {} --hash HASH", path.display()),
     };
-    confirmation::agreed(&signing, hash, settings, || settings.output.one(&draft_record(&draft)?))?;
+    confirmation::confirm_signing(&signing, hash, settings, || settings.output.one(&draft_record(&draft)?))?;
     draft.sign(&identity)?;
     replace_file(path, &draft.encode(), Readers::All)?;
     if let (Some(name), Some(identity)) = (save, &settings.identity) {
         let identity = std::path::absolute(identity).map_err(|error| file(identity, &error))?;
         let hosts = draft.body().nodes.iter().map(|node| node.address.as_str());
-        write_context(&settings.user_file, name, &address(hosts, draft.hash()), &identity)?;
+        write_context(
+            &settings.user_file,
+            name,
+            &format_address(hosts, draft.hash()),
+            &identity,
+        )?;
         say(&format!("the context {name} is in {}", settings.user_file.display()));
     }
     settings.output.one(&draft_record(&draft)?)?;
@@ -268,18 +276,18 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
 /// Reads a draft roster from a file.
 fn load(path: &Path) -> Result<Draft, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
-    not_empty(path, &bytes)?;
+    ensure_not_empty(path, &bytes)?;
     Draft::parse(bytes.into()).map_err(|error| error.because(path.display().to_string()))
 }
 
 /// Formats the cluster's address from its hosts and its genesis hash.
-fn address<'a>(hosts: impl Iterator<Item = &'a str>, genesis: &Hash) -> String {
+fn format_address<'a>(hosts: impl Iterator<Item = &'a str>, genesis: &Hash) -> String {
     let hosts: Vec<&str> = hosts.collect();
     format!("symbolon://{}?genesis={}", hosts.join(","), hex::encode(genesis))
 }
 
-/// Returns the roster's content for its signers. The cluster's address comes last, and only once every signature is
-/// valid.
+/// Returns the output record that shows a draft roster to its signers. The cluster's address comes last, and only once
+/// every signature is valid.
 fn draft_record(draft: &Draft) -> Result<Record, Error> {
     let body = draft.body();
     let nodes = body
@@ -287,11 +295,11 @@ fn draft_record(draft: &Draft) -> Result<Record, Error> {
         .iter()
         .map(|node| format!("{} {} {}", node.index, node.address, node.region));
     let operators = body.operators.iter().map(|operator| operator.name.clone());
-    let missing = draft.missing();
+    let missing = draft.missing_signers();
     let endpoint = if missing.is_empty() {
-        let finished = draft.finish()?;
-        let hosts = finished.nodes.iter().map(|node| node.address.as_str());
-        let endpoint = address(hosts, &finished.hash);
+        let roster = draft.finish()?;
+        let hosts = roster.nodes.iter().map(|node| node.address.as_str());
+        let endpoint = format_address(hosts, &roster.hash);
         // The ceremony must not end with an address that clients refuse.
         Some(Endpoint::parse(&endpoint)?.to_string())
     } else {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
-use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect, connect_for_long};
+use symbolon_cli_common::session::{connect, connect_without_deadline};
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
 use symbolon_logins::keys;
@@ -18,7 +18,7 @@ use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::platforms::{Platform, kubectl};
 use crate::verbs::agent::submit;
-use crate::verbs::command::Saving;
+use crate::verbs::command::SaveOptions;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Issuer {
@@ -36,7 +36,7 @@ pub(crate) enum Issuer {
         /// Name
         name: String,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
 }
 
@@ -63,10 +63,11 @@ pub(crate) struct Add {
     #[arg(long, value_delimiter = ',', value_name = "CLAIM")]
     who: Vec<String>,
     #[command(flatten)]
-    saving: Saving,
+    saving: SaveOptions,
 }
 
-/// The number of polls for a new issuer's keys. Nodes fetch the keys immediately, but a slow issuer takes some seconds.
+/// The maximum number of times that the nodes are polled for a new issuer's keys. Nodes fetch the keys immediately, but
+/// a slow issuer takes some seconds.
 const KEY_POLLS_MAX: usize = 30;
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -112,50 +113,55 @@ pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Err
 
 /// Runs `issuer add`.
 async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
-    let mut set = Platform::find(&add.platform)?.rules();
+    let mut issuer_settings = Platform::find(&add.platform)?.issuer_settings();
     if let Some(name) = &add.name {
-        set.name.clone_from(name);
+        issuer_settings.name.clone_from(name);
     }
     if !add.who.is_empty() {
-        set.who.clone_from(&add.who);
+        issuer_settings.who.clone_from(&add.who);
     }
-    set.inner = add.inner;
-    set.fetched = !add.kubectl && add.keys.is_none();
+    issuer_settings.inner = add.inner;
+    issuer_settings.fetched = !add.kubectl && add.keys.is_none();
     if add.kubectl {
         let discovery = kubectl(&["get", "--raw", "/.well-known/openid-configuration"]).await?;
         let discovery: Discovery = serde_json::from_str(&discovery).map_err(|_| {
             local("kubectl shows no discovery document").next("symbolon issuer add kubernetes --url --keys")
         })?;
-        set.url = discovery.issuer;
-        set.keys = read_keys(kubectl(&["get", "--raw", "/openid/v1/jwks"]).await?.as_bytes())?;
+        issuer_settings.url = discovery.issuer;
+        issuer_settings.keys = read_keys(kubectl(&["get", "--raw", "/openid/v1/jwks"]).await?.as_bytes())?;
     }
     if let Some(url) = &add.url {
-        set.url.clone_from(url);
+        issuer_settings.url.clone_from(url);
     }
     if let Some(path) = &add.keys {
-        set.keys = read_keys(&std::fs::read(path).map_err(|error| file(path, &error))?)?;
+        issuer_settings.keys = read_keys(&std::fs::read(path).map_err(|error| file(path, &error))?)?;
     }
-    if set.url.is_empty() {
-        let message = format!("each customer of {} has another issuer", add.platform);
+    if issuer_settings.url.is_empty() {
+        let message = format!("each customer of {} has its own issuer URL", add.platform);
         return Err(usage(message).next("--url https://…   (`iss` in its tokens)"));
     }
-    let client = connect_for_long(settings).await?;
-    let known = while_waiting("asking for the platforms", client.issuers())
+
+    let client = connect_without_deadline(settings).await?;
+    let issuers = while_waiting("asking for the platforms", client.issuers())
         .await?
         .issuers;
-    let present = known
-        .into_iter()
-        .find(|issuer| issuer.set.as_ref().is_some_and(|present| present.name == set.name));
-    (set.id, set.previous) = match present {
-        Some(present) => (present.set.unwrap_or_default().id, present.revision),
+    let existing = issuers.into_iter().find(|issuer| {
+        issuer
+            .set
+            .as_ref()
+            .is_some_and(|existing| existing.name == issuer_settings.name)
+    });
+    (issuer_settings.id, issuer_settings.previous) = match existing {
+        Some(existing) => (existing.set.unwrap_or_default().id, existing.revision),
         None => (Bytes::copy_from_slice(&rand::random::<[u8; 16]>()), 0),
     };
-    let name = set.name.clone();
-    let fetched = set.fetched;
-    let saved = add.saving.is_saved();
+
+    let name = issuer_settings.name.clone();
+    let nodes_fetch_keys = issuer_settings.fetched;
+    let is_saved = add.saving.is_saved();
     let group_prefix = format!("Group::\"{name}:");
     let policies = while_waiting("asking for the policies", client.policies()).await?;
-    let rights = match policies
+    let access_note = match policies
         .sources
         .iter()
         .any(|source| source.text.contains(&group_prefix))
@@ -164,16 +170,26 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         false => "no policy gives them rights yet",
     };
     let report = (
-        format!("tokens of {} are accepted, as '{name}'; {rights}", set.url),
+        format!(
+            "tokens of {} are accepted, as '{name}'; {access_note}",
+            issuer_settings.url
+        ),
         Record::new()
             .with("name", name.as_str())
-            .with("url", set.url.as_str())
-            .with("who", set.who.clone())
-            .with("audiences", audiences(&client, &set)),
+            .with("url", issuer_settings.url.as_str())
+            .with("who", issuer_settings.who.clone())
+            .with("audiences", audiences(&client, &issuer_settings)),
         format!("symbolon allow {name}:WHO --read PATH --expires 90d"),
     );
-    let exit_code = submit(&client, Payload::SetIssuer(set), report, &add.saving, settings).await?;
-    if fetched && !saved {
+    let exit_code = submit(
+        &client,
+        Payload::SetIssuer(issuer_settings),
+        report,
+        &add.saving,
+        settings,
+    )
+    .await?;
+    if nodes_fetch_keys && !is_saved {
         report_key_fetch(&client, &name).await?;
     }
     Ok(exit_code)
@@ -187,9 +203,9 @@ async fn report_key_fetch(client: &Client, name: &str) -> Result<(), Error> {
     let polling = async {
         let mut faults = Vec::new();
         for _ in 0..KEY_POLLS_MAX {
-            let trusted = find(client, name).await?.trusted.len();
-            if trusted > 0 {
-                return Ok::<_, Error>(Ok(trusted));
+            let trusted_count = find(client, name).await?.trusted.len();
+            if trusted_count > 0 {
+                return Ok::<_, Error>(Ok(trusted_count));
             }
             faults = key_fetch_errors(client, name).await;
             // Too few nodes remain that could still fetch the keys.
@@ -201,7 +217,7 @@ async fn report_key_fetch(client: &Client, name: &str) -> Result<(), Error> {
         Ok(Err(faults))
     };
     match while_waiting("waiting until the nodes have its keys", polling).await? {
-        Ok(count) => say(&format!("the nodes have its {}", counted(count, "key", "keys"))),
+        Ok(count) => say(&format!("the nodes have its {}", format_count(count, "key", "keys"))),
         Err(mut faults) => {
             faults.sort_unstable();
             faults.dedup();
@@ -239,7 +255,8 @@ fn audiences(client: &Client, set: &v1::SetIssuer) -> Vec<String> {
 
 /// Parses an issuer's signing keys from a JWKS document.
 fn read_keys(json: &[u8]) -> Result<Vec<v1::IssuerKey>, Error> {
-    keys::read(json).map_err(|error| local(error.to_string()).next("it is what the issuer publishes as jwks_uri"))
+    keys::parse_key_set(json)
+        .map_err(|error| local(error.to_string()).next("it is what the issuer publishes as jwks_uri"))
 }
 
 /// Returns the issuer with this name.
@@ -253,10 +270,10 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<v1::Issuer, Erro
         .collect();
     let has_name = |issuer: &v1::Issuer| issuer.set.as_ref().is_some_and(|set| set.name == name);
     issuers.into_iter().find(has_name).ok_or_else(|| {
-        let shown = symbolon_cli_common::output::printable(name);
-        let error = usage(format!("no tokens of a platform '{shown}' are accepted"));
+        let printable_name = symbolon_cli_common::output::printable(name);
+        let error = usage(format!("no tokens of a platform '{printable_name}' are accepted"));
         match names.is_empty() {
-            true => error.next(format!("symbolon issuer add {shown}")),
+            true => error.next(format!("symbolon issuer add {printable_name}")),
             false => error
                 .because(format!("the accepted issuers are {}", names.join(", ")))
                 .next("symbolon issuer add"),

@@ -11,14 +11,14 @@ use symbolon_cli_common::output::{Record, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::endpoint;
 use symbolon_cli_common::settings::{Settings, write_context};
-use symbolon_cli_common::times::{Expiry, ms, now_ms, parse_duration, parse_expiry, show_ms, time};
+use symbolon_cli_common::times::{Expiry, format_timestamp, ms, now_ms, parse_duration, parse_expiry, timestamp_json};
 use symbolon_client::{Client, Identity, Invitation, Options, Overwrite};
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, ids::PrincipalKind};
 use zeroize::Zeroizing;
 
 use super::agent::{check_group, note_unused_groups, submit};
-use super::command::Saving;
+use super::command::SaveOptions;
 
 /// The maximum size of an invitation, in bytes.
 const INVITATION_BYTES_MAX: u64 = 16 * 1024;
@@ -43,7 +43,7 @@ pub(crate) struct Invite {
     #[arg(long, value_parser = parse_duration, value_name = "TIME", default_value = "1h")]
     within: Duration,
     #[command(flatten)]
-    saving: Saving,
+    saving: SaveOptions,
 }
 
 /// Runs `agent invite`.
@@ -61,24 +61,24 @@ pub(super) async fn invite(client: &Client, invite: &Invite, settings: &Settings
         groups: invite.groups.clone(),
         ..v1::RegisterPrincipal::default()
     };
-    let payload = invitation(client, &new_invitation, register, until_ms);
+    let payload = invite_payload(client, &new_invitation, register, until_ms);
     let report = (
         format!(
             "{} may join once, until {}; the invitation is below",
             new_invitation.name(),
-            show_ms(until_ms)
+            format_timestamp(until_ms)
         ),
         Record::new()
             .with("name", new_invitation.name())
             .with("principal", new_invitation.principal().to_string())
-            .with("joins_until", time(until_ms))
-            .with("expires", time(expires_ms))
+            .with("joins_until", timestamp_json(until_ms))
+            .with("expires", timestamp_json(expires_ms))
             .with("invitation", new_invitation.to_text().as_str()),
         "on the machine: symbolon join   (it asks for the invitation, or reads it from standard input)".to_owned(),
     );
-    let saved = invite.saving.is_saved();
+    let is_saved = invite.saving.is_saved();
     let exit_code = submit(client, payload, report, &invite.saving, settings).await?;
-    if saved {
+    if is_saved {
         say("the invitation, which becomes valid once the command is submitted:");
         write_all(&format!("{}\n", new_invitation.to_text().as_str()))?;
     }
@@ -86,7 +86,7 @@ pub(super) async fn invite(client: &Client, invite: &Invite, settings: &Settings
 }
 
 /// Builds the command that registers an invitation with the cluster.
-pub(super) fn invitation(
+pub(super) fn invite_payload(
     client: &Client,
     invitation: &Invitation,
     register: v1::RegisterPrincipal,
@@ -104,7 +104,7 @@ pub(super) fn invitation(
     })
 }
 
-/// Where a machine keeps its own key.
+/// The arguments of `join`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  symbolon join                        # prompts for the invitation\n  \
@@ -125,14 +125,14 @@ pub(super) struct Joined {
 }
 
 /// Returns the name of the context for an invited machine.
-fn context(invitation: &Invitation) -> &str {
+fn context_name(invitation: &Invitation) -> &str {
     invitation.name().rsplit('/').next().unwrap_or_default()
 }
 
 pub(super) fn default_identity_file(invitation: &Invitation, settings: &Settings) -> PathBuf {
     settings
         .user_file
-        .with_file_name(format!("{}.identity", context(invitation)))
+        .with_file_name(format!("{}.identity", context_name(invitation)))
 }
 
 /// Redeems the invitation, and saves the new identity in a file and in a context.
@@ -140,10 +140,10 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
     let out = out.map_or_else(|| default_identity_file(invitation, settings), Path::to_owned);
     let out = std::path::absolute(&out).map_err(|error| symbolon_cli_common::failure::file(&out, &error))?;
     // A machine may run this command at each boot.
-    let is_own = Identity::load(&out).is_ok_and(|own| own.principal() == invitation.principal());
-    if is_own && has_joined(invitation, &out, settings).await? {
+    let is_invited_identity = Identity::load(&out).is_ok_and(|identity| identity.principal() == invitation.principal());
+    if is_invited_identity && has_joined(invitation, &out, settings).await? {
         say("this machine has joined already");
-        return use_identity(invitation, out, settings);
+        return save_context(invitation, out, settings);
     }
     if out.exists() {
         return Err(local(format!("{} exists already", out.display()))
@@ -158,14 +158,14 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
         ..Options::default()
     };
     let joining = invitation.join(options, |identity| Ok(identity.save(&out, Overwrite::Never)?));
-    let joined = while_waiting("joining", joining).await;
-    joined.inspect_err(|error| {
+    let result = while_waiting("joining", joining).await;
+    result.inspect_err(|error| {
         // The key is useless, unless the cluster may have registered it.
         if error.code != Code::OutcomeUnknown {
             let _ = std::fs::remove_file(&out);
         }
     })?;
-    use_identity(invitation, out, settings)
+    save_context(invitation, out, settings)
 }
 
 /// Returns whether the cluster knows the key in this file. An earlier attempt may have been interrupted before the key
@@ -176,32 +176,32 @@ async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -
         request_timeout: settings.timeout,
         ..Options::default()
     };
-    let asking = async {
+    let request = async {
         let client = Client::connect(invitation.endpoint().clone(), None, identity, options).await?;
         client.list("", "", 1).await
     };
-    match while_waiting("asking the cluster", asking).await {
+    match while_waiting("asking the cluster", request).await {
         Err(error) if error.code == Code::UnknownKey => Ok(false),
         Err(error) if !matches!(error.code, Code::Denied | Code::NotFound) => Err(error),
         _ => Ok(true),
     }
 }
 
-/// Writes the context for a machine's identity.
-fn use_identity(invitation: &Invitation, out: PathBuf, settings: &Settings) -> Result<Joined, Error> {
+/// Writes a context for the machine's identity file `out` to the user's configuration.
+fn save_context(invitation: &Invitation, out: PathBuf, settings: &Settings) -> Result<Joined, Error> {
     let address = invitation.endpoint().to_string();
-    let written = write_context(&settings.user_file, context(invitation), &address, &out)?;
+    let context_update = write_context(&settings.user_file, context_name(invitation), &address, &out)?;
     Ok(Joined {
         file: out,
-        is_current_context: written.chosen,
+        is_current_context: context_update.is_selected,
     })
 }
 
 /// Runs `join`.
 pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> {
-    let invitation = Invitation::parse(&read()?)?;
+    let invitation = Invitation::parse(&read_invitation()?)?;
     let joined = accept(&invitation, join.out.as_deref(), settings).await?;
-    let name = context(&invitation);
+    let name = context_name(&invitation);
     say(&format!(
         "this machine is {} now\n  next     symbolon {}doctor",
         invitation.name(),
@@ -222,18 +222,18 @@ pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> 
 
 /// Reads the invitation from the terminal without echo, or from standard input. It is never an argument, because other
 /// users can see arguments.
-pub(super) fn read() -> Result<Zeroizing<String>, Error> {
+pub(super) fn read_invitation() -> Result<Zeroizing<String>, Error> {
     use std::io::IsTerminal as _;
-    let failed = |error: std::io::Error| local(format!("the invitation cannot be read: {error}"));
+    let read_error = |error: std::io::Error| local(format!("the invitation cannot be read: {error}"));
     if std::io::stdin().is_terminal() {
-        let typed = rpassword::prompt_password("Invitation: ").map_err(failed)?;
-        return Ok(Zeroizing::new(typed));
+        let text = rpassword::prompt_password("Invitation: ").map_err(read_error)?;
+        return Ok(Zeroizing::new(text));
     }
     let mut text = Zeroizing::new(String::new());
     let input = std::io::stdin().lock().take(INVITATION_BYTES_MAX);
     std::io::BufReader::new(input)
         .read_to_string(&mut text)
-        .map_err(failed)?;
+        .map_err(read_error)?;
     match text.trim().is_empty() {
         true => Err(usage("standard input contains no invitation").next("symbolon agent invite makes one")),
         false => Ok(text),

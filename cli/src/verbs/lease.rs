@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use futures::future::join_all;
-use symbolon_accounts::lease::{Holder, Id, LeaseSession, New, SetRole};
+use symbolon_accounts::lease::{Holder, Id, LeaseSession, NewLease, SetRole};
 use symbolon_accounts::password::Password;
-use symbolon_accounts::records::{self, Database, database, find};
+use symbolon_accounts::records::{self, Database, find, read_database};
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error, show, usage};
-use symbolon_cli_common::output::{Record, counted, printable, say};
+use symbolon_cli_common::output::{Record, format_count, printable, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::connect_for_long;
+use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
-use symbolon_gateway::lease_admin::{self, Listed};
+use symbolon_gateway::lease_admin::{self, LeaseSummary};
 use symbolon_gateway::limits::{TTL_S_MAX, TTL_S_MIN};
-use symbolon_gateway::records::{Cluster, failed, told};
-use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, Verification, path_of};
+use symbolon_gateway::records::{ClusterRecords, failed, from_account_error};
+use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, Verification, database_leases_path};
 use symbolon_run::lease_tls::{to_pem, unverified_warning};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
@@ -92,8 +92,9 @@ enum SetRoleChoice {
     Never,
 }
 
-/// Returns how programs verify a database with TLS. If this machine trusts other CAs than the system's, these are stored.
-fn verification() -> Result<Verification, Error> {
+/// Returns the settings with which programs verify a database's TLS certificate. They include the CAs that this machine
+/// trusts in addition to, or instead of, the system's.
+fn tls_verification() -> Result<Verification, Error> {
     let trusted = symbolon_http::trusted_certificates();
     let system = symbolon_http::system_certificates();
     let custom: Vec<&[u8]> = trusted
@@ -107,17 +108,17 @@ fn verification() -> Result<Verification, Error> {
     })
 }
 
-/// Returns the accounts whose permissions the lease roles of this database grant.
-pub(super) async fn lent_accounts(cluster: &Cluster, database: &str) -> Result<Vec<String>, Error> {
-    let roles = roles(cluster, &path_of(database)).await?;
+/// Returns the existing accounts whose permissions the lease roles of this database copy (`--like`).
+pub(super) async fn template_accounts(cluster: &ClusterRecords, database: &str) -> Result<Vec<String>, Error> {
+    let roles = roles(cluster, &database_leases_path(database)).await?;
     Ok(roles.into_iter().map(|(_, role)| role.like).collect())
 }
 
 /// Runs a subcommand of `lease`.
 pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Error> {
-    let cluster = Cluster::new(connect_for_long(settings).await?);
+    let cluster = ClusterRecords::new(connect_without_deadline(settings).await?);
     match verb {
-        Leases::Add(new) => add(&cluster, new).await,
+        Leases::Add(args) => add(&cluster, args).await,
         Leases::Roles => {
             let to_record = |(name, role): (RoleName, Role)| {
                 let gateways = role
@@ -134,8 +135,8 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
             for warning in roles.iter().filter_map(|(name, role)| unverified_warning(name, role)) {
                 say(&format!("warning: {}", printable(&warning)));
             }
-            let all: Vec<Record> = roles.into_iter().map(to_record).collect();
-            settings.output.list(&all, "no role yet: symbolon lease add")
+            let records: Vec<Record> = roles.into_iter().map(to_record).collect();
+            settings.output.list(&records, "no role yet: symbolon lease add")
         }
         Leases::Remove { role } => remove(&cluster, role).await,
         Leases::List { database, all } => list(&cluster.client, database.as_deref(), *all, settings).await,
@@ -145,38 +146,40 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
 }
 
 /// Runs `lease add`.
-async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
-    let name = &new.role;
-    let path = new.role.path();
-    let for_s = new.term.as_secs();
-    if !(TTL_S_MIN..=TTL_S_MAX).contains(&for_s) {
+async fn add(cluster: &ClusterRecords, args: &Add) -> Result<(), Error> {
+    let name = &args.role;
+    let path = args.role.path();
+    let ttl_s = args.term.as_secs();
+    if !(TTL_S_MIN..=TTL_S_MAX).contains(&ttl_s) {
         return Err(usage("--for is between 30s and 24h").because("a program renews its lease for as long as it runs"));
     }
-    let record = database(cluster, &name.database).await.map_err(failed)?;
-    let gateways = find::<_, Gateways>(cluster, &path_of(&name.database))
+
+    let record = read_database(cluster, &name.database).await.map_err(failed)?;
+    let gateways = find::<_, Gateways>(cluster, &database_leases_path(&name.database))
         .await
         .map_err(failed)?;
     let (_, Gateways { gateways, .. }) = gateways.ok_or_else(|| no_gateway_error(&name.database))?;
-    let address = match &new.address {
-        Some(text) => record.address.at(text),
+    let address = match &args.address {
+        Some(text) => record.address.with_host_and_port(text),
         None => Some(record.address.clone()),
     };
     let address = address.ok_or_else(|| usage("--address is written HOST or HOST:PORT"))?;
     let role = Role {
-        like: new.like.clone(),
-        for_s,
-        verification: address.tls.then(verification).transpose()?,
+        like: args.like.clone(),
+        for_s: ttl_s,
+        verification: address.tls.then(tls_verification).transpose()?,
         address,
         gateways,
-        set_role: match new.set_role {
+        set_role: match args.set_role {
             SetRoleChoice::Auto => SetRole::Auto,
             SetRoleChoice::Always => SetRole::Always,
             SetRoleChoice::Never => SetRole::Never,
         },
     };
-    for warning in while_waiting("trying an account", try_out(&cluster.client, name, &role, &record)).await? {
+    for warning in while_waiting("trying an account", test_role(&cluster.client, name, &role, &record)).await? {
         say(&format!("warning: {}", printable(&warning)));
     }
+
     // Policies that were written for other secrets may cover this one.
     let mut users = readers(&cluster.client, &path).await?;
     users.retain(|(kind, _)| *kind != Some(PrincipalKind::Gateway));
@@ -186,24 +189,25 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
             .take(20)
             .map(|(_, description)| description.as_str())
             .collect();
-        let more = if users.len() > names.len() {
+        let more_hint = if users.len() > names.len() {
             format!("\n  and more: symbolon access --path {path}")
         } else {
             String::new()
         };
         say(&format!(
-            "these can use it immediately:\n  {}{more}",
+            "these can use it immediately:\n  {}{more_hint}",
             names.join("\n  ")
         ));
     }
-    if !new.yes && users.iter().any(|(kind, _)| *kind != Some(PrincipalKind::Operator)) {
-        confirmation::to("Make it?")?;
+    if !args.yes && users.iter().any(|(kind, _)| *kind != Some(PrincipalKind::Operator)) {
+        confirmation::confirm("Save this role?")?;
     }
+
     records::write(cluster, &path, &role, None).await.map_err(failed)?;
     say(&format!(
         "{name}: accounts with the permissions of {}, for {} after each renewal",
-        new.like,
-        format_seconds(for_s)
+        args.like,
+        format_seconds(ttl_s)
     ));
     if role.gateways.is_empty() {
         say("warning: no gateway serves it yet. On its machine: sudo symbolon gateway install");
@@ -213,11 +217,11 @@ async fn add(cluster: &Cluster, new: &Add) -> Result<(), Error> {
 }
 
 /// Tests a role with a trial account on the database, and returns warnings.
-async fn try_out(client: &Client, name: &RoleName, role: &Role, record: &Database) -> Result<Vec<String>, Error> {
-    let mut lender = LeaseSession::log_in(&name.database, record, &record.address)
+async fn test_role(client: &Client, name: &RoleName, role: &Role, record: &Database) -> Result<Vec<String>, Error> {
+    let mut session = LeaseSession::log_in(&name.database, record, &record.address)
         .await
-        .map_err(told)?;
-    let new = New {
+        .map_err(from_account_error)?;
+    let trial_account = NewLease {
         id: &Id::random(),
         holder: &Holder {
             principal: client.identity().principal().to_string(),
@@ -227,11 +231,14 @@ async fn try_out(client: &Client, name: &RoleName, role: &Role, record: &Databas
         },
         like: &role.like,
         password: &Password::random(),
-        term_s: TTL_S_MIN,
+        ttl_s: TTL_S_MIN,
         now_s: client.ask_the_time().await / 1000,
         options: role.options(),
     };
-    lender.try_out(&new, &role.address).await.map_err(told)
+    session
+        .test_role(&trial_account, &role.address)
+        .await
+        .map_err(from_account_error)
 }
 
 fn no_gateway_error(database: &str) -> Error {
@@ -243,7 +250,7 @@ fn no_gateway_error(database: &str) -> Error {
 }
 
 /// Returns the roles below a folder.
-async fn roles(cluster: &Cluster, folder: &str) -> Result<Vec<(RoleName, Role)>, Error> {
+async fn roles(cluster: &ClusterRecords, folder: &str) -> Result<Vec<(RoleName, Role)>, Error> {
     let mut roles = Vec::new();
     for path in while_waiting("listing", cluster.client.secrets_below(folder)).await? {
         if let Some(name) = path
@@ -268,7 +275,7 @@ fn no_role_error(role: &RoleName) -> Error {
 }
 
 /// Removes a role, and revokes its leases.
-async fn remove(cluster: &Cluster, role: &RoleName) -> Result<(), Error> {
+async fn remove(cluster: &ClusterRecords, role: &RoleName) -> Result<(), Error> {
     if find::<_, Role>(cluster, &role.path()).await.map_err(failed)?.is_none() {
         return Err(no_role_error(role));
     }
@@ -286,52 +293,57 @@ async fn remove(cluster: &Cluster, role: &RoleName) -> Result<(), Error> {
 }
 
 /// Drops the remaining lease accounts of a database before it is removed, because nobody would drop them afterwards.
-pub(super) async fn drop_remaining_accounts(cluster: &Cluster, name: &str, record: &Database) -> Result<(), Error> {
-    let path = path_of(name);
+pub(super) async fn drop_remaining_accounts(
+    cluster: &ClusterRecords,
+    name: &str,
+    record: &Database,
+) -> Result<(), Error> {
+    let path = database_leases_path(name);
     match find::<_, Gateways>(cluster, &path).await.map_err(failed) {
         Ok(Some(_)) => {}
         // The caller manages only rotations, or the secret at that path is unrelated.
         Err(error) if matches!(error.code, Code::Denied | Code::Local) => return Ok(()),
-        nothing => return nothing.map(drop),
+        result => return result.map(drop),
     }
     if let Some((role, _)) = roles(cluster, &path).await?.first() {
-        return Err(
-            usage(format!("programs lease accounts there as {role}")).next(format!("symbolon lease remove {role}"))
-        );
+        return Err(usage(format!("the database still has the lease role {role}"))
+            .next(format!("symbolon lease remove {role}")));
     }
     let dropping = async {
-        let mut lender = LeaseSession::log_in(name, record, &record.address).await?;
-        for account in lender.list().await? {
-            lender.end(&account.id, None).await?;
-            lender.remove(&account.id, 0).await?;
+        let mut session = LeaseSession::log_in(name, record, &record.address).await?;
+        for account in session.list().await? {
+            session.revoke(&account.id, None).await?;
+            session.remove(&account.id, 0).await?;
         }
-        lender.mirror().await
+        session.sync_replicas().await
     };
     match while_waiting("dropping the last accounts", dropping).await {
-        Err(trouble) if trouble.is_unreachable() || trouble.is_manager_login_rejected() => {
+        Err(error) if error.is_unreachable() || error.is_manager_login_rejected() => {
             say(&format!(
                 "warning: accounts whose names begin with {}_ may stay: {}",
                 record.user,
-                printable(&trouble.brief())
+                printable(&error.summary())
             ));
         }
-        result => result.map_err(told)?,
+        result => result.map_err(from_account_error)?,
     }
     cluster.client.destroy(&path, &[]).await.map(drop)
 }
 
-/// Returns the leases of one database or of all, each with its database, and the last failure. Earlier failures are
-/// printed. With `as_last_seen`, a database that does not answer is not a failure.
+/// Fetches the leases of one database or of all, each with the name of its database. Also returns the last failure;
+/// earlier failures are printed. With `allow_stale`, a database that does not answer is not a failure, and its leases
+/// are returned as last seen.
 async fn fetch_leases(
     client: &Client,
     database: Option<&str>,
-    as_last_seen: bool,
-) -> Result<(Vec<(String, Listed)>, Result<(), Error>), Error> {
+    allow_stale: bool,
+) -> Result<(Vec<(String, LeaseSummary)>, Result<(), Error>), Error> {
     let names: Vec<String> = match database {
         Some(name) => vec![name.to_owned()],
         None => {
-            let all = while_waiting("listing", client.secrets_below(LEASES)).await?;
-            all.iter()
+            let paths = while_waiting("listing", client.secrets_below(LEASES)).await?;
+            paths
+                .iter()
                 .map(|path| path.split())
                 .filter(|(folder, _)| *folder == LEASES)
                 .map(|(_, name)| name.to_owned())
@@ -343,40 +355,42 @@ async fn fetch_leases(
         join_all(names.iter().map(|name| lease_admin::list(client, name))),
     )
     .await;
-    let (mut all, mut failures) = (Vec::new(), Vec::new());
+
+    let (mut leases, mut failures) = (Vec::new(), Vec::new());
     for (name, answer) in names.into_iter().zip(answers) {
         match answer {
-            Ok(lease_admin::Listing { trouble: Some(reason), .. }) if !as_last_seen => failures.push(
+            Ok(lease_admin::LeaseListing { trouble: Some(reason), .. }) if !allow_stale => failures.push(
                 Error::new(Code::Local, format!("no lease of {name} can be ended now"))
                     .because(reason)
                     .next("run this again once the database answers. Until then, symbolon agent suspend and symbolon lease remove prevent renewals"),
             ),
             Ok(listing) => {
-                if let Some(why) = listing.trouble {
+                if let Some(reason) = listing.trouble {
                     say(&format!(
                         "warning: leases of {name} are shown as last seen: {}",
-                        printable(&why)
+                        printable(&reason)
                     ));
                 }
-                all.extend(listing.leases.into_iter().map(|lease| (name.clone(), lease)));
+                leases.extend(listing.leases.into_iter().map(|lease| (name.clone(), lease)));
             }
             // Removed records are still listed in their folder.
             Err(error) if error.code == Code::NotFound => failures.extend(database.map(no_gateway_error)),
             Err(error) => failures.push(error.because(format!("this is the database {name}"))),
         }
     }
-    let last = failures.pop().map_or(Ok(()), Err);
+    let last_failure = failures.pop().map_or(Ok(()), Err);
     failures.iter().for_each(show);
-    all.sort_by_cached_key(|(name, lease)| (name.clone(), lease.role.clone(), lease.holder.clone(), lease.id.clone()));
-    Ok((all, last))
+    leases
+        .sort_by_cached_key(|(name, lease)| (name.clone(), lease.role.clone(), lease.holder.clone(), lease.id.clone()));
+    Ok((leases, last_failure))
 }
 
 /// Runs `lease list`.
-async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Settings) -> Result<(), Error> {
+async fn list(client: &Client, database: Option<&str>, include_ended: bool, settings: &Settings) -> Result<(), Error> {
     let (mut leases, outcome) = fetch_leases(client, database, true).await?;
-    leases.retain(|(_, lease)| all || lease.left_s > 0 || lease.sessions > 0 || lease.stuck.is_some());
-    let to_record = |(database, lease): (String, Listed)| {
-        let sessions = counted(lease.sessions, "session", "sessions");
+    leases.retain(|(_, lease)| include_ended || lease.left_s > 0 || lease.sessions > 0 || lease.stuck.is_some());
+    let to_record = |(database, lease): (String, LeaseSummary)| {
+        let sessions = format_count(lease.sessions, "session", "sessions");
         let state = match (&lease.stuck, lease.left_s, lease.sessions) {
             (Some(reason), 0, _) => format!("over, not dropped: {reason}"),
             (Some(reason), ..) => format!("not shut out: {reason}"),
@@ -389,7 +403,7 @@ async fn list(client: &Client, database: Option<&str>, all: bool, settings: &Set
             .with("role", format!("{database}/{}", lease.role))
             .with("for", lease.holder)
             .with("state", state);
-        match settings.output.for_people() {
+        match settings.output.is_human_readable() {
             true => record,
             false => record
                 .with("account", lease.account)
@@ -417,10 +431,10 @@ async fn revoke(client: &Client, selector: &str) -> Result<(), Error> {
     });
     if leases.is_empty() {
         outcome?;
-        let none = || {
+        let not_found_error = || {
             Error::new(Code::NotFound, format!("there is no lease {}", printable(selector))).next("symbolon lease list")
         };
-        let role = role.ok_or_else(none)?;
+        let role = role.ok_or_else(not_found_error)?;
         // A mistyped role must not look like success. Not everybody who may revoke leases may read the role.
         if client
             .metadata(&role.path())

@@ -6,11 +6,11 @@ use clap::Args;
 use futures::stream::{StreamExt, TryStreamExt, iter};
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, LIST_CONCURRENCY};
-use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
+use symbolon_cli_common::session::{connect, connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{ms, parse_past, time};
+use symbolon_cli_common::times::{ms, parse_past, timestamp_json};
 use symbolon_client::{Client, Code};
 use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
@@ -57,14 +57,14 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
         return list_damaged_fragments(settings, list.unproven).await;
     }
     if list.recursive || list.since.is_some() {
-        let client = connect_for_long(settings).await?;
+        let client = connect_without_deadline(settings).await?;
         let paths = while_waiting("listing", client.secrets_below(folder)).await?;
         let (records, empty_message) = match list.since {
             Some(since_ms) => {
                 // After an outage, log time lags behind for up to a minute.
                 let since_ms = since_ms.saturating_sub(ms(CLOCK_SKEW_FAIL));
-                let written = while_waiting("looking at each secret", written_since(&client, paths, since_ms));
-                (written.await?, "nothing was written since then")
+                let records = while_waiting("looking at each secret", written_since(&client, paths, since_ms));
+                (records.await?, "nothing was written since then")
             }
             None => {
                 let records = paths.iter().map(|path| Record::new().with("path", path.as_str()));
@@ -74,23 +74,25 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
         settings.output.list(&records, empty_message)?;
         return Ok(DONE);
     }
+
     let client = connect(settings).await?;
     let mut entries = Vec::new();
     let mut after = list.after.clone();
     let mut remaining = list.limit;
-    let mut more = true;
-    while more && remaining > 0 {
+    let mut has_more = true;
+    while has_more && remaining > 0 {
         let page = client.list(folder, &after, remaining.min(LIST_MAX));
         let page = while_waiting("listing", page).await?;
         let Some(last) = page.entries.last() else {
-            more = false;
+            has_more = false;
             break;
         };
         after.clone_from(&last.name);
-        more = page.more;
+        has_more = page.more;
         remaining = remaining.saturating_sub(u32::try_from(page.entries.len()).unwrap_or(u32::MAX));
         entries.extend(page.entries);
     }
+
     let records: Vec<Record> = entries
         .iter()
         .map(|entry| {
@@ -100,14 +102,14 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
         })
         .collect();
     settings.output.list(&records, EMPTY_MESSAGE)?;
-    if more {
+    if has_more {
         say(&format!("there are more: --after {after}"));
     }
     Ok(DONE)
 }
 
-/// Returns all versions that were written since `since_ms`. They come from the replicated state, so none is missing for
-/// a secret that the caller may list.
+/// Returns a record for each version of the secrets at `paths` that was written since `since_ms`. The versions come
+/// from the replicated state, so none is missing for a secret that the caller may list.
 async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Result<Vec<Record>, Error> {
     let lookups = iter(paths).map(|path| async move {
         match client.metadata(path.as_str()).await {
@@ -117,13 +119,13 @@ async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Resu
         }
     });
     let lookups: Vec<_> = lookups.buffered(LIST_CONCURRENCY).try_collect().await?;
-    let denied = lookups.iter().filter(|lookup| lookup.is_none()).count();
-    if denied > 0 {
-        let secrets = counted(denied, "secret", "secrets");
+    let denied_count = lookups.iter().filter(|lookup| lookup.is_none()).count();
+    if denied_count > 0 {
+        let secrets = format_count(denied_count, "secret", "secrets");
         say(&format!("warning: {secrets} left out: you may not read their metadata"));
     }
-    let of_secret = |(metadata, path): &(symbolon_client::v1::MetadataReply, Path)| {
-        let written = metadata
+    let records_for_secret = |(metadata, path): &(symbolon_client::v1::MetadataReply, Path)| {
+        let recent_versions = metadata
             .versions
             .iter()
             .filter(|version| version.created_ms >= since_ms);
@@ -131,53 +133,57 @@ async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Resu
             Record::new()
                 .with("path", path.as_str())
                 .with("version", version.version)
-                .with("written", time(version.created_ms))
+                .with("written", timestamp_json(version.created_ms))
                 .with("author", version.author_name.as_str())
         };
-        written.map(record).collect::<Vec<_>>()
+        recent_versions.map(record).collect::<Vec<_>>()
     };
-    Ok(lookups.iter().flatten().flat_map(of_secret).collect())
+    Ok(lookups.iter().flatten().flat_map(records_for_secret).collect())
 }
 
 /// Lists the versions for which a node has lost its fragment, or holds an unproven one.
 async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u8, Error> {
     let client = connect(settings).await?;
-    let asking = async {
+    let request = async {
         match unproven {
             true => client.unproven_fragments().await,
             false => client.lost_fragments().await,
         }
     };
-    let answers = while_waiting("asking every node", asking).await;
+    let answers = while_waiting("asking every node", request).await;
     let mut versions: BTreeMap<(String, u64), Vec<u16>> = BTreeMap::new();
-    let (mut failed, mut answered) = (None, false);
+    let (mut last_error, mut any_answered) = (None, false);
     for (node, answer) in answers {
         match answer {
             Ok(answer) => {
-                answered = true;
-                let named = answer.versions.len() as u64;
-                if named < answer.count {
+                any_answered = true;
+                let listed_count = answer.versions.len() as u64;
+                if listed_count < answer.count {
                     say(&format!(
-                        "note: node {node} names the first {named} of {}; it names the others once these are destroyed",
+                        "note: node {node} names the first {listed_count} of {}; it names the others once these are destroyed",
                         answer.count
                     ));
                 }
-                for lost in answer.versions {
-                    versions.entry((lost.path, lost.version)).or_default().push(node);
+                for fragment in answer.versions {
+                    versions
+                        .entry((fragment.path, fragment.version))
+                        .or_default()
+                        .push(node);
                 }
             }
             Err(error) => {
                 say(&format!("warning: node {node} was not asked: {}", error.message));
-                failed = Some(error);
+                last_error = Some(error);
             }
         }
     }
-    if let (false, Some(error)) = (answered, failed) {
+    if let (false, Some(error)) = (any_answered, last_error) {
         return Err(error);
     }
+
     let roster = client.roster();
-    let spare = roster.nodes.len() - usize::from(roster.threshold);
-    let unreadable = versions.values().filter(|nodes| nodes.len() > spare).count();
+    let tolerated_losses = roster.nodes.len() - usize::from(roster.threshold);
+    let unreadable_count = versions.values().filter(|nodes| nodes.len() > tolerated_losses).count();
     let records: Vec<Record> = versions
         .into_iter()
         .map(|((path, version), nodes)| {
@@ -192,8 +198,8 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
     settings.output.list(&records, empty_message)?;
     if !records.is_empty() && !unproven {
         say("the other nodes repair these fragments automatically; symbolon status shows the progress");
-        if unreadable > 0 {
-            let values = counted(unreadable, "version", "versions");
+        if unreadable_count > 0 {
+            let values = format_count(unreadable_count, "version", "versions");
             say(&format!(
                 "warning: too few nodes have their fragments of {values}, which can no longer be read"
             ));

@@ -84,7 +84,7 @@ async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let reply = while_waiting("reading", client.metadata(path.as_str())).await;
     let reply = reply.map_err(|error| with_list_hint(error, &path))?;
-    if settings.output.for_people() {
+    if settings.output.is_human_readable() {
         let entries: Vec<Record> = reply
             .custom
             .iter()
@@ -135,7 +135,7 @@ fn metadata_record(path: &Path, reply: &v1::MetadataReply) -> Record {
 /// Runs `metadata set`.
 async fn set(set: &Set, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&set.path)?;
-    let change = change(set)?;
+    let change = build_change(set)?;
     let client = connect(settings).await?;
     let result = while_waiting("writing", client.set_metadata(path.as_str(), &change)).await;
     let result = result.map_err(|error| match error.code {
@@ -154,7 +154,7 @@ async fn set(set: &Set, settings: &Settings) -> Result<u8, Error> {
 }
 
 /// Builds the metadata change from the arguments. Fails if they contradict each other.
-fn change(set: &Set) -> Result<MetadataChange, Error> {
+fn build_change(set: &Set) -> Result<MetadataChange, Error> {
     let mut entries = BTreeMap::new();
     for entry in &set.entries {
         let Some((key, text)) = entry.split_once('=') else {
@@ -190,12 +190,12 @@ fn with_list_hint(error: Error, path: &Path) -> Error {
 mod tests {
     use super::*;
 
-    fn of(entries: &[&str], remove: &[&str]) -> Result<MetadataChange, Error> {
-        let owned = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
-        change(&Set {
+    fn change_from(entries: &[&str], remove: &[&str]) -> Result<MetadataChange, Error> {
+        let to_strings = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
+        build_change(&Set {
             path: "a/b".to_owned(),
-            entries: owned(entries),
-            remove: owned(remove),
+            entries: to_strings(entries),
+            remove: to_strings(remove),
             replace: false,
             max_versions: None,
             cas_required: None,
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_cut_at_its_first_equals_sign() {
-        let set = of(&["url=https://x/?a=b", "empty="], &["old"]).unwrap();
+        let set = change_from(&["url=https://x/?a=b", "empty="], &["old"]).unwrap();
         assert_eq!(set.set.get("url").unwrap(), "https://x/?a=b");
         assert_eq!(set.set.get("empty").unwrap(), "");
         assert!(set.remove.contains("old"));
@@ -213,9 +213,9 @@ mod tests {
 
     #[test]
     fn contradictory_metadata_is_refused_before_sending() {
-        assert!(of(&["key"], &[]).unwrap_err().message.contains("KEY=TEXT"));
-        assert!(of(&["a=1", "a=2"], &[]).unwrap_err().message.contains("twice"));
-        assert!(of(&["a=1"], &["a"]).unwrap_err().message.contains("at once"));
+        assert!(change_from(&["key"], &[]).unwrap_err().message.contains("KEY=TEXT"));
+        assert!(change_from(&["a=1", "a=2"], &[]).unwrap_err().message.contains("twice"));
+        assert!(change_from(&["a=1"], &["a"]).unwrap_err().message.contains("at once"));
     }
 
     #[test]

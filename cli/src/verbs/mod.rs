@@ -56,7 +56,7 @@ use symbolon_cli_common::error_advice::advice;
 
 /// Runs the verbs that need neither settings nor a cluster, so that a broken configuration file cannot stop them.
 /// Returns `None` for other verbs.
-pub(crate) fn offline(verb: &Verb, global: &Global, variables: &Variables) -> Result<Option<u8>, Error> {
+pub(crate) fn run_offline(verb: &Verb, global: &Global, variables: &Variables) -> Result<Option<u8>, Error> {
     match verb {
         Verb::Explain(explain) => docs::explain(explain, &global.output(variables)?).map(Some),
         Verb::Completions(completions) => docs::completions(completions, Arguments::command()).map(Some),
@@ -65,15 +65,15 @@ pub(crate) fn offline(verb: &Verb, global: &Global, variables: &Variables) -> Re
     }
 }
 
-/// Runs all other verbs.
+/// Runs a verb that needs the settings, and adds advice on the next step to its error if it fails.
 pub(crate) async fn run(verb: Verb, settings: Settings) -> Result<u8, Error> {
     // A machine that is joining has no identity yet.
-    let joins = matches!(verb, Verb::Join(_) | Verb::Gateway(_));
-    let result = online(verb, &settings).await;
+    let may_be_joining = matches!(verb, Verb::Join(_) | Verb::Gateway(_));
+    let result = dispatch(verb, &settings).await;
     result
         .map_err(|error| command::save_if_outcome_unknown(error, &settings))
         .map_err(|error| {
-            if joins {
+            if may_be_joining {
                 error
             } else {
                 explain_unknown_key(error, &settings)
@@ -93,7 +93,7 @@ fn with_default_advice(error: Error) -> Error {
 }
 
 /// Dispatches a verb that needs the settings to its module.
-async fn online(verb: Verb, settings: &Settings) -> Result<u8, Error> {
+async fn dispatch(verb: Verb, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Verb::Dev(dev) => dev::dev(&dev, settings).await,
         Verb::Demo(demo) => symbolon_demos::demo(&demo).await,
@@ -146,8 +146,8 @@ mod tests {
     #[test]
     fn an_error_without_a_next_step_gets_that_of_its_code() {
         let next = |error: Error| with_default_advice(error).next.clone();
-        let exists = next(Error::new(Code::Exists, "this principal id exists or has existed"));
-        assert!(exists.is_some_and(|next| next.contains("never reused")));
+        let advice = next(Error::new(Code::Exists, "this principal id exists or has existed"));
+        assert!(advice.is_some_and(|next| next.contains("never reused")));
         assert_eq!(
             next(Error::new(Code::Exists, "x").next("mine")).as_deref(),
             Some("mine")

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use symbolon_cli_common::confirmation::{self, Signing};
-use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
-use symbolon_cli_common::output::{Record, grouped, printable, say};
-use symbolon_cli_common::progress::{Steps, while_waiting};
-use symbolon_cli_common::session::{connect_for_long, identity};
+use symbolon_cli_common::confirmation::{self, SigningPrompt};
+use symbolon_cli_common::failure::{DONE, Error, ensure_not_empty, file, local, usage};
+use symbolon_cli_common::output::{Record, printable, say, with_thousands_separators};
+use symbolon_cli_common::progress::{StepProgress, while_waiting};
+use symbolon_cli_common::session::{connect_without_deadline, identity};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_client::{Client, Identity};
 use symbolon_crypto::Hash;
@@ -41,7 +41,7 @@ pub(crate) enum Node {
 
 First change `address` in each moved node's configuration, and restart the node. If no node is left
 at its old address, pass the cluster's new address: --endpoint 'symbolon://NEW,NEW,NEW?genesis=…'")]
-    Move(Signed),
+    Move(SigningOptions),
     /// Review and sign a change of nodes, and submit it once enough operators have signed
     #[command(after_help = "Example:\n  symbolon node sign nodes.roster --identity bob.identity")]
     Sign {
@@ -68,12 +68,12 @@ pub(crate) struct Replace {
     #[arg(required = true, value_name = "NODE|FILE")]
     what: Vec<String>,
     #[command(flatten)]
-    signed: Signed,
+    signed: SigningOptions,
 }
 
-/// How operators agree to a change.
+/// The options that control how a change of nodes is confirmed and signed.
 #[derive(Debug, Args)]
-pub(crate) struct Signed {
+pub(crate) struct SigningOptions {
     /// Save the signed change to this file for other operators to sign, instead of submitting it
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
@@ -87,25 +87,25 @@ pub(crate) async fn node(verb: &Node, settings: &Settings) -> Result<u8, Error> 
     match verb {
         Node::Replace(replace) => self::replace(replace, settings).await,
         Node::AcceptRoster { yes } => super::node_roster::accept(*yes, settings).await,
-        Node::Move(signed) => move_nodes(signed, settings).await,
+        Node::Move(options) => move_nodes(options, settings).await,
         Node::Sign { file, hash } => sign(file, hash.as_deref(), settings).await,
     }
 }
 
 /// Runs `node replace`.
 async fn replace(args: &Replace, settings: &Settings) -> Result<u8, Error> {
-    let (leaving, entries) = parse(&args.what)?;
-    let client = connect_for_long(settings).await?;
+    let (leaving, entries) = parse_replace_arguments(&args.what)?;
+    let client = connect_without_deadline(settings).await?;
     let answers = while_waiting("asking every node", client.status()).await;
     let roster = client.roster().clone();
     if let Some(node) = leaving.iter().find(|node| roster.node(**node).is_none()) {
-        let file = entries.iter().find(|entry| {
+        let existing_entry = entries.iter().find(|entry| {
             roster
                 .nodes
                 .iter()
-                .any(|known| known.identity.spki()[..] == entry.identity_key[..])
+                .any(|member| member.identity.spki()[..] == entry.identity_key[..])
         });
-        return match file {
+        return match existing_entry {
             // The command was repeated: the change is complete or still in progress.
             Some(_) => wait_for_roster(&client, roster.version, settings).await,
             None => Err(usage(format!("the cluster has no node {node}")).next("symbolon status")),
@@ -122,11 +122,12 @@ async fn replace(args: &Replace, settings: &Settings) -> Result<u8, Error> {
         );
         return Err(usage(message).next("symbolon node replace --help"));
     }
+
     check_feature_level(&answers, &leaving)?;
-    let waiting = while_waiting("asking for the next roster", client.successor()).await?;
+    let pending_roster = while_waiting("asking for the next roster", client.successor()).await?;
     let staying = roster.nodes.iter().filter(|node| !leaving.contains(&node.index));
     let nodes: Vec<v1::RosterNode> = staying.map(Member::to_message).chain(entries).collect();
-    if let Some(next) = waiting.filter(|next| has_same_nodes(next, &nodes)) {
+    if let Some(next) = pending_roster.filter(|next| has_same_nodes(next, &nodes)) {
         return wait_for_roster(&client, next.version, settings).await;
     }
     init::check_region_spellings(&nodes)?;
@@ -137,13 +138,13 @@ async fn replace(args: &Replace, settings: &Settings) -> Result<u8, Error> {
 async fn propose(
     client: &Client,
     nodes: Vec<v1::RosterNode>,
-    args: &Signed,
+    args: &SigningOptions,
     (answers, question): (&[Answer], &str),
     settings: &Settings,
 ) -> Result<u8, Error> {
     let warnings = node_checks::check(client, answers, &nodes).await?;
     let step = while_waiting("asking for the operators", client.draft_successor(nodes)).await?;
-    let mut change = RosterChange::of(step)?;
+    let mut change = RosterChange::from_message(step)?;
     let identity = identity(settings)?;
     change.draft.check_operator(&identity)?;
     say(&change.describe(client.roster()).join("\n"));
@@ -157,7 +158,7 @@ async fn propose(
             .next("give --save FILE, then the others run symbolon node sign FILE"));
     }
     if !args.yes {
-        confirmation::to(&format!("Reads and writes pause for about 2 s. {question}"))?;
+        confirmation::confirm(&format!("Reads and writes pause for about 2 s. {question}"))?;
     }
     change.draft.sign(&identity)?;
     match &args.save {
@@ -167,13 +168,13 @@ async fn propose(
 }
 
 /// Updates the roster with the addresses in the nodes' own configurations.
-async fn move_nodes(args: &Signed, settings: &Settings) -> Result<u8, Error> {
-    let client = connect_for_long(settings).await?;
+async fn move_nodes(args: &SigningOptions, settings: &Settings) -> Result<u8, Error> {
+    let client = connect_without_deadline(settings).await?;
     let answers = while_waiting("asking every node", client.status()).await;
     let roster = client.roster().clone();
     check_feature_level(&answers, &BTreeSet::new())?;
     let mut nodes: Vec<v1::RosterNode> = roster.nodes.iter().map(Member::to_message).collect();
-    let mut moved = 0;
+    let mut moved_count = 0;
     for entry in &mut nodes {
         let answer = answers.iter().find(|(node, _)| u32::from(*node) == entry.index);
         if answer.is_some_and(|(_, answer)| answer.as_ref().is_err_and(|error| error.code == Code::Sealed)) {
@@ -190,37 +191,39 @@ async fn move_nodes(args: &Signed, settings: &Settings) -> Result<u8, Error> {
             continue;
         }
         entry.address.clone_from(&status.address);
-        moved += 1;
+        moved_count += 1;
     }
-    let elsewhere = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let elsewhere: BTreeSet<u32> = elsewhere
+
+    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let moved_nodes: BTreeSet<u32> = statuses
         .flat_map(|status| &status.moved)
         .map(|moved_node| moved_node.node)
         .collect();
-    if let Some(node) = elsewhere.first().filter(|_| moved == 0) {
+    if let Some(node) = moved_nodes.first().filter(|_| moved_count == 0) {
         let message = format!("node {node} has moved, and its configuration still names its old address");
         return Err(usage(message).next(CORRECT_ADDRESS_HINT));
     }
-    if moved == 0 {
+    if moved_count == 0 {
         say("every node is where the others look for it");
         return Ok(DONE);
     }
-    let waiting = while_waiting("asking for the next roster", client.successor()).await?;
-    let same = |next: &Roster| next.nodes.iter().map(Member::to_message).eq(nodes.iter().cloned());
-    match waiting.filter(same) {
+
+    let pending_roster = while_waiting("asking for the next roster", client.successor()).await?;
+    let is_same = |next: &Roster| next.nodes.iter().map(Member::to_message).eq(nodes.iter().cloned());
+    match pending_roster.filter(is_same) {
         Some(next) => wait_for_roster(&client, next.version, settings).await,
         None => propose(&client, nodes, args, (&answers, "Move?"), settings).await,
     }
 }
 
 /// Splits the arguments into the numbers of the lost nodes and the entries of the new nodes.
-fn parse(arguments: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), Error> {
+fn parse_replace_arguments(arguments: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), Error> {
     let mut leaving = BTreeSet::new();
     let mut entries = Vec::new();
     for argument in arguments {
         match argument.parse() {
             Ok(node) => drop(leaving.insert(node)),
-            Err(_) => entries.push(init::node(Path::new(argument))?),
+            Err(_) => entries.push(init::load_node_entry(Path::new(argument))?),
         }
     }
     match leaving.is_empty() {
@@ -241,8 +244,9 @@ fn print_setup_instructions(client: &Client, answers: &[Answer], leaving: &BTree
         false => "",
     };
     let mut files = Vec::new();
-    let mut lines =
-        vec!["With its token and any backup, a node needs no other: symbolon-node restore. Without:".to_owned()];
+    let mut lines = vec![
+        "If you have the node's HSM token and any backup, use symbolon-node restore instead. Otherwise:".to_owned(),
+    ];
     for (node, lost) in (first..).zip(leaving) {
         let region = roster.node(*lost).map_or("REGION", |lost| lost.region.as_str());
         files.push(format!("node-{node}.toml"));
@@ -280,7 +284,7 @@ struct RosterChange {
 
 impl RosterChange {
     /// Creates the change from its protobuf message.
-    fn of(step: v1::RosterStep) -> Result<Self, Error> {
+    fn from_message(step: v1::RosterStep) -> Result<Self, Error> {
         let roster = step.roster.unwrap_or_default();
         Ok(Self {
             changes: step.changes,
@@ -289,7 +293,7 @@ impl RosterChange {
     }
 
     /// Returns the change as its protobuf message.
-    fn step(&self) -> Result<v1::RosterStep, Error> {
+    fn to_message(&self) -> Result<v1::RosterStep, Error> {
         let roster = v1::Roster::decode(self.draft.encode()).map_err(|error| local(error.to_string()))?;
         Ok(v1::RosterStep {
             changes: self.changes.clone(),
@@ -302,10 +306,10 @@ impl RosterChange {
     }
 
     /// Describes which nodes leave, join and move, one item for each node.
-    fn describe(&self, now: &Roster) -> Vec<String> {
+    fn describe(&self, current: &Roster) -> Vec<String> {
         let next = &self.draft.body().nodes;
         let stays = |node: &Member| next.iter().any(|entry| entry.index == u32::from(node.index));
-        let leaving = now.nodes.iter().filter(|node| !stays(node));
+        let leaving = current.nodes.iter().filter(|node| !stays(node));
         let leaving = leaving.map(|node| {
             format!(
                 "  out  node {}  {}  never counts again, even if it returns",
@@ -313,8 +317,13 @@ impl RosterChange {
                 printable(&node.region)
             )
         });
-        let known = |node: &v1::RosterNode| now.nodes.iter().find(|member| u32::from(member.index) == node.index);
-        let joining = next.iter().filter(|node| known(node).is_none()).map(|node| {
+        let find_member = |node: &v1::RosterNode| {
+            current
+                .nodes
+                .iter()
+                .find(|member| u32::from(member.index) == node.index)
+        };
+        let joining = next.iter().filter(|node| find_member(node).is_none()).map(|node| {
             let identity = fingerprints([&node.identity_key]).concat();
             let sealing = hex::encode(sha256(&node.sealing_key));
             format!(
@@ -325,7 +334,7 @@ impl RosterChange {
             )
         });
         let moves = next.iter().filter_map(|node| {
-            let from = &known(node)?.address;
+            let from = &find_member(node)?.address;
             let describe_move = || {
                 format!(
                     "  move node {}  {} → {}",
@@ -341,8 +350,8 @@ impl RosterChange {
 
     /// Saves the change to a file for other operators to sign.
     fn save(&self, path: &Path) -> Result<u8, Error> {
-        replace_file(path, &self.step()?.encode_to_vec(), Readers::All)?;
-        let missing = self.missing();
+        replace_file(path, &self.to_message()?.encode_to_vec(), Readers::All)?;
+        let missing = self.missing_signatures();
         say(&format!(
             "saved, nothing is changed yet; {missing} more must sign: symbolon node sign {}",
             path.display()
@@ -351,32 +360,33 @@ impl RosterChange {
     }
 
     /// Returns the number of operators who must still sign.
-    fn missing(&self) -> u32 {
+    fn missing_signatures(&self) -> u32 {
         let operators = self.draft.body().operators.len();
         let nodes = self.draft.body().nodes.len();
         // No node has signed yet.
-        let signed = (operators + nodes).saturating_sub(self.draft.missing().len());
-        let signed = u32::try_from(signed).unwrap_or(u32::MAX);
-        self.draft.body().operators_needed.saturating_sub(signed)
+        let signed_count = (operators + nodes).saturating_sub(self.draft.missing_signers().len());
+        let signed_count = u32::try_from(signed_count).unwrap_or(u32::MAX);
+        self.draft.body().operators_needed.saturating_sub(signed_count)
     }
 }
 
 /// Runs `node sign`.
 async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
-    not_empty(path, &bytes)?;
+    ensure_not_empty(path, &bytes)?;
     let step = v1::RosterStep::decode(bytes.as_slice()).map_err(|_| {
         usage(format!("{} does not contain a change of nodes", path.display()))
             .next("symbolon node replace --save writes it")
     })?;
-    let mut change = RosterChange::of(step).map_err(|error| error.because(path.display().to_string()))?;
+    let mut change = RosterChange::from_message(step).map_err(|error| error.because(path.display().to_string()))?;
+
     let identity: std::sync::Arc<Identity> = identity(settings)?;
     change.draft.check_operator(&identity)?;
-    let client = connect_for_long(settings).await?;
+    let client = connect_without_deadline(settings).await?;
     let next = change.draft.body();
     if next.version <= client.roster().version {
-        let is_in_force = *change.hash() == client.roster().hash;
-        if is_in_force {
+        let is_active = *change.hash() == client.roster().hash;
+        if is_active {
             return wait_for_roster(&client, next.version, settings).await;
         }
         let message = format!("the cluster's nodes have changed since {} was made", path.display());
@@ -384,13 +394,14 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
             Error::new(Code::Conflict, message).next("symbolon status; make the change again if it is still needed")
         );
     }
+
     let answers = while_waiting("asking every node", client.status()).await;
     let warnings = node_checks::check(&client, &answers, &next.nodes).await?;
-    let signing = Signing {
+    let signing = SigningPrompt {
         hash: hex::encode(change.hash()),
-        what: "the change of that hash",
-        look: format!("symbolon node sign {}", path.display()),
-        named: format!("symbolon node sign {} --hash HASH", path.display()),
+        description: "the change of that hash",
+        show_command: format!("symbolon node sign {}", path.display()),
+        sign_command: format!("symbolon node sign {} --hash HASH", path.display()),
     };
     say(&format!(
         "{}\n  hash {}",
@@ -400,9 +411,10 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
     for warning in warnings {
         say(&format!("warning: {warning}"));
     }
-    confirmation::agreed(&signing, hash, settings, || Ok(()))?;
+
+    confirmation::confirm_signing(&signing, hash, settings, || Ok(()))?;
     change.draft.sign(&identity)?;
-    if change.missing() > 0 {
+    if change.missing_signatures() > 0 {
         return change.save(path);
     }
     submit(&client, &change, settings).await
@@ -410,7 +422,7 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
 
 /// Saves the audit logs of the leaving nodes, submits the change, and waits until it is complete.
 async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> Result<u8, Error> {
-    let leaving = node_checks::leaving(client, &change.draft.body().nodes);
+    let leaving = node_checks::leaving_nodes(client, &change.draft.body().nodes);
     if !leaving.is_empty() {
         let answers = while_waiting("asking every node", client.status()).await;
         for (node, answer) in answers.iter().filter(|(node, _)| leaving.contains(node)) {
@@ -422,37 +434,38 @@ async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> 
             }
         }
     }
-    while_waiting("submitting", client.propose_successor(change.step()?)).await?;
+    while_waiting("submitting", client.propose_successor(change.to_message()?)).await?;
     wait_for_roster(client, change.draft.body().version, settings).await
 }
 
 /// Waits until a roster is active and its nodes have their fragments, and reports the progress.
 async fn wait_for_roster(client: &Client, version: u64, settings: &Settings) -> Result<u8, Error> {
-    let steps = Steps::new("Ctrl-C stops only this display; the change continues");
+    let steps = StepProgress::new("Ctrl-C stops only this display; the change continues");
     let answers = loop {
         let answers = client.status().await;
         match describe_progress(&answers, version) {
             None => break answers,
-            Some(progress) => steps.tell(&progress),
+            Some(progress) => steps.show_step(&progress),
         }
         tokio::time::sleep(PROGRESS_POLL_INTERVAL).await;
     };
-    steps.end();
-    let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let unproven: u64 = known.map(|status| status.fragments_unproven).sum();
-    let token_alone = unseal_keys::token_alone(&answers);
-    let back_up = match token_alone.is_empty() {
+    steps.finish();
+
+    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let unproven: u64 = statuses.map(|status| status.fragments_unproven).sum();
+    let token_only_nodes = unseal_keys::nodes_unsealed_by_token(&answers);
+    let backup_advice = match token_only_nodes.is_empty() {
         true => "Back up all nodes".to_owned(),
         false => format!(
             "Node {} opens by its HSM token alone until every operator has run symbolon ceremony unseal. Back up all nodes after that",
-            token_alone.join(" and ")
+            token_only_nodes.join(" and ")
         ),
     };
     say(&match unproven {
-        0 => format!("done: every node has its fragments. {back_up}"),
+        0 => format!("done: every node has its fragments. {backup_advice}"),
         unproven => format!(
-            "done: {} fragments cannot be proven: store these values again (symbolon list --unproven). {back_up}",
-            grouped(unproven)
+            "done: {} fragments cannot be proven: store these values again (symbolon list --unproven). {backup_advice}",
+            with_thousands_separators(unproven)
         ),
     });
     say(&format!("the cluster's address is now {}", client.endpoint()));
@@ -462,29 +475,30 @@ async fn wait_for_roster(client: &Client, version: u64, settings: &Settings) -> 
     Ok(DONE)
 }
 
-/// Describes the progress of the change. Returns `None` once it is complete.
+/// Describes the progress of the change to roster `version`. Returns `None` once the change is complete.
 fn describe_progress(answers: &[Answer], version: u64) -> Option<String> {
-    let known: Vec<(u16, &v1::StatusReply)> = answers
+    let statuses: Vec<(u16, &v1::StatusReply)> = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)))
         .collect();
-    let in_force = known.iter().any(|(_, status)| status.roster_version >= version);
-    if !in_force {
-        let unsigned: BTreeSet<u32> = known
+    let is_active = statuses.iter().any(|(_, status)| status.roster_version >= version);
+    if !is_active {
+        let unsigned: BTreeSet<u32> = statuses
             .iter()
             .filter(|(_, status)| status.successor == version)
             .flat_map(|(_, status)| status.unsigned.iter().copied())
             .collect();
         let unsigned: Vec<String> = unsigned.iter().map(u32::to_string).collect();
         return Some(match unsigned.is_empty() {
-            true => format!("roster {version} comes into force"),
+            true => format!("roster {version} is becoming active"),
             false => format!(
                 "roster {version} waits for the signature of node {}",
                 unsigned.join(" and ")
             ),
         });
     }
-    let total = known.iter().map(|(_, status)| status.fragments).max().unwrap_or(0);
+
+    let total = statuses.iter().map(|(_, status)| status.fragments).max().unwrap_or(0);
     let pending = answers.iter().filter_map(|(node, answer)| match answer {
         Ok(status) if status.state == "serving" && status.counting => Some(format!("node {node} counts its fragments")),
         // Values may be written in the meantime. A node that has just started has not counted its fragments yet.
@@ -494,11 +508,11 @@ fn describe_progress(answers: &[Answer], version: u64) -> Option<String> {
             None
         }
         Ok(status) if status.state == "serving" => {
-            let held = status.fragments.saturating_sub(status.fragments_missing);
+            let held_count = status.fragments.saturating_sub(status.fragments_missing);
             Some(format!(
                 "node {node} has {} of {} fragments",
-                grouped(held),
-                grouped(total)
+                with_thousands_separators(held_count),
+                with_thousands_separators(total)
             ))
         }
         Ok(status) => Some(format!("node {node} is {}", status.state)),

@@ -4,25 +4,26 @@
 use std::collections::BTreeSet;
 
 use symbolon_cli_common::failure::{Error, usage};
-use symbolon_cli_common::output::{grouped, printable};
+use symbolon_cli_common::output::{printable, with_thousands_separators};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_wire::{Code, v1};
 
-use super::status::{Answer, lost};
+use super::status::{Answer, lost_nodes};
 
 /// The feature level from which nodes can be replaced.
 const NODE_REPLACEMENT_LEVEL: u32 = 8;
 
-/// Checks a change to the nodes `next` against the cluster as it is now. Returns warnings.
+/// Checks that the cluster, in its current state, can safely change to the nodes `next`. Returns warnings for the
+/// operator.
 pub(super) async fn check(client: &Client, answers: &[Answer], next: &[v1::RosterNode]) -> Result<Vec<String>, Error> {
     let roster = client.roster();
-    let leaving = leaving(client, next);
+    let leaving = leaving_nodes(client, next);
     check_enough_remain(answers, &leaving, roster.threshold.into())?;
-    let mut warnings = risks(answers, &leaving);
+    let mut warnings = risk_warnings(answers, &leaving);
     for entry in next {
-        let known = roster.nodes.iter().find(|node| u32::from(node.index) == entry.index);
-        match known {
+        let member = roster.nodes.iter().find(|node| u32::from(node.index) == entry.index);
+        match member {
             Some(node) if node.address == entry.address => {}
             Some(node) => check_new_address(client, node.index, &entry.address).await?,
             None => warnings.extend(try_new_node(client, entry, &leaving).await?),
@@ -31,8 +32,8 @@ pub(super) async fn check(client: &Client, answers: &[Answer], next: &[v1::Roste
     Ok(warnings)
 }
 
-/// Returns the nodes of the current roster that `next` lacks.
-pub(super) fn leaving(client: &Client, next: &[v1::RosterNode]) -> BTreeSet<u16> {
+/// Returns the nodes of the current roster that are not among the proposed nodes `next`.
+pub(super) fn leaving_nodes(client: &Client, next: &[v1::RosterNode]) -> BTreeSet<u16> {
     let stays = |node: &u16| next.iter().any(|entry| entry.index == u32::from(*node));
     client
         .roster()
@@ -45,23 +46,24 @@ pub(super) fn leaving(client: &Client, next: &[v1::RosterNode]) -> BTreeSet<u16>
 /// Refuses to remove a working node while the staying nodes may depend on it.
 fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: usize) -> Result<(), Error> {
     let (leaving, staying): (Vec<&Answer>, Vec<&Answer>) = answers.iter().partition(|(node, _)| leaving.contains(node));
-    let Some((working, _)) = leaving.iter().find(|(_, answer)| answer.is_ok()) else {
+    let Some((working_node, _)) = leaving.iter().find(|(_, answer)| answer.is_ok()) else {
         return Ok(());
     };
-    let silent = staying.iter().filter(|(_, answer)| answer.is_err());
-    let silent: Vec<String> = silent.map(|(node, _)| node.to_string()).collect();
-    if !silent.is_empty() {
-        let live = staying.len() - silent.len();
-        let silent_nodes = silent.join(" and ");
-        let message =
-            format!("node {working} works and would leave, while node {silent_nodes} does not answer and would stay");
+    let unreachable = staying.iter().filter(|(_, answer)| answer.is_err());
+    let unreachable: Vec<String> = unreachable.map(|(node, _)| node.to_string()).collect();
+    if !unreachable.is_empty() {
+        let working_count = staying.len() - unreachable.len();
+        let unreachable_names = unreachable.join(" and ");
+        let message = format!(
+            "node {working_node} works and would leave, while node {unreachable_names} does not answer and would stay"
+        );
         return Err(usage(message)
             .because(format!(
-                "working nodes after this change: {live}; a read needs {threshold}"
+                "working nodes after this change: {working_count}; a read needs {threshold}"
             ))
             .next(format!(
-                "check the node number; start node {silent_nodes} first, or: symbolon node replace {}",
-                silent.join(" ")
+                "check the node number; start node {unreachable_names} first, or: symbolon node replace {}",
+                unreachable.join(" ")
             )));
     }
     let lacks_fragments = |(_, answer): &&&Answer| answer.as_ref().is_ok_and(|status| status.fragments_missing > 0);
@@ -72,10 +74,10 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
     {
         None => Ok(()),
         Some(node) => Err(usage(format!(
-            "node {node} lacks fragments that it may only get back with the help of node {working}"
+            "node {node} lacks fragments that it may only get back with the help of node {working_node}"
         ))
         .next(format!(
-            "wait until symbolon status shows no missing fragments; to give up these values, stop node {working} first"
+            "wait until symbolon status shows no missing fragments; to give up these values, stop node {working_node} first"
         ))),
     }
 }
@@ -96,7 +98,8 @@ async fn check_new_address(client: &Client, node: u16, address: &str) -> Result<
 pub(super) const CORRECT_ADDRESS_HINT: &str =
     "correct `address` in /etc/symbolon/node.toml on that machine, and restart the node";
 
-/// Tries to reach a new node. No answer is only a warning, because the node may be started after the change.
+/// Tries to reach a new node, and returns a warning if it does not answer. That is not an error, because the node may
+/// be started after the change.
 async fn try_new_node(
     client: &Client,
     entry: &v1::RosterNode,
@@ -110,7 +113,7 @@ async fn try_new_node(
     let mut leaving = leaving.iter().filter_map(|node| client.roster().node(*node));
     let inherits_address = leaving.any(|node| node.address == entry.address);
     if error.code == Code::NotTheNode && !inherits_address {
-        return Err(usage(format!("another server than node {node} answers at {address}"))
+        return Err(usage(format!("a server other than node {node} answers at {address}"))
             .because(error.in_one_line())
             .next(format!(
                 "{CORRECT_ADDRESS_HINT}; then write its entry again with symbolon-node prepare"
@@ -123,14 +126,18 @@ async fn try_new_node(
 
 /// Fails if the cluster's feature level is too low to change nodes, and explains how to raise it.
 pub(super) fn check_feature_level(answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<(), Error> {
-    let known = answers
+    let statuses = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
-    let level = known.clone().map(|(_, status)| status.feature_level).max().unwrap_or(0);
+    let level = statuses
+        .clone()
+        .map(|(_, status)| status.feature_level)
+        .max()
+        .unwrap_or(0);
     if level == 0 || level >= NODE_REPLACEMENT_LEVEL {
         return Ok(());
     }
-    let old: Vec<String> = known
+    let outdated_nodes: Vec<String> = statuses
         .filter(|(_, status)| status.build_level < NODE_REPLACEMENT_LEVEL)
         .map(|(node, _)| node.to_string())
         .collect();
@@ -138,31 +145,31 @@ pub(super) fn check_feature_level(answers: &[Answer], leaving: &BTreeSet<u16>) -
         Code::UnknownVersion,
         format!("feature level {level} is in force, and nodes can be replaced from {NODE_REPLACEMENT_LEVEL} on"),
     );
-    if !old.is_empty() {
+    if !outdated_nodes.is_empty() {
         return Err(error
-            .because(format!("node {} runs an earlier build", old.join(" and ")))
+            .because(format!("node {} runs an earlier build", outdated_nodes.join(" and ")))
             .next("upgrade these nodes, then try again"));
     }
-    let lost = lost(answers);
+    let lost_nodes = lost_nodes(answers);
     let blocking: Vec<String> = leaving
         .iter()
-        .filter(|node| !lost.contains(node))
+        .filter(|node| !lost_nodes.contains(node))
         .map(u16::to_string)
         .collect();
-    let give_up = blocking.iter().map(|node| format!("symbolon operator lost {node}"));
-    let give_up = Vec::from_iter(give_up).join(" && ");
+    let commands = blocking.iter().map(|node| format!("symbolon operator lost {node}"));
+    let commands = Vec::from_iter(commands).join(" && ");
     Err(error
         .because(format!(
-            "node {} ran an earlier build when it was last there",
+            "node {} ran an earlier build when it was last seen",
             blocking.join(" and ")
         ))
         .next(format!(
-            "{give_up}; a few seconds later the level rises, and this command works"
+            "{commands}; a few seconds later the level rises, and this command works"
         )))
 }
 
-/// Returns the warnings that the operator should see before confirming.
-fn risks(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
+/// Returns the warnings that an operator should see before confirming that the nodes `leaving` are removed.
+fn risk_warnings(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
     let mut risks = Vec::new();
     for (node, answer) in answers {
         let Ok(status) = answer else { continue };
@@ -171,23 +178,23 @@ fn risks(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
         } else if status.fragments_missing + status.fragments_unproven > 0 {
             risks.push(format!(
                 "node {node} lacks {} fragments and cannot prove {}: their values may depend on the nodes that leave",
-                grouped(status.fragments_missing),
-                grouped(status.fragments_unproven)
+                with_thousands_separators(status.fragments_missing),
+                with_thousands_separators(status.fragments_unproven)
             ));
         }
     }
-    risks.extend(old_clients(answers));
+    risks.extend(old_clients_warning(answers));
     risks
 }
 
 /// Returns a warning about outdated clients that may not follow a change of nodes.
-fn old_clients(answers: &[Answer]) -> Option<String> {
-    let old: BTreeSet<&String> = answers
+fn old_clients_warning(answers: &[Answer]) -> Option<String> {
+    let principals: BTreeSet<&String> = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok())
         .flat_map(|status| &status.old_clients)
         .collect();
-    let names = old
+    let names = principals
         .into_iter()
         .map(|name| printable(name))
         .collect::<Vec<_>>()
@@ -217,9 +224,15 @@ mod tests {
         let replace_2 = |missing| check_enough_remain(&answers(missing), &BTreeSet::from([2]), 2);
         replace_2(&[Some(0), Some(0), Some(0)]).unwrap();
         replace_2(&[Some(7), None, Some(0)]).unwrap();
-        let wrong_node = replace_2(&[Some(0), Some(0), None]).unwrap_err();
-        assert!(wrong_node.message.contains("node 3 does not answer"), "{wrong_node}");
-        let needed = replace_2(&[Some(7), Some(0), Some(0)]).unwrap_err();
-        assert!(needed.message.contains("node 1 lacks fragments"), "{needed}");
+        let unreachable_error = replace_2(&[Some(0), Some(0), None]).unwrap_err();
+        assert!(
+            unreachable_error.message.contains("node 3 does not answer"),
+            "{unreachable_error}"
+        );
+        let fragments_error = replace_2(&[Some(7), Some(0), Some(0)]).unwrap_err();
+        assert!(
+            fragments_error.message.contains("node 1 lacks fragments"),
+            "{fragments_error}"
+        );
     }
 }

@@ -4,30 +4,34 @@
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
 use symbolon_cli_common::output::{Record, printable, say};
-use symbolon_cli_common::session::{endpoint, roster_file, roster_rollback};
+use symbolon_cli_common::session::{detect_roster_rollback, endpoint, roster_file};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_wire::roster::Roster;
 
 /// Runs `node accept-roster`.
 pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> {
     let endpoint = endpoint(settings)?;
-    let Some((known, shown)) = roster_rollback(settings, &endpoint).await? else {
+    let Some((known_rosters, cluster_rosters)) = detect_roster_rollback(settings, &endpoint).await? else {
         say("the cluster shows no earlier roster than this machine knows: nothing to accept");
         return Ok(DONE);
     };
     say(&format!(
         "this machine knows {}\nthe cluster shows  {}\n\
          warning: replaced nodes count again under that roster. Accept it only if operators have restored the cluster",
-        describe(known.newest()),
-        describe(shown.newest())
+        describe(known_rosters.newest()),
+        describe(cluster_rosters.newest())
     ));
     if !yes {
-        confirmation::to("Accept?")?;
+        confirmation::confirm("Accept?")?;
     }
-    replace_file(&roster_file(settings, &endpoint), &shown.encoded(), Readers::Owner)?;
+    replace_file(
+        &roster_file(settings, &endpoint),
+        &cluster_rosters.encoded(),
+        Readers::Owner,
+    )?;
     settings
         .output
-        .one(&Record::new().with("roster", shown.newest().version))?;
+        .one(&Record::new().with("roster", cluster_rosters.newest().version))?;
     Ok(DONE)
 }
 

@@ -12,12 +12,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use symbolon_audit::events::{Event, Kind, ReportedEvents};
 use symbolon_audit::follow::{Cursor, Follower};
-use symbolon_audit::webhook::{Format, Undelivered, Webhook};
+use symbolon_audit::webhook::{DeliveryError, Format, Webhook};
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::output::{printable, say};
-use symbolon_cli_common::session::connect_for_long;
+use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
-use symbolon_cli_common::times::{now_ms, show_ms};
+use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_cli_common::{confirmation, passphrase};
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 
 use super::notify_files;
 use crate::upgrade;
-use symbolon_cli_common::systemd::{Sandbox, Systemd, absolute, login};
+use symbolon_cli_common::systemd::{Sandbox, Systemd, absolute, connection_arguments};
 
 /// The polling interval. Nodes announce new entries, so polling is only needed for nodes of earlier builds.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
@@ -72,6 +72,7 @@ enum Verb {
     },
 }
 
+/// The destination of notifications: a webhook or a program.
 #[derive(Debug, Clone, Args)]
 #[command(group(ArgGroup::new("receiver").required(true).args(["to", "run"])))]
 struct Receiver {
@@ -130,10 +131,13 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
             .map_err(|error| file(program, &error).next("--run takes the path of a program, without arguments"))?;
         *program = absolute(program)?.into();
     }
-    let client = connect_for_long(settings).await?;
+
+    let client = connect_without_deadline(settings).await?;
     receiver.webhook(&client).await?;
-    let mut first = Follower::new(client.clone(), Cursor::new(), 1);
-    first.turn(&client.roster().indices(), settings.timeout).await?;
+    let mut initial_follower = Follower::new(client.clone(), Cursor::new(), 1);
+    initial_follower
+        .poll(&client.roster().indices(), settings.timeout)
+        .await?;
     let receiver_key = json!([
         client.roster().cluster.to_string(),
         receiver.to,
@@ -147,6 +151,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
     {
         return install(&client, &receiver, (&name, &path), (user, no_sandbox, yes), settings).await;
     }
+
     let mut state = match std::fs::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| {
             local(format!("{} is damaged", path.display()))
@@ -154,7 +159,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
         })?,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => NotifyState {
             since_ms: client.ask_the_time().await,
-            cursor: first.cursor,
+            cursor: initial_follower.cursor,
             ..NotifyState::default()
         },
         Err(error) => return Err(file(&path, &error)),
@@ -165,21 +170,22 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
             "warning: only changes are reported, once a minute: {outdated}"
         ));
     }
-    let mut news = client.news().await;
+    let mut log_changes = client.news().await;
     say(&format!(
         "following the audit logs; {} stores the position",
         path.display()
     ));
+
     let mut follower = Follower::new(client.clone(), state.cursor.clone(), AUDIT_PAGE_MAX);
     let mut pause = Duration::ZERO;
     loop {
         match catch_up(&client, &receiver, &mut follower, (&mut state, &path)).await {
             Ok(()) => {
                 pause = Duration::ZERO;
-                news.changed(POLL_INTERVAL).await;
+                log_changes.changed(POLL_INTERVAL).await;
                 sleep(SLOW_NODE_TIMEOUT).await;
             }
-            Err(Undelivered { error, retry_after, .. }) => {
+            Err(DeliveryError { error, retry_after, .. }) => {
                 pause = (2 * pause)
                     .clamp(Duration::from_secs(1), RETRY_PAUSE_MAX)
                     .max(retry_after);
@@ -200,27 +206,27 @@ async fn catch_up(
     receiver: &Receiver,
     follower: &mut Follower,
     (state, path): (&mut NotifyState, &Path),
-) -> Result<(), Undelivered> {
-    let mut more = true;
-    while more || !state.unsent.is_empty() {
+) -> Result<(), DeliveryError> {
+    let mut has_more = true;
+    while has_more || !state.unsent.is_empty() {
         if let Some(event) = state.unsent.front() {
             let pause = match receiver.send(client, event).await {
                 // If the receiver rejects the notice too, the message is not at fault, so it stays in the queue.
                 Err(failure) if failure.is_rejected => {
                     say(&format!("warning: {}: {}", failure.error.message, event.text));
                     sleep(Duration::from_secs(1)).await;
-                    let notice = event.notice();
+                    let notice = event.rejection_notice();
                     let pause = receiver.send(client, &notice).await?;
                     say(&format!("sent: {}", notice.text));
                     pause
                 }
-                sent => sent.inspect(|_| say(&format!("sent: {}", event.text)))?,
+                result => result.inspect(|_| say(&format!("sent: {}", event.text)))?,
             };
             state.unsent.pop_front();
             state.save(path)?;
             sleep(pause).await;
         } else {
-            let turn = follower.turn(&client.roster().indices(), SLOW_NODE_TIMEOUT).await?;
+            let turn = follower.poll(&client.roster().indices(), SLOW_NODE_TIMEOUT).await?;
             for (node, error) in &turn.failed {
                 say(&format!("warning: node {node}: {}", printable(&error.message)));
             }
@@ -228,13 +234,14 @@ async fn catch_up(
             state.unsent.extend(
                 state
                     .told
-                    .news(leaves.filter(|leaf| leaf.log_time_ms >= state.since_ms.saturating_sub(2_000))),
+                    .record_new_events(leaves.filter(|leaf| leaf.log_time_ms >= state.since_ms.saturating_sub(2_000))),
             );
             state.cursor.clone_from(&follower.cursor);
-            more = turn.more;
+            has_more = turn.has_more;
             state.save(path)?;
         }
     }
+
     let name = "symbolon_notify_last_success_timestamp_seconds";
     let text = format!(
         "# HELP {name} When all events were last delivered.\n# TYPE {name} gauge\n{name} {}\n",
@@ -267,7 +274,7 @@ impl Receiver {
     }
 
     /// Delivers an event, and returns the pause that the receiver needs before the next one.
-    async fn send(&self, client: &Client, event: &Event) -> Result<Duration, Undelivered> {
+    async fn send(&self, client: &Client, event: &Event) -> Result<Duration, DeliveryError> {
         let Some(webhook) = self.webhook(client).await? else {
             self.run_program(event).await?;
             return Ok(Duration::ZERO);
@@ -279,7 +286,7 @@ impl Receiver {
     /// Runs the `--run` program with the event as JSON on its standard input.
     async fn run_program(&self, event: &Event) -> Result<(), Error> {
         let Some(program) = &self.run else { return Ok(()) };
-        let running = async {
+        let run_to_exit = async {
             let mut child = tokio::process::Command::new(program)
                 .stdin(Stdio::piped())
                 .kill_on_drop(true)
@@ -290,7 +297,7 @@ impl Receiver {
             }
             child.wait().await
         };
-        match timeout(PROGRAM_TIMEOUT, running).await {
+        match timeout(PROGRAM_TIMEOUT, run_to_exit).await {
             Ok(Ok(status)) if status.success() => Ok(()),
             Ok(Ok(status)) => Err(local(format!("{} failed with {status}", program.display()))),
             Ok(Err(error)) => Err(file(program, &error)),
@@ -309,45 +316,51 @@ async fn install(
 ) -> Result<u8, Error> {
     let systemd = Systemd::new(user)?;
     let unit = format!("symbolon-{name}.service");
-    if !systemd.runs() {
+    if !systemd.is_running() {
         return Err(local("systemd does not run here").next("run the same command without install"));
     }
-    if settings.identity.as_deref().is_some_and(passphrase::guards) {
+    if settings.identity.as_deref().is_some_and(passphrase::is_protected) {
         return Err(
             usage("a service cannot type a passphrase").next("give it an identity of its own: docs/approvals.md")
         );
     }
     if !yes {
-        confirmation::to(&format!(
+        confirmation::confirm(&format!(
             "Send a first message, write {}, and start it?",
             systemd.path(&unit).display()
         ))?;
     }
+
     let sandbox = Sandbox {
         user: "symbolon-notify",
-        state: format!("symbolon-{name}"),
+        state_directory_name: format!("symbolon-{name}"),
         identity: settings.identity.clone(),
         programs: Vec::from_iter(receiver.run.clone()),
         ..Sandbox::default()
     };
     let state_folder = sandbox.state_folder();
-    let sandbox = systemd.confine(&unit, sandbox, no_sandbox)?;
-    let hello = Event {
+    let sandbox = systemd.prepare_sandbox(&unit, sandbox, no_sandbox)?;
+
+    let test_event = Event {
         id: hex::encode(rand::random::<[u8; 8]>()),
         kind: Kind::Change,
-        time: show_ms(now_ms()?),
+        time: format_timestamp(now_ms()?),
         principal: client.identity().name().to_owned(),
         action: "notify".to_owned(),
         resources: Vec::new(),
         purpose: String::new(),
         text: "Symbolon will tell here of missing approvals, alerts and operators' changes".to_owned(),
     };
-    receiver.send(client, &hello).await.map_err(|failure| failure.error)?;
+    receiver
+        .send(client, &test_event)
+        .await
+        .map_err(|failure| failure.error)?;
+
     let (state_file, metrics) = match &sandbox {
-        Some(_) => notify_files::move_into(&state_folder, state_file, receiver.metrics.as_deref())?,
+        Some(_) => notify_files::move_into_sandbox(&state_folder, state_file, receiver.metrics.as_deref())?,
         None => {
             if !systemd.is_user_instance {
-                notify_files::move_back(&state_folder, state_file)?;
+                notify_files::move_out_of_sandbox(&state_folder, state_file)?;
             }
             (state_file.to_owned(), receiver.metrics.clone())
         }
@@ -357,47 +370,53 @@ async fn install(
     if config.is_some_and(|config| !config.exists()) {
         replace_file(&settings.user_file, b"", Readers::Owner)?;
     }
-    let mut words = vec!["notify".to_owned()];
-    words.extend(login(settings, sandbox.as_ref())?);
+
+    // Build the service's command line.
+    let mut arguments = vec!["notify".to_owned()];
+    arguments.extend(connection_arguments(settings, sandbox.as_ref())?);
     for (option, text) in [
         ("--to", &receiver.to),
         ("--format", &receiver.format),
         ("--sign-with", &receiver.sign_with),
     ] {
-        words.extend(text.iter().flat_map(|text| [option.to_owned(), text.clone()]));
+        arguments.extend(text.iter().flat_map(|text| [option.to_owned(), text.clone()]));
     }
     for (option, path) in [
         ("--run", receiver.run.as_ref()),
         ("--metrics", metrics.as_ref()),
         ("--config", config),
     ] {
-        words.extend(
+        arguments.extend(
             path.map(|path| absolute(path))
                 .transpose()?
                 .into_iter()
                 .flat_map(|path| [option.to_owned(), path]),
         );
     }
-    let written = || state_file.metadata().and_then(|metadata| metadata.modified()).ok();
-    let before = written();
+
+    // The service counts as healthy once it has written its state file.
+    let modified_time = || state_file.metadata().and_then(|metadata| metadata.modified()).ok();
+    let modified_before = modified_time();
     let first_write = async {
-        while written() == before {
+        while modified_time() == modified_before {
             sleep(SLOW_NODE_TIMEOUT).await;
         }
     };
     let health_check = async {
         timeout(settings.timeout, first_write)
             .await
-            .map_err(|_| local("the service does not begin to follow the logs"))
+            .map_err(|_| local("the service did not start following the audit logs"))
     };
     systemd
         .start(
             &unit,
             ("Tell people of missing approvals, alerts and changes", sandbox.as_ref()),
-            &words,
+            &arguments,
             health_check,
         )
         .await?;
-    say(&format!("{unit} runs, and the receiver has taken a first message"));
+    say(&format!(
+        "{unit} is running, and the receiver has accepted a test message"
+    ));
     Ok(DONE)
 }

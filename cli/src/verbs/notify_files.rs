@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use symbolon_cli_common::failure::{Error, file};
 use symbolon_cli_common::settings::{Readers, replace_file};
 
-/// Returns where a sandboxed service has its copy of the file `progress`.
+/// Returns the path of a sandboxed service's copy of the progress file.
 fn sandboxed_path(state_folder: &Path, progress: &Path) -> PathBuf {
     let name = progress.file_name().unwrap_or_default();
     state_folder.join("symbolon").join(name)
@@ -17,8 +17,9 @@ fn copy(from: &Path, to: &Path) -> Result<(), Error> {
     replace_file(to, &bytes, Readers::Owner)
 }
 
-/// Copies the sandboxed service's progress to `progress` if it is newer. A link that the service has left is not followed.
-pub(super) fn move_back(state_folder: &Path, progress: &Path) -> Result<(), Error> {
+/// Copies the sandboxed service's progress file to `progress` if it is newer. Does not follow a symbolic link that the
+/// service has put in its place.
+pub(super) fn move_out_of_sandbox(state_folder: &Path, progress: &Path) -> Result<(), Error> {
     let modified = |path: &Path| {
         let metadata = path.symlink_metadata().ok().filter(|metadata| metadata.is_file());
         metadata?.modified().ok()
@@ -30,8 +31,9 @@ pub(super) fn move_back(state_folder: &Path, progress: &Path) -> Result<(), Erro
     copy(&sandboxed, progress)
 }
 
-/// Copies the progress into a new state folder, and makes `metrics` a link into it. Returns both files' paths in that folder.
-pub(super) fn move_into(
+/// Copies the progress file into the service's state directory if that does not exist yet, and makes `metrics` a
+/// symbolic link into it. Returns the paths of both files in that directory.
+pub(super) fn move_into_sandbox(
     state_folder: &Path,
     progress: &Path,
     metrics: Option<&Path>,
@@ -65,26 +67,26 @@ mod tests {
         let [state, progress, metrics] = ["state", "notify.json", "notify.prom"].map(|name| root.path().join(name));
         let read = |path: &Path| fs::read_to_string(path).unwrap();
         fs::write(&progress, "first").unwrap();
-        let (sandboxed, sandboxed_metrics) = move_into(&state, &progress, Some(&metrics)).unwrap();
+        let (sandboxed, sandboxed_metrics) = move_into_sandbox(&state, &progress, Some(&metrics)).unwrap();
         assert_eq!(read(&sandboxed), "first");
         fs::write(sandboxed_metrics.unwrap(), "up 1").unwrap();
         assert_eq!(read(&metrics), "up 1");
 
         // Installing the service again does not reset its progress.
         fs::write(&sandboxed, "second").unwrap();
-        move_into(&state, &progress, Some(&metrics)).unwrap();
+        move_into_sandbox(&state, &progress, Some(&metrics)).unwrap();
         assert_eq!(read(&sandboxed), "second");
 
         let make_old = |path: &Path| File::open(path).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
         make_old(&progress);
-        move_back(&state, &progress).unwrap();
+        move_out_of_sandbox(&state, &progress).unwrap();
         assert_eq!(read(&progress), "second");
 
         // Root must not copy a file that the service has only pointed to.
         make_old(&progress);
         fs::remove_file(&sandboxed).unwrap();
         std::os::unix::fs::symlink(&metrics, &sandboxed).unwrap();
-        move_back(&state, &progress).unwrap();
+        move_out_of_sandbox(&state, &progress).unwrap();
         assert_eq!(read(&progress), "second");
     }
 }

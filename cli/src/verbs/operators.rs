@@ -1,5 +1,5 @@
-//! `operator`: manages the operators, who sign changes of policies, identities and operators, and lets them override or
-//! give up unreachable nodes.
+//! `operator`: manages the operators, who sign changes of policies, identities and operators. It also lets them start
+//! the cluster without an unreachable node, or declare that node lost.
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -19,12 +19,13 @@ use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, roster};
 use tokio::time::sleep;
 
-use super::command::{Saving, SignedChange, submit_or_save};
-use super::identity::{New, Public, new_operator};
-use super::status::{Answer, lost};
+use super::command::{SaveOptions, SignedChange, submit_or_save};
+use super::identity::{New, PublicIdentity, new_operator};
+use super::status::{Answer, lost_nodes};
 use super::unseal_keys;
 
-/// The feature level from which nodes compare [`last_reading`].
+/// The first feature level at which nodes check the lost node's last clock reading (see [`last_reading`]) in an
+/// `operator lost` command.
 const LAST_READING_LEVEL: u32 = 7;
 
 #[derive(Debug, Subcommand)]
@@ -47,9 +48,9 @@ pub(crate) enum Operator {
         #[arg(value_name = "FILE.pub")]
         public: PathBuf,
         #[command(flatten)]
-        counts: Counts,
+        counts: SignatureCounts,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
     /// Remove an operator
     #[command(after_help = "Example:\n  symbolon operator remove spiffe://acme/operator/bob --signatures 2")]
@@ -57,9 +58,9 @@ pub(crate) enum Operator {
         /// SPIFFE ID
         operator: String,
         #[command(flatten)]
-        counts: Counts,
+        counts: SignatureCounts,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
     /// Replace an operator, or an operator's key
     #[command(
@@ -76,7 +77,7 @@ pub(crate) enum Operator {
         #[arg(value_name = "FILE.pub")]
         public: PathBuf,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
     /// Let restarted nodes start without an unreachable node, this time only
     #[command(after_help = "Example:
@@ -85,7 +86,7 @@ pub(crate) enum Operator {
 A restarted node normally waits until it has heard from all other nodes. With this command, writes
 that only the unreachable node had are lost. If that node will never return, use symbolon operator
 lost instead.")]
-    Override(Without),
+    Override(OverrideArgs),
     /// Declare a node permanently lost, so that the others never wait for it again
     #[command(after_help = "Example:
   symbolon operator lost 3 --save lost.command     # if several operators must sign
@@ -96,23 +97,23 @@ other nodes must run a build that supports this command.")]
         /// Number of the lost node
         node: u16,
         #[command(flatten)]
-        saving: Saving,
+        saving: SaveOptions,
     },
 }
 
-/// Nodes to go on without.
+/// The arguments of `operator override`: the unreachable nodes that restarted nodes should stop waiting for.
 #[derive(Debug, Args)]
-pub(crate) struct Without {
+pub(crate) struct OverrideArgs {
     /// Numbers of the unreachable nodes, which may return later
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<u16>,
     #[command(flatten)]
-    saving: Saving,
+    saving: SaveOptions,
 }
 
-/// How many operators must sign from then on.
+/// The options that set how many operators must sign later changes.
 #[derive(Debug, Args)]
-pub(crate) struct Counts {
+pub(crate) struct SignatureCounts {
     /// Number of signatures that later changes need
     #[arg(long, value_name = "M")]
     signatures: Option<u32>,
@@ -124,7 +125,7 @@ pub(crate) struct Counts {
     identity_signatures: Option<u32>,
 }
 
-impl Counts {
+impl SignatureCounts {
     /// Sets the numbers of required signatures that these options specify.
     fn apply(&self, operators: &mut Operators) {
         if let Some(count) = self.signatures {
@@ -146,35 +147,36 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
     }
     let client = connect(settings).await?;
     match &verb {
-        Operator::Override(without) => return go_on(&client, without, settings).await,
+        Operator::Override(args) => return override_unreachable(&client, args, settings).await,
         Operator::Lost { node, saving } => return declare_lost(&client, *node, saving, settings).await,
         _ => {}
     }
-    let now = while_waiting("asking for the operators", client.operators()).await?;
-    let mut next = now.clone();
-    let (done, saving) = match &verb {
+
+    let current = while_waiting("asking for the operators", client.operators()).await?;
+    let mut next = current.clone();
+    let (success_message, saving) = match &verb {
         Operator::New(_) | Operator::Override(_) | Operator::Lost { .. } | Operator::List => {
-            let records: Vec<Record> = now.list.iter().map(operator_record).collect();
+            let records: Vec<Record> = current.list.iter().map(operator_record).collect();
             settings.output.list(&records, "there are no operators")?;
-            if settings.output.for_people() {
-                say(&summary(&now));
+            if settings.output.is_human_readable() {
+                say(&summary(&current));
             }
             return Ok(DONE);
         }
         Operator::Add { public, counts, saving } => {
-            let new = entry(&Public::load(public)?);
-            check_new_operator(&now, &new, None)?;
-            let done = format!("{} is an operator", new.name);
-            next.list.push(new);
+            let new_operator = roster_entry(&PublicIdentity::load(public)?);
+            check_new_operator(&current, &new_operator, None)?;
+            let success_message = format!("{} is an operator", new_operator.name);
+            next.list.push(new_operator);
             counts.apply(&mut next);
-            (done, saving)
+            (success_message, saving)
         }
         Operator::Remove {
             operator,
             counts,
             saving,
         } => {
-            next.list.remove(place(&now, operator)?);
+            next.list.remove(position_of(&current, operator)?);
             counts.apply(&mut next);
             (format!("{operator} is no longer an operator"), saving)
         }
@@ -183,21 +185,22 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
             public,
             saving,
         } => {
-            let place = place(&now, operator)?;
-            let new = entry(&Public::load(public)?);
-            check_new_operator(&now, &new, now.list.get(place))?;
-            let done = format!("{} takes the place of {operator}", new.name);
-            if let Some(old) = next.list.get_mut(place) {
-                *old = new;
+            let position = position_of(&current, operator)?;
+            let new_operator = roster_entry(&PublicIdentity::load(public)?);
+            check_new_operator(&current, &new_operator, current.list.get(position))?;
+            let success_message = format!("{} takes the place of {operator}", new_operator.name);
+            if let Some(old) = next.list.get_mut(position) {
+                *old = new_operator;
             }
-            (done, saving)
+            (success_message, saving)
         }
     };
+
     check_signature_counts(&next)?;
     if let Some(warning) = no_spare_warning(&next) {
         say(&format!("warning: {warning}"));
     }
-    submit(&client, &now, &next, done, saving, settings).await
+    submit(&client, &current, &next, success_message, saving, settings).await
 }
 
 /// Fails unless each of `nodes` belongs to the cluster and is unreachable.
@@ -207,7 +210,7 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
             return Err(usage(format!("the cluster has no node {node}")).next("symbolon status"));
         };
         match answer {
-            Ok(_) if lost(answers).contains(node) => {
+            Ok(_) if lost_nodes(answers).contains(node) => {
                 let message = format!("node {node} was declared lost before, and never takes part again");
                 return Err(usage(message).because("it still runs").next("stop it"));
             }
@@ -222,11 +225,11 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
 }
 
 /// Runs `operator lost`.
-async fn declare_lost(client: &Client, node: u16, saving: &Saving, settings: &Settings) -> Result<u8, Error> {
+async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
     let mut answers = while_waiting("asking every node", client.status()).await;
     check_unreachable(&[node], &answers)?;
     if !saving.is_saved() && std::io::stdin().is_terminal() {
-        confirmation::to(&format!(
+        confirmation::confirm(&format!(
             "Node {node} can never come back after this. If it may return: symbolon operator override {node}. If another one takes its \
              place: symbolon node replace {node}. Give it up?"
         ))?;
@@ -234,7 +237,8 @@ async fn declare_lost(client: &Client, node: u16, saving: &Saving, settings: &Se
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let others_wait = statuses.clone().any(|status| status.state == "booting");
     let needed = match others_wait {
-        // Waiting nodes have not agreed on later changes of operators; they report it if more must sign.
+        // Waiting nodes have not yet agreed on later changes of operators, so use the roster's number. They report it
+        // if more operators must sign.
         true => client.roster().operators_needed,
         false => {
             while_waiting("asking for the operators", client.operators())
@@ -243,16 +247,16 @@ async fn declare_lost(client: &Client, node: u16, saving: &Saving, settings: &Se
         }
     };
     loop {
-        let last = last_reading(&answers, node);
+        let reading = last_reading(&answers, node);
         let change = SignedChange {
             payload: Payload::LoseNode(v1::LoseNode {
                 node: node.into(),
-                last,
+                last: reading,
             }),
             signatures_needed: needed,
-            done: format!("node {node} is permanently lost; the others no longer wait for it"),
+            success_message: format!("node {node} is permanently lost; the others no longer wait for it"),
             record: Record::new().with("lost", node),
-            next: "symbolon status".to_owned(),
+            next_step: "symbolon status".to_owned(),
         };
         let result = submit_or_save(client, change, saving, settings).await;
         if result.is_ok() || saving.is_saved() {
@@ -261,7 +265,7 @@ async fn declare_lost(client: &Client, node: u16, saving: &Saving, settings: &Se
         // The last reading of a node that has just gone down may have reached the log since we asked.
         answers = while_waiting("asking every node", client.status()).await;
         check_unreachable(&[node], &answers)?;
-        if last_reading(&answers, node) == last {
+        if last_reading(&answers, node) == reading {
             return result;
         }
     }
@@ -270,19 +274,19 @@ async fn declare_lost(client: &Client, node: u16, saving: &Saving, settings: &Se
 /// Returns the node's last clock reading, so that the command is valid only while there is no newer one. Earlier builds
 /// reject commands that include a reading.
 fn last_reading(answers: &[Answer], node: u16) -> Option<v1::ClockReading> {
-    let known = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let known = known.filter(|status| status.feature_level >= LAST_READING_LEVEL);
-    let readings = known.flat_map(|status| &status.readings);
-    let of_node = readings.filter(|reading| reading.node == u32::from(node));
-    of_node
+    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let statuses = statuses.filter(|status| status.feature_level >= LAST_READING_LEVEL);
+    let readings = statuses.flat_map(|status| &status.readings);
+    let node_readings = readings.filter(|reading| reading.node == u32::from(node));
+    node_readings
         .max_by_key(|reading| (reading.boot_counter, reading.sequence))
         .copied()
 }
 
 /// Runs `operator override`, which lets waiting nodes start without the unreachable ones.
-async fn go_on(client: &Client, lost: &Without, settings: &Settings) -> Result<u8, Error> {
+async fn override_unreachable(client: &Client, args: &OverrideArgs, settings: &Settings) -> Result<u8, Error> {
     let answers = while_waiting("asking every node", client.status()).await;
-    check_unreachable(&lost.nodes, &answers)?;
+    check_unreachable(&args.nodes, &answers)?;
     let statuses = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
@@ -297,40 +301,42 @@ async fn go_on(client: &Client, lost: &Without, settings: &Settings) -> Result<u
         return Err(usage("no node waits for others").next("symbolon status"));
     }
     let waiting: Vec<String> = boots.iter().map(|boot| boot.node.to_string()).collect();
-    let without = lost.nodes.iter().map(|node| u32::from(*node)).collect();
+    let without = args.nodes.iter().map(|node| u32::from(*node)).collect();
     let change = SignedChange {
         payload: Payload::GoOn(v1::GoOn { without, boots }),
-        // Waiting nodes have not agreed on later changes of operators; they report it if more must sign.
+        // Waiting nodes have not yet agreed on later changes of operators, so use the roster's number. They report it
+        // if more operators must sign.
         signatures_needed: client.roster().operators_needed,
-        done: format!("node {} continues", waiting.join(" and ")),
-        record: Record::new().with("without", lost.nodes.clone()),
-        next: "symbolon status".to_owned(),
+        success_message: format!("node {} continues", waiting.join(" and ")),
+        record: Record::new().with("without", args.nodes.clone()),
+        next_step: "symbolon status".to_owned(),
     };
-    submit_or_save(client, change, &lost.saving, settings).await
+    submit_or_save(client, change, &args.saving, settings).await
 }
 
 /// Returns whether any restarted node is waiting for other nodes.
 pub(super) async fn any_node_waiting(client: &Client) -> bool {
     let answers = client.status().await;
-    let waits = |(_, answer): &Answer| answer.as_ref().is_ok_and(|status| status.state == "booting");
-    answers.iter().any(waits)
+    let is_waiting = |(_, answer): &Answer| answer.as_ref().is_ok_and(|status| status.state == "booting");
+    answers.iter().any(is_waiting)
 }
 
-/// Sends the command to the waiting nodes, and waits until enough nodes serve to log it.
-pub(super) async fn wake(client: &Client, command: &v1::Command) -> Result<(), Error> {
+/// Sends an `operator override` or `operator lost` command to the waiting nodes, and waits until enough nodes are
+/// serving to append it to the log.
+pub(super) async fn resume_waiting_nodes(client: &Client, command: &v1::Command) -> Result<(), Error> {
     let answers = client.go_on(command).await;
     if answers.iter().all(|(_, answer)| answer.is_err()) {
-        let refusals = answers.into_iter().filter_map(|(_, answer)| answer.err());
+        let errors = answers.into_iter().filter_map(|(_, answer)| answer.err());
         // Prefer the error of a node that answered, because it is more informative.
-        let best_error = refusals.max_by_key(|error| error.code != Code::Unreachable);
+        let best_error = errors.max_by_key(|error| error.code != Code::Unreachable);
         return Err(best_error.unwrap_or_else(|| usage("the roster has no nodes")));
     }
-    let since = Instant::now();
-    while since.elapsed() < RECOVERY_TIMEOUT {
+    let start = Instant::now();
+    while start.elapsed() < RECOVERY_TIMEOUT {
         let answers = client.status().await;
-        let serves =
+        let is_serving =
             |answer: &Result<v1::StatusReply, Error>| answer.as_ref().is_ok_and(|status| status.state == "serving");
-        if answers.iter().filter(|(_, answer)| serves(answer)).count() >= usize::from(client.roster().threshold) {
+        if answers.iter().filter(|(_, answer)| is_serving(answer)).count() >= usize::from(client.roster().threshold) {
             break;
         }
         sleep(RECOVERY_TIMEOUT / 50).await;
@@ -338,33 +344,33 @@ pub(super) async fn wake(client: &Client, command: &v1::Command) -> Result<(), E
     Ok(())
 }
 
-/// Submits or saves the change of operators from `now` to `next`.
+/// Submits or saves the change of operators from `current` to `next`.
 async fn submit(
     client: &Client,
-    now: &Operators,
+    current: &Operators,
     next: &Operators,
-    done: String,
-    saving: &Saving,
+    success_message: String,
+    saving: &SaveOptions,
     settings: &Settings,
 ) -> Result<u8, Error> {
     let change = SignedChange {
-        payload: Payload::SetOperators(now.change_to(next)),
-        signatures_needed: now.needed,
-        done,
+        payload: Payload::SetOperators(current.change_to(next)),
+        signatures_needed: current.needed,
+        success_message,
         record: Record::new()
             .with("operators", next.list.len())
             .with("signatures", next.needed),
-        next: "symbolon operator list".to_owned(),
+        next_step: "symbolon operator list".to_owned(),
     };
-    let done = submit_or_save(client, change, saving, settings).await?;
+    let exit_code = submit_or_save(client, change, saving, settings).await?;
     if !saving.is_saved() {
         unseal_keys::print_warnings(client).await?;
     }
-    Ok(done)
+    Ok(exit_code)
 }
 
 /// Converts a public identity into an operator's roster entry.
-fn entry(public: &Public) -> roster::Operator {
+fn roster_entry(public: &PublicIdentity) -> roster::Operator {
     roster::Operator {
         id: public.principal,
         key: public.key.clone(),
@@ -373,18 +379,18 @@ fn entry(public: &Public) -> roster::Operator {
 }
 
 /// Returns the position of the operator with this name in the list.
-fn place(operators: &Operators, name: &str) -> Result<usize, Error> {
+fn position_of(operators: &Operators, name: &str) -> Result<usize, Error> {
     let position = operators.list.iter().position(|operator| operator.name == name);
     position.ok_or_else(|| {
-        let shown = symbolon_cli_common::output::printable(name);
-        usage(format!("{shown} is no operator")).next("symbolon operator list")
+        let printable_name = symbolon_cli_common::output::printable(name);
+        usage(format!("{printable_name} is not an operator")).next("symbolon operator list")
     })
 }
 
-/// Rejects a new operator whom nodes would reject, before several people sign the change. An operator who only changes
-/// their key keeps their name and id.
+/// Fails if the nodes would reject the new operator, so that this is noticed before several people sign the change. An
+/// operator who only changes their key must keep their name and id.
 fn check_new_operator(
-    now: &Operators,
+    current: &Operators,
     new: &roster::Operator,
     replaced: Option<&roster::Operator>,
 ) -> Result<(), Error> {
@@ -403,9 +409,9 @@ fn check_new_operator(
             new.id
         )));
     }
-    let others = now.list.iter().filter(|other| Some(*other) != replaced);
-    let known = |other: &&roster::Operator| other.name == *name || other.id == new.id || other.key == new.key;
-    match others.into_iter().any(|other| known(&other)) {
+    let others = current.list.iter().filter(|other| Some(*other) != replaced);
+    let is_duplicate = |other: &&roster::Operator| other.name == *name || other.id == new.id || other.key == new.key;
+    match others.into_iter().any(|other| is_duplicate(&other)) {
         true => Err(usage(format!("{name} is an operator already")).next("symbolon operator list")),
         false => Ok(()),
     }
@@ -418,15 +424,15 @@ fn check_signature_counts(operators: &Operators) -> Result<(), Error> {
         operators.policy_signatures,
         operators.identity_signatures,
     ];
-    let most = counts.into_iter().max().unwrap_or_default();
+    let max_required = counts.into_iter().max().unwrap_or_default();
     let operator_count = operators.list.len();
-    match usize::try_from(most).is_ok_and(|most| most <= operator_count && most > 0) {
+    match usize::try_from(max_required).is_ok_and(|required| required <= operator_count && required > 0) {
         true => Ok(()),
         false if operator_count == 0 => {
-            Err(usage("this is the only operator").next("add another one before: symbolon operator add"))
+            Err(usage("this is the only operator").next("add another one first: symbolon operator add"))
         }
         false => Err(usage(format!(
-            "{most} operators would have to sign, and there would be {operator_count}"
+            "{max_required} operators would have to sign, and there would be {operator_count}"
         ))
         .next(format!("--signatures M, from 1 to {operator_count}"))),
     }
@@ -434,21 +440,21 @@ fn check_signature_counts(operators: &Operators) -> Result<(), Error> {
 
 /// Returns a warning if the loss of one operator's key would lock out the others.
 pub(super) fn no_spare_warning(operators: &Operators) -> Option<String> {
-    let all = usize::try_from(operators.needed).is_ok_and(|needed| needed >= operators.list.len());
-    all.then(|| {
+    let all_must_sign = usize::try_from(operators.needed).is_ok_and(|needed| needed >= operators.list.len());
+    all_must_sign.then(|| {
         "every operator must sign: if one of them loses the key, nobody can change operators, policies or identities; \
          symbolon operator add makes a spare one"
             .to_owned()
     })
 }
 
-/// Describes the change from `now` to `next`, with one line for each difference.
-pub(super) fn differences(now: &Operators, next: &Operators) -> Vec<String> {
-    let find = |of: &Operators, id| of.list.iter().find(|other| other.id == id).cloned();
+/// Describes the change of operators from `current` to `next`, with one line for each difference.
+pub(super) fn differences(current: &Operators, next: &Operators) -> Vec<String> {
+    let find = |operators: &Operators, id| operators.list.iter().find(|other| other.id == id).cloned();
     let mut lines = Vec::new();
     for operator in &next.list {
         let key = hex::encode(operator.key.fingerprint());
-        match find(now, operator.id) {
+        match find(current, operator.id) {
             None => lines.push(format!("adds {}, key {key}", operator.name)),
             Some(before) if before.key != operator.key => lines.push(format!("new key of {}: {key}", operator.name)),
             Some(before) if before.name != operator.name => {
@@ -457,15 +463,17 @@ pub(super) fn differences(now: &Operators, next: &Operators) -> Vec<String> {
             Some(_) => {}
         }
     }
-    let removed = now.list.iter().filter(|operator| find(next, operator.id).is_none());
+    let removed = current.list.iter().filter(|operator| find(next, operator.id).is_none());
     lines.extend(removed.map(|operator| format!("removes {}", operator.name)));
-    for (what, before, after) in [
-        ("operators", now.needed, next.needed),
-        ("policies", now.policy_signatures, next.policy_signatures),
-        ("identities", now.identity_signatures, next.identity_signatures),
+    for (change_kind, before, after) in [
+        ("operators", current.needed, next.needed),
+        ("policies", current.policy_signatures, next.policy_signatures),
+        ("identities", current.identity_signatures, next.identity_signatures),
     ] {
         if before != after {
-            lines.push(format!("signatures needed for {what}: {after} instead of {before}"));
+            lines.push(format!(
+                "signatures needed for {change_kind}: {after} instead of {before}"
+            ));
         }
     }
     lines
@@ -523,7 +531,7 @@ mod tests {
         };
         let new_key = operator("ada", 1);
         let lines = differences(&operators(&[&ada, &bob], 1), &operators(&[&new_key, &eve], 2));
-        let key = |of: &roster::Operator| hex::encode(of.key.fingerprint());
+        let key = |operator: &roster::Operator| hex::encode(operator.key.fingerprint());
         assert_eq!(
             lines,
             [
@@ -538,7 +546,7 @@ mod tests {
     #[test]
     fn an_operator_is_replaced_only_by_a_new_key() {
         let (ada, bob) = (operator("ada", 1), operator("bob", 2));
-        let now = Operators {
+        let current = Operators {
             list: vec![ada.clone(), bob.clone()],
             needed: 1,
             policy_signatures: 1,
@@ -546,11 +554,11 @@ mod tests {
             head: [0; 32],
         };
         assert!(
-            check_new_operator(&now, &operator("bob", 2), Some(&bob)).is_ok(),
+            check_new_operator(&current, &operator("bob", 2), Some(&bob)).is_ok(),
             "a new key of bob's"
         );
         assert!(
-            check_new_operator(&now, &operator("eve", 3), Some(&bob)).is_ok(),
+            check_new_operator(&current, &operator("eve", 3), Some(&bob)).is_ok(),
             "another person"
         );
         for (new, expected) in [
@@ -558,7 +566,7 @@ mod tests {
             (operator("bob", 4), "made for another operator"),
             (ada, "is an operator already"),
         ] {
-            let error = check_new_operator(&now, &new, Some(&bob)).unwrap_err();
+            let error = check_new_operator(&current, &new, Some(&bob)).unwrap_err();
             assert!(error.message.contains(expected), "{}", error.message);
         }
     }

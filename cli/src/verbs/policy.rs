@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use symbolon_cli_common::confirmation;
 use symbolon_cli_common::failure::{DONE, Error};
-use symbolon_cli_common::output::{Record, changes, counted, printable, say, write_all};
+use symbolon_cli_common::output::{Record, format_count, line_diff, printable, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
@@ -16,7 +16,7 @@ use symbolon_wire::path::{Path, SpiffeId};
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use super::policy_files::collect;
-use crate::verbs::command::{Saving, SignedChange, submit_or_save};
+use crate::verbs::command::{SaveOptions, SignedChange, submit_or_save};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Policy {
@@ -58,15 +58,15 @@ pub(crate) struct Apply {
     #[arg(long, conflicts_with = "save")]
     dry_run: bool,
     #[command(flatten)]
-    saving: Saving,
+    saving: SaveOptions,
 }
 
 /// Runs a subcommand of `policy`.
 pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Error> {
     match verb {
-        Policy::Try(args) => super::policy_try::try_out(args, settings),
+        Policy::Try(args) => super::policy_try::try_policy(args, settings),
         Policy::Check { paths } => {
-            let set = compile(&sources(paths)?)?;
+            let set = compile(&read_sources(paths)?)?;
             check_names_can_match(&set)?;
             settings
                 .output
@@ -74,7 +74,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             Ok(DONE)
         }
         Policy::Apply(apply) => {
-            let sources = sources(&apply.paths)?;
+            let sources = read_sources(&apply.paths)?;
             let set = compile(&sources)?;
             check_names_can_match(&set)?;
             if set.is_empty() {
@@ -83,12 +83,12 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             let client = connect(settings).await?;
             let current = while_waiting("asking for the current policies", client.policies()).await?;
             say(&differences(&current.sources, &sources));
-            warn_of_rotations(&client, &set).await?;
+            warn_if_rotations_need_approval(&client, &set).await?;
             if let Some(warning) = lockout_warning(&set)? {
                 say(&warning);
-                // Scripts are not asked: whoever runs one has reviewed it before.
+                // Do not prompt in scripts, because whoever runs a script has already reviewed it.
                 if std::io::stdin().is_terminal() && !apply.dry_run && !apply.saving.is_saved() {
-                    confirmation::to("Apply them anyway?")?;
+                    confirmation::confirm("Apply them anyway?")?;
                 }
             }
             if apply.dry_run {
@@ -99,13 +99,13 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             let operators = while_waiting("asking for the operators", client.operators()).await?;
             let change = SignedChange {
                 signatures_needed: operators.policy_signatures,
-                done: format!(
+                success_message: format!(
                     "policy set {version} is in force: {} in {}",
-                    counted(set.len(), "policy", "policies"),
-                    counted(files.len(), "file", "files")
+                    format_count(set.len(), "policy", "policies"),
+                    format_count(files.len(), "file", "files")
                 ),
                 record: Record::new().with("policies", set.len()).with("files", files),
-                next: "symbolon policy show   (the active policies); symbolon audit tail   (their decisions)"
+                next_step: "symbolon policy show   (the active policies); symbolon audit tail   (their decisions)"
                     .to_owned(),
                 payload: Payload::Policies(v1::SetPolicies {
                     previous: current.version,
@@ -126,7 +126,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
                 }
                 return Ok(DONE);
             }
-            let set = in_force(&current)?;
+            let set = compile_active(&current)?;
             say(&format!(
                 "version {}, hash {}",
                 current.version,
@@ -141,7 +141,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
 }
 
 /// Warns about policies that would require an approval from gateways or rotation timers, which never wait for one.
-async fn warn_of_rotations(client: &symbolon_client::Client, set: &PolicySet) -> Result<(), Error> {
+async fn warn_if_rotations_need_approval(client: &symbolon_client::Client, set: &PolicySet) -> Result<(), Error> {
     use symbolon_policy::{Action, Effect};
     let forbids = Vec::from_iter(
         set.asking_for_approvals()
@@ -154,11 +154,12 @@ async fn warn_of_rotations(client: &symbolon_client::Client, set: &PolicySet) ->
         .await?
         .principals;
     let gateway = symbolon_wire::ids::PrincipalKind::Gateway as u32;
-    for one in principals
+    for principal in principals
         .iter()
         .filter(|principal| principal.kind == gateway || principal.groups.iter().any(|group| group == "rotators"))
     {
-        let [reads, writes] = [Action::Read, Action::Write].map(|action| super::access::rules(set, one, action, None));
+        let [reads, writes] =
+            [Action::Read, Action::Write].map(|action| super::access::applicable_rules(set, principal, action, None));
         if let Some(rule) = reads?
             .into_iter()
             .chain(writes?)
@@ -166,7 +167,7 @@ async fn warn_of_rotations(client: &symbolon_client::Client, set: &PolicySet) ->
         {
             say(&format!(
                 "warning: {} may cover {}, which waits for no approval: its rotations and leases would fail for {}",
-                rule.policy, one.name, rule.resource
+                rule.policy, principal.name, rule.resource
             ));
         }
     }
@@ -174,7 +175,7 @@ async fn warn_of_rotations(client: &symbolon_client::Client, set: &PolicySet) ->
 }
 
 /// Compiles the active policies from a node's reply.
-pub(super) fn in_force(current: &v1::PoliciesReply) -> Result<PolicySet, Error> {
+pub(super) fn compile_active(current: &v1::PoliciesReply) -> Result<PolicySet, Error> {
     let sources = current.sources.iter().map(|source| Source {
         name: source.name.clone(),
         text: source.text.clone(),
@@ -214,34 +215,40 @@ fn policy_records(set: &PolicySet) -> Vec<Record> {
 }
 
 /// Reads policy files and directories, and prints a note about the files that it skips.
-pub(super) fn sources(paths: &[PathBuf]) -> Result<Vec<Source>, Error> {
+pub(super) fn read_sources(paths: &[PathBuf]) -> Result<Vec<Source>, Error> {
     let collected = collect(paths)?;
-    if !collected.left_out.is_empty() {
+    if !collected.skipped.is_empty() {
         let names: Vec<String> = collected
-            .left_out
+            .skipped
             .iter()
             .map(|path| printable(&path.display().to_string()))
             .collect();
-        say(&format!("note: no .cedar files, and left out: {}", names.join(", ")));
+        say(&format!(
+            "note: skipped files that do not end in .cedar: {}",
+            names.join(", ")
+        ));
     }
     Ok(collected.sources)
 }
 
 /// Returns a line-by-line diff between two policy sets.
 pub(super) fn differences(before: &[v1::PolicySource], after: &[Source]) -> String {
-    let of = |name: &str| before.iter().find(|source| source.name == name);
+    let find_before = |name: &str| before.iter().find(|source| source.name == name);
     let removed = before
         .iter()
         .filter(|source| after.iter().all(|remaining| remaining.name != source.name));
     let removed = removed.map(|source| (source.name.as_str(), source.text.as_str(), ""));
-    let kept = after.iter().map(|source| {
-        let before = of(&source.name).map_or("", |before| before.text.as_str());
+    let remaining_files = after.iter().map(|source| {
+        let before = find_before(&source.name).map_or("", |before| before.text.as_str());
         (source.name.as_str(), before, source.text.as_str())
     });
     let mut diff = String::new();
-    for (name, before, after) in removed.chain(kept).filter(|(_, before, after)| before != after) {
+    for (name, before, after) in removed
+        .chain(remaining_files)
+        .filter(|(_, before, after)| before != after)
+    {
         diff.push_str(&format!("--- {} ---\n", printable(name)));
-        diff.push_str(&changes(before, after));
+        diff.push_str(&line_diff(before, after));
     }
     match diff.trim_end() {
         "" => "the same policies are already active".to_owned(),
@@ -249,7 +256,8 @@ pub(super) fn differences(before: &[v1::PolicySource], after: &[Source]) -> Stri
     }
 }
 
-/// Returns a warning if no policy lets operators read or write, because it is usually an operator who applies policies.
+/// Returns a warning if no policy lets operators read or write secrets. The person who applies the policies is usually
+/// an operator, and would be locked out.
 fn lockout_warning(set: &PolicySet) -> Result<Option<String>, Error> {
     let operator = Principal {
         kind: PrincipalKind::Operator,
@@ -264,20 +272,20 @@ fn lockout_warning(set: &PolicySet) -> Result<Option<String>, Error> {
         let rules = set.rules(operator, action, None);
         let rules = rules.map_err(|error| Error::new(Code::BadPolicy, error.to_string()))?;
         if !set.is_empty() && !rules.iter().any(|rule| rule.policy.effect == Effect::Permit) {
-            let add = r#"permit(principal in Group::"operators", action, resource);"#;
-            let what = action.name();
+            let suggested_policy = r#"permit(principal in Group::"operators", action, resource);"#;
+            let action_name = action.name();
             return Ok(Some(format!(
-                "warning: no policy lets operators {what} secrets; to let them do all, add: {add}"
+                "warning: no policy lets operators {action_name} secrets; to let them do all, add: {suggested_policy}"
             )));
         }
     }
     Ok(None)
 }
 
-/// Rejects names that no request can have, because a `forbid` on them would protect nothing. Suggests the nearest valid
-/// name.
+/// Fails if a policy uses a name that no request can have, because a `forbid` on it would protect nothing. The error
+/// suggests the nearest valid name.
 fn check_names_can_match(set: &PolicySet) -> Result<(), Error> {
-    let wrong = set.names().filter_map(|name| {
+    let name_errors = set.names().filter_map(|name| {
         let reason = match name.kind {
             // A group of jobs, written PLATFORM:CLAIM=VALUE.
             "Group" if name.id.contains(':') => return None,
@@ -285,23 +293,23 @@ fn check_names_can_match(set: &PolicySet) -> Result<(), Error> {
             "Agent" | "Workload" | "Operator" | "Gateway" | "Person" => SpiffeId::parse_typed(&name.id).err()?,
             _ => return None,
         };
-        let instead = name.id.trim().to_lowercase().replace(' ', "-");
-        let instead = match name.kind {
-            "Secret" | "Folder" | "Group" => Path::parse(&instead).is_ok().then_some(instead),
-            _ => SpiffeId::parse(&instead).is_ok().then_some(instead),
+        let normalized = name.id.trim().to_lowercase().replace(' ', "-");
+        let suggestion = match name.kind {
+            "Secret" | "Folder" | "Group" => Path::parse(&normalized).is_ok().then_some(normalized),
+            _ => SpiffeId::parse(&normalized).is_ok().then_some(normalized),
         };
-        let nearest = instead.map_or_else(String::new, |instead| format!("; {}::{instead:?} can", name.kind));
+        let hint = suggestion.map_or_else(String::new, |suggestion| format!("; {}::{suggestion:?} can", name.kind));
         Some(format!(
-            "{}: {}::{:?} can never be: {reason}{nearest}",
+            "{}: {}::{:?} can never be: {reason}{hint}",
             name.place, name.kind, name.id
         ))
     });
-    let unknown = set.asking_for_region().map(|policy| {
+    let region_errors = set.asking_for_region().map(|policy| {
         format!("{policy}: no node knows a sourceRegion, so it would never match; context.sourceAddress.isInRange(ip(\"10.1.0.0/16\")) does")
     });
-    let mut wrong = wrong.chain(unknown).collect::<Vec<_>>().into_iter();
-    let Some(first) = wrong.next() else { return Ok(()) };
-    Err(wrong.fold(Error::new(Code::BadPolicy, first), |error, other| error.because(other)))
+    let mut messages = name_errors.chain(region_errors).collect::<Vec<_>>().into_iter();
+    let Some(first) = messages.next() else { return Ok(()) };
+    Err(messages.fold(Error::new(Code::BadPolicy, first), |error, other| error.because(other)))
 }
 
 #[cfg(test)]
@@ -321,7 +329,7 @@ mod tests {
             )
         };
         let read = "principal, action == Action::\"read\", resource";
-        for (scope, instead) in [
+        for (scope, suggestion) in [
             (
                 format!("{read} in Folder::\"Prod/Stripe\""),
                 "Folder::\"prod/stripe\" can",
@@ -341,7 +349,7 @@ mod tests {
         ] {
             let error = check(&scope).unwrap_err();
             assert!(
-                error.message.contains(instead) && error.message.contains("x.cedar:1"),
+                error.message.contains(suggestion) && error.message.contains("x.cedar:1"),
                 "{error}"
             );
         }

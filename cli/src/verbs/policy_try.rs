@@ -13,8 +13,8 @@ use symbolon_policy::{Action, Approving, Context, Local, Principal, PrincipalKin
 use symbolon_wire::codes::Exit;
 use symbolon_wire::rights::MISSING_MAX;
 
-use super::access::{TENANT, action};
-use super::policy::{compile, sources};
+use super::access::{TENANT, action_parser};
+use super::policy::{compile, read_sources};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -25,7 +25,7 @@ pub(crate) struct Try {
     /// Secret, or folder with a trailing /
     path: String,
     /// Policy action
-    #[arg(long, default_value = "read", value_parser = action())]
+    #[arg(long, default_value = "read", value_parser = action_parser())]
     action: Action,
     /// Principal that makes the request
     #[arg(long = "as", default_value = "spiffe://example/agent/any", value_name = "SPIFFE-ID")]
@@ -43,7 +43,7 @@ pub(crate) struct Try {
     #[arg(long)]
     owner: Option<String>,
     /// Time of the request in UTC, such as 03:00 (today) or 2027-01-15T03:00 [default: now]
-    #[arg(long, value_parser = moment, value_name = "TIME")]
+    #[arg(long, value_parser = parse_time, value_name = "TIME")]
     at: Option<u64>,
     /// Source address of the request
     #[arg(long, default_value = "127.0.0.1", value_name = "ADDRESS")]
@@ -66,29 +66,29 @@ pub(crate) struct Try {
 }
 
 /// Parses the time of `--at` into milliseconds since the Unix epoch.
-fn moment(text: &str) -> Result<u64, String> {
+fn parse_time(text: &str) -> Result<u64, String> {
     let today_ms = now_ms().map_err(|error| error.message.clone())? / DAY_MS * DAY_MS;
-    let forms = [
+    let candidates = [
         (text.to_owned(), 0),
         (format!("{}:00", text.trim_end_matches('Z')), 0),
         (format!("1970-01-01T{text:0>5}:00"), today_ms),
     ];
-    let read = |(text, day_ms): &(String, u64)| {
-        let since = humantime::parse_rfc3339_weak(text)
+    let parse = |(text, day_ms): &(String, u64)| {
+        let since_epoch = humantime::parse_rfc3339_weak(text)
             .ok()?
             .duration_since(std::time::UNIX_EPOCH)
             .ok()?;
-        Some(day_ms + symbolon_cli_common::times::ms(since))
+        Some(day_ms + symbolon_cli_common::times::ms(since_epoch))
     };
-    forms
+    candidates
         .iter()
-        .find_map(read)
+        .find_map(parse)
         .ok_or_else(|| "write 03:00 or 2027-01-15T03:00, in UTC".to_owned())
 }
 
 /// Runs `policy try`.
-pub(super) fn try_out(args: &Try, settings: &Settings) -> Result<u8, Error> {
-    let set = compile(&sources(std::slice::from_ref(&args.policies))?)?;
+pub(super) fn try_policy(args: &Try, settings: &Settings) -> Result<u8, Error> {
+    let set = compile(&read_sources(std::slice::from_ref(&args.policies))?)?;
     let path = secret_path(args.path.trim_end_matches('/'))?;
     let time_ms = args.at.map_or_else(now_ms, Ok)?;
     let tenant = TENANT;
@@ -104,7 +104,8 @@ pub(super) fn try_out(args: &Try, settings: &Settings) -> Result<u8, Error> {
     groups.extend((kind == PrincipalKind::Operator).then(|| "operators".to_owned()));
     let [owner, purpose, holder] =
         [&args.owner, &args.purpose, &args.holder].map(|text| text.as_deref().unwrap_or_default());
-    let decide = |more: u32| {
+
+    let decide = |extra_approvals: u32| {
         set.decide(&Request {
             principal: Principal {
                 kind,
@@ -132,7 +133,7 @@ pub(super) fn try_out(args: &Try, settings: &Settings) -> Result<u8, Error> {
                     client_key: &[0; 32],
                 }),
                 rights: Some(Rights {
-                    approvals: u32::from(args.approvals) + more,
+                    approvals: u32::from(args.approvals) + extra_approvals,
                     approving: (args.action == Action::Approve).then_some(Approving {
                         action: "read",
                         holder,
@@ -145,8 +146,9 @@ pub(super) fn try_out(args: &Try, settings: &Settings) -> Result<u8, Error> {
             },
         })
     };
+
     let decision = decide(0);
-    let (verdict, exit) = match (0..=MISSING_MAX).find(|more| decide(*more).allowed()) {
+    let (verdict, exit) = match (0..=MISSING_MAX).find(|extra_approvals| decide(*extra_approvals).allowed()) {
         Some(0) => ("allowed".to_owned(), Exit::Ok),
         Some(more) => (
             format!("refused, until {more} more approve{}", if more == 1 { "s" } else { "" }),
@@ -155,7 +157,7 @@ pub(super) fn try_out(args: &Try, settings: &Settings) -> Result<u8, Error> {
         None => ("refused".to_owned(), Exit::Denied),
     };
     let alerts: Vec<_> = decision.alerts().iter().map(ToString::to_string).collect();
-    if settings.output.for_people() {
+    if settings.output.is_human_readable() {
         let flagged: String = alerts.iter().map(|text| format!(", flagged {text:?}")).collect();
         let risk = String::from_iter(decision.risk().map(|risk| format!("; risk {risk} of 100")));
         let risks = decision

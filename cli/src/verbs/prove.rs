@@ -6,12 +6,12 @@ use std::str::FromStr;
 use clap::Args;
 use symbolon_audit::labels::decision;
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
-use symbolon_cli_common::limits::{PROOF_FILE_BYTES_MAX, PROVEN_WITHIN};
+use symbolon_cli_common::limits::{PROOF_FILE_BYTES_MAX, PROOF_TIMEOUT};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_for_long, endpoint};
+use symbolon_cli_common::session::{connect_without_deadline, endpoint};
 use symbolon_cli_common::settings::{Readers, Settings, new_file};
-use symbolon_cli_common::times::time;
+use symbolon_cli_common::times::timestamp_json;
 use symbolon_client::audit::{
     self, PROOF_FORMAT, Proof, ProofFile, Proven, RECEIPT_FORMAT, ReceiptFile, SignedReply, Wanted,
 };
@@ -52,39 +52,39 @@ impl FromStr for Target {
 
 /// Runs `audit prove`.
 pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Error> {
-    let mut wanted = Vec::new();
+    let mut requests = Vec::new();
     for target in &prove.what {
         match target {
-            Target::Entry { node, entry } => wanted.push(Wanted::Entry {
+            Target::Entry { node, entry } => requests.push(Wanted::Entry {
                 node: *node,
                 entry: *entry,
             }),
-            Target::File(path) => wanted.extend(read_receipts(path, settings)?),
+            Target::File(path) => requests.extend(read_receipts(path, settings)?),
         }
     }
     if let Some(to) = prove.to.as_ref().filter(|to| to.exists()) {
         return Err(usage(format!("{} exists already", to.display())).next("give a new file's name to --to"));
     }
-    let client = connect_for_long(settings).await?;
+    let client = connect_without_deadline(settings).await?;
     let (mut proofs, mut records): (Vec<Proof>, Vec<Record>) = (Vec::new(), Vec::new());
     // One bad log must not hide what the others prove.
-    let mut worst: Option<Error> = None;
-    for wanted in &wanted {
-        let proving = audit::prove(&client, wanted, PROVEN_WITHIN);
+    let mut worst_error: Option<Error> = None;
+    for request in &requests {
+        let proving = audit::prove(&client, request, PROOF_TIMEOUT);
         match while_waiting("waiting until it is cosigned and anchored", proving).await {
             Ok((proof, proven)) => {
                 records.push(record(&proven));
                 proofs.push(proof);
             }
             // A broken log outweighs an unreachable node: its error is shown last, and gives the exit code.
-            Err(error) => match worst.take() {
-                Some(worse) if worse.code == Code::AuditBroken => {
+            Err(error) => match worst_error.take() {
+                Some(previous) if previous.code == Code::AuditBroken => {
                     symbolon_cli_common::failure::show(&error);
-                    worst = Some(worse);
+                    worst_error = Some(previous);
                 }
-                before => {
-                    before.iter().for_each(symbolon_cli_common::failure::show);
-                    worst = Some(error);
+                previous => {
+                    previous.iter().for_each(symbolon_cli_common::failure::show);
+                    worst_error = Some(error);
                 }
             },
         }
@@ -95,7 +95,7 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
             write_proofs(to, &client, proofs)?;
         }
     }
-    match worst {
+    match worst_error {
         Some(error) => Err(error),
         None => {
             if prove.to.is_none() {
@@ -128,9 +128,9 @@ fn write_json(to: &Path, content: &impl serde::Serialize) -> Result<(), Error> {
 
 /// Runs `audit verify --proof`, which works offline and needs only the pinned genesis hash.
 pub(crate) fn verify(path: &Path, pinned: &Hash, settings: &Settings) -> Result<u8, Error> {
-    let text = read(path)?;
-    let receipts = serde_json::from_str::<ReceiptFile>(&text).is_ok_and(|file| file.format == RECEIPT_FORMAT);
-    if receipts {
+    let text = read_limited(path)?;
+    let is_receipt_file = serde_json::from_str::<ReceiptFile>(&text).is_ok_and(|file| file.format == RECEIPT_FORMAT);
+    if is_receipt_file {
         let message = format!("{} holds receipts, not proofs", path.display());
         return Err(usage(message).next(format!("symbolon audit prove {} --to FILE", path.display())));
     }
@@ -146,12 +146,12 @@ pub(crate) fn verify(path: &Path, pinned: &Hash, settings: &Settings) -> Result<
 }
 
 /// Reads a file of proofs or receipts. Fails if it is too large.
-fn read(path: &Path) -> Result<String, Error> {
+fn read_limited(path: &Path) -> Result<String, Error> {
     use std::io::Read;
-    let open = std::fs::File::open(path).map_err(|error| file(path, &error))?;
+    let opened_file = std::fs::File::open(path).map_err(|error| file(path, &error))?;
     let mut text = String::new();
-    let read = open.take(PROOF_FILE_BYTES_MAX + 1).read_to_string(&mut text);
-    read.map_err(|error| file(path, &error))?;
+    let result = opened_file.take(PROOF_FILE_BYTES_MAX + 1).read_to_string(&mut text);
+    result.map_err(|error| file(path, &error))?;
     if u64::try_from(text.len()).unwrap_or(u64::MAX) > PROOF_FILE_BYTES_MAX {
         return Err(local(format!(
             "{} is larger than {PROOF_FILE_BYTES_MAX} bytes",
@@ -208,7 +208,7 @@ pub(crate) fn save_receipt(
 /// Reads a receipt file, and returns its receipts. Fails if it belongs to another cluster.
 fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error> {
     let next = "symbolon get PATH --receipt FILE, or NODE:ENTRY as errors and symbolon audit tail name it";
-    let receipt_file: ReceiptFile = parse_json(path, &read(path)?, next)?;
+    let receipt_file: ReceiptFile = parse_json(path, &read_limited(path)?, next)?;
     if receipt_file.format != RECEIPT_FORMAT {
         return Err(local(format!("{} is not a receipt file", path.display())).next(next));
     }
@@ -219,7 +219,7 @@ fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error>
             format!("{} belongs to another cluster", path.display()),
         )
         .because(format!(
-            "its genesis is {}, that in use {pinned}",
+            "its genesis is {}, but the selected cluster's is {pinned}",
             symbolon_cli_common::output::printable(&receipt_file.genesis)
         ))
         .next("--context NAME, or --endpoint"));
@@ -234,7 +234,7 @@ fn record(proven: &Proven) -> Record {
     Record::new()
         .with("entry", format!("{}:{}", proven.node, proven.entry))
         .with("verdict", "proven")
-        .with("time", time(leaf.local_time_ms))
+        .with("time", timestamp_json(leaf.local_time_ms))
         .with("who", leaf.principal_name.as_str())
         .with("action", leaf.action.as_str())
         .with("resource", leaf.resource.as_str())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use symbolon_cli_common::failure::{Error, local, usage};
-use symbolon_cli_common::limits::{COLLECT_WITHIN, EXPIRY_MARGIN};
+use symbolon_cli_common::limits::{DEFAULT_SIGNING_PERIOD, EXPIRY_MARGIN};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, new_file, replace_file};
@@ -17,9 +17,9 @@ use symbolon_wire::{Code, Message};
 
 use super::command::{COLLECT_SIGNATURES_HINT, send};
 
-/// How a change that operators sign leaves this machine.
+/// The options for saving a change to a file for other operators to sign, instead of submitting it.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Saving {
+pub(crate) struct SaveOptions {
     /// Save the signed command to this file for other operators to sign, instead of submitting it
     #[arg(long, value_name = "FILE")]
     save: Option<PathBuf>,
@@ -31,31 +31,31 @@ pub(crate) struct Saving {
     force: bool,
 }
 
-impl Saving {
+impl SaveOptions {
     /// Returns whether the change is saved to a file instead of being submitted.
     pub(super) fn is_saved(&self) -> bool {
         self.save.is_some()
     }
 
     /// Returns how long the saved command is valid, which is never longer than nodes accept.
-    pub(super) fn within(&self, signatures_needed: u32) -> Result<Duration, Error> {
-        let (most_ms, most) = match signatures_needed {
+    pub(super) fn validity(&self, signatures_needed: u32) -> Result<Duration, Error> {
+        let (limit_ms, limit_text) = match signatures_needed {
             0 | 1 => (EXPIRY_AHEAD_MS_MAX, "10m"),
             _ => (EXPIRY_AHEAD_SEVERAL_MS_MAX, "7d"),
         };
-        if self.sign_within.is_some_and(|within| ms(within) > most_ms) {
-            let needed = signatures(signatures_needed);
+        if self.sign_within.is_some_and(|within| ms(within) > limit_ms) {
+            let needed = format_signature_count(signatures_needed);
             return Err(usage(format!(
-                "a command that needs {needed} expires after {most} at the latest"
+                "a command that needs {needed} expires after {limit_text} at the latest"
             ))
-            .next(format!("--sign-within {most}, or less")));
+            .next(format!("--sign-within {limit_text}, or less")));
         }
-        let most = Duration::from_millis(most_ms).saturating_sub(EXPIRY_MARGIN);
-        Ok(self.sign_within.unwrap_or(COLLECT_WITHIN).min(most))
+        let limit = Duration::from_millis(limit_ms).saturating_sub(EXPIRY_MARGIN);
+        Ok(self.sign_within.unwrap_or(DEFAULT_SIGNING_PERIOD).min(limit))
     }
 
     /// Returns the options for a second command, which is saved as `FILE.extension`.
-    pub(super) fn beside(&self, extension: &str) -> Self {
+    pub(super) fn with_added_extension(&self, extension: &str) -> Self {
         Self {
             save: self.save.as_ref().map(|path| path.with_added_extension(extension)),
             ..*self
@@ -69,7 +69,7 @@ impl Saving {
             Some(path) if path.exists() && !self.force => Err(local(format!("{} exists already", path.display()))
                 .because("it may hold signatures of others")
                 .next(format!("symbolon command show {}; --force replaces it", path.display()))),
-            Some(_) => self.within(signatures_needed).map(drop),
+            Some(_) => self.validity(signatures_needed).map(drop),
             None if signatures_needed > 1 => {
                 let message = format!("this change needs {signatures_needed} operators' signatures");
                 Err(Error::new(Code::TooFewSignatures, message).next(COLLECT_SIGNATURES_HINT))
@@ -88,7 +88,7 @@ impl Saving {
 }
 
 /// Formats a count as `1 signature` or `2 signatures`.
-fn signatures(count: u32) -> String {
+fn format_signature_count(count: u32) -> String {
     match count {
         1 => "1 signature".to_owned(),
         count => format!("{count} signatures"),
@@ -96,7 +96,7 @@ fn signatures(count: u32) -> String {
 }
 
 /// The outcome of [`deliver`]: the command was either submitted or saved.
-pub(super) enum Delivered {
+pub(super) enum Delivery {
     Submitted(Submitted),
     /// The command was saved to a file; these are its encoded bytes.
     Saved(Bytes),
@@ -107,27 +107,27 @@ pub(super) async fn deliver(
     client: &Client,
     payload: Payload,
     signatures_needed: u32,
-    saving: &Saving,
-) -> Result<Delivered, Error> {
+    saving: &SaveOptions,
+) -> Result<Delivery, Error> {
     saving.check(signatures_needed)?;
     if let Some(path) = &saving.save {
-        let mut message = client.build_command(payload, saving.within(signatures_needed)?);
+        let mut message = client.build_command(payload, saving.validity(signatures_needed)?);
         client.sign_command(&mut message)?;
         let encoded = Bytes::from(message.encode_to_vec());
         saving.write(path, &encoded)?;
-        let needed = signatures(signatures_needed);
+        let needed = format_signature_count(signatures_needed);
         let file = path.display();
         say(&match signatures_needed {
             0 | 1 => format!(
-                "saved, nothing is changed yet; {needed} is needed, and it is there\n  next     symbolon command submit {file}"
+                "saved, nothing is changed yet; {needed} is needed, and you have signed\n  next     symbolon command submit {file}"
             ),
             _ => format!(
-                "saved, nothing is changed yet; {needed} are needed, yours is there\n  \
+                "saved, nothing is changed yet; {needed} are needed, and you have signed\n  \
                  next     the others look at it (symbolon command show {file}) and sign it: symbolon command sign {file}\n  \
                  then     symbolon command submit {file}"
             ),
         });
-        return Ok(Delivered::Saved(encoded));
+        return Ok(Delivery::Saved(encoded));
     }
     let mut message = client.build_command(payload, Options::default().command_life);
     client.sign_command(&mut message)?;
@@ -138,15 +138,15 @@ pub(super) async fn deliver(
             Code::TooFewSignatures => error.next(COLLECT_SIGNATURES_HINT),
             _ => error,
         })?;
-    Ok(Delivered::Submitted(result))
+    Ok(Delivery::Submitted(result))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn saving(sign_within: Option<Duration>, force: bool) -> Saving {
-        Saving {
+    fn saving(sign_within: Option<Duration>, force: bool) -> SaveOptions {
+        SaveOptions {
             save: None,
             sign_within,
             force,
@@ -157,13 +157,13 @@ mod tests {
     fn a_saved_command_holds_as_long_as_nodes_would_take_it() {
         let minutes = |minutes: u64| Duration::from_secs(minutes * 60);
         for sign_within in [None, Some(minutes(10))] {
-            let within = saving(sign_within, false).within(1).unwrap();
-            assert_eq!(within, minutes(9), "nodes whose log time is behind take it, too");
+            let validity = saving(sign_within, false).validity(1).unwrap();
+            assert_eq!(validity, minutes(9), "nodes whose log time is behind take it, too");
         }
-        assert_eq!(saving(None, false).within(2).unwrap(), COLLECT_WITHIN);
-        assert!(saving(Some(minutes(11)), false).within(1).is_err());
-        assert!(saving(Some(minutes(11)), false).within(2).is_ok());
-        assert!(saving(Some(minutes(8 * 24 * 60)), false).within(2).is_err());
+        assert_eq!(saving(None, false).validity(2).unwrap(), DEFAULT_SIGNING_PERIOD);
+        assert!(saving(Some(minutes(11)), false).validity(1).is_err());
+        assert!(saving(Some(minutes(11)), false).validity(2).is_ok());
+        assert!(saving(Some(minutes(8 * 24 * 60)), false).validity(2).is_err());
     }
 
     #[test]
@@ -172,7 +172,7 @@ mod tests {
         let path = folder.path().join("p.command");
         saving(None, false).write(&path, b"one").unwrap();
         assert!(saving(None, false).write(&path, b"two").is_err());
-        let error = Saving {
+        let error = SaveOptions {
             save: Some(path.clone()),
             ..saving(None, false)
         }

@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::Value;
-use symbolon_cli_common::bulk_write::first_of;
+use symbolon_cli_common::bulk_write::combine_failures;
 use symbolon_cli_common::dotenv;
 use symbolon_cli_common::failure::{DONE, Error, file, local, usage};
 use symbolon_cli_common::names::variable;
@@ -25,7 +25,7 @@ use symbolon_client::{Level, Opened, PutOptions};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_policy::is_deceptive;
 use symbolon_proxy::forms::is_ordinary_text;
-use symbolon_run::bindings::of_folder;
+use symbolon_run::bindings::from_folder;
 use symbolon_run::masking::secrets_in;
 use symbolon_settings::text;
 use symbolon_wire::Code;
@@ -91,6 +91,7 @@ pub(crate) struct Put {
 enum Wait {
     /// A durability level; see docs/specs/submit.md.
     Level(Level),
+    /// An approval, for at most this long.
     Approval(std::time::Duration),
 }
 
@@ -128,16 +129,16 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     // Check the value first: if it was given in place of the path, this fails before an error can quote the path.
     let source = Source::parse(&put.value)?;
     let path = parse_write_path(put.path.as_deref().unwrap_or_default())?;
-    let read = match source {
+    let input = match source {
         None if put.empty => SecretBytes::from_vec(Vec::new()),
         _ => values::read(source.as_ref())?,
     };
-    let read = match put.text {
-        true => plain_text(&read)?,
-        false => read,
+    let input = match put.text {
+        true => to_plain_utf8(&input)?,
+        false => input,
     };
-    warn_of_likely_mistakes(source.as_ref(), read.expose());
-    let value = trimmed(read, put.trim_newline);
+    warn_of_likely_mistakes(source.as_ref(), input.expose());
+    let value = trim_newline(input, put.trim_newline);
     if value.is_empty() && !put.empty {
         return Err(usage("the value is empty").next("--empty stores it; symbolon delete hides a secret"));
     }
@@ -156,7 +157,7 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     };
     let client = waiting.connect(settings).await?;
     waiting
-        .for_change(&client, (symbolon_client::Intent::Write, &path), &put.purpose)
+        .await_change_approval(&client, (symbolon_client::Intent::Write, &path), &put.purpose)
         .await?;
     let result = while_waiting("writing", client.put(path.as_str(), value.expose(), options)).await;
     let result = result.map_err(|error| match error.code {
@@ -177,19 +178,22 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
 
 /// Parses the path of a write. Errors do not quote invalid parts: some users write `put path=value` or `put value`.
 fn parse_write_path(text: &str) -> Result<Path, Error> {
-    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_./".contains(c);
-    match text.find(|c| !allowed(c)) {
+    let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_./".contains(c);
+    match text.find(|c| !is_allowed(c)) {
         None => secret_path(text),
-        Some(at) => {
-            let before = text.get(..at).unwrap_or_default();
-            let place = before.len() + 1;
-            let error = Error::new(Code::BadPath, format!("'{before}…': character {place} is not allowed"))
-                .because("allowed are a-z 0-9 - _ . and / between segments")
-                .because("what follows is not repeated here, since it may be a value");
-            let capital = text
-                .get(at..)
+        Some(index) => {
+            let valid_prefix = text.get(..index).unwrap_or_default();
+            let position = valid_prefix.len() + 1;
+            let error = Error::new(
+                Code::BadPath,
+                format!("'{valid_prefix}…': character {position} is not allowed"),
+            )
+            .because("allowed are a-z 0-9 - _ . and / between segments")
+            .because("what follows is not repeated here, since it may be a value");
+            let is_uppercase = text
+                .get(index..)
                 .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_uppercase()));
-            let error = if capital {
+            let error = if is_uppercase {
                 error.because("it is an uppercase letter: write names in lowercase")
             } else {
                 error
@@ -200,14 +204,14 @@ fn parse_write_path(text: &str) -> Result<Path, Error> {
 }
 
 /// Converts UTF-8 or UTF-16 text to UTF-8 without a byte-order mark.
-fn plain_text(value: &SecretBytes) -> Result<SecretBytes, Error> {
+fn to_plain_utf8(value: &SecretBytes) -> Result<SecretBytes, Error> {
     let text = text::decode(value.expose()).ok_or_else(|| usage("the value is not text in UTF-8 or UTF-16"))?;
     Ok(SecretBytes::copy_from(text.as_bytes()))
 }
 
 /// Warns about probable mistakes: a byte-order mark in a value, or a `.env` file as one value.
 fn warn_of_likely_mistakes(source: Option<&Source>, value: &[u8]) {
-    if text::has_mark(value) {
+    if text::has_byte_order_mark(value) {
         say("note: the value begins with a byte-order mark, which is kept (--text stores plain UTF-8)");
     }
     if matches!(source, Some(Source::File(path)) if path.to_string_lossy().ends_with(".env")) {
@@ -216,7 +220,7 @@ fn warn_of_likely_mistakes(source: Option<&Source>, value: &[u8]) {
 }
 
 /// Removes one trailing newline if `trim` is set. Otherwise prints a note if the value ends with one.
-fn trimmed(value: SecretBytes, trim: bool) -> SecretBytes {
+fn trim_newline(value: SecretBytes, trim: bool) -> SecretBytes {
     match value.expose().strip_suffix(b"\n") {
         Some(rest) if trim => SecretBytes::copy_from(rest.strip_suffix(b"\r").unwrap_or(rest)),
         Some(_) => {
@@ -261,7 +265,7 @@ pub(crate) struct Get {
     receipt: Option<PathBuf>,
 }
 
-/// How values are written together.
+/// The format in which `get --format` prints secrets as environment variables.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum EnvFormat {
     /// With quotes: for shells, systemd, Docker Compose and .env libraries
@@ -294,16 +298,16 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
         return Err(usage("stdout is a terminal, and a value is shown there only if you ask for it").next(next));
     }
     // Likewise, a value that cannot be saved need not be released.
-    for new in [&get.out, &get.receipt].into_iter().flatten() {
-        if new.symlink_metadata().is_ok() {
-            return Err(local(format!("{} exists already", new.display())).next("give a new file's name"));
+    for output_path in [&get.out, &get.receipt].into_iter().flatten() {
+        if output_path.symlink_metadata().is_ok() {
+            return Err(local(format!("{} exists already", output_path.display())).next("give a new file's name"));
         }
     }
     let client = get.waiting.connect(settings).await?;
     let read = async || while_waiting("reading", client.get(path.as_str(), get.version, &get.purpose)).await;
     let opened = get.waiting.until_approved(&client, read).await;
     let opened = opened.map_err(|error| with_not_found_hint(error, &path))?;
-    warn_of_culprits(&opened);
+    warn_of_faulty_nodes(&opened);
     if let Some(receipt) = &get.receipt {
         prove::save_receipt(receipt, client.endpoint().genesis(), path.as_str(), &opened)?;
     }
@@ -313,8 +317,12 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
             .create_new(true)
             .mode(0o600)
             .open(out);
-        let written = create.and_then(|mut new| new.write_all(opened.value.expose()).and_then(|()| new.sync_all()));
-        written.map_err(|error| file(out, &error))?;
+        let result = create.and_then(|mut output_file| {
+            output_file
+                .write_all(opened.value.expose())
+                .and_then(|()| output_file.sync_all())
+        });
+        result.map_err(|error| file(out, &error))?;
         say(&format!("version {} of {path} is in {}", opened.version, out.display()));
         return Ok(DONE);
     }
@@ -332,13 +340,13 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
     }
     let client = get.waiting.connect(settings).await?;
     let mut secrets = Vec::new();
-    let mut of_folders = BTreeSet::new();
+    let mut paths_from_folders = BTreeSet::new();
     for path in &get.paths {
         match path.strip_suffix('/') {
             Some(folder) => {
-                let all = of_folder(&client, folder).await?;
-                of_folders.extend(all.values().cloned());
-                secrets.extend(all);
+                let folder_secrets = from_folder(&client, folder).await?;
+                paths_from_folders.extend(folder_secrets.values().cloned());
+                secrets.extend(folder_secrets);
             }
             None => {
                 let path = secret_path(path)?;
@@ -346,22 +354,24 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
             }
         }
     }
+
     let mut names = BTreeMap::new();
     for (name, path) in &secrets {
         if let Some(other) = names.insert(name, path).filter(|other| *other != path) {
             return Err(usage(format!("{other} and {path} would both be {name}")));
         }
     }
-    let all: Vec<&str> = secrets.iter().map(|(_, path)| path.as_str()).collect();
-    get.waiting.for_reads(&client, &all, &get.purpose).await?;
-    let read = while_waiting("reading", client.get_many(&all, &get.purpose)).await;
+
+    let paths: Vec<&str> = secrets.iter().map(|(_, path)| path.as_str()).collect();
+    get.waiting.await_read_approval(&client, &paths, &get.purpose).await?;
+    let results = while_waiting("reading", client.get_many(&paths, &get.purpose)).await;
     let mut lines = Vec::with_capacity(secrets.len());
     let mut failures = Vec::new();
-    for ((name, path), opened) in secrets.iter().zip(read) {
+    for ((name, path), opened) in secrets.iter().zip(results) {
         let opened = match opened {
             Ok(opened) => opened,
-            // Its latest version is hidden or has expired.
-            Err(error) if error.code == Code::NotFound && of_folders.contains(path) => {
+            // The secret's latest version is deleted or has expired.
+            Err(error) if error.code == Code::NotFound && paths_from_folders.contains(path) => {
                 say(&format!("warning: {name} is missing: {}", error.message));
                 continue;
             }
@@ -370,14 +380,14 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
                 continue;
             }
         };
-        warn_of_culprits(&opened);
+        warn_of_faulty_nodes(&opened);
         let text = std::str::from_utf8(opened.value.expose());
         let Ok(text) = text else {
             failures.push((path, usage(format!("{path} is not text, so no variable can hold it"))));
             continue;
         };
         let line = match get.format {
-            Some(EnvFormat::Docker) => match dotenv::bare_line(name, text) {
+            Some(EnvFormat::Docker) => match dotenv::format_docker_line(name, text) {
                 Some(line) => line,
                 None => {
                     let error = usage(format!(
@@ -393,7 +403,7 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
                     github::mask(&String::from_utf8_lossy(secret));
                 }
                 json_strings(text).iter().for_each(|secret| github::mask(secret));
-                github::lines(name, text)
+                github::format_env_entry(name, text)
             }
             _ => {
                 if text.contains('\'') && text.contains(['$', '`', '"', '\\']) {
@@ -402,25 +412,26 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
                          gives it to any program as it is"
                     ));
                 }
-                dotenv::line(name, text)
+                dotenv::format_line(name, text)
             }
         };
         lines.push(line);
     }
-    if let Some(error) = first_of(failures, secrets.len()) {
+    if let Some(error) = combine_failures(failures, secrets.len()) {
         return Err(error);
     }
     lines.iter().try_for_each(|line| write_bytes(line.as_bytes()))?;
     Ok(DONE)
 }
 
-/// Returns the strings inside a JSON object that are not everyday words, because programs read them individually.
+/// Returns the strings inside a JSON object, except for everyday words. They need their own masks in logs, because
+/// programs read them individually.
 fn json_strings(value: &str) -> Vec<Zeroizing<String>> {
-    fn add(value: Value, into: &mut Vec<Zeroizing<String>>) {
+    fn add(value: Value, strings: &mut Vec<Zeroizing<String>>) {
         match value {
-            Value::String(text) if !is_ordinary_text(text.as_bytes()) => into.push(Zeroizing::new(text)),
-            Value::Array(children) => children.into_iter().for_each(|element| add(element, into)),
-            Value::Object(all) => all.into_iter().for_each(|(_, element)| add(element, into)),
+            Value::String(text) if !is_ordinary_text(text.as_bytes()) => strings.push(Zeroizing::new(text)),
+            Value::Array(children) => children.into_iter().for_each(|element| add(element, strings)),
+            Value::Object(fields) => fields.into_iter().for_each(|(_, element)| add(element, strings)),
             _ => {}
         }
     }
@@ -440,10 +451,10 @@ async fn get_several(get: &Get, settings: &Settings) -> Result<u8, Error> {
         ("--receipt", get.receipt.is_some()),
         ("--reveal", get.reveal),
     ];
-    if let Some((option, _)) = single_path_options.iter().find(|(_, given)| *given) {
+    if let Some((option, _)) = single_path_options.iter().find(|(_, is_set)| *is_set) {
         return Err(usage(format!("{option} is for one path; here are {}", get.paths.len())));
     }
-    if settings.output.for_people() {
+    if settings.output.is_human_readable() {
         return Err(usage("several values need a format that separates them").next("add -o json, jsonl or yaml"));
     }
     let paths: Vec<Path> = get
@@ -453,33 +464,34 @@ async fn get_several(get: &Get, settings: &Settings) -> Result<u8, Error> {
         .collect::<Result<_, _>>()?;
     let client = get.waiting.connect(settings).await?;
     let names: Vec<&str> = paths.iter().map(Path::as_str).collect();
-    get.waiting.for_reads(&client, &names, &get.purpose).await?;
-    let read = while_waiting("reading", client.get_many(&names, &get.purpose)).await;
+    get.waiting.await_read_approval(&client, &names, &get.purpose).await?;
+    let results = while_waiting("reading", client.get_many(&names, &get.purpose)).await;
     let mut records = Vec::with_capacity(paths.len());
     let mut failures = Vec::new();
-    for (path, opened) in paths.iter().zip(read) {
+    for (path, opened) in paths.iter().zip(results) {
         match opened {
             Ok(opened) => {
-                warn_of_culprits(&opened);
+                warn_of_faulty_nodes(&opened);
                 records.push(record(&opened, path.as_str(), settings)?);
             }
             Err(error) => failures.push((path, with_not_found_hint(error, path))),
         }
     }
-    match first_of(failures, paths.len()) {
+    match combine_failures(failures, paths.len()) {
         None => settings.output.list(&records, "").map(|()| DONE),
         Some(error) => Err(error),
     }
 }
 
 /// Prints a warning for each node that misbehaved during a read.
-fn warn_of_culprits(opened: &Opened) {
+fn warn_of_faulty_nodes(opened: &Opened) {
     for culprit in &opened.culprits {
         say(&format!("warning: {culprit}; the value is still correct"));
     }
 }
 
-/// Adds a hint on where to look to the error for a path that does not exist.
+/// Adds a hint to a "not found" error that suggests how to list the secret's folder and versions. Returns other errors
+/// unchanged.
 pub(super) fn with_not_found_hint(error: Error, path: &Path) -> Error {
     if error.code != Code::NotFound {
         return error;
@@ -494,16 +506,16 @@ pub(super) fn with_not_found_hint(error: Error, path: &Path) -> Error {
 /// Writes the raw value for people and pipes, or a record if a structured format was requested.
 fn write_value(opened: &Opened, path: &str, settings: &Settings) -> Result<(), Error> {
     let bytes = opened.value.expose();
-    if settings.output.for_people() {
+    if settings.output.is_human_readable() {
         if !std::io::stdout().is_terminal() {
             return write_bytes(bytes);
         }
-        let (shown, exact) = escape_for_terminal(bytes);
-        write_bytes(shown.as_bytes())?;
+        let (escaped, is_unchanged) = escape_for_terminal(bytes);
+        write_bytes(escaped.as_bytes())?;
         if !bytes.ends_with(b"\n") {
             write_bytes(b"\n")?;
         }
-        if !exact {
+        if !is_unchanged {
             say(
                 "note: what would control the terminal is shown as \\u{..} or \\x..; a pipe or --out FILE gets the bytes as they are",
             );
@@ -518,21 +530,21 @@ fn write_value(opened: &Opened, path: &str, settings: &Settings) -> Result<(), E
 fn escape_for_terminal(bytes: &[u8]) -> (Zeroizing<String>, bool) {
     // Reserve all memory now: a string that grows leaves copies behind. The longest escape has ten bytes, for a
     // character of one to four.
-    let mut shown = Zeroizing::new(String::with_capacity(10 * bytes.len()));
-    let mut exact = true;
+    let mut escaped = Zeroizing::new(String::with_capacity(10 * bytes.len()));
+    let mut is_unchanged = true;
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
             if is_deceptive(character) && !matches!(character, '\n' | '\t') {
-                shown.extend(character.escape_unicode());
-                exact = false;
+                escaped.extend(character.escape_unicode());
+                is_unchanged = false;
             } else {
-                shown.push(character);
+                escaped.push(character);
             }
         }
-        exact &= chunk.invalid().is_empty();
-        shown.extend(chunk.invalid().escape_ascii().map(char::from));
+        is_unchanged &= chunk.invalid().is_empty();
+        escaped.extend(chunk.invalid().escape_ascii().map(char::from));
     }
-    (shown, exact)
+    (escaped, is_unchanged)
 }
 
 /// Returns the output record for a value. A value that is not UTF-8 is encoded as Base64.
@@ -566,11 +578,11 @@ mod tests {
 
     #[test]
     fn a_value_on_a_terminal_shows_what_would_control_it() {
-        let (shown, exact) = escape_for_terminal("line\n\tkey: schlüssel 🔑\n".as_bytes());
-        assert_eq!((shown.as_str(), exact), ("line\n\tkey: schlüssel 🔑\n", true));
-        let (shown, exact) = escape_for_terminal(b"a\x1b]0;title\x07\r\xff\xe2\x80\xaez");
-        assert_eq!(shown.as_str(), r"a\u{1b}]0;title\u{7}\u{d}\xff\u{202e}z");
-        assert!(!exact);
+        let (escaped, is_unchanged) = escape_for_terminal("line\n\tkey: schlüssel 🔑\n".as_bytes());
+        assert_eq!((escaped.as_str(), is_unchanged), ("line\n\tkey: schlüssel 🔑\n", true));
+        let (escaped, is_unchanged) = escape_for_terminal(b"a\x1b]0;title\x07\r\xff\xe2\x80\xaez");
+        assert_eq!(escaped.as_str(), r"a\u{1b}]0;title\u{7}\u{d}\xff\u{202e}z");
+        assert!(!is_unchanged);
     }
 
     #[test]

@@ -8,9 +8,9 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{now_ms, time};
+use symbolon_cli_common::times::{now_ms, timestamp_json};
 use symbolon_client::{Client, Code};
-use symbolon_gateway::overdue::{Overdue, restored_ms};
+use symbolon_gateway::overdue::{OverdueReport, restored_ms};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::v1::StatusReply;
 
@@ -33,8 +33,8 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
     let client = connect(settings).await?;
     let answers = while_waiting("asking every node", client.status()).await;
     // These nodes are not down: they do not know the caller's key.
-    let unknown = |answer: &Answer| matches!(answer, (_, Err(error)) if error.code == Code::UnknownKey);
-    if let (true, Some((_, Err(error)))) = (answers.iter().all(unknown), answers.first()) {
+    let is_unknown_key = |answer: &Answer| matches!(answer, (_, Err(error)) if error.code == Code::UnknownKey);
+    if let (true, Some((_, Err(error)))) = (answers.iter().all(is_unknown_key), answers.first()) {
         return Err(error.clone());
     }
     let serving = show(&client, &answers, status.wide, settings)?;
@@ -44,11 +44,11 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
     match unseal_keys::check(&client, &answers).await {
         Ok(warnings) => warnings.iter().for_each(|warning| say(&format!("warning: {warning}"))),
         Err(error) => say(&format!(
-            "warning: whether operators can open the nodes: {}",
+            "warning: cannot check whether operators can unseal the nodes: {}",
             error.message
         )),
     }
-    match Overdue::read(&client).await {
+    match OverdueReport::read(&client).await {
         Ok(overdue) => {
             for warning in overdue.warnings(client.now_ms(), restored_ms(&answers)) {
                 say(&format!(
@@ -59,18 +59,21 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
         }
         // Not everybody who may see the nodes' status may see rotations.
         Err(error) if error.code == Code::Denied => {}
-        Err(error) => say(&format!("warning: whether passwords are overdue: {}", error.message)),
+        Err(error) => say(&format!(
+            "warning: cannot check whether passwords are overdue: {}",
+            error.message
+        )),
     }
     Ok(DONE)
 }
 
-/// Prints the table and the warnings; returns how many nodes serve.
+/// Prints the status table and the warnings. Returns the number of nodes that are serving.
 pub(crate) fn show(client: &Client, answers: &[Answer], wide: bool, settings: &Settings) -> Result<usize, Error> {
-    let short = settings.output.for_people() && !wide;
-    let lost = lost(answers);
+    let is_narrow = settings.output.is_human_readable() && !wide;
+    let lost = lost_nodes(answers);
     let records = answers.iter().map(|answer| record(answer, lost.contains(&answer.0)));
     let records: Vec<Record> = records
-        .map(|row| if short { narrow_columns(row) } else { row })
+        .map(|row| if is_narrow { narrow_columns(row) } else { row })
         .collect();
     settings.output.list(&records, "the roster has no nodes")?;
     for warning in warnings(answers, now_ms()?) {
@@ -115,7 +118,7 @@ fn record((node, answer): &Answer, lost: bool) -> Record {
             .with("leader", (status.leader != 0).then_some(status.leader))
             .with("term", status.term)
             .with("applied", status.applied)
-            .with("log_time", time(status.log_time_ms))
+            .with("log_time", timestamp_json(status.log_time_ms))
             .with("tls_group", status.tls_group.as_str())
             .with("token", status.token.as_str())
             .with("boot", status.boot_counter)
@@ -132,8 +135,8 @@ fn record((node, answer): &Answer, lost: bool) -> Record {
             .with("fragments_unproven", status.fragments_unproven)
             .with("reason", status.reason.as_str()),
         Err(error) => {
-            let nothing = || serde_json::Value::Null;
-            let empty = [
+            let null = || serde_json::Value::Null;
+            let empty_columns = [
                 "leader",
                 "term",
                 "applied",
@@ -159,7 +162,9 @@ fn record((node, answer): &Answer, lost: bool) -> Record {
                 false => ("no answer", error.message.as_str()),
             };
             let record = Record::new().with("node", *node).with("state", state);
-            let record = empty.iter().fold(record, |record, name| record.with(name, nothing()));
+            let record = empty_columns
+                .iter()
+                .fold(record, |record, name| record.with(name, null()));
             record.with("reason", reason)
         }
     }
@@ -180,7 +185,7 @@ fn narrow_columns(record: Record) -> Record {
 }
 
 /// Returns the nodes that operators declared lost. At least t nodes must report this, because a single node may lie.
-pub(crate) fn lost(answers: &[Answer]) -> BTreeSet<u16> {
+pub(crate) fn lost_nodes(answers: &[Answer]) -> BTreeSet<u16> {
     let threshold = answers.len() / 2 + 1;
     let is_declared_lost = |node: u16| {
         let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
@@ -230,8 +235,8 @@ mod tests {
         let mut status = serving(123_456_789);
         status.tls_group = symbolon_wire::tls::GROUP.to_owned();
         (status.term, status.policy_version, status.audit_size) = (12_345, 1_234, 12_345_678);
-        let silent = (2, Err(Error::new(Code::Timeout, "no answer in time")));
-        let rows: Vec<Record> = [(1, Ok(status)), silent]
+        let unreachable = (2, Err(Error::new(Code::Timeout, "no answer in time")));
+        let rows: Vec<Record> = [(1, Ok(status)), unreachable]
             .iter()
             .map(|answer| narrow_columns(record(answer, false)))
             .collect();
@@ -242,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_node_without_an_answer_has_the_same_columns() {
-        let silent = record(&(2, Err(Error::new(Code::Timeout, "no answer in time"))), false);
+        let unreachable = record(&(2, Err(Error::new(Code::Timeout, "no answer in time"))), false);
         let names = |record: &Record| {
             serde_json::to_value(record)
                 .unwrap()
@@ -252,6 +257,6 @@ mod tests {
                 .cloned()
                 .collect::<Vec<_>>()
         };
-        assert_eq!(names(&silent), names(&record(&(1, Ok(serving(1))), false)));
+        assert_eq!(names(&unreachable), names(&record(&(1, Ok(serving(1))), false)));
     }
 }

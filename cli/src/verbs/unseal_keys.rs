@@ -28,14 +28,14 @@ pub(crate) async fn check(client: &Client, answers: &[Answer]) -> Result<Vec<Str
     if nodes.is_empty() {
         return Ok(Vec::new());
     }
-    let mut all = warnings(&nodes, &client.operators().await?);
-    let alone = answers
+    let mut messages = warnings(&nodes, &client.operators().await?);
+    let nodes_without_keys = answers
         .iter()
         .filter(|(_, answer)| answer.as_ref().is_ok_and(needs_no_operator));
-    all.extend(alone.map(|(node, _)| {
+    messages.extend(nodes_without_keys.map(|(node, _)| {
         format!("node {node} opens by its token alone, unlike others: set unseal = \"quorum\" in its node.toml, and restart it")
     }));
-    Ok(all)
+    Ok(messages)
 }
 
 /// Returns whether a node is known to be set up without unseal keys.
@@ -44,20 +44,21 @@ fn needs_no_operator(status: &StatusReply) -> bool {
 }
 
 /// Returns the nodes that are configured to need operators, but that their HSM tokens alone can still unseal.
-pub(super) fn token_alone(answers: &[Answer]) -> Vec<String> {
-    let alone = unseal_statuses(answers)
+pub(super) fn nodes_unsealed_by_token(answers: &[Answer]) -> Vec<String> {
+    let nodes = unseal_statuses(answers)
         .into_iter()
-        .filter(|(_, keys)| opens_by_token(keys));
-    alone.map(|(node, _)| node.to_string()).collect()
+        .filter(|(_, keys)| is_unsealed_by_token(keys));
+    nodes.map(|(node, _)| node.to_string()).collect()
 }
 
 /// Returns whether a node's HSM token alone can unseal it.
-fn opens_by_token(keys: &UnsealStatus) -> bool {
+fn is_unsealed_by_token(keys: &UnsealStatus) -> bool {
     keys.token_alone || keys.holders.is_empty()
 }
 
-/// Returns the holders who have not confirmed their share at one of these nodes.
-fn unconfirmed<'a>(nodes: impl Iterator<Item = &'a UnsealStatus>) -> String {
+/// Returns the comma-separated names of the operators who have not confirmed their unseal share on at least one of
+/// `nodes`.
+fn unconfirmed_holders<'a>(nodes: impl Iterator<Item = &'a UnsealStatus>) -> String {
     let holders = nodes.flat_map(|keys| &keys.holders).filter(|holder| !holder.confirmed);
     let names: BTreeSet<&str> = holders.map(|holder| holder.name.as_str()).collect();
     Vec::from_iter(names).join(", ")
@@ -77,12 +78,13 @@ fn unseal_statuses(answers: &[Answer]) -> UnsealStatuses<'_> {
 fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
     let newest = nodes.values().max_by_key(|keys| keys.generation);
     let Some(newest) = newest.filter(|newest| !newest.holders.is_empty()) else {
-        let none =
+        let warning =
             "operators are to open the nodes, and have no unseal keys yet: each runs symbolon ceremony init FILE";
-        return vec![none.to_owned()];
+        return vec![warning.to_owned()];
     };
-    let rival = |keys: &&UnsealStatus| keys.generation == newest.generation && keys.ceremony != newest.ceremony;
-    if nodes.values().any(rival) {
+    let is_conflicting =
+        |keys: &&UnsealStatus| keys.generation == newest.generation && keys.ceremony != newest.ceremony;
+    if nodes.values().any(is_conflicting) {
         return vec![format!("the nodes have different unseal keys: {REKEY_HINT}")];
     }
     if let Some(holder_mismatch) = holder_mismatch(newest, operators) {
@@ -90,39 +92,43 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
     }
     let mut warnings = Vec::new();
     // A new node may still be unsealed by its token, while the others already need operators.
-    let (new, settled): (UnsealStatuses<'_>, UnsealStatuses<'_>) =
-        nodes.iter().partition(|(_, keys)| opens_by_token(keys));
-    let nodes = if settled.is_empty() { nodes } else { &settled };
-    for (node, keys) in new.iter().filter(|_| !settled.is_empty()) {
-        let names = unconfirmed(std::iter::once(*keys));
+    let (new_nodes, settled_nodes): (UnsealStatuses<'_>, UnsealStatuses<'_>) =
+        nodes.iter().partition(|(_, keys)| is_unsealed_by_token(keys));
+    let nodes = if settled_nodes.is_empty() {
+        nodes
+    } else {
+        &settled_nodes
+    };
+    for (node, keys) in new_nodes.iter().filter(|_| !settled_nodes.is_empty()) {
+        let names = unconfirmed_holders(std::iter::once(*keys));
         warnings.push(format!(
             "node {node} opens by its HSM token alone, and so do backups made of it now, until these operators have run \
              symbolon ceremony unseal: {}",
             if names.is_empty() { "all" } else { &names }
         ));
     }
-    let behind: Vec<String> = nodes
+    let outdated_nodes: Vec<String> = nodes
         .iter()
         .filter(|(_, keys)| keys.generation < newest.generation)
         .map(|(node, _)| node.to_string())
         .collect();
-    if !behind.is_empty() {
+    if !outdated_nodes.is_empty() {
         warnings.push(format!(
             "node {} has earlier unseal keys, and takes over the new ones within seconds; if not, its log says why",
-            behind.join(" and ")
+            outdated_nodes.join(" and ")
         ));
     }
-    let unconfirmed = unconfirmed(
+    let unconfirmed = unconfirmed_holders(
         nodes
             .values()
             .copied()
             .filter(|keys| keys.generation == newest.generation),
     );
     if !unconfirmed.is_empty() {
-        let first = nodes.values().all(|keys| keys.generation <= 1);
+        let is_first_generation = nodes.values().all(|keys| keys.generation <= 1);
         warnings.push(format!(
             "{} until these operators have run symbolon ceremony unseal: {}",
-            match first {
+            match is_first_generation {
                 true => "the nodes still open by their tokens alone,",
                 false => "the earlier unseal keys open the nodes, too,",
             },
@@ -135,33 +141,33 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
 /// The hint that explains how operators replace the unseal keys.
 const REKEY_HINT: &str = "make new unseal keys: each operator runs symbolon ceremony rekey FILE, with the same file";
 
-/// Returns a warning if the holders of the keys are not the current operators.
+/// Returns a warning if the holders of the newest unseal keys are not the current operators.
 fn holder_mismatch(newest: &UnsealStatus, operators: &Operators) -> Option<String> {
-    let holds = |key: &[u8; 32]| newest.holders.iter().any(|holder| holder.key == key.as_slice());
-    let without = operators
+    let has_share = |key: &[u8; 32]| newest.holders.iter().any(|holder| holder.key == key.as_slice());
+    let without_share = operators
         .list
         .iter()
-        .filter(|operator| !holds(&operator.key.fingerprint()));
-    let without: Vec<&str> = without.map(|operator| operator.name.as_str()).collect();
-    let in_force = |key: &[u8]| operators.list.iter().any(|operator| operator.key.fingerprint() == key);
-    let former = newest.holders.iter().filter(|holder| !in_force(&holder.key));
+        .filter(|operator| !has_share(&operator.key.fingerprint()));
+    let without_share: Vec<&str> = without_share.map(|operator| operator.name.as_str()).collect();
+    let is_current_operator = |key: &[u8]| operators.list.iter().any(|operator| operator.key.fingerprint() == key);
+    let former = newest.holders.iter().filter(|holder| !is_current_operator(&holder.key));
     let former: Vec<&str> = former.map(|holder| holder.name.as_str()).collect();
-    if without.is_empty() && former.is_empty() {
+    if without_share.is_empty() && former.is_empty() {
         return None;
     }
-    let helping = newest.holders.len() - former.len();
-    if helping < usize::try_from(newest.needed).unwrap_or(usize::MAX) {
+    let current_holders = newest.holders.len() - former.len();
+    if current_holders < usize::try_from(newest.needed).unwrap_or(usize::MAX) {
         return Some(format!(
             "today's operators could not open the nodes after a power cut: {} of the {} needed have a share. Do not restart any node; {REKEY_HINT}",
-            helping, newest.needed
+            current_holders, newest.needed
         ));
     }
-    let (new, rekeyed): (Vec<&str>, Vec<&str>) = without.iter().partition(|name| !former.contains(name));
-    let left = former.iter().filter(|name| !rekeyed.contains(name)).copied();
-    let left = Vec::from_iter(left).join(" and ");
+    let (added, rekeyed): (Vec<&str>, Vec<&str>) = without_share.iter().partition(|name| !former.contains(name));
+    let removed = former.iter().filter(|name| !rekeyed.contains(name)).copied();
+    let removed = Vec::from_iter(removed).join(" and ");
     let mut reasons = Vec::new();
-    if !new.is_empty() {
-        reasons.push(format!("{} cannot help to open the nodes yet", new.join(" and ")));
+    if !added.is_empty() {
+        reasons.push(format!("{} cannot help to open the nodes yet", added.join(" and ")));
     }
     if !rekeyed.is_empty() {
         reasons.push(format!(
@@ -169,8 +175,8 @@ fn holder_mismatch(newest: &UnsealStatus, operators: &Operators) -> Option<Strin
             rekeyed.join(" and ")
         ));
     }
-    if !left.is_empty() {
-        reasons.push(format!("{left} still can open them"));
+    if !removed.is_empty() {
+        reasons.push(format!("{removed} still can open them"));
     }
     Some(format!("{}: {REKEY_HINT}", reasons.join("; ")))
 }
@@ -243,8 +249,8 @@ mod tests {
     }
 
     #[track_caller]
-    fn expect(nodes: &[UnsealStatus], today: &[&str], expected: &[&str]) {
-        let actual = warnings(&(1..).zip(nodes).collect(), &operators(today));
+    fn expect(nodes: &[UnsealStatus], current_operators: &[&str], expected: &[&str]) {
+        let actual = warnings(&(1..).zip(nodes).collect(), &operators(current_operators));
         assert_eq!(actual.len(), expected.len(), "{actual:?}");
         for (actual, expected) in actual.iter().zip(expected) {
             assert!(actual.contains(expected), "{expected} not in {actual}");

@@ -12,7 +12,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use symbolon_client::{Error, Submitted};
 use symbolon_wire::path::Path;
 
-/// Which versions of which secret.
+/// The arguments that select a secret and some or all of its versions.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("which").required(true).args(["versions", "all"])))]
 pub(crate) struct VersionSelection {
@@ -96,11 +96,11 @@ pub(crate) async fn undelete(undelete: &Undelete, settings: &Settings) -> Result
     let path = secret_path(&undelete.which.path)?;
     let client = connect(settings).await?;
     let result = while_waiting("undeleting", client.undelete(path.as_str(), &undelete.which.versions)).await;
-    let what = match undelete.which.all {
+    let message = match undelete.which.all {
         true => "all versions that are not destroyed can be read again",
         false => "can be read again",
     };
-    report_result(result, &path, what, settings)
+    report_result(result, &path, message, settings)
 }
 
 /// Runs `destroy`.
@@ -112,7 +112,7 @@ pub(crate) async fn destroy(destroy: &Destroy, settings: &Settings) -> Result<u8
     let client = destroy.waiting.connect(settings).await?;
     destroy
         .waiting
-        .for_change(&client, (symbolon_client::Intent::Destroy, &path), &destroy.purpose)
+        .await_change_approval(&client, (symbolon_client::Intent::Destroy, &path), &destroy.purpose)
         .await?;
     let result = while_waiting("destroying", client.destroy(path.as_str(), &destroy.which.versions)).await;
     report_result(
@@ -141,27 +141,30 @@ fn report_result(
 }
 
 /// Asks for confirmation on a terminal. Without a terminal, `--yes` is required.
-fn confirm_destroy(path: &Path, which: &VersionSelection) -> Result<(), Error> {
-    let refusal = |message: &str| usage(message).next(format!("symbolon destroy {path} … --yes"));
+fn confirm_destroy(path: &Path, selection: &VersionSelection) -> Result<(), Error> {
+    let to_error = |message: &str| usage(message).next(format!("symbolon destroy {path} … --yes"));
     let input = std::io::stdin();
     let mut output = std::io::stderr();
     if !input.is_terminal() {
-        return Err(refusal(
+        return Err(to_error(
             "nothing was destroyed: confirmation required, but standard input is not a terminal",
         ));
     }
-    let what = if which.all {
+    let description = if selection.all {
         "all versions".to_owned()
     } else {
-        format!("versions {:?}", which.versions)
+        format!("versions {:?}", selection.versions)
     };
     let mut answer = String::new();
-    write!(output, "Destroy {what} of {path} permanently? Type the path to agree: ")
-        .and_then(|()| output.flush())
-        .and_then(|()| input.lock().read_line(&mut answer))
-        .map_err(|error| local(format!("the terminal cannot be read: {error}")))?;
+    write!(
+        output,
+        "Destroy {description} of {path} permanently? Type the path to agree: "
+    )
+    .and_then(|()| output.flush())
+    .and_then(|()| input.lock().read_line(&mut answer))
+    .map_err(|error| local(format!("the terminal cannot be read: {error}")))?;
     if answer.trim() == path.as_str() {
         return Ok(());
     }
-    Err(refusal("nothing was destroyed: that was not the path"))
+    Err(to_error("nothing was destroyed: that was not the path"))
 }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, LAG_WARN};
-use symbolon_cli_common::output::grouped;
-use symbolon_cli_common::times::{brief, ms};
+use symbolon_cli_common::output::with_thousands_separators;
+use symbolon_cli_common::times::{format_short_time, ms};
 use symbolon_client::Code;
 use symbolon_wire::frame::NO_ROOM;
 use symbolon_wire::v1::StatusReply;
 
-use super::status::{Answer, lost};
+use super::status::{Answer, lost_nodes};
 
 /// A node's number with the status that it reported.
 type NodeStatus<'a> = (u16, &'a StatusReply);
@@ -36,12 +36,12 @@ pub(crate) fn warnings(answers: &[Answer], now_ms: u64) -> Vec<String> {
 
 /// Returns warnings about nodes that do not answer.
 fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
-    let lost = lost(answers);
-    let silent = answers
+    let lost = lost_nodes(answers);
+    let unreachable = answers
         .iter()
         .filter(|(node, _)| !lost.contains(node))
         .filter_map(|(node, answer)| Some((node, answer.as_ref().err()?)));
-    silent
+    unreachable
         .map(|(node, error)| match (error.code, error.because.first()) {
             (Code::Sealed, Some(cause)) if cause.starts_with(NO_ROOM) => {
                 format!("node {node} is sealed and cannot start: {cause}; make room there, then operators unseal it")
@@ -80,44 +80,44 @@ fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<
     warnings
 }
 
-/// Returns advice about the nodes that a restarted node waits for. It names them in its reason, such as "waiting for an
-/// answer of node 1 and 3". The least drastic remedy comes first, and giving up is never suggested for a node that
-/// answers here.
+/// Returns advice about the nodes that a restarted node is waiting for, which `reason` names, as in "waiting for an
+/// answer of node 1 and 3". The least drastic remedy comes first. It never suggests declaring a node lost if that node
+/// has answered this client.
 fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
-    let awaited = awaited(reason);
-    let silent = |node: &&u16| {
-        let found = answers.iter().find(|(other, _)| other == *node);
-        found.is_some_and(|(_, answer)| matches!(answer, Err(error) if error.code != Code::Sealed))
+    let awaited = parse_awaited_nodes(reason);
+    let is_unreachable = |node: &&u16| {
+        let entry = answers.iter().find(|(other, _)| other == *node);
+        entry.is_some_and(|(_, answer)| matches!(answer, Err(error) if error.code != Code::Sealed))
     };
-    let answering = |node: &&u16| answers.iter().any(|(other, answer)| other == *node && answer.is_ok());
-    let nodes = |nodes: Vec<&u16>| nodes.into_iter().map(u16::to_string).collect::<Vec<_>>();
-    let silent = nodes(awaited.iter().filter(silent).collect());
-    let answering = nodes(awaited.iter().filter(answering).collect());
+    let is_reachable = |node: &&u16| answers.iter().any(|(other, answer)| other == *node && answer.is_ok());
+    let to_strings = |to_strings: Vec<&u16>| to_strings.into_iter().map(u16::to_string).collect::<Vec<_>>();
+    let unreachable = to_strings(awaited.iter().filter(is_unreachable).collect());
+    let reachable = to_strings(awaited.iter().filter(is_reachable).collect());
     let needed = answers.len() / 2 + 1;
-    if !silent.is_empty() && answers.len() - silent.len().min(answers.len()) < needed {
-        return format!("\n  start node {}: {needed} nodes are needed", silent.join(" or "));
+    if !unreachable.is_empty() && answers.len() - unreachable.len().min(answers.len()) < needed {
+        return format!("\n  start node {}: {needed} nodes are needed", unreachable.join(" or "));
     }
-    if !silent.is_empty() {
-        let lost = silent.iter().map(|node| format!("symbolon operator lost {node}"));
+    if !unreachable.is_empty() {
+        let lost_commands = unreachable.iter().map(|node| format!("symbolon operator lost {node}"));
         return format!(
             "\n  start node {}; if its disk is gone, restore it (docs/operations/backup.md)\n  \
-             to go on without it this once: symbolon operator override {}\n  only if it never comes back: {}",
-            silent.join(" and "),
-            silent.join(" "),
-            Vec::from_iter(lost).join(" and ")
+             to continue without it this time: symbolon operator override {}\n  only if it never comes back: {}",
+            unreachable.join(" and "),
+            unreachable.join(" "),
+            Vec::from_iter(lost_commands).join(" and ")
         );
     }
-    match answering.is_empty() {
+    match reachable.is_empty() {
         true => String::new(),
         false => format!(
             ", which answers here: if this lasts, look at the network (UDP) between them, and at the log of node {}",
-            answering.join(" and ")
+            reachable.join(" and ")
         ),
     }
 }
 
 /// Extracts the numbers of the awaited nodes from a booting node's reason.
-fn awaited(reason: &str) -> Vec<u16> {
+fn parse_awaited_nodes(reason: &str) -> Vec<u16> {
     let nodes = reason
         .strip_prefix("waiting for ")
         .and_then(|rest| rest.split_once("node "));
@@ -130,14 +130,14 @@ fn awaited(reason: &str) -> Vec<u16> {
 /// this machine's clock together decide which one is wrong.
 fn clock_warnings(statuses: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (node, apart) in skewed_clocks(statuses, now_ms) {
+    for (node, offset) in skewed_clocks(statuses, now_ms) {
         let status = statuses
             .iter()
             .find(|(other, _)| *other == node)
             .map(|(_, status)| status);
         // A degraded node already names its clock as the reason.
         if status.is_some_and(|status| status.state != "degraded") {
-            warnings.push(format!("the clock of node {node} is {apart}: set it (NTP)"));
+            warnings.push(format!("the clock of node {node} is {offset}: set it (NTP)"));
         }
     }
     let ahead = statuses.iter().find(|(_, status)| {
@@ -147,8 +147,8 @@ fn clock_warnings(statuses: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
     if let Some((_, status)) = ahead {
         warnings.push(format!(
             "log time is ahead, because clocks were wrong: until the clocks reach it ({}), `--ttl` is refused, and what has a lifetime \
-             ends early",
-            brief(status.log_time_ms, status.clocks_ms)
+             expires early",
+            format_short_time(status.log_time_ms, status.clocks_ms)
         ));
     }
     warnings
@@ -167,24 +167,33 @@ pub(super) fn skewed_clocks(statuses: &[NodeStatus<'_>], now_ms: u64) -> BTreeMa
     let Some(median_ms) = times.get(times.len() / 2).copied() else {
         return BTreeMap::new();
     };
-    let odd = reporting.filter(|(_, status)| status.clock_ms.abs_diff(median_ms) > ms(CLOCK_SKEW_FAIL));
-    odd.map(|(node, status)| {
-        let way = if status.clock_ms > median_ms { "ahead" } else { "behind" };
-        (*node, format!("{} s {way}", status.clock_ms.abs_diff(median_ms) / 1000))
-    })
-    .collect()
+    let skewed = reporting.filter(|(_, status)| status.clock_ms.abs_diff(median_ms) > ms(CLOCK_SKEW_FAIL));
+    skewed
+        .map(|(node, status)| {
+            let direction = if status.clock_ms > median_ms { "ahead" } else { "behind" };
+            (
+                *node,
+                format!("{} s {direction}", status.clock_ms.abs_diff(median_ms) / 1000),
+            )
+        })
+        .collect()
 }
 
 /// Returns warnings about values that should be the same on all nodes but are not.
 fn mismatch_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
     let mut warnings = Vec::new();
     // A node that is booting has no leader yet.
-    let led: Vec<NodeStatus<'_>> = statuses
+    let with_leader: Vec<NodeStatus<'_>> = statuses
         .iter()
         .copied()
         .filter(|(_, status)| status.leader != 0)
         .collect();
-    warn_if_different(&led, "leader", |status| status.leader.to_string(), &mut warnings);
+    warn_if_different(
+        &with_leader,
+        "leader",
+        |status| status.leader.to_string(),
+        &mut warnings,
+    );
     warn_if_different(
         statuses,
         "roster version",
@@ -215,20 +224,20 @@ fn mismatch_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
     warnings
 }
 
-/// Adds a warning if the nodes report different values for the property `what`.
+/// Adds a warning if the nodes report different values for `property`.
 fn warn_if_different(
     statuses: &[NodeStatus<'_>],
-    what: &str,
+    property: &str,
     value_of: impl Fn(&StatusReply) -> String,
     warnings: &mut Vec<String>,
 ) {
     let Some((_, first)) = statuses.first() else { return };
     if statuses.iter().any(|(_, status)| value_of(status) != value_of(first)) {
-        let each: Vec<String> = statuses
+        let node_values: Vec<String> = statuses
             .iter()
             .map(|(node, status)| format!("node {node}: {}", value_of(status)))
             .collect();
-        warnings.push(format!("the nodes differ in {what} ({})", each.join(", ")));
+        warnings.push(format!("the nodes differ in {property} ({})", node_values.join(", ")));
     }
 }
 
@@ -260,30 +269,30 @@ fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     let total = status.fragments;
     let missing = status.fragments_missing;
     if missing > 0 && total > 0 {
-        let held = grouped(total.saturating_sub(missing));
-        let total = grouped(total);
+        let held = with_thousands_separators(total.saturating_sub(missing));
+        let total = with_thousands_separators(total);
         warnings.push(format!(
             "node {node} has {held} of {total} fragments; the others give it the rest. Keep them running meanwhile. If the number stays: \
              symbolon list --lost-fragments"
         ));
     } else if missing > 0 {
-        let lost = grouped(missing);
+        let lost = with_thousands_separators(missing);
         warnings.push(format!(
             "node {node} has lost {lost} fragments, and its build cannot get them back from the others: upgrade it"
         ));
     }
     if status.fragments_unproven > 0 {
-        let unproven = grouped(status.fragments_unproven);
+        let unproven = with_thousands_separators(status.fragments_unproven);
         warnings.push(format!(
             "{unproven} fragments of node {node} came back from the others and cannot be proven: an older client stored these \
              values, or a node sent wrong parts. Store them again: symbolon list --unproven"
         ));
     }
-    for liar in &status.wrong_parts {
-        warnings.push(match liar {
+    for faulty_node in &status.wrong_parts {
+        warnings.push(match faulty_node {
             0 => format!("one of the other nodes gave node {node} wrong parts of fragments; which one is not known"),
-            liar => format!(
-                "node {liar} gave node {node} wrong parts of fragments: its memory is faulty, or somebody else controls it"
+            faulty_node => format!(
+                "node {faulty_node} gave node {node} wrong parts of fragments: its memory is faulty, or somebody else controls it"
             ),
         });
     }
@@ -294,8 +303,8 @@ fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
 pub(super) fn audit_faults(node: u16, status: &StatusReply) -> Vec<String> {
     let mut faults = Vec::new();
     if !status.audit_fault.is_empty() {
-        let what = symbolon_cli_common::output::printable(&status.audit_fault);
-        faults.push(format!("the audit log of node {node} does not verify: {what}"));
+        let fault = symbolon_cli_common::output::printable(&status.audit_fault);
+        faults.push(format!("the audit log of node {node} does not verify: {fault}"));
     }
     for forked in &status.audit_forks {
         faults.push(format!(
@@ -339,25 +348,25 @@ fn cloned_key_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
         .collect();
     let warning = |node: u32| {
         format!(
-            "within the last hour, a second process with the keys of node {node} was refused: end it, and find out who copied disk \
+            "within the last hour, a second process with the keys of node {node} was refused: stop it, and find out who copied disk \
              and token"
         )
     };
     copied.into_iter().map(warning).collect()
 }
 
-/// Returns warnings about nodes with different chain values or states at the same index, which must never happen.
+/// Returns warnings about nodes whose hash chains or states differ at the same log index, which must never happen.
 fn divergence_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (at, (node, status)) in statuses.iter().enumerate() {
-        for (other, others) in statuses.iter().skip(at + 1) {
-            if status.applied == others.applied && status.chain != others.chain {
+    for (position, (node, status)) in statuses.iter().enumerate() {
+        for (other, other_status) in statuses.iter().skip(position + 1) {
+            if status.applied == other_status.applied && status.chain != other_status.chain {
                 warnings.push(format!(
                     "nodes {node} and {other} show different histories at entry {}",
                     status.applied
                 ));
             }
-            if status.mark != 0 && status.mark == others.mark && status.state_root != others.state_root {
+            if status.mark != 0 && status.mark == other_status.mark && status.state_root != other_status.state_root {
                 warnings.push(format!(
                     "nodes {node} and {other} came to different states at entry {}: one of their builds is not fit for this \
                      cluster",
@@ -390,7 +399,7 @@ mod tests {
         }
     }
 
-    fn silent(node: u16, code: Code) -> Answer {
+    fn unreachable(node: u16, code: Code) -> Answer {
         (node, Err(Error::new(code, "no answer in time")))
     }
 
@@ -410,14 +419,18 @@ mod tests {
 
     #[test]
     fn forks_lag_another_leader_and_exclusions_give_warnings() {
-        let mut odd = serving(10_000, b"b");
-        odd.leader = 2;
-        odd.excluded = vec![3];
-        odd.outvoted = vec![4];
-        odd.audit_forks = vec![3];
-        odd.copies = vec![3];
-        odd.audit_fault = "node 1 cosigned a checkpoint over 9 entries; this log has 7".into();
-        let text = warning_text(&[(1, Ok(serving(10_000, b"a"))), (2, Ok(odd)), (3, Ok(serving(1, b"c")))]);
+        let mut divergent = serving(10_000, b"b");
+        divergent.leader = 2;
+        divergent.excluded = vec![3];
+        divergent.outvoted = vec![4];
+        divergent.audit_forks = vec![3];
+        divergent.copies = vec![3];
+        divergent.audit_fault = "node 1 cosigned a checkpoint over 9 entries; this log has 7".into();
+        let text = warning_text(&[
+            (1, Ok(serving(10_000, b"a"))),
+            (2, Ok(divergent)),
+            (3, Ok(serving(1, b"c"))),
+        ]);
         for expected in [
             "nodes 1 and 2 show different histories",
             "node 3 is 9999 entries behind",
@@ -472,17 +485,17 @@ mod tests {
                 }),
             )
         };
-        let text = warning_text(&[silent(1, Code::Timeout), waiting(), (3, Ok(serving(9, b"a")))]);
-        let at = |what: &str| text.find(what).unwrap_or_else(|| panic!("{what} not in\n{text}"));
-        assert!(at("start node 1;") < at("symbolon operator override 1\n"));
-        assert!(at("symbolon operator override 1\n") < at("symbolon operator lost 1"));
+        let text = warning_text(&[unreachable(1, Code::Timeout), waiting(), (3, Ok(serving(9, b"a")))]);
+        let position = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("{needle} not in\n{text}"));
+        assert!(position("start node 1;") < position("symbolon operator override 1\n"));
+        assert!(position("symbolon operator override 1\n") < position("symbolon operator lost 1"));
         assert!(!text.contains("lost 3"), "{text}");
         let text = warning_text(&[(1, Ok(serving(9, b"a"))), waiting(), (3, Ok(serving(9, b"a")))]);
         assert!(
             text.contains("which answers here") && !text.contains("operator lost"),
             "{text}"
         );
-        let text = warning_text(&[silent(1, Code::Sealed), waiting(), silent(3, Code::Sealed)]);
+        let text = warning_text(&[unreachable(1, Code::Sealed), waiting(), unreachable(3, Code::Sealed)]);
         assert!(
             text.contains("ceremony unseal") && !text.contains("operator lost"),
             "{text}"
@@ -557,7 +570,7 @@ mod tests {
 
     #[test]
     fn a_restored_node_shows_how_far_it_is_and_what_cannot_be_proven() {
-        let with = |fragments_missing, fragments_unproven, wrong_parts: &[u32]| {
+        let warnings_for = |fragments_missing, fragments_unproven, wrong_parts: &[u32]| {
             let status = StatusReply {
                 fragments: 12_000,
                 fragments_missing,
@@ -567,10 +580,13 @@ mod tests {
             };
             warning_text(&[(3, Ok(status))])
         };
-        assert_eq!(with(0, 0, &[]), "");
-        assert!(with(5_900, 0, &[]).starts_with("node 3 has 6,100 of 12,000 fragments; the others give it the rest"));
-        assert!(with(0, 812, &[]).contains("symbolon list --unproven"));
-        assert!(with(0, 0, &[2]).starts_with("node 2 gave node 3 wrong parts"));
-        assert!(with(0, 0, &[0]).contains("which one is not known"));
+        assert_eq!(warnings_for(0, 0, &[]), "");
+        assert!(
+            warnings_for(5_900, 0, &[])
+                .starts_with("node 3 has 6,100 of 12,000 fragments; the others give it the rest")
+        );
+        assert!(warnings_for(0, 812, &[]).contains("symbolon list --unproven"));
+        assert!(warnings_for(0, 0, &[2]).starts_with("node 2 gave node 3 wrong parts"));
+        assert!(warnings_for(0, 0, &[0]).contains("which one is not known"));
     }
 }

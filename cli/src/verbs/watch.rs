@@ -8,7 +8,7 @@ use serde_json::Value;
 use symbolon_cli_common::failure::{DONE, Error, local, usage};
 use symbolon_cli_common::output::{Format, Record, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::session::{connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Change, ChangeKind, Client, Watch as Watching};
 use symbolon_wire::Code;
@@ -48,8 +48,8 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
         );
     }
     let mut path = parse_watch_path(&watch.path)?;
-    let mut interrupted = interrupts()?;
-    let client = connect_for_long(settings).await?;
+    let mut signals = install_signal_handlers()?;
+    let client = connect_without_deadline(settings).await?;
     if !path.ends_with('/') && is_folder(&client, &path).await {
         path.push('/');
     }
@@ -62,11 +62,11 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
     }
     let outcome = tokio::select! {
         outcome = print_changes(&mut watching, watch.run.as_deref(), settings) => outcome.map(Some),
-        () = interrupted.wait() => Ok(None),
+        () = signals.wait() => Ok(None),
     };
     let position = match &outcome {
         Err(error) if error.code == Code::TooFarBehind => None,
-        Ok(Some(unread)) => Some(*unread),
+        Ok(Some(resume_position)) => Some(*resume_position),
         _ => Some(watching.position()),
     };
     if let Some(position) = position {
@@ -78,8 +78,8 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
 /// Rejects a position that the log has not reached, because nothing would be reported until then.
 async fn check_position_reached(client: &Client, after: u64) -> Result<(), Error> {
     let answers = client.status().await;
-    let accepted = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    match accepted.map(|status| status.accepted).max() {
+    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    match statuses.map(|status| status.accepted).max() {
         Some(end) if after > end => Err(usage(format!("the log ends at {end}, before position {after}"))
             .because("the position is misspelt, or of another cluster, or the cluster was restored from a backup")
             .next("leave out --after: the watch then begins now")),
@@ -87,13 +87,14 @@ async fn check_position_reached(client: &Client, after: u64) -> Result<(), Error
     }
 }
 
-/// Returns whether the path is a folder and not a secret. If the user may not look, the path counts as a secret.
+/// Returns whether the path is a folder and not a secret. If the user lacks the permission to check, the path counts as
+/// a secret.
 async fn is_folder(client: &Client, path: &str) -> bool {
-    let missing = client
+    let is_missing = client
         .metadata(path)
         .await
         .is_err_and(|error| error.code == Code::NotFound);
-    missing
+    is_missing
         && client
             .list(path, "", 1)
             .await
@@ -103,30 +104,33 @@ async fn is_folder(client: &Client, path: &str) -> bool {
 /// Prints changes until the reader closes the pipe. Returns the position before the first line that was not read.
 async fn print_changes(watching: &mut Watching, run: Option<&str>, settings: &Settings) -> Result<u64, Error> {
     loop {
-        let before = watching.position();
+        let previous_position = watching.position();
         let change = watching.next().await?;
-        if !settings.output.stream_until_closed(&record(&change), &line(&change))? {
-            return Ok(before);
+        if !settings
+            .output
+            .stream_until_closed(&record(&change), &format_change(&change))?
+        {
+            return Ok(previous_position);
         }
-        if let (Some(line), ChangeKind::Put) = (run, change.kind) {
-            run_shell_command(line).await?;
+        if let (Some(command), ChangeKind::Put) = (run, change.kind) {
+            run_shell_command(command).await?;
         }
     }
 }
 
 /// Runs the user's command, whose output goes to standard error because standard output belongs to the watch. A failure
 /// is only a warning, because the next run may succeed.
-async fn run_shell_command(line: &str) -> Result<(), Error> {
+async fn run_shell_command(command: &str) -> Result<(), Error> {
     let mut shell = tokio::process::Command::new("/bin/sh");
     let status = shell
-        .args(["-c", line])
+        .args(["-c", command])
         .stdin(Stdio::null())
         .stdout(io::stderr())
         .status()
         .await;
     let status = status.map_err(|error| local(format!("/bin/sh: {error}")))?;
     if !status.success() {
-        say(&format!("warning: the command failed ({status}): {line}"));
+        say(&format!("warning: the command failed ({status}): {command}"));
     }
     Ok(())
 }
@@ -152,7 +156,7 @@ fn record(change: &Change) -> Record {
 }
 
 /// Formats a change for people: `4711  put       prod/stripe/key  version 3`.
-fn line(change: &Change) -> String {
+fn format_change(change: &Change) -> String {
     let numbers = |numbers: &[u64]| numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
     let mut line = format!("{:<8}  {:<8}  {}", change.index, change.kind.name(), change.path);
     match (change.kind, change.versions.as_slice()) {
@@ -171,12 +175,12 @@ fn line(change: &Change) -> String {
 struct Interrupts([tokio::signal::unix::Signal; 2]);
 
 /// Installs the handlers for SIGINT and SIGTERM.
-fn interrupts() -> Result<Interrupts, Error> {
+fn install_signal_handlers() -> Result<Interrupts, Error> {
     use tokio::signal::unix::{SignalKind, signal};
-    let received = |kind| signal(kind).map_err(|error| local(format!("signals cannot be received: {error}")));
+    let listen = |kind| signal(kind).map_err(|error| local(format!("signals cannot be received: {error}")));
     Ok(Interrupts([
-        received(SignalKind::interrupt())?,
-        received(SignalKind::terminate())?,
+        listen(SignalKind::interrupt())?,
+        listen(SignalKind::terminate())?,
     ]))
 }
 
@@ -207,23 +211,23 @@ mod tests {
 
     #[test]
     fn a_line_says_what_was_done_to_which_versions() {
-        assert_eq!(line(&change()), "4711      put       prod/key  version 3");
+        assert_eq!(format_change(&change()), "4711      put       prod/key  version 3");
         let destroys = Change {
             destroyed: vec![1, 2],
             ..change()
         };
-        assert!(line(&destroys).ends_with("version 3  (destroyed: 1, 2)"));
+        assert!(format_change(&destroys).ends_with("version 3  (destroyed: 1, 2)"));
         let hidden = Change {
             kind: ChangeKind::Delete,
             versions: vec![1, 3],
             ..change()
         };
-        assert!(line(&hidden).ends_with("delete    prod/key  versions 1, 3"));
+        assert!(format_change(&hidden).ends_with("delete    prod/key  versions 1, 3"));
         let metadata = Change {
             kind: ChangeKind::Metadata,
             ..change()
         };
-        assert!(line(&metadata).ends_with("metadata version 3"));
+        assert!(format_change(&metadata).ends_with("metadata version 3"));
     }
 
     #[test]
@@ -231,10 +235,10 @@ mod tests {
         assert_eq!(parse_watch_path("prod/").ok().as_deref(), Some("prod/"));
         assert_eq!(parse_watch_path("/").ok().as_deref(), Some("/"));
         assert_eq!(parse_watch_path("prod/key").ok().as_deref(), Some("prod/key"));
-        let wrong = parse_watch_path("prod//").unwrap_err();
+        let error = parse_watch_path("prod//").unwrap_err();
         assert!(
-            wrong.code == Code::BadPath && wrong.message.contains("'prod/'"),
-            "{wrong}"
+            error.code == Code::BadPath && error.message.contains("'prod/'"),
+            "{error}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Writes a context into the user's configuration file.
+//! Writes a context (a named pair of a cluster address and an identity file) into the user's configuration file.
 
 use std::path::{Path, PathBuf};
 
@@ -8,27 +8,27 @@ use crate::errors::{file, local};
 use crate::files::{Readers, replace_file};
 use crate::settings::dev_folder;
 
-/// The result of writing a context.
+/// The result of writing a context into the configuration file.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct WrittenContext {
     /// Whether the written context is now the selected one.
-    pub chosen: bool,
+    pub is_selected: bool,
     /// The cluster that the context named before, if that was a different cluster.
-    pub displaced: Option<Displaced>,
+    pub previous_cluster: Option<PreviousCluster>,
 }
 
 /// The cluster that a context named before it was overwritten.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Displaced {
-    /// A cluster of `symbolon dev`, by its directory.
+pub enum PreviousCluster {
+    /// A development cluster of `symbolon dev`, identified by its directory.
     DevFolder(PathBuf),
-    /// Any other cluster, by its address.
+    /// A cluster that `symbolon dev` does not run, identified by its address.
     Endpoint(String),
 }
 
 /// Writes a context into the user's configuration file, and preserves the rest of the file, including comments. The
 /// context is selected only if no context is selected yet.
-pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Path) -> Result<Written, Error> {
+pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Path) -> Result<WrittenContext, Error> {
     let text = match std::fs::read(user_file) {
         Ok(bytes) => crate::text::decode(&bytes)
             .ok_or_else(|| crate::text::not_text_error(user_file))?
@@ -39,13 +39,14 @@ pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Pa
     };
     let parsed = text.parse::<toml_edit::DocumentMut>();
     let mut document = parsed.map_err(|error| local(format!("{}: {error}", user_file.display())))?;
-    let chosen = match document.get("context").and_then(toml_edit::Item::as_str) {
-        Some(chosen) => chosen == name,
+    let is_selected = match document.get("context").and_then(toml_edit::Item::as_str) {
+        Some(selected_name) => selected_name == name,
         None => {
             document.insert("context", toml_edit::value(name));
             true
         }
     };
+
     let contexts = document.entry("contexts").or_insert_with(|| {
         let mut table = toml_edit::Table::new();
         table.set_implicit(true);
@@ -60,15 +61,17 @@ pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Pa
     let contexts = contexts.as_table_mut();
     let contexts = contexts.ok_or_else(|| local(format!("{}: 'contexts' is not a table", user_file.display())))?;
     let previous_entry = contexts.insert(name, entry.into());
+
     replace_file(user_file, document.to_string().as_bytes(), Readers::Owner)?;
-    Ok(Written {
-        chosen,
-        displaced: previous_entry.and_then(|previous_entry| displaced(&previous_entry, endpoint, identity)),
+    Ok(WrittenContext {
+        is_selected,
+        previous_cluster: previous_entry
+            .and_then(|previous_entry| previous_cluster(&previous_entry, endpoint, identity)),
     })
 }
 
 /// Returns the cluster that the previous entry named, if it differs from the new cluster.
-fn displaced(previous_entry: &toml_edit::Item, endpoint: &str, identity: &str) -> Option<Displaced> {
+fn previous_cluster(previous_entry: &toml_edit::Item, endpoint: &str, identity: &str) -> Option<PreviousCluster> {
     let text = |key: &str| previous_entry.get(key).and_then(toml_edit::Item::as_str);
     let old_endpoint = text("endpoint")?;
     let old_identity = text("identity");
@@ -76,6 +79,9 @@ fn displaced(previous_entry: &toml_edit::Item, endpoint: &str, identity: &str) -
     if old_endpoint == endpoint || old_identity == Some(identity) {
         return None;
     }
-    let folder = old_identity.and_then(|identity| dev_folder(Path::new(identity)));
-    Some(folder.map_or_else(|| Displaced::Endpoint(old_endpoint.to_owned()), Displaced::DevFolder))
+    let directory = old_identity.and_then(|identity| dev_folder(Path::new(identity)));
+    Some(directory.map_or_else(
+        || PreviousCluster::Endpoint(old_endpoint.to_owned()),
+        PreviousCluster::DevFolder,
+    ))
 }

@@ -8,9 +8,9 @@ use symbolon_client::Error;
 
 use crate::errors::local;
 
-/// The variable that is set inside `symbolon run --proxy`.
+/// The name of the environment variable that is set for programs that run inside `symbolon run --proxy`.
 pub const INSIDE_RUN: &str = "SYMBOLON_RUN";
-/// If this variable is set, the job's OIDC token is presented in addition to the identity.
+/// The name of the environment variable that makes the client present the job's OIDC token in addition to its identity.
 pub(crate) const SHOW_TOKEN: &str = "SYMBOLON_SHOW_TOKEN";
 
 /// The environment variables that affect settings. Other variables may contain secrets, and are not copied.
@@ -93,24 +93,25 @@ impl Variables {
 
 /// The paths at which configuration files are searched.
 #[derive(Debug, Clone)]
-pub struct Places {
+pub struct ConfigPaths {
     /// The directory from which the search for a project file starts.
-    pub folder: PathBuf,
+    pub working_directory: PathBuf,
     /// The user's configuration file.
     pub user_file: PathBuf,
     /// The machine's configuration file.
     pub system_file: PathBuf,
 }
 
-impl Places {
+impl ConfigPaths {
     /// Returns the default paths for this environment and the current directory.
     pub fn new(variables: &Variables) -> Result<Self, Error> {
-        let folder = std::env::current_dir().map_err(|error| local(format!("the current folder: {error}")))?;
+        let working_directory = std::env::current_dir()
+            .map_err(|error| local(format!("cannot determine the current directory: {error}")))?;
         // Services have no home directory, and users who name all files explicitly do not need one.
         let home = || variables.home().unwrap_or_else(|| PathBuf::from("/nonexistent"));
         let base = variables.path("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
         Ok(Self {
-            folder,
+            working_directory,
             user_file: base
                 .unwrap_or_else(|| home().join(".config"))
                 .join("symbolon/config.toml"),

@@ -20,8 +20,8 @@ pub fn file(path: &std::path::Path, error: &io::Error) -> Error {
     local(format!("{}: {error}", path.display()))
 }
 
-/// Rejects an empty file, such as one left by a full disk or an interrupted transfer.
-pub fn not_empty(path: &std::path::Path, bytes: &[u8]) -> Result<(), Error> {
+/// Returns an error if the content of a file is empty, as after a full disk or an interrupted transfer.
+pub fn ensure_not_empty(path: &std::path::Path, bytes: &[u8]) -> Result<(), Error> {
     match bytes.is_empty() {
         true => Err(usage(format!("{} is empty", path.display())).next("have it sent again, as a file")),
         false => Ok(()),

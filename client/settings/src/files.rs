@@ -17,8 +17,8 @@ pub enum Readers {
     Same(u32),
 }
 
-/// Replaces a file atomically. A symbolic link is preserved and its target is replaced, because people keep their
-/// settings elsewhere.
+/// Replaces a file atomically. If `path` is a symbolic link, the link is preserved and its target is replaced, because
+/// users may link to settings that they store elsewhere.
 pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Error> {
     let target = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
     let temporary = write_temporary(&target, content, readers)?;
@@ -39,9 +39,9 @@ pub fn new_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Err
 fn write_temporary(path: &Path, content: &[u8], readers: Readers) -> Result<tempfile::NamedTempFile, Error> {
     use std::io::Write;
     use std::os::unix::fs::PermissionsExt;
-    let folder = path
+    let directory = path
         .parent()
-        .filter(|folder| !folder.as_os_str().is_empty())
+        .filter(|directory| !directory.as_os_str().is_empty())
         .unwrap_or_else(|| Path::new("."));
     let mode = match readers {
         Readers::Owner => 0o600,
@@ -49,10 +49,10 @@ fn write_temporary(path: &Path, content: &[u8], readers: Readers) -> Result<temp
         Readers::Same(mode) => mode,
     };
     let to_error = |error: std::io::Error| file(path, &error);
-    std::fs::create_dir_all(folder).map_err(to_error)?;
+    std::fs::create_dir_all(directory).map_err(to_error)?;
     let mut temporary = tempfile::Builder::new()
         .permissions(std::fs::Permissions::from_mode(mode))
-        .tempfile_in(folder)
+        .tempfile_in(directory)
         .map_err(to_error)?;
     temporary
         .write_all(content)

@@ -19,7 +19,8 @@ use crate::errors::local;
 use crate::files::{Readers, replace_file};
 use crate::settings::Settings;
 
-/// Fails inside `symbolon run --proxy`, which hides the user's identity, configuration and logs.
+/// Returns an error if this process runs inside `symbolon run --proxy`, which hides the user's identity, configuration
+/// and logs.
 pub fn ensure_outside_run(variables: &Variables) -> Result<(), Error> {
     if !variables.is_set(INSIDE_RUN) {
         return Ok(());
@@ -44,7 +45,8 @@ pub fn endpoint(settings: &Settings) -> Result<Endpoint, Error> {
     Ok(Endpoint::parse(text.trim())?)
 }
 
-/// Returns the selected identity, or else that of the CI job or pod.
+/// Loads the selected identity. If none is selected, returns the identity of the CI job or pod, based on its OIDC
+/// token.
 ///
 /// `load` reads an identity file, asks for its passphrase if it has one, and attaches the given OIDC tokens.
 pub fn identity(
@@ -57,23 +59,22 @@ pub fn identity(
         return Ok(Arc::new(Identity::of_job(tokens, &mut rand::rng())?));
     }
     let path = settings.identity.as_deref().ok_or_else(|| {
-        let missing = local("no identity is chosen").because("neither --identity nor the context names a file");
+        let error = local("no identity is chosen").because("neither --identity nor the context names a file");
         match symbolon_client::tokens::missing() {
-            Some(next) => missing.because("the platform gave this job no token").next(next),
-            None => missing.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
+            Some(advice) => error.because("the platform gave this job no token").next(advice),
+            None => error.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
         }
     })?;
     let mut tokens = None;
     if settings.variables.value(SHOW_TOKEN).is_some_and(|value| value != "0") {
-        let no_token = || {
-            local(format!("{SHOW_TOKEN} is set, and the platform has given no token")).next("see docs/logins/README.md")
-        };
-        tokens = Some(symbolon_client::tokens::of_this_job().ok_or_else(no_token)?);
+        let no_token_error =
+            || local(format!("{SHOW_TOKEN} is set, but no OIDC token is available")).next("see docs/logins/README.md");
+        tokens = Some(symbolon_client::tokens::of_this_job().ok_or_else(no_token_error)?);
     }
     load(path, tokens)
 }
 
-/// A connected client.
+/// A connected client, with any warning that arose while connecting.
 pub struct Connection {
     /// The client.
     pub client: Client,
@@ -81,19 +82,19 @@ pub struct Connection {
     pub warning: Option<String>,
 }
 
-/// Connects to the cluster and caches its roster. The timeout in `settings` limits each answer, and `within` limits all
-/// requests together.
+/// Connects to the cluster and caches its roster. The timeout in `settings` applies to each request, and
+/// `total_timeout` to all requests together.
 pub async fn connect(
     settings: &Settings,
     endpoint: Endpoint,
     identity: Arc<Identity>,
-    within: Option<Duration>,
+    total_timeout: Option<Duration>,
 ) -> Result<Connection, Error> {
-    let until = within.and_then(|within| Instant::now().checked_add(within));
-    let cache = roster_file(settings, &endpoint);
-    let cached = cached_roster(&cache);
+    let deadline = total_timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+    let cache_file = roster_file(settings, &endpoint);
+    let cached = read_cached_rosters(&cache_file);
     let previous_rosters = cached.clone();
-    let connecting = Client::connect(endpoint.clone(), cached, identity, options(settings, until));
+    let connecting = Client::connect(endpoint.clone(), cached, identity, client_options(settings, deadline));
     let client = match connecting.await {
         Ok(client) => client,
         Err(error) if error.code == Code::NotTheNode => {
@@ -104,7 +105,7 @@ pub async fn connect(
     let rosters = client.rosters();
     let mut warning = None;
     if previous_rosters.as_ref() != Some(&rosters)
-        && let Err(error) = replace_file(&cache, &rosters, Readers::Owner)
+        && let Err(error) = replace_file(&cache_file, &rosters, Readers::Owner)
     {
         // The cache only saves a round trip next time.
         warning = Some(format!(
@@ -117,8 +118,11 @@ pub async fn connect(
 
 /// Detects a rollback of the roster: returns the cached rosters and the cluster's rosters if the cluster lacks the
 /// newest cached one.
-pub async fn roster_rollback(settings: &Settings, endpoint: &Endpoint) -> Result<Option<(Rosters, Rosters)>, Error> {
-    let cached = cached_roster(&roster_file(settings, endpoint));
+pub async fn detect_roster_rollback(
+    settings: &Settings,
+    endpoint: &Endpoint,
+) -> Result<Option<(Rosters, Rosters)>, Error> {
+    let cached = read_cached_rosters(&roster_file(settings, endpoint));
     let cached_rosters = cached.and_then(|bytes| Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok());
     let Some(cached_rosters) = cached_rosters.filter(|cached_rosters| !cached_rosters.steps().is_empty()) else {
         return Ok(None);
@@ -130,7 +134,7 @@ pub async fn roster_rollback(settings: &Settings, endpoint: &Endpoint) -> Result
     let hosts: BTreeSet<&String> = endpoint.hosts().iter().chain(roster_hosts).collect();
     let all_hosts = Endpoint::new(hosts.into_iter().cloned().collect(), *endpoint.genesis());
     let newest = cached_rosters.newest();
-    let options = options(settings, None);
+    let options = client_options(settings, None);
     // A replaced node that still runs also shows an earlier roster, so prefer any node that is up to date.
     let cluster_rosters = match later_rosters(&all_hosts, newest.version.checked_sub(1), &options).await {
         Ok(cluster_rosters) => cluster_rosters,
@@ -145,7 +149,7 @@ pub async fn roster_rollback(settings: &Settings, endpoint: &Endpoint) -> Result
 /// Replaces the error about nodes that fail to prove their identity with a clearer one, if the cause is that the
 /// cluster shows an earlier roster.
 async fn explain_roster_rollback(error: Error, settings: &Settings, endpoint: &Endpoint) -> Error {
-    let Ok(Some((cached_rosters, cluster_rosters))) = roster_rollback(settings, endpoint).await else {
+    let Ok(Some((cached_rosters, cluster_rosters))) = detect_roster_rollback(settings, endpoint).await else {
         return error;
     };
     Error::new(
@@ -161,52 +165,56 @@ async fn explain_roster_rollback(error: Error, settings: &Settings, endpoint: &E
     .next("if operators have restored it from backups from before that change: symbolon node accept-roster")
 }
 
-fn options(settings: &Settings, until: Option<Instant>) -> Options {
+fn client_options(settings: &Settings, deadline: Option<Instant>) -> Options {
     Options {
         // Spend at most half of the time on unreachable nodes; the rest is for the others.
         connect_timeout: (settings.timeout / 2).min(Options::default().connect_timeout),
         request_timeout: settings.timeout,
         write_within: settings.timeout,
-        until,
+        until: deadline,
         ..Options::default()
     }
 }
 
 /// Connects to nodes that may be sealed, in order to unseal them.
-pub async fn unsealer(settings: &Settings, endpoint: Endpoint, identity: Arc<Identity>) -> Result<Unsealer, Error> {
-    let cached = cached_roster(&roster_file(settings, &endpoint));
-    Unsealer::connect(&endpoint, cached, identity, options(settings, None)).await
+pub async fn connect_for_unsealing(
+    settings: &Settings,
+    endpoint: Endpoint,
+    identity: Arc<Identity>,
+) -> Result<Unsealer, Error> {
+    let cached = read_cached_rosters(&roster_file(settings, &endpoint));
+    Unsealer::connect(&endpoint, cached, identity, client_options(settings, None)).await
 }
 
 /// Adds advice to the error if a cluster of `symbolon dev` is unreachable. Usually it was stopped, and the advice says
 /// how to start it. If its nodes are running, they are busy.
 fn explain_unreachable_dev_cluster(error: Error, settings: &Settings) -> Error {
     match &settings.dev_folder {
-        Some(folder) if error.code == Code::Unreachable && any_node_is_running(folder) => error
-            .because("its nodes run, and do not answer in time: this machine may be busy")
+        Some(directory) if error.code == Code::Unreachable && any_node_is_running(directory) => error
+            .because("its nodes are running, but do not answer in time: this machine may be busy")
             .next("try again, with a longer --timeout"),
-        Some(folder) if error.code == Code::Unreachable => error.next(format!(
+        Some(directory) if error.code == Code::Unreachable => error.next(format!(
             "symbolon dev --dir {}   (starts it again, with its data)",
-            folder.display()
+            directory.display()
         )),
         _ => error,
     }
 }
 
 /// Returns whether any node of the development cluster in this directory is running.
-fn any_node_is_running(folder: &Path) -> bool {
-    let is_running = |id: std::fs::DirEntry| {
-        let id = std::fs::read_to_string(id.path()).unwrap_or_default();
-        let process = Path::new("/proc").join(id.trim()).join("comm");
-        std::fs::read_to_string(process).is_ok_and(|name| name.trim() == "symbolon-node")
+fn any_node_is_running(directory: &Path) -> bool {
+    let is_running = |pid_file: std::fs::DirEntry| {
+        let pid = std::fs::read_to_string(pid_file.path()).unwrap_or_default();
+        let comm_file = Path::new("/proc").join(pid.trim()).join("comm");
+        std::fs::read_to_string(comm_file).is_ok_and(|name| name.trim() == "symbolon-node")
     };
-    let pid_files = std::fs::read_dir(folder.join("run"));
+    let pid_files = std::fs::read_dir(directory.join("run"));
     pid_files.is_ok_and(|pid_files| pid_files.flatten().any(is_running))
 }
 
 /// Returns the newest cached roster of this cluster, if there is a valid one.
 pub fn newest_cached_roster(settings: &Settings, endpoint: &Endpoint) -> Option<Roster> {
-    let bytes = cached_roster(&roster_file(settings, endpoint))?;
+    let bytes = read_cached_rosters(&roster_file(settings, endpoint))?;
     let rosters = Rosters::known(bytes, endpoint.genesis(), &AwsLc).ok()?;
     Some(rosters.newest().clone())
 }
@@ -215,15 +223,15 @@ pub fn newest_cached_roster(settings: &Settings, endpoint: &Endpoint) -> Option<
 /// depends on the whole address: a user who names other hosts wants them to be tried, so the roster is fetched from
 /// them.
 pub fn roster_file(settings: &Settings, endpoint: &Endpoint) -> PathBuf {
-    let folder = settings.user_file.parent().map(Path::to_path_buf).unwrap_or_default();
-    folder.join("rosters").join(format!(
+    let directory = settings.user_file.parent().map(Path::to_path_buf).unwrap_or_default();
+    directory.join("rosters").join(format!(
         "{}.roster",
         hex::encode(sha256(endpoint.to_string().as_bytes()))
     ))
 }
 
 /// Returns the cached rosters, if they can be read. The cache saves a connection, and its content is verified again.
-fn cached_roster(path: &Path) -> Option<Bytes> {
+fn read_cached_rosters(path: &Path) -> Option<Bytes> {
     let bytes = std::fs::read(path).ok()?;
     (bytes.len() <= RESPONSE_BYTES_MAX).then(|| bytes.into())
 }

@@ -28,12 +28,12 @@ use serde::de::DeserializeOwned;
 use symbolon_client::Error;
 
 use crate::duration::parse_duration;
-use crate::environment::{Places, Variables};
+use crate::environment::{ConfigPaths, Variables};
 use crate::errors::{file, local};
 use crate::text;
 
 /// The default of `--timeout`. A leader election takes a second or two, and people are willing to wait ten.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
+pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum size of a configuration file, in bytes.
 pub const CONFIG_BYTES_MAX: u64 = 256 * 1024;
@@ -55,7 +55,7 @@ pub struct Overrides {
     pub identity: Option<PathBuf>,
     /// The time limit for requests.
     pub timeout: Option<Duration>,
-    /// The user's configuration file, which must then exist.
+    /// The path of the user's configuration file. If a path is given here, the file must exist.
     pub config: Option<PathBuf>,
 }
 
@@ -66,7 +66,7 @@ pub struct Settings {
     pub context: Option<String>,
     /// The address of the cluster.
     pub endpoint: Option<String>,
-    /// Whether a project's file has selected another cluster than the user would get without it.
+    /// Whether the project file (`.symbolon.toml`) selects a different cluster than the user's default.
     pub project_selects_cluster: bool,
     /// The identity file.
     pub identity: Option<PathBuf>,
@@ -78,17 +78,17 @@ pub struct Settings {
     pub dev_folder: Option<PathBuf>,
     /// The configuration files that were read.
     pub files: Vec<PathBuf>,
-    /// Files and directories with which a program could log in as this user.
-    pub private: Vec<PathBuf>,
+    /// The files and directories that contain credentials with which a program could log in as this user.
+    pub private_paths: Vec<PathBuf>,
     /// The environment from which these settings were resolved.
     pub variables: Variables,
 }
 
-/// The keys of the configuration files that only the `symbolon` command interprets. Other callers accept any value with
-/// [`serde::de::IgnoredAny`] for both types.
+/// The settings in the configuration files that only the `symbolon` command interprets. Other callers can ignore them
+/// by using [`serde::de::IgnoredAny`] for both type parameters.
 #[derive(Debug)]
 pub struct ProgramSettings<Format, Api> {
-    /// The value of `output`.
+    /// The output format, from the `output` key.
     pub output: Option<Format>,
     /// The path and the `[apis]` table of the system file, then those of the user file.
     pub apis: [(PathBuf, BTreeMap<String, Api>); 2],
@@ -152,14 +152,14 @@ impl Settings {
     pub fn resolve<Format: DeserializeOwned, Api: DeserializeOwned>(
         overrides: Overrides,
         variables: &Variables,
-        places: &Places,
+        places: &ConfigPaths,
     ) -> Result<(Self, ProgramSettings<Format, Api>), Error> {
         let config = overrides.config.or_else(|| variables.path("SYMBOLON_CONFIG"));
         let config = config.map(|path| variables.expand_home(&path));
         let user_file_is_required = config.is_some();
         let user_file = config.unwrap_or_else(|| places.user_file.clone());
         let mut files = Vec::new();
-        let project_path = find_project(&places.folder);
+        let project_path = find_project(&places.working_directory);
         let project: ProjectFile<Format> =
             read(project_path.as_deref(), &mut files, false).map_err(add_project_file_hint)?;
         let user: ConfigFile<Format, Api> = read(Some(&user_file), &mut files, user_file_is_required)?;
@@ -172,6 +172,7 @@ impl Settings {
         let project_selects_context =
             explicit_context.is_none() && project.context.is_some() && project.context != default_context;
         let context = explicit_context.or(project.context).or(default_context);
+
         let entry = match &context {
             Some(name) => Some(find_context(
                 name,
@@ -184,7 +185,7 @@ impl Settings {
             None => None,
         };
         let context_identity = entry.as_ref().and_then(|entry| entry.identity.clone());
-        let (endpoint, other_identity) = match context_is_overridden {
+        let (endpoint, fallback_identity) = match context_is_overridden {
             true => (None, context_identity.or_else(|| variables.path("SYMBOLON_IDENTITY"))),
             false => (
                 variables.text("SYMBOLON_ENDPOINT")?.map(str::to_owned),
@@ -196,21 +197,23 @@ impl Settings {
         let dev_folder = active_entry.and_then(|entry| dev_folder(entry.identity.as_deref()?));
         let identity = overrides
             .identity
-            .or(other_identity)
+            .or(fallback_identity)
             .map(|path| variables.expand_home(&path));
-        let mut private = private_files(&user_file);
-        private.extend(symbolon_client::tokens::folder());
+
+        let mut private_paths = private_files(&user_file);
+        private_paths.extend(symbolon_client::tokens::folder());
         let contexts = [(&user, &user_file), (&system, &places.system_file)];
         let context_identities = contexts
             .into_iter()
             .flat_map(|(config, path)| identities(config, path, variables));
-        private.extend(
+        private_paths.extend(
             identity
                 .iter()
                 .cloned()
                 .chain(context_identities)
                 .map(dev_directory_or_identity),
         );
+
         let timeout_text = project.timeout.or(user.timeout).or(system.timeout);
         let timeout = match (
             override_or_variable(overrides.timeout, || timeout_variable(variables))?,
@@ -218,9 +221,10 @@ impl Settings {
         ) {
             (Some(timeout), _) => timeout,
             (None, Some(text)) => parse_duration(&text).map_err(|error| local(format!("timeout: {error}")))?,
-            (None, None) => TIMEOUT,
+            (None, None) => DEFAULT_TIMEOUT,
         };
-        let program = ProgramSettings {
+
+        let program_settings = ProgramSettings {
             output: project.output.or(user.output).or(system.output),
             apis: [
                 (places.system_file.clone(), system.apis),
@@ -236,10 +240,10 @@ impl Settings {
             user_file,
             dev_folder,
             files,
-            private,
+            private_paths,
             variables: variables.clone(),
         };
-        Ok((settings, program))
+        Ok((settings, program_settings))
     }
 }
 
@@ -272,12 +276,12 @@ pub const RUN_LOGS: &str = "runs";
 
 /// Returns the paths of the user's configuration and of our files next to it.
 fn private_files(user_file: &Path) -> Vec<PathBuf> {
-    let folder = user_file.parent().unwrap_or_else(|| Path::new("."));
+    let directory = user_file.parent().unwrap_or_else(|| Path::new("."));
     if user_file.ends_with("symbolon/config.toml") {
-        return vec![folder.to_path_buf()];
+        return vec![directory.to_path_buf()];
     }
     // Any other directory may belong to a project, so list only our files in it.
-    let own_files = [
+    let symbolon_files = [
         "rosters",
         RUN_LOGS,
         MCP_SERVERS,
@@ -285,12 +289,12 @@ fn private_files(user_file: &Path) -> Vec<PathBuf> {
         AGREED_REFERENCES,
         AGREED_HOSTS,
     ]
-    .map(|name| folder.join(name));
-    own_files.into_iter().chain([user_file.to_path_buf()]).collect()
+    .map(|name| directory.join(name));
+    symbolon_files.into_iter().chain([user_file.to_path_buf()]).collect()
 }
 
-/// Returns the whole directory of a `symbolon dev` cluster if the identity is its operator's, because more keys are
-/// stored there. Otherwise returns the identity file.
+/// Returns the path that must be kept private for an identity file. For the operator of a `symbolon dev` cluster this
+/// is the cluster's whole directory, because more keys are stored there. Otherwise it is the file itself.
 fn dev_directory_or_identity(identity: PathBuf) -> PathBuf {
     dev_folder(&identity).unwrap_or(identity)
 }
@@ -301,45 +305,49 @@ fn identities<Format, Api>(
     path: &Path,
     variables: &Variables,
 ) -> impl Iterator<Item = PathBuf> {
-    let folder = path.parent().unwrap_or_else(|| Path::new(""));
+    let directory = path.parent().unwrap_or_else(|| Path::new(""));
     config
         .contexts
         .values()
-        .filter_map(move |entry| Some(folder.join(variables.expand_home(entry.identity.as_ref()?))))
+        .filter_map(move |entry| Some(directory.join(variables.expand_home(entry.identity.as_ref()?))))
 }
 
 /// Returns the directory of the `symbolon dev` cluster whose operator has this identity, if there is such a cluster.
 pub fn dev_folder(identity: &Path) -> Option<PathBuf> {
-    let folder = identity.parent()?.parent()?;
-    folder.join(DEV_CLUSTER_FILE).is_file().then(|| folder.to_path_buf())
+    let directory = identity.parent()?.parent()?;
+    directory
+        .join(DEV_CLUSTER_FILE)
+        .is_file()
+        .then(|| directory.to_path_buf())
 }
 
 /// Returns the project file in this directory or in the nearest parent that has one.
-fn find_project(folder: &Path) -> Option<PathBuf> {
-    folder
+fn find_project(start_directory: &Path) -> Option<PathBuf> {
+    start_directory
         .ancestors()
         .map(|directory| directory.join(PROJECT_FILE))
         .find(|path| path.is_file())
 }
 
-/// Reads a settings file. A missing file counts as empty, unless it is `needed`.
+/// Reads and parses a TOML settings file, and adds its path to `files`. A missing file counts as empty, unless
+/// `is_required` is set.
 pub fn read<T: Default + DeserializeOwned>(
     path: Option<&Path>,
     files: &mut Vec<PathBuf>,
-    needed: bool,
+    is_required: bool,
 ) -> Result<T, Error> {
     let Some(path) = path else { return Ok(T::default()) };
     let opened_file = match std::fs::File::open(path) {
         Ok(opened_file) => opened_file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !needed => return Ok(T::default()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !is_required => return Ok(T::default()),
         Err(error) => return Err(file(path, &error)),
     };
     let mut bytes = Vec::new();
-    let read = opened_file
+    let bytes_read = opened_file
         .take(CONFIG_BYTES_MAX + 1)
         .read_to_end(&mut bytes)
         .map_err(|error| file(path, &error))?;
-    if u64::try_from(read).unwrap_or(u64::MAX) > CONFIG_BYTES_MAX {
+    if u64::try_from(bytes_read).unwrap_or(u64::MAX) > CONFIG_BYTES_MAX {
         return Err(local(format!(
             "{} is larger than {CONFIG_BYTES_MAX} bytes",
             path.display()
@@ -393,12 +401,12 @@ fn find_context<Format, Api>(
             .because(names)
             .next("symbolon dev, or edit the file"));
     };
-    let folder = path.parent().unwrap_or_else(|| Path::new(""));
+    let directory = path.parent().unwrap_or_else(|| Path::new(""));
     Ok(ContextEntry {
         endpoint: entry.endpoint.clone(),
         identity: entry
             .identity
             .as_ref()
-            .map(|identity| folder.join(variables.expand_home(identity))),
+            .map(|identity| directory.join(variables.expand_home(identity))),
     })
 }

@@ -36,7 +36,7 @@ pub fn not_text_error(path: &Path) -> Error {
 }
 
 /// Returns whether the bytes begin with a byte-order mark, as Windows editors write it.
-pub fn has_mark(bytes: &[u8]) -> bool {
+pub fn has_byte_order_mark(bytes: &[u8]) -> bool {
     [UTF8_BOM, UTF16_LE_BOM, UTF16_BE_BOM]
         .iter()
         .any(|mark| bytes.starts_with(mark))
@@ -78,7 +78,7 @@ pub fn encode_like(bytes: &[u8], text: &str) -> Zeroizing<Vec<u8>> {
 }
 
 /// Quotes a word for a shell, if it needs quoting.
-pub fn shell_word(word: &str) -> String {
+pub fn shell_quote(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./:@=,+%".contains(&byte);
     match !word.is_empty() && word.bytes().all(is_plain) {
         true => word.to_owned(),
@@ -87,8 +87,8 @@ pub fn shell_word(word: &str) -> String {
 }
 
 /// Joins words into a command line that can be copied into a shell.
-pub fn shell_words(words: &[String]) -> String {
-    let words: Vec<String> = words.iter().map(|word| shell_word(word)).collect();
+pub fn shell_join(words: &[String]) -> String {
+    let words: Vec<String> = words.iter().map(|word| shell_quote(word)).collect();
     words.join(" ")
 }
 
@@ -99,12 +99,12 @@ mod tests {
     #[test]
     fn text_is_the_same_however_it_was_saved() {
         let text = "schlüssel = \"🔑\"\r\n";
-        let wide = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
+        let to_utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
         for saved in [
             text.as_bytes().to_vec(),
             [UTF8_BOM, text.as_bytes()].concat(),
-            [UTF16_LE_BOM, &wide(u16::to_le_bytes)].concat(),
-            [UTF16_BE_BOM, &wide(u16::to_be_bytes)].concat(),
+            [UTF16_LE_BOM, &to_utf16(u16::to_le_bytes)].concat(),
+            [UTF16_BE_BOM, &to_utf16(u16::to_be_bytes)].concat(),
         ] {
             assert_eq!(decode(&saved).unwrap().as_str(), text);
         }

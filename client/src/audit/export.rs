@@ -10,7 +10,7 @@
 //! | `leaves` | the leaves, each as u32be(length) ‖ protobuf; length 0 for a leaf whose archive the node did not have |
 //! | `hashes` | the leaves' RFC 9162 hashes, 32 bytes each: they lead to the same root, so a changed leaf can be named |
 
-use super::{Audited, Defect, Verifier, walk};
+use super::{Audited, Defect, Verifier, fetch_and_verify};
 use crate::client::Client;
 use crate::error::Error;
 use crate::hello::Boot;
@@ -40,7 +40,7 @@ const HASHES_FILE: &str = "hashes";
 /// The maximum size of a boot statement, in bytes.
 const BOOT_BYTES_MAX: usize = 1024;
 
-/// Maximum number of boots: one a minute for two years.
+/// The maximum number of boot statements in an export: enough for one boot a minute for two years.
 const BOOTS_MAX: usize = 1 << 20;
 
 fn io_error(path: &Path, error: &io::Error) -> Error {
@@ -62,7 +62,7 @@ fn damaged_export_error(path: &Path, error: &io::Error) -> Error {
     .next("symbolon audit export --node N --to NEW-FOLDER, or get the files again")
 }
 
-/// Fetches, verifies and writes the log of `node` into `dir`, which must not exist yet.
+/// Fetches and verifies the audit log of `node`, and writes it into `dir`, which must not exist yet.
 ///
 /// # Errors
 /// As [`super::verify`]; [`Code::Local`], which names the file. Files written until then are kept for inspection.
@@ -76,7 +76,7 @@ pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, E
     };
     let mut leaves = create(LEAVES_FILE)?;
     let mut hashes = create(HASHES_FILE)?;
-    let fetched_log = walk(client, node, |leaf, hash| {
+    let fetched_log = fetch_and_verify(client, node, |leaf, hash| {
         write_framed(&mut leaves, leaf.map_or(&[], |leaf| leaf))
             .map_err(|error| io_error(&dir.join(LEAVES_FILE), &error))?;
         hashes
@@ -84,21 +84,25 @@ pub async fn export(client: &Client, node: u16, dir: &Path) -> Result<Audited, E
             .map_err(|error| io_error(&dir.join(HASHES_FILE), &error))
     })
     .await?;
+
+    // Write the boot statements, and flush the three streamed files to disk.
     let mut boots = create(BOOTS_FILE)?;
-    for statement in &fetched_log.first.statements {
+    for statement in &fetched_log.first_page.statements {
         write_framed(&mut boots, &statement.encode_to_vec())
             .map_err(|error| io_error(&dir.join(BOOTS_FILE), &error))?;
     }
     for (name, file) in [(LEAVES_FILE, leaves), (HASHES_FILE, hashes), (BOOTS_FILE, boots)] {
-        let synced = file
+        let sync_result = file
             .into_inner()
             .map_err(io::IntoInnerError::into_error)
             .and_then(|file| file.sync_all());
-        synced.map_err(|error| io_error(&dir.join(name), &error))?;
+        sync_result.map_err(|error| io_error(&dir.join(name), &error))?;
     }
+
+    // Write the checkpoint and the rosters.
     let rosters = &client.inner().net.rosters;
     let mut files = vec![
-        (CHECKPOINT_FILE, fetched_log.first.checkpoint.clone()),
+        (CHECKPOINT_FILE, fetched_log.first_page.checkpoint.clone()),
         (GENESIS_ROSTER_FILE, rosters.genesis().encoded.clone()),
     ];
     if !rosters.steps().is_empty() {
@@ -126,6 +130,8 @@ pub fn verify_dir(dir: &Path, pinned: &Hash) -> Result<Audited, Error> {
         return Err(Error::new(Code::Local, format!("{} is empty", dir.display()))
             .next("pass the directory that symbolon audit export wrote"));
     }
+
+    // Verify the rosters, the boot statements and the checkpoint.
     let roster = read_limited(&dir.join(GENESIS_ROSTER_FILE), ROSTER_BYTES_MAX)?;
     let roster = Roster::genesis(roster, Some(pinned), &AwsLc).map_err(|defect| match defect {
         RosterError::NotCanonical => {
@@ -174,12 +180,12 @@ pub fn verify_dir(dir: &Path, pinned: &Hash) -> Result<Audited, Error> {
             verifier.push_hash(hash);
             continue;
         }
-        let pushed = verifier.push(leaf);
-        let changed = matches!(&pushed, Ok(hash) if expected != Some(*hash));
-        if hashes_match_root && (changed || pushed.is_err()) {
+        let push_result = verifier.push(leaf);
+        let is_changed = matches!(&push_result, Ok(hash) if expected != Some(*hash));
+        if hashes_match_root && (is_changed || push_result.is_err()) {
             return Err(to_error(Defect::Changed { index }));
         }
-        pushed.map_err(to_error)?;
+        push_result.map_err(to_error)?;
     }
     if hashes_match_root && verifier.size() < checkpoint.size() {
         let mut error = truncated_error(LEAVES_FILE);
@@ -217,7 +223,7 @@ fn read_rosters(path: &Path, genesis: Roster) -> Result<Rosters, Error> {
     Ok(rosters)
 }
 
-/// Reads and verifies the boot statements, which must all belong to one node. Returns that node and its boots.
+/// Reads and verifies the boot statements, which must all belong to one node. Returns the node's index and its boots.
 fn read_boots(path: &Path, rosters: &Rosters) -> Result<(u16, Vec<Boot>), Error> {
     let invalid = |reason: String| Error::new(Code::NotTheNode, format!("{BOOTS_FILE}: {reason}"));
     let mut file = open(path)?;

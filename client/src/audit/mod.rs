@@ -63,7 +63,7 @@ pub enum Defect {
         /// The boot counter in the previous leaf.
         before: u64,
     },
-    /// The leaf does not match the tree.
+    /// A leaf that was changed: it does not match the Merkle tree.
     #[error("entry {index} was changed")]
     Changed {
         /// The index of the leaf.
@@ -88,7 +88,8 @@ pub enum Defect {
         /// The number of leaves that the checkpoint covers.
         size: u64,
     },
-    /// The leaves lead to another root. The leaves alone do not show which of them was changed.
+    /// The leaves hash to a different root than the checkpoint's. The leaves alone do not show which of them was
+    /// changed.
     #[error("the {size} entries do not lead to the root of the checkpoint: at least one was changed")]
     Root {
         /// The number of leaves that the checkpoint covers.
@@ -136,9 +137,9 @@ pub struct Audited {
     pub node: u16,
     /// The number of entries that the checkpoint covers.
     pub size: u64,
-    /// The Merkle root over those entries.
+    /// The Merkle root over the entries that the checkpoint covers.
     pub root: Hash,
-    /// The number of boots that wrote the entries.
+    /// The number of the node's boots (runs of its process) that wrote the entries.
     pub boots: usize,
     /// The number of entries in archives that the node does not currently have. Only their hashes are known, and these
     /// lead to the root.
@@ -148,7 +149,7 @@ pub struct Audited {
     pub anchored: Option<u64>,
 }
 
-/// Verifies a log leaf by leaf.
+/// A verifier that checks one node's audit log, leaf by leaf.
 #[derive(Debug)]
 pub struct Verifier {
     cluster: ClusterId,
@@ -174,7 +175,8 @@ impl Verifier {
         }
     }
 
-    /// Adds verified boots of this node. Leaves and checkpoints of other boots are rejected.
+    /// Adds verified boots of the log's node to the trusted ones. Leaves and checkpoints of any other boot are
+    /// rejected.
     pub fn vouch(&mut self, boots: &[Boot]) {
         for boot in boots {
             let counter = boot.signer.boot_counter;
@@ -224,7 +226,7 @@ impl Verifier {
         self.frontier.append(hash, |_, _, _| {});
     }
 
-    /// Verifies a checkpoint, which one of the boots must have signed.
+    /// Verifies and parses a checkpoint. One of the boots added with [`Self::vouch`] must have signed it.
     ///
     /// # Errors
     /// [`Defect::Checkpoint`].
@@ -242,7 +244,7 @@ impl Verifier {
         Err(Defect::Checkpoint(reason))
     }
 
-    /// Compares the leaves added so far with a checkpoint, which must cover exactly as many.
+    /// Finishes the verification: checks that the leaves added so far match the size and root of `checkpoint`.
     ///
     /// # Errors
     /// [`Defect::CutShort`] or [`Defect::Root`].
@@ -266,29 +268,30 @@ impl Verifier {
     }
 }
 
-/// Fetches the whole log of a node and verifies it up to the checkpoint of the first page, and against its anchor: a
-/// node can sign a rewritten log again, but other nodes have not signed it.
+/// Fetches a node's whole audit log, and verifies it up to the checkpoint that comes with the first page. Also checks
+/// the log against its anchor, because a node can sign a rewritten log itself, but the other nodes have not signed it.
 ///
 /// # Errors
 /// [`Code::AuditBroken`], with the first bad entry if it is known; the node's own errors.
 pub async fn verify(client: &Client, node: u16) -> Result<Audited, Error> {
-    walk(client, node, |_, _| Ok(()))
+    fetch_and_verify(client, node, |_, _| Ok(()))
         .await
         .map(|fetched_log| fetched_log.audited)
 }
 
-/// Returns the size of a log's anchor if t nodes agree on it, and every root that the log's node has signed, by size,
-/// no matter which node shows it. The anchor may be moving, so the nodes are asked several times.
-async fn anchor(client: &Client, node: u16) -> (Option<u64>, BTreeMap<u64, BTreeSet<Hash>>) {
+/// Fetches the anchors of a node's audit log. Returns the anchored size if t nodes agree on it, and, by log size, every
+/// root that `node` has signed, whichever node reports it. The nodes are asked several times, because the anchor may be
+/// advancing.
+async fn fetch_anchored_roots(client: &Client, node: u16) -> (Option<u64>, BTreeMap<u64, BTreeSet<Hash>>) {
     let mut signed_roots: BTreeMap<u64, BTreeSet<Hash>> = BTreeMap::new();
     for _ in 0..ANCHOR_ATTEMPTS {
-        let anchors = prove::anchors_of(client, node).await;
+        let anchors = prove::fetch_anchors(client, node).await;
         // A signed note from any one node is enough to bind the log, so the log's own node cannot revoke the note by
         // staying silent.
-        for head in anchors.signed {
+        for head in anchors.signed_heads {
             signed_roots.entry(head.size).or_default().insert(head.root);
         }
-        match anchors.agreed {
+        match anchors.confirmed {
             Ok(Some(agreed)) => return (Some(agreed.size), signed_roots),
             Ok(None) => tokio::time::sleep(PROOF_PAUSE).await,
             // Too few nodes answer for an anchor; the result shows that there was none.
@@ -302,7 +305,7 @@ async fn anchor(client: &Client, node: u16) -> (Option<u64>, BTreeMap<u64, BTree
 struct VerifiedLog {
     audited: Audited,
     /// The page whose checkpoint the log was verified against.
-    first: AuditPage,
+    first_page: AuditPage,
 }
 
 /// One entry of an audit page: a whole leaf, or only the hash of an archived leaf.
@@ -313,7 +316,7 @@ enum Entry<'a> {
 
 /// Fetches and verifies a log. `on_leaf` is called with every leaf and its hash, or with the hash alone for an archived
 /// leaf.
-async fn walk(
+async fn fetch_and_verify(
     client: &Client,
     node: u16,
     mut on_leaf: impl FnMut(Option<&Bytes>, &Hash) -> Result<(), Error>,
@@ -321,7 +324,7 @@ async fn walk(
     let to_error = |defect: Defect| defect.to_error(node);
     let mut verifier = Verifier::new(client.roster().cluster, node);
     // Fetch the anchor before the checkpoint, which must then cover it.
-    let (anchored, signed_roots) = anchor(client, node).await;
+    let (anchored, signed_roots) = fetch_anchored_roots(client, node).await;
     let fetch = |index| {
         client.audit(
             node,
@@ -331,10 +334,10 @@ async fn walk(
             },
         )
     };
-    let first = fetch(0).await?;
-    verifier.vouch(&first.boots);
-    let checkpoint = verifier.checkpoint(&first.checkpoint).map_err(to_error)?;
-    let mut page = first.clone();
+    let first_page = fetch(0).await?;
+    verifier.vouch(&first_page.boots);
+    let checkpoint = verifier.checkpoint(&first_page.checkpoint).map_err(to_error)?;
+    let mut page = first_page.clone();
     loop {
         let leaves = page.leaves.iter().map(Entry::Leaf);
         for entry in page.archived.iter().map(Entry::Archived).chain(leaves) {
@@ -368,5 +371,5 @@ async fn walk(
         return Err(to_error(Defect::Anchor { size: *size }));
     }
     audited.anchored = anchored;
-    Ok(VerifiedLog { audited, first })
+    Ok(VerifiedLog { audited, first_page })
 }

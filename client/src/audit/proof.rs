@@ -50,20 +50,20 @@ pub struct SignedReply {
     pub node: u16,
     /// The decision's index in the node's audit log.
     pub entry: u64,
-    /// The hash of the decision's leaf in that log.
+    /// The hash of the decision's leaf in the node's audit log.
     pub leaf_hash: String,
     /// The encoded [`v1::ReadReply`], without its body.
     pub reply: String,
     /// SHA-256 of the request.
     pub request_hash: String,
-    /// The client key that the reply was for.
+    /// The fingerprint of the client key for which the node signed the reply.
     pub client_key: String,
     /// The encoded statement of the boot that signed the reply.
     pub boot: String,
 }
 
 impl SignedReply {
-    /// Converts the receipt of a read. Returns `None` if the node gives no receipts.
+    /// Converts the receipt of a read into its saved form. Returns `None` if the node does not issue receipts.
     #[must_use]
     pub fn of(receipt: &Receipt) -> Option<Self> {
         Some(Self {
@@ -82,11 +82,12 @@ impl SignedReply {
     /// # Errors
     /// [`BadProof::Receipt`] if the node did not sign it.
     pub fn signed_for(&self, roster: &Roster) -> Result<(u64, Hash), BadProof> {
-        self.signed_under(&Rosters::since(roster.clone()))
+        self.verify_under(&Rosters::since(roster.clone()))
     }
 
-    /// Does the same as [`Self::signed_for`], under whichever of these rosters the node signed.
-    pub(crate) fn signed_under(&self, rosters: &Rosters) -> Result<(u64, Hash), BadProof> {
+    /// Verifies the reply against the roster, among `rosters`, under which the node signed it. Returns the index and
+    /// hash of the audit leaf that the node signed for.
+    pub(crate) fn verify_under(&self, rosters: &Rosters) -> Result<(u64, Hash), BadProof> {
         let boot = verify_boot(&self.boot, rosters)?;
         let decoded = v1::ReadReply::decode(decode_hex("receipt.reply", &self.reply)?)
             .map_err(|_| BadProof::Field { field: "receipt.reply" })?;
@@ -123,19 +124,19 @@ pub struct ProofFile {
 pub struct Proof {
     /// The node whose audit log holds the decision.
     pub node: u16,
-    /// Index of the leaf.
+    /// The index of the decision's leaf in the node's audit log.
     pub entry: u64,
     /// The encoded audit leaf, in hex.
     pub leaf: String,
-    /// The checkpoint with t cosignatures, a signed note.
+    /// The log's checkpoint, as a signed note with the cosignatures of t other nodes.
     pub cosigned: String,
     /// The checkpoint in the replicated log, and the nodes that confirm it.
     pub anchored: Anchored,
-    /// Inclusion proof of the leaf in the smaller of the two trees.
+    /// The Merkle inclusion proof of the leaf in the cosigned or the anchored tree, whichever is smaller.
     pub inclusion: Vec<String>,
-    /// Consistency proof from the smaller tree to the larger.
+    /// The Merkle consistency proof between the cosigned and the anchored tree, from the smaller to the larger.
     pub consistency: Vec<String>,
-    /// Encoded statements of all boots whose keys signed.
+    /// The encoded boot statements that certify the signing keys used in this proof.
     pub boots: Vec<String>,
     /// The reply that the node signed for this decision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -162,16 +163,16 @@ pub struct Statement {
     pub node: u16,
     /// The counter of the boot that made the statement.
     pub boot: u64,
-    /// The signature, made with the signing key of that boot.
+    /// The signature, made with the signing key of the node's boot.
     pub signature: String,
 }
 
-/// A verified proof.
+/// The facts that a verified audit proof establishes about one decision.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Proven {
     /// The node whose audit log holds the decision.
     pub node: u16,
-    /// Index of the leaf.
+    /// The index of the decision's leaf in the node's audit log.
     pub entry: u64,
     /// The decoded audit leaf.
     pub leaf: AuditLeaf,
@@ -181,7 +182,7 @@ pub struct Proven {
     pub anchored: (u64, Vec<u16>),
     /// Index of the anchor in the replicated log.
     pub log_index: u64,
-    /// Whether the node signed for this decision in its reply.
+    /// Whether the proof includes a receipt: a reply in which the node signed for this decision.
     pub receipted: bool,
 }
 
@@ -201,7 +202,7 @@ pub enum BadProof {
         found: usize,
     },
     /// A field is malformed.
-    #[error("'{field}' does not have its form")]
+    #[error("'{field}' is malformed")]
     Field {
         /// The name of the field.
         field: &'static str,
@@ -215,7 +216,7 @@ pub enum BadProof {
     /// A boot statement does not verify.
     #[error("a boot statement is refused: {0}")]
     Boot(BadBoot),
-    /// The leaf is invalid, of another node, or of a boot without a valid statement.
+    /// The leaf is malformed, belongs to another node, or belongs to a boot without a valid statement.
     #[error("the entry does not belong to node {node}: {why}")]
     Leaf {
         /// The node to which the leaf should belong.
@@ -231,7 +232,7 @@ pub enum BadProof {
         /// The reason why the checkpoint does not verify.
         why: BadCheckpoint,
     },
-    /// Too few cosigners.
+    /// Too few other nodes have cosigned the checkpoint.
     #[error("{found} other nodes cosigned the checkpoint; {needed} are needed")]
     Cosigners {
         /// The number of other nodes that cosigned.
@@ -251,7 +252,7 @@ pub enum BadProof {
     #[error("the entry is not in the tree: {0}")]
     Inclusion(merkle::BadProof),
     /// The cosigned tree and the anchored tree do not belong to the same log.
-    #[error("the cosigned and the anchored tree are not of one log: {0}")]
+    #[error("the cosigned and the anchored tree do not belong to the same log: {0}")]
     Consistency(merkle::BadProof),
     /// The node did not sign the reply, or signed it for another decision.
     #[error("the receipt does not belong to this decision: {0}")]
@@ -303,7 +304,7 @@ pub fn verify_proof(proof: &Proof, roster: &Roster) -> Result<Proven, BadProof> 
     verify_under(proof, &Rosters::since(roster.clone()))
 }
 
-/// Does the same as [`verify_proof`], under whichever of these rosters the nodes signed.
+/// Verifies one proof, accepting signatures that were made under any of `rosters`.
 pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, BadProof> {
     let (node, roster) = (proof.node, rosters.newest());
     if rosters.all().all(|roster| roster.node(node).is_none()) {
@@ -312,28 +313,28 @@ pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, B
     let seats = Seats::of(rosters);
     // A node and its replacement count as one.
     let seats_of = |nodes: &BTreeSet<u16>| nodes.iter().map(|node| seats.seat(*node)).collect::<BTreeSet<_>>();
-    let boots = boots(proof, rosters)?;
+    let boots = verify_boots(proof, rosters)?;
     let leaf_bytes = decode_hex("leaf", &proof.leaf)?;
     let hash_of_leaf = leaf_hash(&leaf_bytes);
-    let leaf = leaf(leaf_bytes, node, &boots)?;
+    let leaf = verify_leaf(leaf_bytes, node, &boots)?;
 
     let cosigned_note = proof.cosigned.as_bytes();
-    let cosigned = checkpoint("cosigned", cosigned_note, roster, node, &boots)?;
-    let cosigners = cosigners(cosigned_note, roster, node, &boots);
-    let mut found = seats_of(&cosigners);
-    found.remove(&seats.seat(node));
-    if found.len() < usize::from(roster.threshold) {
+    let cosigned = verify_checkpoint("cosigned", cosigned_note, roster, node, &boots)?;
+    let cosigners = valid_cosigners(cosigned_note, roster, node, &boots);
+    let mut cosigner_seats = seats_of(&cosigners);
+    cosigner_seats.remove(&seats.seat(node));
+    if cosigner_seats.len() < usize::from(roster.threshold) {
         return Err(BadProof::Cosigners {
-            found: found.len(),
+            found: cosigner_seats.len(),
             needed: roster.threshold,
         });
     }
-    let anchored = checkpoint("anchored", proof.anchored.checkpoint.as_bytes(), roster, node, &boots)?;
-    let anchored_by = anchored_by(&proof.anchored, &anchored, roster, node, &boots)?;
-    let found = seats_of(&anchored_by).len();
-    if found < usize::from(roster.threshold) {
+    let anchored = verify_checkpoint("anchored", proof.anchored.checkpoint.as_bytes(), roster, node, &boots)?;
+    let anchored_by = nodes_confirming_anchor(&proof.anchored, &anchored, roster, node, &boots)?;
+    let confirming_seat_count = seats_of(&anchored_by).len();
+    if confirming_seat_count < usize::from(roster.threshold) {
         return Err(BadProof::Anchor {
-            found,
+            found: confirming_seat_count,
             needed: roster.threshold,
         });
     }
@@ -369,7 +370,7 @@ pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, B
 }
 
 /// Decodes the proof's boot statements, and verifies each against the node's identity key in a roster.
-fn boots(proof: &Proof, rosters: &Rosters) -> Result<Vec<Boot>, BadProof> {
+fn verify_boots(proof: &Proof, rosters: &Rosters) -> Result<Vec<Boot>, BadProof> {
     proof.boots.iter().map(|text| verify_boot(text, rosters)).collect()
 }
 
@@ -380,7 +381,7 @@ fn verify_boot(text: &str, rosters: &Rosters) -> Result<Boot, BadProof> {
 }
 
 /// Decodes a leaf, and checks that it belongs to `node` and to one of `boots`.
-fn leaf(encoded: Bytes, node: u16, boots: &[Boot]) -> Result<AuditLeaf, BadProof> {
+fn verify_leaf(encoded: Bytes, node: u16, boots: &[Boot]) -> Result<AuditLeaf, BadProof> {
     let invalid = |why| BadProof::Leaf { node, why };
     let leaf = audit::decode(encoded).map_err(|_| invalid("it is malformed"))?;
     if leaf.node != u32::from(node) {
@@ -391,44 +392,47 @@ fn leaf(encoded: Bytes, node: u16, boots: &[Boot]) -> Result<AuditLeaf, BadProof
         .any(|boot| boot.signer.node == node && boot.signer.boot_counter == leaf.boot_counter);
     is_from_known_boot
         .then_some(leaf)
-        .ok_or_else(|| invalid("nobody vouches for its boot"))
+        .ok_or_else(|| invalid("there is no valid statement for its boot"))
 }
 
 /// Verifies that a boot of `node` signed the checkpoint in `note`.
-fn checkpoint(
-    which: &'static str,
+fn verify_checkpoint(
+    checkpoint_kind: &'static str,
     note: &[u8],
     roster: &Roster,
     node: u16,
     boots: &[Boot],
 ) -> Result<Checkpoint, BadProof> {
     let origin = audit::origin(roster.cluster, node);
-    let mut why = BadCheckpoint::NotSigned;
+    let mut reason = BadCheckpoint::NotSigned;
     for boot in boots.iter().filter(|boot| boot.signer.node == node) {
         match Checkpoint::verify(note, &origin, &boot.checkpoint_key, &AwsLc) {
             Ok(checkpoint) => return Ok(checkpoint),
             Err(BadCheckpoint::NotSigned) => {}
-            Err(error) => why = error,
+            Err(error) => reason = error,
         }
     }
-    Err(BadProof::Checkpoint { which, why })
+    Err(BadProof::Checkpoint {
+        which: checkpoint_kind,
+        why: reason,
+    })
 }
 
 /// Returns the nodes, other than the log's own, whose cosignature is valid.
-fn cosigners(note: &[u8], roster: &Roster, log: u16, boots: &[Boot]) -> BTreeSet<u16> {
+fn valid_cosigners(note: &[u8], roster: &Roster, log_node: u16, boots: &[Boot]) -> BTreeSet<u16> {
     let has_cosigned = |boot: &&Boot| {
         let name = audit::witness(roster.cluster, boot.signer.node);
-        boot.signer.node != log && verify_cosignature(note, &name, &boot.checkpoint_key, &AwsLc).is_ok()
+        boot.signer.node != log_node && verify_cosignature(note, &name, &boot.checkpoint_key, &AwsLc).is_ok()
     };
     boots.iter().filter(has_cosigned).map(|boot| boot.signer.node).collect()
 }
 
 /// Returns the nodes whose statements about the anchor have a valid signature.
-fn anchored_by(
+fn nodes_confirming_anchor(
     anchored: &Anchored,
     checkpoint: &Checkpoint,
     roster: &Roster,
-    log: u16,
+    log_node: u16,
     boots: &[Boot],
 ) -> Result<BTreeSet<u16>, BadProof> {
     let field = "anchored.statements";
@@ -444,8 +448,8 @@ fn anchored_by(
             .filter(|boot| boot.signer.node == statement.node && boot.signer.boot_counter == statement.boot)
             .any(|boot| {
                 let (size, root) = (checkpoint.size(), checkpoint.root());
-                let signed = boot.signer.anchored(log, size, root, anchored.log_index);
-                AwsLc.p256(&boot.signing_key, &signed, &signature).is_ok()
+                let signed_bytes = boot.signer.anchored(log_node, size, root, anchored.log_index);
+                AwsLc.p256(&boot.signing_key, &signed_bytes, &signature).is_ok()
             });
         if is_valid {
             nodes.insert(statement.node);
@@ -456,7 +460,7 @@ fn anchored_by(
 
 /// Checks that the node signed the receipt for exactly the entry and leaf of the proof.
 fn check_receipt(receipt: &SignedReply, proof: &Proof, leaf: &Hash, rosters: &Rosters) -> Result<(), BadProof> {
-    let (entry, signed_leaf) = receipt.signed_under(rosters)?;
+    let (entry, signed_leaf) = receipt.verify_under(rosters)?;
     if receipt.node != proof.node || entry != proof.entry {
         return Err(BadProof::Receipt("the node signed for another entry"));
     }

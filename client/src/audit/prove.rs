@@ -20,17 +20,17 @@ use symbolon_wire::v1::request::Kind;
 use symbolon_wire::{Code, Message, audit, v1};
 use tokio::time::Instant;
 
-/// The decision to prove.
+/// The audit entry for which a proof is requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
-    /// An entry of a node's log, as errors and `audit tail` name it.
+    /// An entry identified by node and index, as error messages and `audit tail` show it.
     Entry {
         /// The node that wrote the audit log.
         node: u16,
         /// The index of the entry in that log.
         entry: u64,
     },
-    /// The entry that a node signed for.
+    /// An entry identified by a receipt that the node signed.
     Receipt(SignedReply),
 }
 
@@ -58,29 +58,30 @@ pub async fn prove(client: &Client, wanted: &Wanted, within: Duration) -> Result
     if client.roster().node(node).is_none() {
         return Err(Error::new(Code::Usage, format!("the roster has no node {node}")));
     }
-    let demand = ProofDemand {
+    let request = ProofFetcher {
         client,
         node,
         entry,
         receipt,
     };
-    demand.run(within).await
+    request.run(within).await
 }
 
-/// A request for the proof of one entry in a node's audit log.
-struct ProofDemand<'a> {
+/// The state needed to fetch and verify the proof of one entry in a node's audit log.
+struct ProofFetcher<'a> {
     client: &'a Client,
     node: u16,
     entry: u64,
     receipt: Option<&'a SignedReply>,
 }
 
-impl ProofDemand<'_> {
-    async fn run(&self, within: Duration) -> Result<(Proof, Proven), Error> {
+impl ProofFetcher<'_> {
+    async fn run(&self, timeout: Duration) -> Result<(Proof, Proven), Error> {
         let started = Instant::now();
         loop {
-            let anchor = anchor_of(self.client, self.node).await?;
-            // With 0, the node would only return the entry, and would not hurry to anchor it.
+            let anchor = fetch_confirmed_anchor(self.client, self.node).await?;
+            // Without an anchor, send the largest size. With 0, the node would return the entry, but not anchor it
+            // early.
             let response = self
                 .request_proof(anchor.as_ref().map_or(u64::MAX, |anchor| anchor.size))
                 .await;
@@ -114,7 +115,7 @@ impl ProofDemand<'_> {
                     retry_advice,
                 ),
             };
-            if started.elapsed() + PROOF_PAUSE >= within {
+            if started.elapsed() + PROOF_PAUSE >= timeout {
                 let message = format!("entry {} of node {} cannot be proven yet", self.entry, self.node);
                 return Err(Error::new(Code::Timeout, message).because(missing).next(next));
             }
@@ -125,13 +126,13 @@ impl ProofDemand<'_> {
     /// Returns the error for an archived entry of which the node has only the hash. The entry must match that hash once
     /// it is restored.
     fn archived_entry_error(&self, hash: &Hash) -> Error {
-        let signed = self.receipt.map(|receipt| self.verify_receipt(receipt));
-        match signed {
+        let receipt_result = self.receipt.map(|receipt| self.verify_receipt(receipt));
+        match receipt_result {
             Some(Err(error)) => return error,
-            Some(Ok((entry, signed))) if entry != self.entry || signed != *hash => {
+            Some(Ok((entry, signed_hash))) if entry != self.entry || signed_hash != *hash => {
                 return self.blame_node(format!(
                     "it signed that this read is its entry {entry} with the hash {}; its log has {} there",
-                    hex::encode(signed),
+                    hex::encode(signed_hash),
                     hex::encode(hash)
                 ));
             }
@@ -146,10 +147,10 @@ impl ProofDemand<'_> {
             .next("have an operator restore the file that holds it to the node's archive directory, then try again")
     }
 
-    async fn request_proof(&self, anchored: u64) -> Result<v1::ProofReply, Error> {
+    async fn request_proof(&self, anchored_size: u64) -> Result<v1::ProofReply, Error> {
         let request = v1::ProofRequest {
             index: self.entry,
-            anchored,
+            anchored: anchored_size,
         };
         self.client.inner().ask_node(self.node, Kind::Proof(request)).await
     }
@@ -207,27 +208,27 @@ impl ProofDemand<'_> {
     /// blamed for a forged receipt.
     fn check_leaf_matches_receipt(&self, reply: &v1::ProofReply) -> Result<(), Error> {
         let Some(receipt) = self.receipt else { return Ok(()) };
-        let (entry, signed) = self.verify_receipt(receipt)?;
-        if entry == self.entry && signed == leaf_hash(&reply.leaf) {
+        let (entry, signed_hash) = self.verify_receipt(receipt)?;
+        if entry == self.entry && signed_hash == leaf_hash(&reply.leaf) {
             return Ok(());
         }
         Err(self.blame_node(format!(
             "it signed that this read is its entry {entry} with the hash {}; its log has {} there",
-            hex::encode(signed),
+            hex::encode(signed_hash),
             hex::encode(leaf_hash(&reply.leaf))
         )))
     }
 
     fn verify_receipt(&self, receipt: &SignedReply) -> Result<(u64, Hash), Error> {
-        receipt.signed_under(&self.client.inner().net.rosters).map_err(|error| {
-            Error::new(Code::AuditBroken, "the receipt cannot be believed")
+        receipt.verify_under(&self.client.inner().net.rosters).map_err(|error| {
+            Error::new(Code::AuditBroken, "the receipt does not verify")
                 .because(error.to_string())
                 .next("use the file as symbolon get --receipt wrote it")
         })
     }
 
-    /// Returns the error for an entry that the log does not have. This is the caller's mistake, unless the node signed
-    /// for the entry or an anchor covers it.
+    /// Returns the error for an entry that the log does not have. The node is blamed if it signed for the entry or an
+    /// anchor covers it. Otherwise the caller asked for a wrong index.
     fn missing_entry_error(&self, reply: &v1::ProofReply, anchor: Option<&ConfirmedAnchor>) -> Error {
         let size = reply.size;
         if let Some(anchor) = anchor.filter(|anchor| anchor.size > size.min(self.entry)) {
@@ -274,23 +275,25 @@ impl ProofDemand<'_> {
     }
 }
 
-/// Returns the newest anchor of the log that t nodes confirm, or `None` if there is none yet.
-pub(super) async fn anchor_of(client: &Client, log: u16) -> Result<Option<ConfirmedAnchor>, Error> {
-    anchors_of(client, log).await.agreed
+/// Fetches the newest anchor of `log_node`'s audit log that t nodes confirm. Returns `None` if there is none yet.
+pub(super) async fn fetch_confirmed_anchor(client: &Client, log_node: u16) -> Result<Option<ConfirmedAnchor>, Error> {
+    fetch_anchors(client, log_node).await.confirmed
 }
 
-/// The anchors that nodes show for a log.
+/// The anchors that the nodes report for one node's audit log.
 pub(super) struct Anchors {
-    /// The newest anchor that t nodes confirm, as [`anchor_of`] returns it.
-    pub(super) agreed: Result<Option<ConfirmedAnchor>, Error>,
-    /// Sizes and roots of notes that the log's own node signed. They bind it, no matter which node shows them.
-    pub(super) signed: Vec<TreeHead>,
+    /// The newest anchor that t nodes confirm, as [`fetch_confirmed_anchor`] returns it.
+    pub(super) confirmed: Result<Option<ConfirmedAnchor>, Error>,
+    /// The sizes and roots of the checkpoints that the log's own node has signed. The node is bound by its signature,
+    /// whichever node reports the checkpoint.
+    pub(super) signed_heads: Vec<TreeHead>,
 }
 
-/// Asks all nodes for the log's anchor. Returns the result of [`anchor_of`], and every anchor that any node showed.
-pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
+/// Asks all nodes for the anchor of `log_node`'s audit log. Returns the newest one that t nodes confirm, and every
+/// anchor that any node reported.
+pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
     let request = v1::AnchorRequest {
-        node: log.into(),
+        node: log_node.into(),
         min_index: 0,
     };
     let answers = client
@@ -298,8 +301,8 @@ pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
         .ask_all::<v1::AnchorReply>(Kind::Anchor(request), ANCHOR_WITHIN)
         .await;
     let threshold = usize::from(client.roster().threshold);
-    let mut agreed: BTreeMap<(u64, u64, Hash), ConfirmedAnchor> = BTreeMap::new();
-    let (mut answered, mut failures) = (0, Vec::new());
+    let mut candidates: BTreeMap<(u64, u64, Hash), ConfirmedAnchor> = BTreeMap::new();
+    let (mut reply_count, mut failures) = (0, Vec::new());
     for (node, answer) in answers {
         let reply = match answer {
             Ok(reply) => reply,
@@ -308,16 +311,17 @@ pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
                 continue;
             }
         };
-        answered += 1;
+        reply_count += 1;
         let Ok(checkpoint) = Checkpoint::read_unverified(&reply.checkpoint) else {
             continue;
         };
-        // Skip it, so that one lying node cannot spoil the statements of honest ones.
-        if !is_anchor_reply_signed(&client.inner().net.rosters, log, node, &reply, &checkpoint) {
+        // Skip a reply with invalid signatures, so that one lying node cannot invalidate the statements of honest
+        // nodes.
+        if !is_anchor_reply_signed(&client.inner().net.rosters, log_node, node, &reply, &checkpoint) {
             continue;
         }
         let key = (checkpoint.size(), reply.log_index, *checkpoint.root());
-        let anchor = agreed.entry(key).or_insert_with(|| ConfirmedAnchor {
+        let anchor = candidates.entry(key).or_insert_with(|| ConfirmedAnchor {
             note: reply.checkpoint.clone(),
             size: checkpoint.size(),
             root: *checkpoint.root(),
@@ -332,24 +336,27 @@ pub(super) async fn anchors_of(client: &Client, log: u16) -> Anchors {
         });
         anchor.boots.extend(reply.boots);
     }
-    let head = |agreed: &ConfirmedAnchor| TreeHead {
-        size: agreed.size,
-        root: agreed.root,
+    let head = |anchor: &ConfirmedAnchor| TreeHead {
+        size: anchor.size,
+        root: anchor.root,
     };
-    let signed = agreed.values().map(head).collect();
+    let signed = candidates.values().map(head).collect();
     let agreed = match failures.into_iter().next() {
-        Some(error) if answered < threshold => Err(error),
-        _ => Ok(agreed
+        Some(error) if reply_count < threshold => Err(error),
+        _ => Ok(candidates
             .into_values()
-            .rfind(|agreed| agreed.statements.len() >= threshold)),
+            .rfind(|anchor| anchor.statements.len() >= threshold)),
     };
-    Anchors { agreed, signed }
+    Anchors {
+        confirmed: agreed,
+        signed_heads: signed,
+    }
 }
 
 /// Returns whether the node signed its statement about the anchor, and the log's own node signed the note.
 fn is_anchor_reply_signed(
     rosters: &Rosters,
-    log: u16,
+    log_node: u16,
     node: u16,
     reply: &v1::AnchorReply,
     checkpoint: &Checkpoint,
@@ -362,14 +369,15 @@ fn is_anchor_reply_signed(
     let (Some(boots), Ok(signature)) = (boots, reply.signature.as_ref().try_into()) else {
         return false;
     };
-    let own = |boot: &&Boot| boot.signer.node == node && boot.signer.boot_counter == reply.boot_counter;
-    let is_statement_signed = boots.iter().find(own).is_some_and(|own| {
+    let is_replying_boot = |boot: &&Boot| boot.signer.node == node && boot.signer.boot_counter == reply.boot_counter;
+    let is_statement_signed = boots.iter().find(is_replying_boot).is_some_and(|boot| {
         let (size, root) = (checkpoint.size(), checkpoint.root());
-        let signed = own.signer.anchored(log, size, root, reply.log_index);
-        AwsLc.p256(&own.signing_key, &signed, &signature).is_ok()
+        let signed_bytes = boot.signer.anchored(log_node, size, root, reply.log_index);
+        AwsLc.p256(&boot.signing_key, &signed_bytes, &signature).is_ok()
     });
-    let origin = audit::origin(rosters.newest().cluster, log);
-    let log_node_boots = boots.iter().filter(|boot| boot.signer.node == log);
-    let signed = |boot: &Boot| Checkpoint::verify(&reply.checkpoint, &origin, &boot.checkpoint_key, &AwsLc).is_ok();
-    is_statement_signed && log_node_boots.into_iter().any(signed)
+    let origin = audit::origin(rosters.newest().cluster, log_node);
+    let log_node_boots = boots.iter().filter(|boot| boot.signer.node == log_node);
+    let has_signed_checkpoint =
+        |boot: &Boot| Checkpoint::verify(&reply.checkpoint, &origin, &boot.checkpoint_key, &AwsLc).is_ok();
+    is_statement_signed && log_node_boots.into_iter().any(has_signed_checkpoint)
 }

@@ -1,4 +1,5 @@
-//! Opens the value from t replies that agree: checks the body, combines the fragments, names the party at fault.
+//! Decrypts the value from t replies that agree: checks the body, combines the fragments, and identifies any party at
+//! fault.
 
 use super::rounds::CollectedReplies;
 use super::{Opened, ReadOperation, Receipt};
@@ -15,71 +16,83 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::{Code, v1};
 
 /// The result of an attempt to decrypt the value from replies that agree.
-pub(super) enum Step {
+pub(super) enum DecryptOutcome {
     Opened(Box<Opened>),
     /// No agreeing node has sent a body that matches the record hash.
     NoBody,
-    /// These nodes' fragments do not open the value, and more fragments are needed to find out whose are wrong.
-    Doubt(Vec<u16>),
-    /// A node was found at fault; look again at the remaining replies.
-    Again,
+    /// The fragments of the listed nodes do not decrypt the value. More fragments are needed to find out whose are
+    /// wrong.
+    NeedMoreFragments(Vec<u16>),
+    /// A node was found at fault. The caller must evaluate the remaining replies again.
+    Retry,
 }
 
 impl ReadOperation<'_> {
-    /// Checks the body, combines the fragments and opens the value.
-    pub(super) fn open(&mut self, collected: &mut CollectedReplies, members: &[usize]) -> Result<Step, Error> {
-        let first = members.first().and_then(|place| collected.replies.get(*place));
+    /// Checks the body, combines the fragments and decrypts the value. `members` are the positions of the agreeing
+    /// replies in `collected`.
+    pub(super) fn decrypt(
+        &mut self,
+        collected: &mut CollectedReplies,
+        members: &[usize],
+    ) -> Result<DecryptOutcome, Error> {
+        let first = members.first().and_then(|position| collected.replies.get(*position));
         let Some((record_hash, epoch)) = first.map(|reply| (reply.record_hash, reply.epoch)) else {
-            return Ok(Step::NoBody);
+            return Ok(DecryptOutcome::NoBody);
         };
-        let Some(shared) = self.client.epochs.get(epoch) else {
+        let Some(epoch_sharing) = self.client.epochs.get(epoch) else {
             let message = format!(
                 "cannot {}: it is shared in epoch {epoch}, whose roster this client does not know",
-                self.what
+                self.operation_name
             );
             return Err(Error::new(Code::EpochChanged, message).next("connect again to fetch the roster"));
         };
+
+        // Take the body from a reply that has one, and check it against the record hash.
         let sender = collected
             .replies
             .iter()
             .position(|reply| reply.record_hash == record_hash && reply.body.is_some());
-        let Some(sender) = sender else { return Ok(Step::NoBody) };
+        let Some(sender) = sender else {
+            return Ok(DecryptOutcome::NoBody);
+        };
         let Some(body) = collected.replies.get_mut(sender).and_then(|reply| reply.body.take()) else {
-            return Ok(Step::NoBody);
+            return Ok(DecryptOutcome::NoBody);
         };
         let parsed = BodyFields::parse(&body).ok().and_then(|parts| {
-            let dealing = parts.dealing(&self.client.net.roster, &shared.sharing, &body)?;
+            let dealing = parts.dealing(&self.client.net.roster, &epoch_sharing.sharing, &body)?;
             let matches_record = *dealing.record_hash() == record_hash;
             #[cfg(feature = "sabotage")]
             let matches_record = matches_record || symbolon_sabotage::Bug::BodyUnchecked.on();
             matches_record.then_some((parts, dealing))
         });
         let Some((parts, dealing)) = parsed else {
-            self.accuse(
+            self.record_culprits(
                 collected
                     .replies
                     .get(sender)
                     .map(|reply| reply.blame(Misdeed::WrongBody)),
             );
-            return Ok(Step::Again);
+            return Ok(DecryptOutcome::Retry);
         };
         if self.request.version != 0 && body.version != self.request.version {
-            let liars = members.iter().filter_map(|place| collected.replies.get(*place));
+            let liars = members.iter().filter_map(|position| collected.replies.get(*position));
             let mut error = Error::new(
                 Code::NodeAtFault,
-                format!("cannot {}: t nodes answer with another version", self.what),
+                format!("cannot {}: t nodes answer with another version", self.operation_name),
             );
             error.culprits = liars.map(|reply| reply.blame(Misdeed::NotAnAnswer)).collect();
             return Err(error);
         }
-        let agreed: Vec<&Reply> = members
+
+        // Combine the fragments into the data key.
+        let agreeing_replies: Vec<&Reply> = members
             .iter()
-            .filter_map(|place| collected.replies.get(*place))
+            .filter_map(|position| collected.replies.get(*position))
             .collect();
         // More nodes may confirm the value than are needed to open it.
-        let needed_replies = agreed.iter().take(usize::from(shared.sharing.t()));
+        let needed_replies = agreeing_replies.iter().take(usize::from(epoch_sharing.sharing.t()));
         // A node that has replaced another holds earlier fragments at the replaced node's point.
-        let point = |node| self.client.epochs.point(shared, node);
+        let point = |node| self.client.epochs.point(epoch_sharing, node);
         let point_and_node = |reply: &'_ Reply| Some((point(reply.node)?, reply.node));
         let fragments: Vec<(u16, &Fragment)> = needed_replies
             .filter_map(|reply| Some((point(reply.node)?, &reply.fragment)))
@@ -90,14 +103,14 @@ impl ReadOperation<'_> {
                 .iter()
                 .filter(|reply| reply.record_hash == record_hash)
         };
-        let offered: Vec<_> = same_record()
+        let all_fragments: Vec<_> = same_record()
             .filter_map(|reply| Some((point(reply.node)?, &reply.fragment)))
             .collect();
-        let nodes: BTreeMap<u16, u16> = same_record().filter_map(point_and_node).collect();
-        let unlocked = match dealing.unlock(shared.lagrange(), &fragments) {
-            Err(wrong @ UnlockError::KeyCommitment { .. }) if self.request.unproven => {
-                dealing.unlock_any(shared.lagrange(), &offered).ok_or(wrong)
-            }
+        let node_by_point: BTreeMap<u16, u16> = same_record().filter_map(point_and_node).collect();
+        let unlocked = match dealing.unlock(epoch_sharing.lagrange(), &fragments) {
+            Err(error @ UnlockError::KeyCommitment { .. }) if self.request.unproven => dealing
+                .unlock_any(epoch_sharing.lagrange(), &all_fragments)
+                .ok_or(error),
             unlocked => unlocked,
         };
         let key = match unlocked {
@@ -105,48 +118,61 @@ impl ReadOperation<'_> {
             Err(UnlockError::KeyCommitment { .. }) => {
                 // A node that helped with the repair may have corrupted an unproven fragment, so its holder is not at
                 // fault.
-                let wrong = match self.request.unproven {
+                let wrong_points = match self.request.unproven {
                     true => Vec::new(),
-                    false => dealing.culprits(shared.lagrange(), &offered),
+                    false => dealing.culprits(epoch_sharing.lagrange(), &all_fragments),
                 };
-                let wrong: Vec<u16> = wrong.iter().filter_map(|point| nodes.get(point).copied()).collect();
-                if wrong.is_empty() && (dealing.is_reshared() || self.request.unproven) {
-                    let suspects = nodes.into_values().collect();
-                    // Another answer may settle it.
+                let faulty_nodes: Vec<u16> = wrong_points
+                    .iter()
+                    .filter_map(|point| node_by_point.get(point).copied())
+                    .collect();
+                if faulty_nodes.is_empty() && (dealing.is_reshared() || self.request.unproven) {
+                    let suspects = node_by_point.into_values().collect();
+                    // Put the body back, because another node's answer may show whose fragment is wrong.
                     if let Some(reply) = collected.replies.get_mut(sender) {
                         reply.body = Some(body);
                     }
-                    return Ok(Step::Doubt(suspects));
+                    return Ok(DecryptOutcome::NeedMoreFragments(suspects));
                 }
-                if wrong.is_empty() {
-                    return Err(self.author_at_fault(&parts, &agreed, Misdeed::BadDealing));
+                if faulty_nodes.is_empty() {
+                    return Err(self.author_at_fault_error(&parts, &agreeing_replies, Misdeed::BadDealing));
                 }
-                let faulty_replies = same_record().filter(|reply| wrong.contains(&reply.node));
-                self.accuse(faulty_replies.map(|reply| reply.blame(Misdeed::WrongFragment)));
-                self.drop_wrong_fragments(collected, sender, body, &wrong);
-                return Ok(Step::Again);
+                let faulty_replies = same_record().filter(|reply| faulty_nodes.contains(&reply.node));
+                self.record_culprits(faulty_replies.map(|reply| reply.blame(Misdeed::WrongFragment)));
+                self.drop_wrong_fragments(collected, sender, body, &faulty_nodes);
+                return Ok(DecryptOutcome::Retry);
             }
             Err(error) => return Err(Error::new(Code::Internal, error.to_string())),
         };
+
+        // Decrypt the value.
         let value = match key.open(&AwsLc) {
             Ok(value) => value,
-            Err(_) => return Err(self.author_at_fault(&parts, &agreed, Misdeed::BadCiphertext)),
+            Err(_) => return Err(self.author_at_fault_error(&parts, &agreeing_replies, Misdeed::BadCiphertext)),
         };
         #[cfg(feature = "evidence")]
         {
             let copy = symbolon_crypto::secret::Secret::fill(|bytes| bytes.copy_from_slice(key.expose().expose()));
             self.data_key = Some(copy);
         }
-        self.blame_contradicting_nodes(&collected.replies, &agreed, body.version);
-        Ok(Step::Opened(Box::new(Opened {
+        self.blame_contradicting_nodes(&collected.replies, &agreeing_replies, body.version);
+        Ok(DecryptOutcome::Opened(Box::new(Opened {
             value,
             content_type: dealing.content_type().to_owned(),
             version: body.version,
             secret: SecretId(parts.secret),
             author: PrincipalId(parts.author),
-            record_index: agreed.iter().map(|reply| reply.record_index).max().unwrap_or_default(),
-            state_index: agreed.iter().map(|reply| reply.state_index).min().unwrap_or_default(),
-            receipts: agreed.iter().map(|reply| receipt(reply)).collect(),
+            record_index: agreeing_replies
+                .iter()
+                .map(|reply| reply.record_index)
+                .max()
+                .unwrap_or_default(),
+            state_index: agreeing_replies
+                .iter()
+                .map(|reply| reply.state_index)
+                .min()
+                .unwrap_or_default(),
+            receipts: agreeing_replies.iter().map(|reply| receipt(reply)).collect(),
             culprits: Vec::new(),
         })))
     }
@@ -157,32 +183,31 @@ impl ReadOperation<'_> {
         collected: &mut CollectedReplies,
         sender: usize,
         body: v1::StoredVersion,
-        wrong: &[u16],
+        faulty_nodes: &[u16],
     ) {
         let record_hash = collected.replies.get(sender).map(|reply| reply.record_hash);
-        collected.replies.retain(|reply| !wrong.contains(&reply.node));
-        if let Some(keeper) = collected
+        collected.replies.retain(|reply| !faulty_nodes.contains(&reply.node));
+        if let Some(remaining_reply) = collected
             .replies
             .iter_mut()
             .find(|reply| Some(reply.record_hash) == record_hash)
         {
-            keeper.body = Some(body);
+            remaining_reply.body = Some(body);
         }
-        for node in wrong {
+        for node in faulty_nodes {
             let error = Error::at_fault(*node, Misdeed::WrongFragment);
             collected.failures.push((*node, Failure::AtFault(error)));
             self.excluded.push(*node);
         }
     }
 
-    /// Blames nodes that lied: t nodes agree on a version, and these nodes showed another record for it, from no later
-    /// state.
-    fn blame_contradicting_nodes(&mut self, replies: &[Reply], agreed: &[&Reply], version: u64) {
-        let Some(first) = agreed.first() else { return };
+    /// Blames the nodes that reported a different record for the version and epoch on which t nodes agree.
+    fn blame_contradicting_nodes(&mut self, replies: &[Reply], agreeing_replies: &[&Reply], version: u64) {
+        let Some(first) = agreeing_replies.first() else { return };
         let contradicts = |reply: &&Reply| {
             reply.epoch == first.epoch && reply.version == version && reply.record_hash != first.record_hash
         };
-        self.accuse(
+        self.record_culprits(
             replies
                 .iter()
                 .filter(contradicts)
@@ -190,8 +215,8 @@ impl ReadOperation<'_> {
         );
     }
 
-    fn author_at_fault(&mut self, parts: &BodyFields, agreed: &[&Reply], misdeed: Misdeed) -> Error {
-        let evidence = agreed.iter().map(|reply| reply.evidence()).collect();
+    fn author_at_fault_error(&mut self, parts: &BodyFields, agreeing_replies: &[&Reply], misdeed: Misdeed) -> Error {
+        let evidence = agreeing_replies.iter().map(|reply| reply.evidence()).collect();
         let culprit = Culprit {
             who: Who::Author(PrincipalId(parts.author)),
             what: misdeed,
@@ -199,7 +224,10 @@ impl ReadOperation<'_> {
         };
         let mut error = Error::new(
             Code::AuthorAtFault,
-            format!("cannot {}: its author wrote invalid fragments or ciphertext", self.what),
+            format!(
+                "cannot {}: its author wrote invalid fragments or ciphertext",
+                self.operation_name
+            ),
         );
         error.culprits = std::mem::take(&mut self.culprits);
         error.culprit(culprit).next("ask the author to write it again")
@@ -219,7 +247,7 @@ fn receipt(reply: &Reply) -> Receipt {
     }
 }
 
-/// The fixed-length fields of a body.
+/// The fixed-length fields of a reply's body, which is the stored version of a secret.
 struct BodyFields {
     tenant: [u8; 16],
     secret: [u8; 16],

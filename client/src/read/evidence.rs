@@ -1,7 +1,7 @@
 //! Exposes the data key and the fragments, which a read must never leave behind, so that a caller can search for them
 //! on disks, in logs and in core dumps. It exists only with the feature `evidence`, which no release has.
 
-use super::rounds::ask;
+use super::rounds::request_reply;
 use super::{Opened, ReadOperation};
 use crate::client::Client;
 use crate::error::Error;
@@ -14,7 +14,7 @@ use symbolon_wire::Code;
 pub struct KeyMaterial {
     /// The AES-256-GCM key of the value.
     pub data_key: Secret<32>,
-    /// Node index and its fragment, s_i ‖ γ_i, of all n nodes.
+    /// The fragments of all n nodes, each as the node's index and the bytes s_i ‖ γ_i.
     pub fragments: Vec<(u16, SecretBytes)>,
 }
 
@@ -29,16 +29,16 @@ impl Client {
         version: Option<u64>,
         purpose: &str,
     ) -> Result<(Opened, KeyMaterial), Error> {
-        let mut reading = ReadOperation::new(self.inner(), path, version, purpose)?;
-        let opened = reading.run().await?;
-        let missing = || Error::new(Code::Internal, "a value was opened without a key");
-        let data_key = reading.data_key.take().ok_or_else(missing)?;
-        reading.request.version = opened.version;
-        let requests = reading.requests(0);
-        let within = self.inner().net.options.request_timeout;
+        let mut operation = ReadOperation::new(self.inner(), path, version, purpose)?;
+        let opened = operation.run().await?;
+        let missing_key_error = || Error::new(Code::Internal, "a value was opened without a key");
+        let data_key = operation.data_key.take().ok_or_else(missing_key_error)?;
+        operation.request.version = opened.version;
+        let requests = operation.encode_requests(0);
+        let timeout = self.inner().net.options.request_timeout;
         let mut fragments = Vec::with_capacity(self.inner().nodes.len());
         for node in &self.inner().nodes {
-            let reply = ask(node.clone(), &requests, false, within)
+            let reply = request_reply(node.clone(), &requests, false, timeout)
                 .await
                 .map_err(Failure::into_error)?;
             fragments.push((reply.node, SecretBytes::copy_from(reply.fragment.expose())));

@@ -26,7 +26,7 @@ use crate::error::{Culprit, Error};
 use crate::limits::{FRESH_WITHIN, LEADERLESS_WITHIN};
 use crate::query::encode;
 use crate::random;
-use crate::write::pause;
+use crate::write::back_off;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,11 +52,11 @@ pub struct Opened {
     pub secret: SecretId,
     /// The author of this version.
     pub author: PrincipalId,
-    /// Log index of the version.
+    /// The index in the replicated log at which this version was written.
     pub record_index: u64,
-    /// The log index that every node that confirmed the value had at least applied.
+    /// The lowest applied log index among the nodes that confirmed the value.
     pub state_index: u64,
-    /// The receipts of the t nodes.
+    /// The receipts of the t nodes that confirmed the value.
     pub receipts: Vec<Receipt>,
     /// Parties that were found at fault during the read.
     pub culprits: Vec<Culprit>,
@@ -69,18 +69,18 @@ pub struct Receipt {
     pub node: u16,
     /// The counter of the boot that answered.
     pub boot_counter: u64,
-    /// Index of the decision in its audit log.
+    /// The index of the decision in the node's audit log.
     pub audit_index: u64,
-    /// The hash of that decision's leaf, which the node signed together with its reply; `None` from a node that gives no
-    /// receipts.
+    /// The hash of the decision's audit leaf, which the node signed together with its reply. `None` if the node does
+    /// not issue receipts.
     pub audit_leaf: Option<Hash>,
-    /// The client key that the reply is for.
+    /// The fingerprint of the client key for which the node signed the reply.
     pub client_key: Hash,
-    /// The statement of that boot: an encoded [`v1::BootKeys`].
+    /// The statement of the boot that answered, as an encoded [`v1::BootKeys`].
     pub boot: Bytes,
     /// The signed reply: an encoded [`v1::ReadReply`], without its body.
     pub reply: Bytes,
-    /// SHA-256 of the request that it answers.
+    /// The SHA-256 hash of the request that the reply answers.
     pub request_hash: Hash,
 }
 
@@ -93,23 +93,23 @@ impl Client {
     /// [`Code::AuthorAtFault`], [`Code::Diverged`], which name the culprits.
     pub async fn get(&self, path: &str, version: Option<u64>, purpose: &str) -> Result<Opened, Error> {
         let mut inner = Arc::clone(self.inner());
-        let until = Instant::now() + inner.net.options.within(LEADERLESS_WITHIN);
+        let deadline = Instant::now() + inner.net.options.limit_to_deadline(LEADERLESS_WITHIN);
         let mut attempt = 0;
         loop {
-            let read = ReadOperation::new(&inner, path, version, purpose)?.run().await;
-            match read {
+            let result = ReadOperation::new(&inner, path, version, purpose)?.run().await;
+            match result {
                 // Retry: from a new leader the nodes learn whether an entry that only one of them had seen is
                 // committed.
-                Err(error) if error.code == Code::NotFresh && Instant::now() < until => {
-                    pause(attempt).await;
+                Err(error) if error.code == Code::NotFresh && Instant::now() < deadline => {
+                    back_off(attempt).await;
                     attempt += 1;
                     inner = inner.follow_roster_change().await.unwrap_or(inner);
                 }
-                Err(error) => match inner.state_for_retry(&error, until).await {
+                Err(error) => match inner.state_for_retry(&error, deadline).await {
                     Some(next) => inner = next,
                     None => return Err(error),
                 },
-                read => return read,
+                result => return result,
             }
         }
     }
@@ -120,25 +120,25 @@ struct ReadOperation<'a> {
     client: &'a Arc<Inner>,
     request: v1::ReadRequest,
     /// The name of the operation in error messages, such as "read prod/key".
-    what: String,
+    operation_name: String,
     /// The number of rounds that have finished.
-    rounds: u32,
-    target: Target,
+    finished_rounds: u32,
+    target: TargetVersion,
     culprits: Vec<Culprit>,
     /// Nodes found at fault; they are not asked again.
     excluded: Vec<u16>,
     /// A description of the nodes' answers in the last round without agreement.
-    shown: String,
+    last_disagreement: String,
     /// Whether a divergence has already been reported to all nodes.
     divergence_reported: bool,
-    /// The data key of the value, once it is open.
+    /// The data key of the value, once the value has been decrypted.
     #[cfg(feature = "evidence")]
     data_key: Option<symbolon_crypto::secret::Secret<32>>,
 }
 
 /// The version that a read asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Target {
+enum TargetVersion {
     /// The latest version.
     Latest,
     /// The newest version that t nodes have shown during this read. Nodes at different distances from the leader may
@@ -153,15 +153,15 @@ enum RoundResult {
     Opened(Box<Opened>),
     /// Too few nodes have a fragment that a commitment proves. Repaired fragments may be enough.
     Unproven,
-    /// Nodes answered from different states; `highest` is the highest shown.
-    Behind {
-        highest: u64,
-        shown: String,
+    /// The nodes answered from different states. `highest_state_index` is the highest index that they reported.
+    Lagging {
+        highest_state_index: u64,
+        disagreement: String,
     },
 }
 
-/// A request in its two forms, with and without a body in the answer.
-struct Requests {
+/// A read request encoded in two forms: one asks the node to include the body (the encrypted value), and one does not.
+struct EncodedRequests {
     client_key: Hash,
     min_index: u64,
     with_body: (Bytes, Hash),
@@ -191,26 +191,26 @@ impl<'a> ReadOperation<'a> {
         Ok(Self {
             client,
             request,
-            what: format!("read {path}"),
-            rounds: 0,
+            operation_name: format!("read {path}"),
+            finished_rounds: 0,
             target: if version.is_some() {
-                Target::Fixed
+                TargetVersion::Fixed
             } else {
-                Target::Latest
+                TargetVersion::Latest
             },
             culprits: Vec::new(),
             excluded: Vec::new(),
-            shown: String::new(),
+            last_disagreement: String::new(),
             divergence_reported: false,
             #[cfg(feature = "evidence")]
             data_key: None,
         })
     }
 
-    /// Records each party at fault once for each misdeed.
-    fn accuse(&mut self, culprits: impl IntoIterator<Item = Culprit>) {
+    /// Adds `culprits` to the parties that this read blames, without duplicates.
+    fn record_culprits(&mut self, culprits: impl IntoIterator<Item = Culprit>) {
         for culprit in culprits {
-            let is_same = |known: &Culprit| known.who == culprit.who && known.what == culprit.what;
+            let is_same = |recorded: &Culprit| recorded.who == culprit.who && recorded.what == culprit.what;
             if !self.culprits.iter().any(is_same) {
                 self.culprits.push(culprit);
             }
@@ -218,15 +218,16 @@ impl<'a> ReadOperation<'a> {
     }
 
     async fn run(&mut self) -> Result<Opened, Error> {
-        let (mut min_index, mut fresh_by) = (0, None);
+        let (mut min_index, mut catch_up_deadline) = (0, None);
         loop {
             let result = match self.round(min_index).await {
                 // The pinned version was deleted meanwhile, or a node has invented it.
                 Err(error)
-                    if self.target == Target::Pinned && matches!(error.code, Code::NotFound | Code::NoQuorum) =>
+                    if self.target == TargetVersion::Pinned
+                        && matches!(error.code, Code::NotFound | Code::NoQuorum) =>
                 {
-                    (self.target, self.request.version) = (Target::Fixed, 0);
-                    self.accuse(error.culprits.iter().cloned());
+                    (self.target, self.request.version) = (TargetVersion::Fixed, 0);
+                    self.record_culprits(error.culprits.iter().cloned());
                     continue;
                 }
                 result => result?,
@@ -237,12 +238,15 @@ impl<'a> ReadOperation<'a> {
                     return Ok(*opened);
                 }
                 RoundResult::Unproven => self.request.unproven = true,
-                RoundResult::Behind { highest, shown } => {
+                RoundResult::Lagging {
+                    highest_state_index: highest,
+                    disagreement: shown,
+                } => {
                     let now = Instant::now();
-                    if now >= *fresh_by.get_or_insert(now + FRESH_WITHIN) {
+                    if now >= *catch_up_deadline.get_or_insert(now + FRESH_WITHIN) {
                         let mut error = Error::new(
                             Code::NotFresh,
-                            format!("cannot {}: nodes do not agree in time", self.what),
+                            format!("cannot {}: nodes do not agree in time", self.operation_name),
                         )
                         .because(shown);
                         error.culprits = std::mem::take(&mut self.culprits);
@@ -253,26 +257,26 @@ impl<'a> ReadOperation<'a> {
                         tokio::time::sleep(Duration::from_millis(10)).await;
                     }
                     min_index = highest.max(min_index);
-                    self.shown = shown;
+                    self.last_disagreement = shown;
                 }
             }
-            self.rounds += 1;
+            self.finished_rounds += 1;
         }
     }
 
-    fn requests(&mut self, min_index: u64) -> Requests {
+    fn encode_requests(&mut self, min_index: u64) -> EncodedRequests {
         let nonce: [u8; 32] = random::bytes();
         self.request.nonce = Bytes::copy_from_slice(&nonce);
         self.request.min_index = min_index;
-        let mut encoded = |body: bool| {
-            self.request.body = body;
+        let mut encode_request = |include_body: bool| {
+            self.request.body = include_body;
             let bytes = encode(v1::request::Kind::Read(self.request.clone()));
             let hash = sha256(&bytes);
             (bytes, hash)
         };
-        let with_body = encoded(true);
-        let without_body = encoded(false);
-        Requests {
+        let with_body = encode_request(true);
+        let without_body = encode_request(false);
+        EncodedRequests {
             client_key: *self.client.net.identity.fingerprint(),
             min_index,
             with_body,

@@ -1,15 +1,15 @@
 //! One round of a read: which node to ask when, which answers to keep, when to stop.
 
-use super::decrypt::Step;
-use super::{ReadOperation, Requests, RoundResult, Target};
+use super::decrypt::DecryptOutcome;
+use super::{EncodedRequests, ReadOperation, RoundResult, TargetVersion};
 use crate::client::Inner;
 use crate::error::{Error, Misdeed};
-use crate::failure_summary::{AttemptSummary, error_from_failures, refusal};
+use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures};
 use crate::limits::REPORT_WITHIN;
 use crate::node::{Failure, Node};
 use crate::query::encode;
-use crate::reply::{Reply, SentRequest, divergence, outvoted};
-use crate::round::{Agreement, Event, Round, agreement_of};
+use crate::reply::{Reply, SentRequest, find_divergence, find_outvoted};
+use crate::round::{Agreement, Event, Round, find_agreement_with};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_wire::{Code, v1};
@@ -21,14 +21,14 @@ pub(super) struct CollectedReplies {
     pub(super) replies: Vec<Reply>,
     pub(super) failures: Vec<(u16, Failure)>,
     /// The nodes that were asked for the body.
-    body_asked: Vec<u16>,
+    nodes_asked_for_body: Vec<u16>,
     /// The nodes that were asked for the body and have not answered yet.
-    body_due: Vec<u16>,
+    nodes_with_body_pending: Vec<u16>,
 }
 
 impl ReadOperation<'_> {
     pub(super) async fn round(&mut self, min_index: u64) -> Result<RoundResult, Error> {
-        let requests = self.requests(min_index);
+        let requests = self.encode_requests(min_index);
         let mut round = Round::new(
             self.client.ranked_nodes(&self.excluded),
             &self.client.hedge_delays.reads,
@@ -38,58 +38,60 @@ impl ReadOperation<'_> {
             ..CollectedReplies::default()
         };
         for nth in 0..self.client.threshold() {
-            self.ask(&mut round, &requests, &mut collected, nth == 0);
+            self.ask_next_node(&mut round, &requests, &mut collected, nth == 0);
         }
         loop {
             // No other node is left to ask, and the last ones may be down. Unproven fragments from the nodes that
             // answer may be enough.
-            let within = match round.has_asked_all() && self.should_request_unproven(&collected) {
+            let timeout = match round.has_asked_all() && self.should_request_unproven(&collected) {
                 true => self.client.hedge_delays.reads.delay(),
                 false => Duration::MAX,
             };
-            let Ok(event) = tokio::time::timeout(within, round.next()).await else {
+            let Ok(event) = tokio::time::timeout(timeout, round.next()).await else {
                 return Ok(RoundResult::Unproven);
             };
             match event {
-                Event::From(node, answer) => {
-                    collected.body_due.retain(|due| *due != node);
+                Event::Response(node, answer) => {
+                    collected
+                        .nodes_with_body_pending
+                        .retain(|pending_node| *pending_node != node);
                     self.record_answer(&mut collected, node, answer);
                     if !self.resolve_divergence(&mut collected).await {
                         // Only further nodes can show which history is right.
-                        if self.ask(&mut round, &requests, &mut collected, true) || round.has_pending() {
+                        if self.ask_next_node(&mut round, &requests, &mut collected, true) || round.has_pending() {
                             continue;
                         }
                         return Err(self.divergence_error(&collected));
                     }
                 }
                 Event::Slow => {
-                    let body = collected.replies.iter().all(|reply| reply.body.is_none());
-                    self.ask(&mut round, &requests, &mut collected, body);
+                    let include_body = collected.replies.iter().all(|reply| reply.body.is_none());
+                    self.ask_next_node(&mut round, &requests, &mut collected, include_body);
                     continue;
                 }
                 Event::Idle => {}
             }
-            if let Some(end) = self.advance(&mut round, &requests, &mut collected)? {
-                return Ok(end);
+            if let Some(result) = self.advance(&mut round, &requests, &mut collected)? {
+                return Ok(result);
             }
         }
     }
 
-    /// Asks the next node, if one is left.
-    fn ask(
+    /// Sends the request to the next node. Returns `false` if no node is left to ask.
+    fn ask_next_node(
         &self,
         round: &mut Round<'_, Reply>,
-        requests: &Requests,
+        requests: &EncodedRequests,
         collected: &mut CollectedReplies,
-        body: bool,
+        include_body: bool,
     ) -> bool {
-        let within = self.client.net.options.request_timeout;
+        let timeout = self.client.net.options.request_timeout;
         round.ask(|node| {
-            if body {
-                collected.body_asked.push(node.index);
-                collected.body_due.push(node.index);
+            if include_body {
+                collected.nodes_asked_for_body.push(node.index);
+                collected.nodes_with_body_pending.push(node.index);
             }
-            ask(node, requests, body, within)
+            request_reply(node, requests, include_body, timeout)
         })
     }
 
@@ -102,7 +104,7 @@ impl ReadOperation<'_> {
             }
             Err(failure) => {
                 if let Failure::AtFault(error) = &failure {
-                    self.accuse(error.culprits.iter().cloned());
+                    self.record_culprits(error.culprits.iter().cloned());
                     self.excluded.push(node);
                 }
                 collected.failures.push((node, failure));
@@ -110,11 +112,12 @@ impl ReadOperation<'_> {
         }
     }
 
-    /// Runs after each answer: opens the value if t nodes agree, asks more nodes if that may help, or ends the round.
+    /// Decides what to do after an answer: decrypts the value if t nodes agree, asks more nodes if that may help, or
+    /// finishes the round. Returns `None` while the round continues.
     fn advance(
         &mut self,
         round: &mut Round<'_, Reply>,
-        requests: &Requests,
+        requests: &EncodedRequests,
         collected: &mut CollectedReplies,
     ) -> Result<Option<RoundResult>, Error> {
         loop {
@@ -123,40 +126,46 @@ impl ReadOperation<'_> {
                 .iter()
                 .map(|reply| ((reply.record_hash, reply.epoch), reply.state_index))
                 .collect();
-            match agreement_of(&keys, |(_, epoch)| self.needed(*epoch)) {
-                Agreement::Agreed(members) => match self.open(collected, &members)? {
-                    Step::Opened(opened) => return Ok(Some(RoundResult::Opened(opened))),
-                    Step::Again => {}
-                    Step::Doubt(_) if self.ask(round, requests, collected, false) || round.has_pending() => {
+            match find_agreement_with(&keys, |(_, epoch)| self.quorum_for_epoch(*epoch)) {
+                Agreement::Agreed(members) => match self.decrypt(collected, &members)? {
+                    DecryptOutcome::Opened(opened) => return Ok(Some(RoundResult::Opened(opened))),
+                    DecryptOutcome::Retry => {}
+                    DecryptOutcome::NeedMoreFragments(_)
+                        if self.ask_next_node(round, requests, collected, false) || round.has_pending() =>
+                    {
                         return Ok(None);
                     }
-                    Step::Doubt(nodes) => return Err(self.undecidable_fragments_error(&nodes)),
-                    Step::NoBody => return self.ask_for_body(round, requests, collected, &members),
+                    DecryptOutcome::NeedMoreFragments(nodes) => return Err(self.undecidable_fragments_error(&nodes)),
+                    DecryptOutcome::NoBody => return self.ask_for_body(round, requests, collected, &members),
                 },
-                Agreement::Split if self.pin_newest(collected) => return Ok(Some(self.behind(collected))),
+                Agreement::Split if self.pin_newest(collected) => return Ok(Some(self.lagging_result(collected))),
                 Agreement::Split if round.has_pending() => return Ok(None),
                 Agreement::Split => {
-                    let highest = highest(collected);
+                    let highest_index = highest_state_index(collected);
                     let versions_differ = collected
                         .replies
                         .windows(2)
-                        .any(|two| matches!(two, [a, b] if a.version != b.version));
-                    if versions_differ && self.rounds == 0 && highest > requests.min_index {
-                        return Ok(Some(self.behind(collected)));
+                        .any(|pair| matches!(pair, [a, b] if a.version != b.version));
+                    if versions_differ && self.finished_rounds == 0 && highest_index > requests.min_index {
+                        return Ok(Some(self.lagging_result(collected)));
                     }
-                    if self.ask(round, requests, collected, true) {
+                    if self.ask_next_node(round, requests, collected, true) {
                         return Ok(None);
                     }
-                    return Ok(Some(self.behind(collected)));
+                    return Ok(Some(self.lagging_result(collected)));
                 }
-                Agreement::Few => {
+                Agreement::TooFew => {
                     // Ask one more node for each that failed, so that t answers stay possible.
-                    let needed = collected.replies.iter().map(|reply| self.needed(reply.epoch)).max();
+                    let needed = collected
+                        .replies
+                        .iter()
+                        .map(|reply| self.quorum_for_epoch(reply.epoch))
+                        .max();
                     let needed = needed.unwrap_or_else(|| self.client.threshold());
-                    let expected = collected.replies.len() + round.pending();
-                    let body =
-                        collected.body_due.is_empty() && collected.replies.iter().all(|reply| reply.body.is_none());
-                    if expected < needed && self.ask(round, requests, collected, body) {
+                    let expected = collected.replies.len() + round.pending_count();
+                    let include_body = collected.nodes_with_body_pending.is_empty()
+                        && collected.replies.iter().all(|reply| reply.body.is_none());
+                    if expected < needed && self.ask_next_node(round, requests, collected, include_body) {
                         return Ok(None);
                     }
                     if round.has_pending() {
@@ -168,8 +177,9 @@ impl ReadOperation<'_> {
         }
     }
 
-    /// Pins the newest version shown, if t nodes have answered with different ones; returns whether it did. Any t nodes
-    /// include one that has each write which was acknowledged before this read began, so the read stays linearizable.
+    /// Restricts the read to the newest version that the nodes reported, if t nodes have answered and their versions
+    /// differ. Returns whether it did so. Any t nodes include one that has each write that was acknowledged before this
+    /// read began, so the read stays linearizable.
     fn pin_newest(&mut self, collected: &CollectedReplies) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::ReadChasesLatest.on() {
@@ -178,25 +188,25 @@ impl ReadOperation<'_> {
         let Some(newest) = collected.replies.iter().max_by_key(|reply| reply.record_index) else {
             return false;
         };
-        let should_pin = self.target == Target::Latest
+        let should_pin = self.target == TargetVersion::Latest
             && collected.replies.len() >= self.client.threshold()
             && collected.replies.iter().all(|reply| reply.version <= newest.version)
             && collected.replies.iter().any(|reply| reply.version < newest.version);
         if should_pin {
-            (self.target, self.request.version) = (Target::Pinned, newest.version);
+            (self.target, self.request.version) = (TargetVersion::Pinned, newest.version);
         }
         should_pin
     }
 
     /// Returns whether a node has no proven fragment, and unproven fragments have not been requested yet.
     fn should_request_unproven(&self, collected: &CollectedReplies) -> bool {
-        let lacks = |(_, failure): &(u16, Failure)| failure.error().code == Code::NoValidFragment;
-        !self.request.unproven && collected.failures.iter().any(lacks)
+        let lacks_fragment = |(_, failure): &(u16, Failure)| failure.error().code == Code::NoValidFragment;
+        !self.request.unproven && collected.failures.iter().any(lacks_fragment)
     }
 
     /// Returns how many nodes must agree on a version of this epoch: t of the newest roster, or t of that epoch if it
     /// is higher.
-    fn needed(&self, epoch: u64) -> usize {
+    fn quorum_for_epoch(&self, epoch: u64) -> usize {
         let epoch_threshold = self
             .client
             .epochs
@@ -205,9 +215,12 @@ impl ReadOperation<'_> {
         epoch_threshold.unwrap_or_default().max(self.client.threshold())
     }
 
-    /// Returns the error for when one of these nodes lies, and no other node is left to show which.
+    /// Returns the error for when one of `nodes` sent a wrong fragment, and no other node is left to show which one.
     fn undecidable_fragments_error(&mut self, nodes: &[u16]) -> Error {
-        let message = format!("cannot {}: the fragments of nodes {nodes:?} do not open it", self.what);
+        let message = format!(
+            "cannot {}: the fragments of nodes {nodes:?} do not decrypt it",
+            self.operation_name
+        );
         let mut error = Error::new(Code::NodeAtFault, message);
         error.culprits = std::mem::take(&mut self.culprits);
         error
@@ -216,45 +229,48 @@ impl ReadOperation<'_> {
     }
 
     /// Returns the result of a round in which nodes answered from different states.
-    fn behind(&self, collected: &CollectedReplies) -> RoundResult {
-        let shown = collected.replies.iter().map(|reply| {
+    fn lagging_result(&self, collected: &CollectedReplies) -> RoundResult {
+        let reply_lines = collected.replies.iter().map(|reply| {
             format!(
                 "node {} shows version {} at log index {}",
                 reply.node, reply.version, reply.state_index
             )
         });
-        let refused = collected.failures.iter().filter_map(|(node, failure)| {
-            let (code, state_index) = refusal(failure)?;
+        let refusal_lines = collected.failures.iter().filter_map(|(node, failure)| {
+            let (code, state_index) = as_request_rejection(failure)?;
             Some(format!("node {node} answers {code} at log index {state_index}"))
         });
-        let shown = shown.chain(refused).collect::<Vec<_>>().join(", ");
-        RoundResult::Behind {
-            highest: highest(collected),
-            shown,
+        let description = reply_lines.chain(refusal_lines).collect::<Vec<_>>().join(", ");
+        RoundResult::Lagging {
+            highest_state_index: highest_state_index(collected),
+            disagreement: description,
         }
     }
 
     /// Ends the round when no node is left to ask and t nodes do not agree.
-    fn give_up(&mut self, requests: &Requests, collected: &mut CollectedReplies) -> Result<RoundResult, Error> {
-        let highest = highest(collected);
-        let refused_behind = collected.failures.iter().filter_map(|(_, failure)| refusal(failure));
-        let behind = refused_behind
+    fn give_up(&mut self, requests: &EncodedRequests, collected: &mut CollectedReplies) -> Result<RoundResult, Error> {
+        let highest_index = highest_state_index(collected);
+        let refusals = collected
+            .failures
+            .iter()
+            .filter_map(|(_, failure)| as_request_rejection(failure));
+        let has_stale_refusal = refusals
             .map(|(_, state_index)| state_index)
-            .any(|at| at != 0 && at < highest);
-        if behind && highest > requests.min_index {
-            return Ok(self.behind(collected));
+            .any(|state_index| state_index != 0 && state_index < highest_index);
+        if has_stale_refusal && highest_index > requests.min_index {
+            return Ok(self.lagging_result(collected));
         }
         if self.should_request_unproven(collected) {
             return Ok(RoundResult::Unproven);
         }
         let failures = std::mem::take(&mut collected.failures);
         let if_not_fresh = |(node, failure): &(u16, Failure)| (failure.error().code == Code::NotFresh).then_some(*node);
-        let not_fresh: Vec<u16> = failures.iter().filter_map(if_not_fresh).collect();
+        let lagging_nodes: Vec<u16> = failures.iter().filter_map(if_not_fresh).collect();
         let culprits = std::mem::take(&mut self.culprits);
-        if requests.min_index > 0 && !not_fresh.is_empty() {
-            let message = format!("cannot {}: the cluster is not caught up", self.what);
+        if requests.min_index > 0 && !lagging_nodes.is_empty() {
+            let message = format!("cannot {}: the cluster is not caught up", self.operation_name);
             let mut error = Error::new(Code::NotFresh, message);
-            error.because = not_fresh
+            error.because = lagging_nodes
                 .iter()
                 .map(|node| {
                     format!(
@@ -264,54 +280,54 @@ impl ReadOperation<'_> {
                 })
                 .collect();
             // If a node claims a state that it does not have, it is among these.
-            if !self.shown.is_empty() {
-                error.because.push(self.shown.clone());
+            if !self.last_disagreement.is_empty() {
+                error.because.push(self.last_disagreement.clone());
             }
             error.culprits = culprits;
             return Err(error.next("symbolon status"));
         }
         let summary = AttemptSummary {
-            operation_name: &self.what,
-            needed: self.client.threshold(),
-            answered: collected.replies.len(),
+            operation_name: &self.operation_name,
+            required_answers: self.client.threshold(),
+            answer_count: collected.replies.len(),
             threshold: self.client.threshold(),
-            blocking_refusals: self.client.blocking_refusals(),
+            refusal_threshold: self.client.refusal_threshold(),
         };
         let mut error = error_from_failures(&summary, failures, culprits);
-        if error.code == Code::NoQuorum && !not_fresh.is_empty() {
+        if error.code == Code::NoQuorum && !lagging_nodes.is_empty() {
             // These nodes are up, and wait for a leader.
             error.code = Code::NotFresh;
         }
         Err(error)
     }
 
-    /// Requests the body when t nodes agree but none has sent a valid one. Asks another of these nodes first, then any
-    /// other node.
+    /// Requests the body (the encrypted value) when t nodes agree but none has sent a valid one. Asks another of the
+    /// agreeing nodes first, then any other node.
     fn ask_for_body(
         &mut self,
         round: &mut Round<'_, Reply>,
-        requests: &Requests,
+        requests: &EncodedRequests,
         collected: &mut CollectedReplies,
         members: &[usize],
     ) -> Result<Option<RoundResult>, Error> {
-        if !collected.body_due.is_empty() {
+        if !collected.nodes_with_body_pending.is_empty() {
             return Ok(None);
         }
-        let within = self.client.net.options.request_timeout;
-        let unasked = members
+        let timeout = self.client.net.options.request_timeout;
+        let agreeing_nodes = members
             .iter()
-            .filter_map(|place| collected.replies.get(*place))
+            .filter_map(|position| collected.replies.get(*position))
             .map(|reply| reply.node);
-        let next = unasked
-            .filter(|node| !collected.body_asked.contains(node))
+        let next = agreeing_nodes
+            .filter(|node| !collected.nodes_asked_for_body.contains(node))
             .find_map(|node| self.client.node(node));
         if let Some(node) = next {
-            collected.body_asked.push(node.index);
-            collected.body_due.push(node.index);
-            round.ask_node(node, |node| ask(node, requests, true, within));
+            collected.nodes_asked_for_body.push(node.index);
+            collected.nodes_with_body_pending.push(node.index);
+            round.ask_node(node, |node| request_reply(node, requests, true, timeout));
             return Ok(None);
         }
-        if self.ask(round, requests, collected, true) || round.has_pending() {
+        if self.ask_next_node(round, requests, collected, true) || round.has_pending() {
             return Ok(None);
         }
         if collected
@@ -323,8 +339,8 @@ impl ReadOperation<'_> {
             return self.give_up(requests, collected).map(Some);
         }
         let message = format!(
-            "cannot {}: no node gives the ciphertext that t of them vouch for",
-            self.what
+            "cannot {}: no node sent the ciphertext that t nodes have signed for",
+            self.operation_name
         );
         let mut error = Error::new(Code::NodeAtFault, message);
         error.culprits = std::mem::take(&mut self.culprits);
@@ -335,36 +351,36 @@ impl ReadOperation<'_> {
     /// one of them is honest, that node is blamed and excluded. Returns `false` while it is undecided which history is
     /// right.
     async fn resolve_divergence(&mut self, collected: &mut CollectedReplies) -> bool {
-        if let (Some((_, first, second)), false) = (divergence(&collected.replies), self.divergence_reported) {
+        if let (Some((_, first, second)), false) = (find_divergence(&collected.replies), self.divergence_reported) {
             self.divergence_reported = true;
             let report = v1::HeadReport {
-                replies: vec![first.signed.clone(), second.signed.clone()],
+                replies: vec![first.signed_reply.clone(), second.signed_reply.clone()],
             };
             report_divergence(self.client, report).await;
         }
         // Of n − t + 1 nodes at least one is honest, because at most n − t are not.
         let needed = self.client.nodes.len() + 1 - self.client.threshold();
-        while let Some(liar) = outvoted(&collected.replies, needed) {
+        while let Some(liar) = find_outvoted(&collected.replies, needed) {
             let node = liar.node;
             let culprit = liar.blame(Misdeed::OtherHistory);
             collected.replies.retain(|reply| reply.node != node);
             let error = Error::at_fault(node, Misdeed::OtherHistory);
             collected.failures.push((node, Failure::AtFault(error)));
-            self.accuse([culprit]);
+            self.record_culprits([culprit]);
             self.excluded.push(node);
         }
-        divergence(&collected.replies).is_none()
+        find_divergence(&collected.replies).is_none()
     }
 
     /// Returns the error for when no node is left to show which of two histories is right.
     fn divergence_error(&mut self, collected: &CollectedReplies) -> Error {
         let mut error = Error::new(
             Code::Diverged,
-            format!("cannot {}: two nodes show different histories", self.what),
+            format!("cannot {}: two nodes show different histories", self.operation_name),
         )
         .next("symbolon status; do not restart any node before an operator has looked");
         error.culprits = std::mem::take(&mut self.culprits);
-        let Some((index, first, second)) = divergence(&collected.replies) else {
+        let Some((index, first, second)) = find_divergence(&collected.replies) else {
             return error;
         };
         error
@@ -378,24 +394,24 @@ impl ReadOperation<'_> {
 }
 
 /// Returns the highest state index that any node showed.
-fn highest(collected: &CollectedReplies) -> u64 {
-    let shown = collected.replies.iter().map(|reply| reply.state_index);
-    let refused = collected
+fn highest_state_index(collected: &CollectedReplies) -> u64 {
+    let reply_indices = collected.replies.iter().map(|reply| reply.state_index);
+    let refusal_indices = collected
         .failures
         .iter()
-        .filter_map(|(_, failure)| refusal(failure))
-        .map(|(_, at)| at);
-    shown.chain(refused).max().unwrap_or_default()
+        .filter_map(|(_, failure)| as_request_rejection(failure))
+        .map(|(_, state_index)| state_index);
+    reply_indices.chain(refusal_indices).max().unwrap_or_default()
 }
 
-/// Sends one node its form of the request and checks what it signed.
-pub(super) fn ask(
+/// Sends one node the read request, with or without asking for the body, and verifies its signed reply.
+pub(super) fn request_reply(
     node: Arc<Node>,
-    requests: &Requests,
-    body: bool,
-    within: Duration,
+    requests: &EncodedRequests,
+    include_body: bool,
+    timeout: Duration,
 ) -> impl Future<Output = Result<Reply, Failure>> + Send + 'static {
-    let (bytes, request_hash) = if body {
+    let (bytes, request_hash) = if include_body {
         requests.with_body.clone()
     } else {
         requests.without_body.clone()
@@ -403,7 +419,7 @@ pub(super) fn ask(
     let client_key = requests.client_key;
     let min_index = requests.min_index;
     async move {
-        let answer = node.request(bytes.clone(), within).await?;
+        let answer = node.request(bytes.clone(), timeout).await?;
         Reply::verify(
             answer,
             SentRequest {
@@ -424,6 +440,6 @@ async fn report_divergence(client: &Inner, report: v1::HeadReport) {
         let (node, bytes) = (node.clone(), bytes.clone());
         tasks.spawn(async move { node.request(bytes, REPORT_WITHIN).await.map(|_| ()) });
     }
-    let all = async { while tasks.join_next().await.is_some() {} };
-    let _ = tokio::time::timeout(REPORT_WITHIN, all).await;
+    let wait_for_all = async { while tasks.join_next().await.is_some() {} };
+    let _ = tokio::time::timeout(REPORT_WITHIN, wait_for_all).await;
 }

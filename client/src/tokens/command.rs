@@ -9,7 +9,8 @@ use symbolon_wire::Code;
 use super::{PlatformToken, Tokens, Wanted};
 use crate::error::Error;
 
-/// The environment variable that holds the command line. A shell runs it, with the audience in `SYMBOLON_AUDIENCE`.
+/// The environment variable that holds a shell command that prints an OIDC token. The command gets the audience in
+/// `SYMBOLON_AUDIENCE`.
 pub(super) const COMMAND_VARIABLE: &str = "SYMBOLON_TOKEN_COMMAND";
 const AUDIENCE_VARIABLE: &str = "SYMBOLON_AUDIENCE";
 
@@ -17,19 +18,19 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A token source that runs a shell command and reads the token from its output.
 #[derive(Debug)]
-pub(super) struct Command(String);
+pub(super) struct CommandTokens(String);
 
-impl Command {
+impl CommandTokens {
     pub(super) fn new(line: String) -> Self {
         Self(line)
     }
 }
 
-impl Tokens for Command {
+impl Tokens for CommandTokens {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         Box::pin(async move {
-            let failed = |reason: String| {
-                Error::new(Code::Local, format!("{COMMAND_VARIABLE} gives no token"))
+            let to_error = |reason: String| {
+                Error::new(Code::Local, format!("{COMMAND_VARIABLE} did not print a token"))
                     .because(reason)
                     .next(format!("it must print a token whose audience is ${AUDIENCE_VARIABLE}"))
             };
@@ -38,14 +39,14 @@ impl Tokens for Command {
             command.stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
             let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
             let output =
-                output.map_err(|_| failed(format!("it did not exit within {} s", COMMAND_TIMEOUT.as_secs())))?;
-            let output = output.map_err(|error| failed(error.to_string()))?;
-            let printed = String::from_utf8_lossy(&output.stdout);
-            match output.status.success() && !printed.trim().is_empty() {
-                true => Ok(PlatformToken::new(&printed)),
+                output.map_err(|_| to_error(format!("it did not exit within {} s", COMMAND_TIMEOUT.as_secs())))?;
+            let output = output.map_err(|error| to_error(error.to_string()))?;
+            let stdout = String::from_utf8_lossy(&output.stdout);
+            match output.status.success() && !stdout.trim().is_empty() {
+                true => Ok(PlatformToken::new(&stdout)),
                 false => {
                     let stderr = String::from_utf8_lossy(&output.stderr);
-                    Err(failed(format!("{}: {}", output.status, stderr.trim())))
+                    Err(to_error(format!("{}: {}", output.status, stderr.trim())))
                 }
             }
         })

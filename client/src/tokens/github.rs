@@ -1,11 +1,12 @@
-//! GitHub Actions gives a job two variables with which it can ask for tokens, if its workflow says `id-token: write`.
+//! OIDC tokens from GitHub Actions. A job gets two environment variables with which it can request tokens, if its
+//! workflow says `id-token: write`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde::Deserialize;
-use symbolon_http::{Get, get};
+use symbolon_http::{GetRequest, get};
 use symbolon_wire::Code;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -26,7 +27,7 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024;
 pub(super) struct Github {
     url: String,
     authorization: Zeroizing<String>,
-    last: Mutex<Option<CachedToken>>,
+    cache: Mutex<Option<CachedToken>>,
 }
 
 struct CachedToken {
@@ -51,28 +52,28 @@ impl Github {
         Self {
             url,
             authorization: Zeroizing::new(format!("bearer {token}")),
-            last: Mutex::new(None),
+            cache: Mutex::new(None),
         }
     }
 
     async fn fetch(&self, audience: &str) -> Result<PlatformToken, Error> {
         let separator = if self.url.contains('?') { '&' } else { '?' };
         let url = format!("{}{separator}audience={}", self.url, audience.replace(':', "%3A"));
-        let failed = |reason: String| {
-            Error::new(Code::Local, "GitHub gives this job no token")
+        let to_error = |reason: String| {
+            Error::new(Code::Local, "GitHub did not issue an OIDC token for this job")
                 .because(reason)
                 .next("the workflow's job needs: permissions: {id-token: write, contents: read}")
         };
-        let fetched = get(Get {
+        let request = get(GetRequest {
             url: &url,
             authorization: Some(&self.authorization),
             // A company's own GitHub server is on its internal network.
-            inner: true,
+            allow_internal: true,
             bytes_max: ANSWER_BYTES_MAX,
         });
-        let fetched = fetched.await.map_err(|error| failed(error.to_string()))?;
+        let body = request.await.map_err(|error| to_error(error.to_string()))?;
         let mut answer: TokenResponse =
-            serde_json::from_slice(&fetched).map_err(|_| failed("its answer contains no token".to_owned()))?;
+            serde_json::from_slice(&body).map_err(|_| to_error("its answer contains no token".to_owned()))?;
         let token = PlatformToken::new(&answer.value);
         answer.value.zeroize();
         Ok(token)
@@ -82,15 +83,15 @@ impl Github {
 impl Tokens for Github {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         Box::pin(async move {
-            let mut last = self.last.lock().await;
+            let mut cache = self.cache.lock().await;
             let is_reusable = |cached: &&CachedToken| {
                 cached.audience == wanted.audience && cached.fetched_at.elapsed() < TOKEN_REUSE_TIME
             };
-            if let Some(cached) = last.as_ref().filter(is_reusable) {
+            if let Some(cached) = cache.as_ref().filter(is_reusable) {
                 return Ok(PlatformToken::new(cached.token.expose()));
             }
             let token = Arc::new(self.fetch(wanted.audience).await?);
-            *last = Some(CachedToken {
+            *cache = Some(CachedToken {
                 audience: wanted.audience.to_owned(),
                 fetched_at: Instant::now(),
                 token: Arc::clone(&token),

@@ -12,23 +12,23 @@ use crate::error::Error;
 /// The prefix of the variable that holds a node's token. The node's index follows it. GitLab's `id_tokens` sets these
 /// variables.
 pub(super) const VARIABLE_PREFIX: &str = "SYMBOLON_TOKEN_";
-/// The variable that names the directory with a pod's tokens, if that is not the default.
-pub(super) const FOLDER_VARIABLE: &str = "SYMBOLON_TOKENS";
+/// The environment variable that overrides the default directory of a Kubernetes pod's token files.
+pub(super) const DIRECTORY_VARIABLE: &str = "SYMBOLON_TOKENS";
 const DEFAULT_DIRECTORY: &str = "/var/run/secrets/symbolon";
 
-/// Returns the directory with a pod's tokens, if there is one.
+/// Returns the directory that holds a Kubernetes pod's OIDC tokens, or `None` if it contains no token for node 1.
 #[must_use]
 pub fn folder() -> Option<PathBuf> {
-    let configured = std::env::var_os(FOLDER_VARIABLE).filter(|folder| !folder.is_empty());
+    let configured = std::env::var_os(DIRECTORY_VARIABLE).filter(|folder| !folder.is_empty());
     let folder = configured.map_or_else(|| PathBuf::from(DEFAULT_DIRECTORY), PathBuf::from);
     folder.join("node-1").exists().then_some(folder)
 }
 
-/// A token source that reads environment variables.
+/// A token source that reads each node's OIDC token from an environment variable.
 #[derive(Debug)]
-pub(super) struct Variables;
+pub(super) struct EnvironmentTokens;
 
-impl Tokens for Variables {
+impl Tokens for EnvironmentTokens {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         let name = format!("{VARIABLE_PREFIX}{}", wanted.node);
         let value = std::env::var(&name).ok().filter(|token| !token.is_empty());
@@ -44,17 +44,18 @@ impl Tokens for Variables {
     }
 }
 
-/// A token source that reads files. The platform renews them, so they are read again each time.
+/// A token source that reads each node's OIDC token from a file. Kubernetes renews the files, so they are read again
+/// each time.
 #[derive(Debug)]
-pub(super) struct Files(PathBuf);
+pub(super) struct FileTokens(PathBuf);
 
-impl Files {
+impl FileTokens {
     pub(super) fn new(folder: PathBuf) -> Self {
         Self(folder)
     }
 }
 
-impl Tokens for Files {
+impl Tokens for FileTokens {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         let path = self.0.join(format!("node-{}", wanted.node));
         let token = std::fs::read_to_string(&path).map(|token| PlatformToken::new(&token));

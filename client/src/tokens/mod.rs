@@ -43,7 +43,8 @@ pub struct Wanted<'a> {
     /// The audience of a token that is valid on all nodes. It contains this client's key, so the token is useless to
     /// others.
     pub audience: &'a str,
-    /// The node that will see the token, for platforms where nobody can choose the audience.
+    /// The index of the node that will see the token. It selects the token if the issuer does not let the job choose
+    /// the audience.
     pub node: u16,
 }
 
@@ -56,13 +57,13 @@ pub trait Tokens: Send + Sync + fmt::Debug + 'static {
     fn name(&self) -> &'static str;
 }
 
-/// The variables that hold OIDC tokens or allow fetching them, in addition to `SYMBOLON_TOKEN_1` and so on. Programs
-/// that must not log in must not get them.
+/// The environment variables that hold OIDC tokens or allow fetching them, in addition to `SYMBOLON_TOKEN_1` and so on.
+/// Remove them from the environment of any program that must not log in.
 pub const VARIABLES: [&str; 4] = [
     github::URL_VARIABLE,
     github::TOKEN_VARIABLE,
     command::COMMAND_VARIABLE,
-    injected::FOLDER_VARIABLE,
+    injected::DIRECTORY_VARIABLE,
 ];
 
 /// Returns whether this environment variable gives access to an OIDC token.
@@ -90,13 +91,13 @@ pub fn missing() -> Option<&'static str> {
 pub fn of_this_job() -> Option<Arc<dyn Tokens>> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     if let Some(line) = variable(command::COMMAND_VARIABLE) {
-        return Some(Arc::new(command::Command::new(line)));
+        return Some(Arc::new(command::CommandTokens::new(line)));
     }
     if variable(&format!("{}1", injected::VARIABLE_PREFIX)).is_some() {
-        return Some(Arc::new(injected::Variables));
+        return Some(Arc::new(injected::EnvironmentTokens));
     }
     if let Some(folder) = injected::folder() {
-        return Some(Arc::new(injected::Files::new(folder)));
+        return Some(Arc::new(injected::FileTokens::new(folder)));
     }
     let github = variable(github::URL_VARIABLE).zip(variable(github::TOKEN_VARIABLE));
     github.map(|(url, token)| Arc::new(github::Github::new(url, &token)) as Arc<dyn Tokens>)

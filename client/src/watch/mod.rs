@@ -7,10 +7,10 @@ mod tally;
 
 use crate::client::{Client, Inner};
 use crate::error::Error;
-use crate::failure_summary::{AttemptSummary, error_from_failures, refusal};
+use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures};
 use crate::limits::{WATCH_BACKLOG_MAX, WATCH_DOUBT, WATCH_REST, WATCH_STALLED_AFTER, WATCH_WAIT};
 use crate::node::{Failure, Node};
-use requests::{poll, request, target};
+use requests::{encode_watch_request, parse_target, poll};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_wire::change::{ChangeKind, Target};
@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// How often a waiting watch checks its state.
-const WAKE_EVERY: Duration = Duration::from_secs(1);
+const WAKE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The change that one log entry made to one secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,9 +31,9 @@ pub struct Change {
     pub path: String,
     /// The kind of change.
     pub kind: ChangeKind,
-    /// The affected versions, ascending; for [`ChangeKind::Metadata`] the version of the metadata.
+    /// The affected versions, in ascending order. For [`ChangeKind::Metadata`], this is the version of the metadata.
     pub versions: Vec<u64>,
-    /// Versions that this change also destroyed, because the secret keeps no more, ascending.
+    /// The versions that this change also destroyed because of the secret's limit on versions, in ascending order.
     pub destroyed: Vec<u64>,
 }
 
@@ -59,7 +59,7 @@ pub struct Watch {
     polls: JoinSet<WatchResponse>,
     /// Whether the next requests ask for an immediate answer, even without changes.
     answer_immediately: bool,
-    /// The entry on which nodes disagree, and since when.
+    /// The index of the log entry on which the nodes disagree, and the time at which the disagreement began.
     disagreement: Option<(u64, Instant)>,
     /// The time at which the position last advanced.
     advanced_at: Instant,
@@ -74,8 +74,9 @@ struct NodeWatchState {
     paused_until: Instant,
     /// The failure of the last request, or `None` after an answer.
     failure: Option<Failure>,
-    /// If the node's history does not reach back far enough: the requested position, and the node's own position.
-    behind: Option<(u64, u64)>,
+    /// The requested position and the node's own position, if the node's history does not reach back to the requested
+    /// one.
+    history_gap: Option<(u64, u64)>,
 }
 
 /// A node's answer, with the details of the request that it belongs to.
@@ -83,13 +84,14 @@ struct WatchResponse {
     node: u16,
     after: u64,
     was_long_poll: bool,
-    since: Instant,
+    sent_at: Instant,
     reply: Result<v1::WatchReply, Failure>,
 }
 
 impl Client {
-    /// Watches a secret (`prod/stripe/key`) or everything below a folder (`prod/`, or `/` for everything), from the
-    /// position `after` on: the index of a [`Change`], or the value of [`Watch::position`]. `None`: from now on.
+    /// Watches a secret (`prod/stripe/key`) or everything below a folder (`prod/`, or `/` for everything). The watch
+    /// starts after the position `after`, which is the index of a [`Change`] or the value of [`Watch::position`]. If
+    /// `after` is `None`, it starts now.
     ///
     /// To watch a secret, the client needs `readMetadata` on it. To watch a folder, it needs `list`, and is notified
     /// only of secrets whose metadata it may read. The secret need not exist yet.
@@ -97,7 +99,7 @@ impl Client {
     /// # Errors
     /// [`Code::BadPath`]; [`Code::Denied`]; node errors as for [`Client::get`].
     pub async fn watch(&self, path: &str, after: Option<u64>) -> Result<Watch, Error> {
-        let target = target(path)?;
+        let target = parse_target(path)?;
         let operation = format!("watch {path}");
         // Ask even if `after` is given, so that an unauthorised client is denied immediately.
         let current_position = self.inner().start_position(&operation, &target).await?;
@@ -109,16 +111,16 @@ impl Client {
 impl Watch {
     fn new(inner: Arc<Inner>, target: Target, operation: String, position: u64) -> Self {
         let now = Instant::now();
-        let state = |node: &Arc<Node>| NodeWatchState {
+        let initial_state = |node: &Arc<Node>| NodeWatchState {
             node: node.clone(),
             has_pending_request: false,
             paused_until: now,
             failure: None,
-            behind: None,
+            history_gap: None,
         };
         Self {
             tally: Tally::new(inner.nodes.iter().map(|node| node.index), inner.threshold(), position),
-            nodes: inner.nodes.iter().map(state).collect(),
+            nodes: inner.nodes.iter().map(initial_state).collect(),
             inner,
             target,
             operation,
@@ -137,7 +139,8 @@ impl Watch {
         self.tally.position()
     }
 
-    /// Waits for the next change, through lost connections, restarts and elections. Dropping the future loses nothing.
+    /// Waits for the next change, even across lost connections, restarts and elections. No change is lost if the future
+    /// is dropped.
     ///
     /// # Errors
     /// [`Code::TooFarBehind`] if t nodes do not reach back to the position: read everything again, and watch from the
@@ -145,26 +148,26 @@ impl Watch {
     /// [`Code::Overloaded`] if too many watches wait. [`Code::NoQuorum`] or [`Code::NotFresh`] if t nodes have not
     /// agreed on anything for [`WATCH_STALLED_AFTER`]; another call continues the watch.
     pub async fn next(&mut self) -> Result<Change, Error> {
-        if self.last_waited_at.elapsed() > 5 * WAKE_EVERY {
+        if self.last_waited_at.elapsed() > 5 * WAKE_INTERVAL {
             // No node was asked while no caller waited.
             self.advanced_at = Instant::now();
         }
         loop {
             self.last_waited_at = Instant::now();
             self.follow_roster();
-            if let Some(change) = self.step() {
+            if let Some(change) = self.next_agreed_change() {
                 return Ok(change.into());
             }
-            if let Err(error) = self.check() {
+            if let Err(error) = self.check_can_continue() {
                 // Another call continues the watch.
                 self.advanced_at = self.last_waited_at;
                 for state in &mut self.nodes {
-                    (state.failure, state.behind) = (None, None);
+                    (state.failure, state.history_gap) = (None, None);
                 }
                 return Err(error);
             }
-            self.ask();
-            let wake = self.next_wake_time();
+            self.send_requests();
+            let wake_time = self.next_wake_time();
             tokio::select! {
                 biased;
                 Some(joined) = self.polls.join_next(), if !self.polls.is_empty() => {
@@ -173,7 +176,7 @@ impl Watch {
                         self.record_response(response);
                     }
                 }
-                () = tokio::time::sleep_until(wake) => {}
+                () = tokio::time::sleep_until(wake_time) => {}
             }
         }
     }
@@ -187,10 +190,10 @@ impl Watch {
     }
 
     /// Returns the next change that t nodes report, if there is one.
-    fn step(&mut self) -> Option<v1::Change> {
-        let before = self.tally.position();
+    fn next_agreed_change(&mut self) -> Option<v1::Change> {
+        let previous_position = self.tally.position();
         let step = self.tally.step();
-        if self.tally.position() != before {
+        if self.tally.position() != previous_position {
             self.advanced_at = Instant::now();
         }
         match step {
@@ -211,25 +214,26 @@ impl Watch {
         None
     }
 
-    /// Fails if the nodes' answers rule out success.
-    fn check(&self) -> Result<(), Error> {
+    /// Returns an error if the watch cannot continue, because too many nodes reject it or lack the history, or because
+    /// it has stalled.
+    fn check_can_continue(&self) -> Result<(), Error> {
         let summary = |answered| AttemptSummary {
             operation_name: &self.operation,
-            needed: self.inner.threshold(),
-            answered,
+            required_answers: self.inner.threshold(),
+            answer_count: answered,
             threshold: self.inner.threshold(),
-            blocking_refusals: self.inner.blocking_refusals(),
+            refusal_threshold: self.inner.refusal_threshold(),
         };
         let failures: Vec<(u16, Failure)> = self
             .nodes
             .iter()
             .filter_map(|state| state.failure.clone().map(|failure| (state.node.index, failure)))
             .collect();
-        let overloaded = |failure: &&(u16, Failure)| failure.1.error().code == Code::Overloaded;
-        if failures.iter().filter(overloaded).count() >= self.inner.blocking_refusals() {
+        let is_overloaded = |failure: &&(u16, Failure)| failure.1.error().code == Code::Overloaded;
+        if failures.iter().filter(is_overloaded).count() >= self.inner.refusal_threshold() {
             let overload_error = Error::new(
                 Code::Overloaded,
-                format!("cannot {}: nodes have no room for it", self.operation),
+                format!("cannot {}: the nodes are serving too many watches", self.operation),
             );
             let reasons = failures
                 .iter()
@@ -238,33 +242,36 @@ impl Watch {
                 .fold(overload_error, Error::because)
                 .next("end other watches, then watch again"));
         }
-        let refused = failures
+
+        let refusal_count = failures
             .iter()
-            .filter(|(_, failure)| refusal(failure).is_some())
+            .filter(|(_, failure)| as_request_rejection(failure).is_some())
             .count();
-        if refused >= self.inner.blocking_refusals() {
+        if refusal_count >= self.inner.refusal_threshold() {
             return Err(error_from_failures(&summary(0), failures, Vec::new()));
         }
+
         let position = self.tally.position();
-        let behind = self.nodes.iter().filter_map(|state| state.behind);
-        let mut behind: Vec<u64> = behind
+        let history_gaps = self.nodes.iter().filter_map(|state| state.history_gap);
+        let mut node_positions: Vec<u64> = history_gaps
             .filter(|(at, _)| *at == position)
             .map(|(_, current_position)| current_position)
             .collect();
-        if behind.len() >= self.inner.blocking_refusals() {
+        if node_positions.len() >= self.inner.refusal_threshold() {
             // Enough nodes are at this position or beyond that at least one of them is honest.
-            behind.sort_unstable_by(|left, right| right.cmp(left));
-            let place = self.inner.threshold().min(behind.len()).saturating_sub(1);
-            let current_position = behind.get(place).copied().unwrap_or_default();
-            return Err(too_far_behind(&self.operation, position, current_position));
+            node_positions.sort_unstable_by(|left, right| right.cmp(left));
+            let rank = self.inner.threshold().min(node_positions.len()).saturating_sub(1);
+            let current_position = node_positions.get(rank).copied().unwrap_or_default();
+            return Err(too_far_behind_error(&self.operation, position, current_position));
         }
+
         if self.advanced_at.elapsed() >= WATCH_STALLED_AFTER {
             if let Some((index, _)) = self.disagreement {
                 let stalled_error =
                     Error::new(Code::NotFresh, format!("cannot {}: nodes do not agree", self.operation));
                 let stalled_error = self
                     .tally
-                    .differing(index)
+                    .describe_reports(index)
                     .into_iter()
                     .fold(stalled_error, Error::because);
                 return Err(stalled_error.next("symbolon status"));
@@ -275,8 +282,9 @@ impl Watch {
         Ok(())
     }
 
-    /// Asks each node that has no pending request, is not paused, and has not reported too many unconfirmed changes.
-    fn ask(&mut self) {
+    /// Sends a watch request to each node that has no pending request, is not paused, and has not reported too many
+    /// unconfirmed changes.
+    fn send_requests(&mut self) {
         let now = Instant::now();
         if self.disagreement.is_some_and(|(_, since)| since + WATCH_DOUBT <= now) {
             self.tally.discard_unsettled();
@@ -288,7 +296,7 @@ impl Watch {
         } else {
             WATCH_WAIT
         };
-        let within = WATCH_WAIT + self.inner.net.options.request_timeout;
+        let timeout = WATCH_WAIT + self.inner.net.options.request_timeout;
         for state in &mut self.nodes {
             let index = state.node.index;
             if state.has_pending_request || state.paused_until > now || self.tally.backlog(index) >= WATCH_BACKLOG_MAX {
@@ -296,15 +304,15 @@ impl Watch {
             }
             state.has_pending_request = true;
             let node = state.node.clone();
-            let after = self.tally.covered(index);
-            let bytes = request(&self.target, after, wait, false);
+            let after = self.tally.request_position(index);
+            let bytes = encode_watch_request(&self.target, after, wait, false);
             self.polls.spawn(async move {
                 WatchResponse {
                     node: index,
                     after,
                     was_long_poll: !wait.is_zero(),
-                    since: now,
-                    reply: poll(node, bytes, within).await,
+                    sent_at: now,
+                    reply: poll(node, bytes, timeout).await,
                 }
             });
         }
@@ -321,17 +329,17 @@ impl Watch {
     }
 
     fn next_wake_time(&self) -> Instant {
-        let rests = self
+        let pause_ends = self
             .nodes
             .iter()
             .filter(|state| !state.has_pending_request)
             .map(|state| state.paused_until);
         let now = Instant::now();
-        let doubt = self.disagreement.map(|(_, since)| since + WATCH_DOUBT);
-        rests
-            .chain(doubt)
+        let disagreement_deadline = self.disagreement.map(|(_, since)| since + WATCH_DOUBT);
+        pause_ends
+            .chain(disagreement_deadline)
             .filter(|wake| *wake > now)
-            .fold(now + WAKE_EVERY, Instant::min)
+            .fold(now + WAKE_INTERVAL, Instant::min)
     }
 
     fn record_response(&mut self, response: WatchResponse) {
@@ -339,7 +347,7 @@ impl Watch {
             node,
             after,
             was_long_poll,
-            since,
+            sent_at: since,
             reply,
         } = response;
         let position = self.tally.position();
@@ -356,7 +364,7 @@ impl Watch {
                 }
                 match self.tally.record(node, &self.target, after, reply) {
                     Ok(()) => {
-                        (state.failure, state.behind) = (None, None);
+                        (state.failure, state.history_gap) = (None, None);
                         return;
                     }
                     Err(misdeed) => Failure::AtFault(Error::at_fault(node, misdeed)),
@@ -365,15 +373,15 @@ impl Watch {
             Err(failure) => failure,
         };
         state.paused_until = now + WATCH_REST;
-        let previously_behind = state.behind.take();
+        let previous_gap = state.history_gap.take();
         let mut answer_immediately = false;
         if let Failure::Refused { error, state_index } = &failure
             && error.code == Code::TooFarBehind
         {
             // Usually the node was restarted, and the other nodes can report the changes up to its position, so ask
             // them immediately.
-            answer_immediately = after == position && previously_behind.is_none_or(|(at, _)| at != after);
-            state.behind = Some((after, *state_index));
+            answer_immediately = after == position && previous_gap.is_none_or(|(at, _)| at != after);
+            state.history_gap = Some((after, *state_index));
         }
         state.failure = Some(failure);
         if answer_immediately {
@@ -382,10 +390,10 @@ impl Watch {
     }
 }
 
-fn too_far_behind(operation: &str, position: u64, current_position: u64) -> Error {
+fn too_far_behind_error(operation: &str, position: u64, current_position: u64) -> Error {
     Error::new(
         Code::TooFarBehind,
-        format!("cannot {operation} from position {position} on: the nodes do not remember that far back"),
+        format!("cannot {operation} from position {position} on: the nodes' history does not reach back that far"),
     )
     .next(format!(
         "read everything again, then watch from position {current_position}"

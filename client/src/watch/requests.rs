@@ -15,24 +15,24 @@ use symbolon_wire::path::Path;
 use symbolon_wire::v1::request::Kind;
 use symbolon_wire::{Code, v1};
 
-/// Parses a path; with a slash at its end it is a folder.
-pub(super) fn target(path: &str) -> Result<Target, Error> {
-    let (name, folder) = match path.strip_suffix('/') {
+/// Parses a path into the target of a watch. A path that ends with a slash names a folder.
+pub(super) fn parse_target(path: &str) -> Result<Target, Error> {
+    let (name, is_folder) = match path.strip_suffix('/') {
         Some("") => return Ok(Target::Folder(String::new())),
         Some(folder) => (folder, true),
         None => (path, false),
     };
     let name = Path::parse(name).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
     let name = name.as_str().to_owned();
-    Ok(if folder {
+    Ok(if is_folder {
         Target::Folder(name)
     } else {
         Target::Secret(name)
     })
 }
 
-/// Builds a request for changes after `after`.
-pub(super) fn request(target: &Target, after: u64, wait: Duration, now: bool) -> Bytes {
+/// Builds and encodes a watch request for the changes after the log index `after`.
+pub(super) fn encode_watch_request(target: &Target, after: u64, wait: Duration, now: bool) -> Bytes {
     let nonce: [u8; 32] = random::bytes();
     encode(Kind::Watch(v1::WatchRequest {
         nonce: Bytes::copy_from_slice(&nonce),
@@ -53,10 +53,10 @@ impl Inner {
     }
 
     async fn start_position_once(self: &Arc<Self>, operation: &str, target: &Target) -> Result<u64, Error> {
-        let bytes = request(target, 0, Duration::ZERO, true);
-        let within = self.net.options.request_timeout;
-        let send = |node| ask::<v1::WatchReply>(node, bytes.clone(), within);
-        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.questions);
+        let bytes = encode_watch_request(target, 0, Duration::ZERO, true);
+        let timeout = self.net.options.request_timeout;
+        let send = |node| ask::<v1::WatchReply>(node, bytes.clone(), timeout);
+        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.queries);
         for _ in 0..self.threshold() {
             round.ask(send);
         }
@@ -64,8 +64,8 @@ impl Inner {
         let mut failures = Vec::new();
         loop {
             match round.next().await {
-                Event::From(_, Ok(reply)) => positions.push(reply.upto),
-                Event::From(node, Err(failure)) => {
+                Event::Response(_, Ok(reply)) => positions.push(reply.upto),
+                Event::Response(node, Err(failure)) => {
                     failures.push((node, failure));
                     round.ask(send);
                 }
@@ -75,10 +75,10 @@ impl Inner {
                 Event::Idle => {
                     let summary = AttemptSummary {
                         operation_name: operation,
-                        needed: self.threshold(),
-                        answered: positions.len(),
+                        required_answers: self.threshold(),
+                        answer_count: positions.len(),
                         threshold: self.threshold(),
-                        blocking_refusals: self.blocking_refusals(),
+                        refusal_threshold: self.refusal_threshold(),
                     };
                     return Err(error_from_failures(&summary, failures, Vec::new()));
                 }
@@ -90,9 +90,9 @@ impl Inner {
     }
 }
 
-/// Waits for one node's answer.
-pub(super) async fn poll(node: Arc<Node>, bytes: Bytes, within: Duration) -> Result<v1::WatchReply, Failure> {
-    let response = node.long_poll(bytes, within).await?;
+/// Sends an encoded watch request to one node as a long poll, and waits for its reply.
+pub(super) async fn poll(node: Arc<Node>, bytes: Bytes, timeout: Duration) -> Result<v1::WatchReply, Failure> {
+    let response = node.long_poll(bytes, timeout).await?;
     v1::WatchReply::of(response.answer)
         .ok_or_else(|| Failure::AtFault(Error::at_fault(node.index, Misdeed::NotAnAnswer)))
 }
@@ -103,11 +103,11 @@ mod tests {
 
     #[test]
     fn a_slash_at_the_end_makes_a_folder() {
-        assert_eq!(target("prod/key").unwrap(), Target::Secret("prod/key".to_owned()));
-        assert_eq!(target("prod/").unwrap(), Target::Folder("prod".to_owned()));
-        assert_eq!(target("/").unwrap(), Target::Folder(String::new()));
+        assert_eq!(parse_target("prod/key").unwrap(), Target::Secret("prod/key".to_owned()));
+        assert_eq!(parse_target("prod/").unwrap(), Target::Folder("prod".to_owned()));
+        assert_eq!(parse_target("/").unwrap(), Target::Folder(String::new()));
         for bad in ["", "prod//", "Prod", "/prod"] {
-            assert_eq!(target(bad).unwrap_err().code, Code::BadPath, "{bad}");
+            assert_eq!(parse_target(bad).unwrap_err().code, Code::BadPath, "{bad}");
         }
     }
 }

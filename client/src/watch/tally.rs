@@ -15,9 +15,9 @@ const _: () = assert!(DELETE_VERSIONS_MAX as u64 >= VERSIONS_MAX);
 /// The changes that one node has reported.
 #[derive(Debug, Default)]
 struct NodeReport {
-    /// The log index up to which the node has reported everything.
-    covered: u64,
-    /// The node's changes that are not settled yet, by log index.
+    /// The log index up to which the node has reported all changes.
+    reported_up_to: u64,
+    /// The changes that the node has reported and that t nodes have not agreed on yet, by log index.
     changes: BTreeMap<u64, v1::Change>,
 }
 
@@ -25,7 +25,7 @@ struct NodeReport {
 #[derive(Debug)]
 pub(crate) struct Tally {
     threshold: usize,
-    /// The log index up to which everything is settled.
+    /// The log index up to which t nodes agree on all changes.
     position: u64,
     reports: BTreeMap<u16, NodeReport>,
 }
@@ -33,16 +33,17 @@ pub(crate) struct Tally {
 /// The result of merging the reports.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
-    /// The next change, which t nodes report.
+    /// The next change, which t nodes report identically.
     Change(v1::Change),
-    /// More reports are needed.
+    /// More reports from the nodes are needed before the watch can advance.
     Wait,
-    /// The reports of t nodes for this entry differ, and no t of them are the same.
+    /// The nodes disagree about the log entry with this index: at least t have reported on it, but no t reports are the
+    /// same.
     Split(u64),
 }
 
 impl Tally {
-    /// Starts after `position`, without reports.
+    /// Creates a tally without reports, for a watch that starts after `position`.
     pub(crate) fn new(nodes: impl Iterator<Item = u16>, threshold: usize, position: u64) -> Self {
         let reports = nodes.map(|node| (node, NodeReport::default())).collect();
         Self {
@@ -52,24 +53,24 @@ impl Tally {
         }
     }
 
-    /// Returns the log index up to which everything is settled.
+    /// Returns the log index up to which t nodes agree on all changes.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
 
     /// Returns the position after which to ask `node` for changes.
-    pub(crate) fn covered(&self, node: u16) -> u64 {
+    pub(crate) fn request_position(&self, node: u16) -> u64 {
         self.reports
             .get(&node)
-            .map_or(self.position, |report| report.covered.max(self.position))
+            .map_or(self.position, |report| report.reported_up_to.max(self.position))
     }
 
-    /// Returns the number of changes reported by `node` that are not settled yet.
+    /// Returns the number of changes that `node` has reported and that t nodes have not agreed on yet.
     pub(crate) fn backlog(&self, node: u16) -> usize {
         self.reports.get(&node).map_or(0, |report| report.changes.len())
     }
 
-    /// Drops reports that are not settled, so that the nodes can be asked again.
+    /// Drops the reports that t nodes have not agreed on, so that the nodes can be asked again.
     pub(crate) fn discard_unsettled(&mut self) {
         self.reports
             .values_mut()
@@ -102,35 +103,35 @@ impl Tally {
             return Err(Misdeed::NotAnAnswer);
         }
         // An answer to a request from before `discard_unsettled` leaves a gap.
-        if after <= self.covered(node)
+        if after <= self.request_position(node)
             && let Some(report) = self.reports.get_mut(&node)
         {
             let new_changes = reply.changes.into_iter().map(|change| (change.log_index, change));
             report
                 .changes
                 .extend(new_changes.filter(|(index, _)| *index > self.position));
-            report.covered = report.covered.max(reply.upto);
+            report.reported_up_to = report.reported_up_to.max(reply.upto);
         }
         Ok(())
     }
 
-    /// Returns the next change, or why there is none yet. Advances the position.
+    /// Advances the position as far as t nodes agree. Returns the next change, or the reason why there is none yet.
     pub(crate) fn step(&mut self) -> Step {
         loop {
-            let upto = self.covered_by_t();
+            let upto = self.reported_by_quorum_up_to();
             if upto <= self.position {
                 return Step::Wait;
             }
-            let first = self
+            let first_index = self
                 .reports
                 .values()
                 .filter_map(|report| report.changes.keys().next())
                 .min();
-            let Some(index) = first.copied().filter(|index| *index <= upto) else {
+            let Some(index) = first_index.copied().filter(|index| *index <= upto) else {
                 self.settle(upto);
                 return Step::Wait;
             };
-            match self.agreed(index) {
+            match self.agreed_change(index) {
                 None => return Step::Split(index),
                 Some(None) => self.settle(index),
                 Some(Some(change)) => {
@@ -141,18 +142,18 @@ impl Tally {
         }
     }
 
-    /// Returns the log index up to which t nodes have reported everything.
-    fn covered_by_t(&self) -> u64 {
-        let mut covered: Vec<u64> = self.reports.values().map(|report| report.covered).collect();
-        covered.sort_unstable_by(|left, right| right.cmp(left));
-        let place = self.threshold.saturating_sub(1);
-        covered.get(place).copied().unwrap_or_default()
+    /// Returns the log index up to which t nodes have reported all changes.
+    fn reported_by_quorum_up_to(&self) -> u64 {
+        let mut positions: Vec<u64> = self.reports.values().map(|report| report.reported_up_to).collect();
+        positions.sort_unstable_by(|left, right| right.cmp(left));
+        let rank = self.threshold.saturating_sub(1);
+        positions.get(rank).copied().unwrap_or_default()
     }
 
-    /// Returns what t nodes report for one entry: a change, or `Some(None)` for no change. Returns `None` if no t of
-    /// them agree.
-    fn agreed(&self, index: u64) -> Option<Option<v1::Change>> {
-        let reporters = self.reports.values().filter(|report| report.covered >= index);
+    /// Returns the change on which t nodes agree for the log entry `index`, or `Some(None)` if they agree that it has
+    /// no change. Returns `None` if no t nodes agree.
+    fn agreed_change(&self, index: u64) -> Option<Option<v1::Change>> {
+        let reporters = self.reports.values().filter(|report| report.reported_up_to >= index);
         let reported_changes: Vec<Option<&v1::Change>> = reporters.map(|report| report.changes.get(&index)).collect();
         let has_quorum = |candidate: &&Option<&v1::Change>| {
             reported_changes.iter().filter(|other| other == candidate).count() >= self.threshold
@@ -160,6 +161,7 @@ impl Tally {
         reported_changes.iter().find(has_quorum).map(|change| change.cloned())
     }
 
+    /// Advances the position to `index`, and drops the reported changes up to it.
     fn settle(&mut self, index: u64) {
         self.position = index;
         for report in self.reports.values_mut() {
@@ -168,8 +170,8 @@ impl Tally {
     }
 
     /// Describes what each node reported for an entry, for error messages.
-    pub(crate) fn differing(&self, index: u64) -> Vec<String> {
-        let reporters = self.reports.iter().filter(|(_, report)| report.covered >= index);
+    pub(crate) fn describe_reports(&self, index: u64) -> Vec<String> {
+        let reporters = self.reports.iter().filter(|(_, report)| report.reported_up_to >= index);
         let reported_changes: BTreeSet<(u16, String)> = reporters
             .map(|(node, report)| match report.changes.get(&index) {
                 None => (*node, "nothing".to_owned()),
@@ -191,7 +193,7 @@ mod tests {
         Tally::new(1..=3, 2, 10)
     }
 
-    fn all() -> Target {
+    fn root_folder() -> Target {
         Target::Folder(String::new())
     }
 
@@ -205,27 +207,27 @@ mod tests {
         }
     }
 
-    fn says(tally: &mut Tally, node: u16, changes: &[v1::Change], upto: u64) {
-        let after = tally.covered(node);
+    fn record_report(tally: &mut Tally, node: u16, changes: &[v1::Change], upto: u64) {
+        let after = tally.request_position(node);
         let changes = changes
             .iter()
             .filter(|change| change.log_index > after)
             .cloned()
             .collect();
         tally
-            .record(node, &all(), after, v1::WatchReply { changes, upto })
+            .record(node, &root_folder(), after, v1::WatchReply { changes, upto })
             .unwrap();
     }
 
     #[test]
     fn a_change_counts_once_t_nodes_tell_it_and_is_told_once() {
         let mut tally = tally();
-        says(&mut tally, 1, &[change(12, 1)], 15);
+        record_report(&mut tally, 1, &[change(12, 1)], 15);
         assert_eq!(tally.step(), Step::Wait);
-        says(&mut tally, 2, &[change(12, 1)], 12);
+        record_report(&mut tally, 2, &[change(12, 1)], 12);
         assert_eq!(tally.step(), Step::Change(change(12, 1)));
         assert_eq!(tally.step(), Step::Wait);
-        says(&mut tally, 3, &[change(12, 1)], 14);
+        record_report(&mut tally, 3, &[change(12, 1)], 14);
         assert_eq!((tally.step(), tally.position()), (Step::Wait, 14));
     }
 
@@ -242,7 +244,7 @@ mod tests {
                 // Node 1 lies, and answers first, second or last.
                 for node in [1, 2, 3].into_iter().cycle().skip(first).take(3) {
                     let changes = if node == 1 { lie.clone() } else { vec![change(12, 1)] };
-                    says(&mut tally, node, &changes, 15);
+                    record_report(&mut tally, node, &changes, 15);
                     while let Step::Change(change) = tally.step() {
                         reported.push(change);
                     }
@@ -255,10 +257,10 @@ mod tests {
     #[test]
     fn a_node_that_claims_to_have_told_all_for_ever_hides_nothing() {
         let mut tally = tally();
-        says(&mut tally, 1, &[], u64::MAX);
-        says(&mut tally, 2, &[change(12, 1)], 15);
+        record_report(&mut tally, 1, &[], u64::MAX);
+        record_report(&mut tally, 2, &[change(12, 1)], 15);
         assert_eq!(tally.step(), Step::Split(12));
-        says(&mut tally, 3, &[change(12, 1)], 15);
+        record_report(&mut tally, 3, &[change(12, 1)], 15);
         assert_eq!(tally.step(), Step::Change(change(12, 1)));
         assert_eq!((tally.step(), tally.position()), (Step::Wait, 15));
     }
@@ -266,14 +268,14 @@ mod tests {
     #[test]
     fn a_disagreement_waits_for_a_third_node_or_a_new_request() {
         let mut tally = tally();
-        says(&mut tally, 1, &[change(12, 1)], 15);
-        says(&mut tally, 2, &[], 15);
+        record_report(&mut tally, 1, &[change(12, 1)], 15);
+        record_report(&mut tally, 2, &[], 15);
         assert_eq!(tally.step(), Step::Split(12));
-        assert_eq!(tally.differing(12).len(), 2);
+        assert_eq!(tally.describe_reports(12).len(), 2);
         tally.discard_unsettled();
-        assert_eq!((tally.step(), tally.covered(1)), (Step::Wait, 10));
-        says(&mut tally, 1, &[], 15);
-        says(&mut tally, 2, &[], 15);
+        assert_eq!((tally.step(), tally.request_position(1)), (Step::Wait, 10));
+        record_report(&mut tally, 1, &[], 15);
+        record_report(&mut tally, 2, &[], 15);
         assert_eq!((tally.step(), tally.position()), (Step::Wait, 15));
     }
 
@@ -284,24 +286,24 @@ mod tests {
             upto,
             ..v1::WatchReply::default()
         };
-        tally.record(1, &all(), 12, reply(20)).unwrap();
-        tally.record(2, &all(), 12, reply(20)).unwrap();
+        tally.record(1, &root_folder(), 12, reply(20)).unwrap();
+        tally.record(2, &root_folder(), 12, reply(20)).unwrap();
         assert_eq!((tally.step(), tally.position()), (Step::Wait, 10));
-        assert_eq!(tally.covered(1), 10, "what lies between was never told");
+        assert_eq!(tally.request_position(1), 10, "what lies between was never told");
     }
 
     #[test]
     fn a_node_that_lags_is_asked_from_where_the_others_are() {
         let mut tally = tally();
-        says(&mut tally, 1, &[change(12, 1)], 30);
-        says(&mut tally, 2, &[change(12, 1)], 30);
+        record_report(&mut tally, 1, &[change(12, 1)], 30);
+        record_report(&mut tally, 2, &[change(12, 1)], 30);
         while tally.step() != Step::Wait {}
-        assert_eq!((tally.position(), tally.covered(3)), (30, 30));
+        assert_eq!((tally.position(), tally.request_position(3)), (30, 30));
         // An answer to an earlier request repeats changes that are settled.
         tally
             .record(
                 3,
-                &all(),
+                &root_folder(),
                 10,
                 v1::WatchReply {
                     changes: vec![change(12, 1), change(31, 2)],
@@ -309,7 +311,7 @@ mod tests {
                 },
             )
             .unwrap();
-        says(&mut tally, 1, &[change(31, 2)], 31);
+        record_report(&mut tally, 1, &[change(31, 2)], 31);
         assert_eq!(tally.step(), Step::Change(change(31, 2)));
     }
 
@@ -335,8 +337,8 @@ mod tests {
                 ..change(12, 1)
             }],
         ] {
-            let taken = tally().record(1, &folder, 10, v1::WatchReply { changes, upto: 15 });
-            assert_eq!(taken, Err(Misdeed::NotAnAnswer));
+            let result = tally().record(1, &folder, 10, v1::WatchReply { changes, upto: 15 });
+            assert_eq!(result, Err(Misdeed::NotAnAnswer));
         }
     }
 }

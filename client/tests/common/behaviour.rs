@@ -1,87 +1,92 @@
-//! The ways in which a fake node can be told to misbehave.
+//! The ways in which a test can make a fake node misbehave.
 
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::Hash;
 use symbolon_wire::v1;
 
-/// Changes a node's answer to a watch.
-pub type ChangeNews = Arc<dyn Fn(&mut v1::WatchReply) + Send + Sync>;
+/// A function that modifies a node's reply to a watch request.
+pub type ChangeWatchReply = Arc<dyn Fn(&mut v1::WatchReply) + Send + Sync>;
 
-/// How a node answers; by default correctly.
+/// The faults that a fake node simulates. By default, the node responds correctly.
 #[derive(Clone, Default)]
 pub struct Behaviour {
-    /// Never answers.
+    /// Whether the node never responds.
     pub silent: bool,
-    /// Delays answers by this time.
+    /// The delay before each response.
     pub delay: Duration,
-    /// Answers every request with this.
+    /// The error with which the node responds to every request.
     pub refuse: Option<v1::Error>,
-    /// Answers with this error once so many bytes have arrived, and stops reading.
-    pub refuses_from: Option<(usize, v1::Error)>,
-    /// Has applied the log only up to here; with `catches_up` it applies the rest when a request asks for more.
+    /// A byte count and an error. Once that many bytes of a request have arrived, the node stops reading and responds
+    /// with the error.
+    pub refuses_after_bytes: Option<(usize, v1::Error)>,
+    /// The index up to which the node has applied the log, if it lags behind.
     pub lag_at: Option<u64>,
+    /// Whether a lagging node applies the rest of the log when a request needs a later index.
     pub catches_up: bool,
-    /// Sends an invented fragment, properly signed.
+    /// Whether the node sends a made-up fragment with a valid signature.
     pub wrong_fragment: bool,
-    /// Sends another fragment than the one that it signed.
+    /// Whether the node sends a different fragment from the one that it signed.
     pub swapped_fragment: bool,
-    /// Sends another ciphertext than that of the record that it signed.
+    /// Whether the node sends a ciphertext that differs from the one in the record that it signed.
     pub wrong_body: bool,
-    /// Never sends a body.
+    /// Whether the node omits the stored version from read replies that should include it.
     pub no_body: bool,
-    /// Answers requests for a body with this error.
+    /// The error with which the node responds to reads that request the stored version.
     pub refuse_bodies: Option<v1::Error>,
-    /// Signs for this client key and this request hash instead.
+    /// The client key that the node signs its read replies for, instead of the real one.
     pub for_client: Option<Hash>,
+    /// The request hash that the node signs its read replies for, instead of the real one.
     pub for_request: Option<Hash>,
-    /// Signs another chain value at the anchor.
+    /// Whether the node signs a wrong chain value for the anchor index.
     pub other_history: bool,
-    /// Signs another record hash under the same version.
+    /// Whether the node signs a wrong record hash for the version that is read.
     pub other_record: bool,
-    /// Signs the group with the wrong key.
+    /// Whether the node signs its group of replies with the wrong key.
     pub forged_signature: bool,
-    /// Sends another audit leaf than the one in its receipt.
+    /// Whether the node sends a different audit leaf from the one in its receipt.
     pub other_receipt: bool,
-    /// Ignores `min_index`, and answers from the state that it has.
+    /// Whether the node ignores `min_index` and responds from the state that it has.
     pub ignores_min_index: bool,
-    /// Answers with invalid bytes.
+    /// Whether the node responds with invalid bytes.
     pub garbage: bool,
-    /// Loses the connection instead of answering.
+    /// Whether the node closes the connection instead of responding.
     pub loses_connection: bool,
-    /// Applies commands, then loses the connection before answering.
+    /// Whether the node applies commands, but closes the connection before responding.
     pub loses_answers: bool,
-    /// Loses the connection before applying anything.
+    /// Whether the node closes the connection without applying a submitted command.
     pub loses_commands: bool,
-    /// Reports recorded refusals as errors with the log index, as a node does that refuses at once.
+    /// Whether the node reports a recorded refusal as an error with the log index, like a node that refuses
+    /// immediately.
     pub refuses_as_errors: bool,
-    /// Applies commands, but says that too few nodes have confirmed their fragments.
+    /// Whether the node applies commands, but reports that too few nodes have confirmed their fragments.
     pub never_confirms: bool,
-    /// Applies commands, but says that all nodes have confirmed another write.
+    /// Whether the node applies commands, but reports that all nodes have confirmed a different write.
     pub confirms_another: bool,
-    /// Applies commands, but never answers requests that wait for confirmations.
-    pub holds_levels_back: bool,
-    /// Applies commands, but says that the version was gone before nodes had confirmed it.
-    pub gone_unconfirmed: bool,
-    /// Answers requests for an anchor with this.
+    /// Whether the node applies commands, but never responds to requests that wait for confirmations.
+    pub withholds_confirmations: bool,
+    /// Whether the node applies commands, but reports that the version was destroyed before the nodes confirmed it.
+    pub destroyed_before_confirmation: bool,
+    /// The reply that the node sends to anchor requests.
     pub anchor: Option<v1::AnchorReply>,
-    /// Reports this outcome for commands (0: done), without applying them.
+    /// The outcome code that the node reports for commands, without applying them. 0 means success.
     pub lies_about_writes: Option<u32>,
-    /// Reports this version as the latest of every secret.
+    /// The version that the node reports as the latest of every secret.
     pub latest: Option<u64>,
-    /// Reports this log time, ms, in lookups, and does not answer status requests.
-    pub told_ms: Option<u64>,
-    /// Reports this log time, ms, in its status.
+    /// The log time that the node reports in path lookups, in ms. If it is set, the node does not respond to status
+    /// requests.
+    pub lookup_time_ms: Option<u64>,
+    /// The log time that the node reports in its status, in ms.
     pub status_ms: Option<u64>,
-    /// Reports these settings for every secret.
+    /// The settings that the node reports for every secret.
     pub settings: Option<v1::SecretSettings>,
-    /// Changes its answers to watches.
-    pub news: Option<ChangeNews>,
-    /// Remembers only changes after this log index.
+    /// A function that modifies the node's replies to watch requests.
+    pub change_watch_reply: Option<ChangeWatchReply>,
+    /// The log index up to which the node has forgotten changes. A watch that starts earlier fails.
     pub forgot_until: u64,
 }
 
-/// The answer to each job that logs in.
+/// Returns the reply that a fake node sends to every OIDC login.
 pub fn login() -> v1::LoginReply {
     v1::LoginReply {
         name: "platform:job".to_owned(),

@@ -1,4 +1,5 @@
-//! The fake cluster's log: a list of versions, applied with the checks that matter to a client.
+//! The fake cluster's replicated log. It stores secret versions, and applies commands with only the checks that matter
+//! to a client.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
@@ -21,7 +22,7 @@ pub struct Principal {
     pub key: VerifyingKey,
 }
 
-/// One version, as every node has it.
+/// One version of a secret, as all fake nodes store it.
 #[derive(Clone)]
 pub struct Version {
     pub path: String,
@@ -31,14 +32,15 @@ pub struct Version {
     pub log_index: u64,
     pub record_hash: Hash,
     pub dd: Hash,
-    pub ok: bool,
-    /// What nodes release, by index, if it was shared before this roster or anew for it.
+    pub has_valid_fragments: bool,
+    /// The fragment that each node releases, by node index. It is set if the version was dealt under an earlier roster,
+    /// or reshared for the current one.
     pub fragments: Option<BTreeMap<u16, [u8; 64]>>,
 }
 
 pub struct Log {
     pub roster: Arc<Roster>,
-    /// The genesis roster, and the way from there.
+    /// The genesis roster, if the roster has changed since. `steps` leads from it to the current roster.
     pub genesis: Option<v1::Roster>,
     pub steps: Vec<v1::RosterStep>,
     pub sharing: Sharing,
@@ -49,8 +51,8 @@ pub struct Log {
     pub sessions: HashMap<Hash, Vec<SealingCiphertext>>,
     pub policies: (u64, Vec<v1::PolicySource>),
     pub metadata: Vec<v1::SetMetadata>,
-    done: HashMap<[u8; 32], (Hash, v1::Submitted)>,
-    /// Codes with which the next commands are refused.
+    submitted_by_nonce: HashMap<[u8; 32], (Hash, v1::Submitted)>,
+    /// The error codes with which the next commands are refused, starting with the last element.
     pub refuse_next: Vec<Code>,
 }
 
@@ -76,7 +78,7 @@ impl Log {
             sessions: HashMap::new(),
             policies: (0, Vec::new()),
             metadata: Vec::new(),
-            done: HashMap::new(),
+            submitted_by_nonce: HashMap::new(),
             refuse_next: Vec::new(),
         }
     }
@@ -90,7 +92,7 @@ impl Log {
         self.principals.insert(*identity.fingerprint(), principal);
     }
 
-    /// Any chain values will do, as long as all nodes have the same.
+    /// Returns a made-up chain hash for the log index `index`. Any value works, as long as all nodes have the same one.
     pub fn chain(&self, index: u64) -> Hash {
         super::hash(&format!("chain {index}"))
     }
@@ -98,14 +100,14 @@ impl Log {
     pub fn latest(&self, path: &str, upto: u64) -> Option<&Version> {
         self.versions
             .iter()
-            .filter(|v| v.path == path && v.log_index <= upto)
-            .max_by_key(|v| v.stored.version)
+            .filter(|version| version.path == path && version.log_index <= upto)
+            .max_by_key(|version| version.stored.version)
     }
 
-    /// Applies a command, once.
+    /// Applies `command` and returns the result. A repeated command returns its first result and is not applied again.
     pub fn submit(&mut self, command: v1::Command) -> v1::Submitted {
         let parsed = ParsedCommand::from_message(command).unwrap();
-        let refused = |code: Code, message: &str| v1::Outcome {
+        let refusal = |code: Code, message: &str| v1::Outcome {
             code: code as u32,
             message: message.to_owned(),
             ..v1::Outcome::default()
@@ -113,20 +115,20 @@ impl Log {
         self.index += 1;
         let index = self.index;
         let outcome = if parsed.expires_ms <= self.now_ms || parsed.expires_ms > self.now_ms + 600_000 {
-            refused(Code::Expired, "expired")
-        } else if !self.signed(&parsed) {
-            refused(Code::BadSignature, "the signature is wrong")
-        } else if let Some((body_hash, submitted)) = self.done.get(&parsed.nonce) {
+            refusal(Code::Expired, "expired")
+        } else if !self.has_valid_signatures(&parsed) {
+            refusal(Code::BadSignature, "the signature is wrong")
+        } else if let Some((body_hash, submitted)) = self.submitted_by_nonce.get(&parsed.nonce) {
             if *body_hash == parsed.body_hash() {
                 return v1::Submitted {
                     repeated: true,
                     ..submitted.clone()
                 };
             }
-            refused(Code::NonceReused, "this nonce was used for another command")
+            refusal(Code::NonceReused, "this nonce was used for another command")
         } else {
             self.apply(&parsed, index)
-                .unwrap_or_else(|(code, message)| refused(code, message))
+                .unwrap_or_else(|(code, message)| refusal(code, message))
         };
         let code = Code::from_number(outcome.code);
         let submitted = v1::Submitted {
@@ -137,28 +139,29 @@ impl Log {
             repeated: false,
         };
         if !matches!(code, Some(Code::Expired | Code::BadSignature | Code::NonceReused)) {
-            self.done.insert(parsed.nonce, (parsed.body_hash(), submitted.clone()));
+            self.submitted_by_nonce
+                .insert(parsed.nonce, (parsed.body_hash(), submitted.clone()));
         }
         submitted
     }
 
-    /// What is recorded of a command up to a log index.
-    pub fn recorded(&self, asked: &v1::CommandRef, upto: u64) -> v1::RecordedOutcome {
-        let asked = CommandId::from_message(asked).unwrap();
-        let done = self.done.get(&asked.nonce);
-        let done = done.filter(|(body_hash, done)| *body_hash == asked.body_hash && done.index <= upto);
-        let recorded = done.map(|(_, done)| v1::RecordedOutcome {
-            outcome: done.outcome.clone().map(|outcome| v1::Outcome {
-                index: done.index,
+    /// Returns the outcome that is recorded for `command` up to the log index `upto`, or an empty one if there is none.
+    pub fn recorded_outcome(&self, command: &v1::CommandRef, upto: u64) -> v1::RecordedOutcome {
+        let id = CommandId::from_message(command).unwrap();
+        let entry = self.submitted_by_nonce.get(&id.nonce);
+        let done = entry.filter(|(body_hash, done)| *body_hash == id.body_hash && done.index <= upto);
+        let recorded = done.map(|(_, submitted)| v1::RecordedOutcome {
+            outcome: submitted.outcome.clone().map(|outcome| v1::Outcome {
+                index: submitted.index,
                 ..outcome
             }),
-            chain: done.chain.clone(),
+            chain: submitted.chain.clone(),
         });
         recorded.unwrap_or_default()
     }
 
-    fn signed(&self, command: &ParsedCommand) -> bool {
-        let by = |signature: &symbolon_wire::command::CommandSignature| {
+    fn has_valid_signatures(&self, command: &ParsedCommand) -> bool {
+        let signer_of = |signature: &symbolon_wire::command::CommandSignature| {
             let principal = self.principals.get(&signature.key)?;
             AwsLc
                 .p256(
@@ -173,7 +176,7 @@ impl Log {
             && command
                 .signatures
                 .iter()
-                .all(|signature| by(signature) == Some(*command.principal.bytes()))
+                .all(|signature| signer_of(signature) == Some(*command.principal.bytes()))
     }
 
     fn apply(&mut self, command: &ParsedCommand, index: u64) -> Result<v1::Outcome, (Code, &'static str)> {
@@ -190,7 +193,10 @@ impl Log {
                 })
             }
             Payload::Policies(_) => Err((Code::Conflict, "the policies have moved on")),
-            Payload::Delete(delete) => match self.latest(&delete.path, u64::MAX).map(|v| v.stored.version) {
+            Payload::Delete(delete) => match self
+                .latest(&delete.path, u64::MAX)
+                .map(|version| version.stored.version)
+            {
                 Some(latest) if latest == delete.latest => Ok(v1::Outcome::default()),
                 _ => Err((Code::Conflict, "the secret has moved on")),
             },
@@ -210,7 +216,7 @@ impl Log {
     ) -> Result<v1::Outcome, (Code, &'static str)> {
         let latest = self
             .latest(&put.path, u64::MAX)
-            .map(|v| (v.stored.secret.clone(), v.stored.version));
+            .map(|version| (version.stored.secret.clone(), version.stored.version));
         let (secret, latest) = latest.unwrap_or((put.secret.clone(), 0));
         if secret != put.secret || put.previous != latest || put.version != latest + 1 {
             return Err((Code::Conflict, "version conflict"));
@@ -220,7 +226,7 @@ impl Log {
             let ciphertexts: Vec<SealingCiphertext> = open
                 .ciphertexts
                 .iter()
-                .map(|c| c.as_ref().try_into().unwrap())
+                .map(|ciphertext| ciphertext.as_ref().try_into().unwrap())
                 .collect();
             let scope = SessionScope {
                 cluster: *self.roster.cluster.bytes(),
@@ -263,7 +269,7 @@ impl Log {
             log_index: index,
             record_hash,
             dd,
-            ok: true,
+            has_valid_fragments: true,
             fragments: None,
         });
         Ok(v1::Outcome {
@@ -273,7 +279,7 @@ impl Log {
         })
     }
 
-    /// The public half of a stored version, checked.
+    /// Parses and validates the public dealing of a stored version, and passes it to `f`.
     pub fn with_dealing<T>(&self, stored: &v1::StoredVersion, f: impl FnOnce(&Dealing<'_>) -> T) -> T {
         let array = |bytes: &Bytes| <[u8; 16]>::try_from(bytes.as_ref()).unwrap();
         let tenant = array(&stored.tenant);
@@ -297,8 +303,11 @@ impl Log {
         f(&Dealing::parse(&value, &author, &self.sharing, &unchecked).unwrap())
     }
 
-    /// All versions, encoded, for tests that search them.
-    pub fn everything(&self) -> Vec<u8> {
-        self.versions.iter().flat_map(|v| v.stored.encode_to_vec()).collect()
+    /// Returns the encodings of all stored versions, concatenated, for tests that search them.
+    pub fn stored_bytes(&self) -> Vec<u8> {
+        self.versions
+            .iter()
+            .flat_map(|version| version.stored.encode_to_vec())
+            .collect()
     }
 }

@@ -1,5 +1,6 @@
-//! A cluster of fake nodes in this process: real QUIC and TLS, real cryptography (a signed roster, sealed fragments,
-//! signed replies, an audit log), one log in memory, no consensus. Each node can be told to misbehave.
+//! A cluster of fake nodes in this process. It uses real QUIC, TLS and cryptography (a signed roster, sealed fragments,
+//! signed replies, an audit log), but has one shared in-memory log and no consensus. Tests can make each node
+//! misbehave.
 
 pub mod behaviour;
 pub mod log;
@@ -22,23 +23,24 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::{roster_hash, roster_signature};
 use symbolon_wire::v1;
 
-/// A running cluster.
+/// A running cluster of fake nodes.
 pub struct Cluster {
     pub roster: Arc<Roster>,
     pub log: Arc<Mutex<Log>>,
-    pub nodes: Vec<Arc<server::Shared>>,
+    pub nodes: Vec<Arc<server::FakeNode>>,
     pub operator: Arc<Identity>,
-    /// A writer and reader of everything.
+    /// The identity of an agent that may read and write every secret.
     pub bot: Arc<Identity>,
 }
 
 impl Cluster {
-    /// `n` honest nodes.
+    /// Starts a cluster of `n` honest nodes.
     pub async fn start(n: u16) -> Self {
         Self::start_with(n, |_, _| {}).await
     }
 
-    /// `change` may give a node other keys than those in the roster, or a behaviour from the start.
+    /// Starts a cluster of `n` nodes. `change` may give a node keys that differ from the roster, or make it misbehave
+    /// from the start.
     pub async fn start_with(n: u16, change: impl Fn(u16, &mut NodeKeys)) -> Self {
         let sockets: Vec<_> = (0..n)
             .map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap())
@@ -48,10 +50,10 @@ impl Cluster {
         let roster = make_roster(&keys, &addresses(&sockets), &operator);
         let bot = Arc::new(Identity::generate("spiffe://acme/bot", &mut rand::rng()).unwrap());
         keys.iter_mut().for_each(|key| change(key.index, key));
-        Self::serving(sockets, keys, Log::new(Arc::new(roster)), operator, bot)
+        Self::start_nodes(sockets, keys, Log::new(Arc::new(roster)), operator, bot)
     }
 
-    fn serving(
+    fn start_nodes(
         sockets: Vec<UdpSocket>,
         keys: Vec<NodeKeys>,
         mut log: Log,
@@ -73,11 +75,12 @@ impl Cluster {
         }
     }
 
-    /// The cluster after a new node has taken the place of its first one: all nodes are at other addresses.
+    /// Starts a successor of this cluster in which a new node replaces the first one, and all nodes have new addresses.
+    /// `change` may tamper with the new roster.
     pub fn with_first_node_replaced(&self, change: impl FnOnce(&mut v1::Roster)) -> Self {
-        let before: Vec<NodeKeys> = self.nodes.iter().map(|node| node.keys.clone()).collect();
-        let last = before.last().unwrap().index;
-        let mut keys = before[1..].to_vec();
+        let old_keys: Vec<NodeKeys> = self.nodes.iter().map(|node| node.keys.clone()).collect();
+        let last = old_keys.last().unwrap().index;
+        let mut keys = old_keys[1..].to_vec();
         keys.push(NodeKeys::generate(last + 1));
         let sockets: Vec<_> = keys
             .iter()
@@ -91,7 +94,7 @@ impl Cluster {
         body.previous = Bytes::copy_from_slice(&self.roster.hash);
         body.operators_head = Bytes::copy_from_slice(&roster_hash(&genesis.body));
         body.nodes = members(&keys, &addresses(&sockets));
-        let mut roster = signed(&body, &[&before[..1], &keys].concat(), &self.operator);
+        let mut roster = sign_roster(&body, &[&old_keys[..1], &keys].concat(), &self.operator);
         change(&mut roster);
         let step = v1::RosterStep {
             changes: Vec::new(),
@@ -99,13 +102,13 @@ impl Cluster {
         };
         let mut rosters = Rosters::since(Roster::genesis(genesis.encode_to_vec().into(), None, &AwsLc).unwrap());
         let steps: Vec<_> = log.steps.iter().cloned().chain([step]).collect();
-        // An invalid one is shown all the same.
+        // The nodes present the new roster even if it is invalid.
         let followed = steps.iter().try_for_each(|step| rosters.follow(step, &AwsLc));
         let newest = followed.map_or_else(|_| (*self.roster).clone(), |()| rosters.newest().clone());
         let mut next = Log::new(Arc::new(newest));
         (next.genesis, next.steps) = (Some(genesis), steps);
         drop(log);
-        Self::serving(sockets, keys, next, self.operator.clone(), self.bot.clone())
+        Self::start_nodes(sockets, keys, next, self.operator.clone(), self.bot.clone())
     }
 
     pub fn endpoint(&self) -> Endpoint {
@@ -121,8 +124,8 @@ impl Cluster {
         Client::connect(self.endpoint(), Some(self.roster.encoded.clone()), identity, options).await
     }
 
-    /// Node `index`.
-    pub fn node(&self, index: u16) -> &server::Shared {
+    /// Returns the node with the roster index `index`.
+    pub fn node(&self, index: u16) -> &server::FakeNode {
         self.nodes.iter().find(|node| node.index() == index).unwrap()
     }
 
@@ -132,17 +135,22 @@ impl Cluster {
         change(&mut node.behaviour.lock().unwrap());
     }
 
-    /// The same for all nodes.
+    /// Changes how every node behaves.
     pub fn all_behave(&self, change: impl Fn(&mut Behaviour)) {
         self.nodes
             .iter()
             .for_each(|node| change(&mut node.behaviour.lock().unwrap()));
     }
 
-    /// How many requests of this kind node `index` has received.
+    /// Returns how many requests of type `kind` the node `index` has received.
     pub fn count(&self, index: u16, kind: &str) -> usize {
         let node = self.nodes.iter().find(|node| node.index() == index).unwrap();
-        node.seen.lock().unwrap().iter().filter(|seen| **seen == kind).count()
+        node.received_requests
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|name| **name == kind)
+            .count()
     }
 }
 
@@ -160,7 +168,8 @@ pub fn endpoint(hosts: &[String], roster: &Roster) -> Endpoint {
     .unwrap()
 }
 
-/// Timeouts that even a busy machine does not exceed: the tests check results, not times.
+/// Returns client options with timeouts that even a busy machine does not exceed, because the tests check results and
+/// not timing.
 pub fn options() -> Options {
     Options {
         connect_timeout: Duration::from_secs(20),
@@ -172,8 +181,8 @@ pub fn options() -> Options {
     }
 }
 
-/// Short timeouts, for tests in which no node answers.
-pub fn impatient() -> Options {
+/// Returns client options with short timeouts, for tests in which no node responds.
+pub fn short_timeouts() -> Options {
     Options {
         connect_timeout: Duration::from_millis(500),
         request_timeout: Duration::from_millis(1500),
@@ -182,7 +191,7 @@ pub fn impatient() -> Options {
     }
 }
 
-/// The nodes of a roster.
+/// Builds the roster entries for nodes with the given keys and addresses.
 fn members(keys: &[NodeKeys], addresses: &[String]) -> Vec<v1::RosterNode> {
     let bytes = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
     let member = |(key, address): (&NodeKeys, &String)| v1::RosterNode {
@@ -195,26 +204,26 @@ fn members(keys: &[NodeKeys], addresses: &[String]) -> Vec<v1::RosterNode> {
     keys.iter().zip(addresses).map(member).collect()
 }
 
-/// A roster that the operator and these nodes have signed.
-fn signed(body: &v1::RosterBody, keys: &[NodeKeys], operator: &Identity) -> v1::Roster {
+/// Returns a roster with `body`, signed by `operator` and by each node in `keys`.
+fn sign_roster(body: &v1::RosterBody, keys: &[NodeKeys], operator: &Identity) -> v1::Roster {
     let bytes = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
     let body = Bytes::from(body.encode_to_vec());
-    let signed = roster_signature(&roster_hash(&body));
+    let message = roster_signature(&roster_hash(&body));
     let by_node = |key: &NodeKeys| v1::NodeSignature {
         node: u32::from(key.index),
-        signature: bytes(&key.identity.sign(&signed)),
+        signature: bytes(&key.identity.sign(&message)),
     };
     v1::Roster {
         operators: vec![v1::OperatorSignature {
             operator: bytes(operator.principal().bytes()),
-            signature: bytes(&operator.sign(&signed).unwrap()),
+            signature: bytes(&operator.sign(&message).unwrap()),
         }],
         nodes: keys.iter().map(by_node).collect(),
         body,
     }
 }
 
-/// A genesis roster over these nodes, signed by all.
+/// Builds a genesis roster for the given nodes, signed by all of them and by `operator`.
 pub fn make_roster(keys: &[NodeKeys], addresses: &[String], operator: &Identity) -> Roster {
     let bytes = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
     let body = v1::RosterBody {
@@ -237,11 +246,11 @@ pub fn make_roster(keys: &[NodeKeys], addresses: &[String], operator: &Identity)
         nodes: members(keys, addresses),
         operators_head: Bytes::new(),
     };
-    let roster = signed(&body, keys, operator);
+    let roster = sign_roster(&body, keys, operator);
     Roster::genesis(roster.encode_to_vec().into(), None, &AwsLc).unwrap()
 }
 
-/// A key that can be shared and copied in tests.
+/// Generates a signing key that tests can share.
 pub fn signing_key() -> Arc<SigningKey> {
     Arc::new(SigningKey::generate(&mut rand::rng()))
 }

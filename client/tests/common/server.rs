@@ -1,4 +1,4 @@
-//! One fake node: its keys, its QUIC server, its answers.
+//! A fake node: its keys, its QUIC server and its request handlers.
 
 use super::behaviour::{self, Behaviour};
 use super::log::{Log, Version};
@@ -33,13 +33,13 @@ use symbolon_wire::v1::request::Kind;
 use symbolon_wire::v1::response::Result as Answer;
 use symbolon_wire::{Code, Message, v1};
 
-/// Flow control window of a connection, and of a stream, in bytes.
+/// The flow control window of a connection and of a stream, in bytes.
 const WINDOW: u32 = 64 * 1024;
 
-/// Changes a node's first message.
+/// A function that modifies the `Hello` message, which a node sends first on each connection.
 pub type ChangeHello = Arc<dyn Fn(&mut v1::Hello) + Send + Sync>;
 
-/// Changes a node's TLS configuration.
+/// A function that modifies a node's TLS configuration.
 pub type ChangeTls = Arc<dyn Fn(rustls::ServerConfig) -> rustls::ServerConfig + Send + Sync>;
 
 /// A node's keys. If they differ from the roster, the node is an impostor.
@@ -47,16 +47,16 @@ pub type ChangeTls = Arc<dyn Fn(rustls::ServerConfig) -> rustls::ServerConfig + 
 pub struct NodeKeys {
     pub index: u16,
     pub identity: Arc<SigningKey>,
-    /// Issues the TLS leaf. It is the identity key, unless the node is an impostor.
+    /// The key that issues the TLS leaf certificate. It is the identity key, unless the node is an impostor.
     pub issuer: Arc<SigningKey>,
     pub sealing: Arc<SealingKeyPair>,
     pub signing: Arc<SigningKey>,
     pub tls: Arc<SigningKey>,
     pub checkpoint: Arc<Ed25519SigningKey>,
     pub boot_counter: u64,
-    /// Changes the first message.
+    /// A function that modifies the node's `Hello` message.
     pub hello: Option<ChangeHello>,
-    /// Replaces the TLS configuration.
+    /// A function that replaces the node's TLS configuration.
     pub tls_config: Option<ChangeTls>,
 }
 
@@ -109,25 +109,26 @@ impl NodeKeys {
     }
 }
 
-/// What the server and the test share.
-pub struct Shared {
+/// The state of a fake node, which its server and the test share.
+pub struct FakeNode {
     pub keys: NodeKeys,
     pub roster: Arc<Roster>,
     pub log: Arc<Mutex<Log>>,
     pub behaviour: Mutex<Behaviour>,
-    pub seen: Mutex<Vec<&'static str>>,
+    /// The type of each request that the node has received.
+    pub received_requests: Mutex<Vec<&'static str>>,
     pub audit: Mutex<Vec<Bytes>>,
     pub reports: Mutex<Vec<v1::HeadReport>>,
-    /// Those that jobs have shown.
+    /// The OIDC tokens that jobs have presented to the node.
     pub tokens: Mutex<Vec<String>>,
     pub endpoint: quinn::Endpoint,
-    wire: Arc<Wire>,
+    socket: Arc<CuttableSocket>,
 }
 
-impl Shared {
+impl FakeNode {
     /// Drops all packets from and to the node, as if its machine had failed.
-    pub fn vanish(&self) {
-        self.wire.cut.store(true, Ordering::Relaxed);
+    pub fn drop_all_packets(&self) {
+        self.socket.is_cut.store(true, Ordering::Relaxed);
     }
 
     pub fn index(&self) -> u16 {
@@ -135,7 +136,7 @@ impl Shared {
     }
 }
 
-impl Drop for Shared {
+impl Drop for FakeNode {
     fn drop(&mut self) {
         self.endpoint.close(0u32.into(), b"");
     }
@@ -145,20 +146,20 @@ fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// A node's socket, which can be cut.
+/// A node's UDP socket, which a test can make drop all packets.
 #[derive(Debug)]
-struct Wire {
+struct CuttableSocket {
     socket: Arc<dyn AsyncUdpSocket>,
-    cut: AtomicBool,
+    is_cut: AtomicBool,
 }
 
-impl AsyncUdpSocket for Wire {
+impl AsyncUdpSocket for CuttableSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         self.socket.clone().create_io_poller()
     }
 
     fn try_send(&self, transmit: &quinn::udp::Transmit<'_>) -> io::Result<()> {
-        if self.cut.load(Ordering::Relaxed) {
+        if self.is_cut.load(Ordering::Relaxed) {
             return Ok(());
         }
         self.socket.try_send(transmit)
@@ -172,7 +173,7 @@ impl AsyncUdpSocket for Wire {
     ) -> Poll<io::Result<usize>> {
         loop {
             let received = self.socket.poll_recv(cx, bufs, meta);
-            if received.is_pending() || !self.cut.load(Ordering::Relaxed) {
+            if received.is_pending() || !self.is_cut.load(Ordering::Relaxed) {
                 return received;
             }
         }
@@ -184,7 +185,7 @@ impl AsyncUdpSocket for Wire {
 }
 
 /// Starts a node on `socket`.
-pub fn serve(socket: UdpSocket, keys: NodeKeys, roster: Arc<Roster>, log: Arc<Mutex<Log>>) -> Arc<Shared> {
+pub fn serve(socket: UdpSocket, keys: NodeKeys, roster: Arc<Roster>, log: Arc<Mutex<Log>>) -> Arc<FakeNode> {
     let issuer = keys.issuer.clone();
     let leaf = node_leaf(
         keys.tls.to_pkcs8_der().unwrap().expose(),
@@ -198,30 +199,31 @@ pub fn serve(socket: UdpSocket, keys: NodeKeys, roster: Arc<Roster>, log: Arc<Mu
         tls = change(tls);
     }
     let mut quic = quinn::ServerConfig::with_crypto(Arc::new(QuicServerConfig::try_from(tls).unwrap()));
-    // Smaller than a large value, as on a real node.
+    // The windows are smaller than a large value, as on a real node.
     let mut transport = quinn::TransportConfig::default();
     transport
         .receive_window(WINDOW.into())
         .stream_receive_window(WINDOW.into());
     quic.transport_config(Arc::new(transport));
     let runtime = Arc::new(quinn::TokioRuntime);
-    let wire = Arc::new(Wire {
+    let cuttable_socket = Arc::new(CuttableSocket {
         socket: runtime.wrap_udp_socket(socket).unwrap(),
-        cut: AtomicBool::new(false),
+        is_cut: AtomicBool::new(false),
     });
     let config = quinn::EndpointConfig::default();
-    let endpoint = quinn::Endpoint::new_with_abstract_socket(config, Some(quic), wire.clone(), runtime).unwrap();
-    let shared = Arc::new(Shared {
+    let endpoint =
+        quinn::Endpoint::new_with_abstract_socket(config, Some(quic), cuttable_socket.clone(), runtime).unwrap();
+    let shared = Arc::new(FakeNode {
         keys,
         roster,
         log,
         behaviour: Mutex::default(),
-        seen: Mutex::default(),
+        received_requests: Mutex::default(),
         audit: Mutex::default(),
         reports: Mutex::default(),
         tokens: Mutex::default(),
         endpoint: endpoint.clone(),
-        wire,
+        socket: cuttable_socket,
     });
     let weak = Arc::downgrade(&shared);
     tokio::spawn(async move {
@@ -237,8 +239,8 @@ pub fn serve(socket: UdpSocket, keys: NodeKeys, roster: Arc<Roster>, log: Arc<Mu
     shared
 }
 
-impl Shared {
-    async fn connection(self: Arc<Self>, connection: quinn::Connection) {
+impl FakeNode {
+    async fn connection(self: Arc<Self>, handle_connection: quinn::Connection) {
         let rosters = {
             let log = self.log.lock().unwrap();
             let later = log.steps.last().and_then(|step| step.roster.clone());
@@ -255,33 +257,33 @@ impl Shared {
         if let Some(change) = &self.keys.hello {
             change(&mut hello);
         }
-        let Ok(mut uni) = connection.open_uni().await else {
+        let Ok(mut uni) = handle_connection.open_uni().await else {
             return;
         };
         if uni.write_all(&hello.encode_to_vec()).await.is_err() || uni.finish().is_err() {
             return;
         }
-        let chain = connection
+        let chain = handle_connection
             .peer_identity()
             .unwrap()
             .downcast::<Vec<CertificateDer<'static>>>()
             .unwrap();
         let client_key = Leaf::parse(&chain[0]).unwrap().key.fingerprint();
-        while let Ok((send, recv)) = connection.accept_bi().await {
+        while let Ok((send, recv)) = handle_connection.accept_bi().await {
             let node = self.clone();
-            let connection = connection.clone();
-            tokio::spawn(async move { node.stream(connection, send, recv, client_key).await });
+            let connection = handle_connection.clone();
+            tokio::spawn(async move { node.handle_stream(connection, send, recv, client_key).await });
         }
     }
 
-    async fn stream(
+    async fn handle_stream(
         self: Arc<Self>,
         connection: quinn::Connection,
         mut send: quinn::SendStream,
         recv: quinn::RecvStream,
         client_key: Hash,
     ) {
-        let Some(bytes) = self.request(&mut send, recv).await else {
+        let Some(bytes) = self.read_request(&mut send, recv).await else {
             return;
         };
         let behaviour = self.behaviour.lock().unwrap().clone();
@@ -299,15 +301,17 @@ impl Shared {
             let _ = send.finish();
             return;
         }
-        self.wait_for_news(&bytes).await;
+        self.wait_for_changes(&bytes).await;
         // The test may have changed the behaviour during the wait.
         let behaviour = self.behaviour.lock().unwrap().clone();
         let Some((answer, fragment)) = self.answer(&bytes, client_key, &behaviour) else {
             connection.close(1u32.into(), b"lost");
             return;
         };
-        let waits = |kind| matches!(kind, Some(Kind::Submit(submit)) if submit.level > 0);
-        if behaviour.holds_levels_back && waits(v1::Request::decode(bytes.as_slice()).unwrap().kind) {
+        let waits_for_confirmation = |kind| matches!(kind, Some(Kind::Submit(submit)) if submit.level > 0);
+        if behaviour.withholds_confirmations
+            && waits_for_confirmation(v1::Request::decode(bytes.as_slice()).unwrap().kind)
+        {
             let _held = (send, connection.closed().await);
             return;
         }
@@ -319,14 +323,14 @@ impl Shared {
         }
     }
 
-    /// Reads a whole request; `None` if it does not arrive, or is refused earlier.
-    async fn request(&self, send: &mut quinn::SendStream, mut recv: quinn::RecvStream) -> Option<Vec<u8>> {
-        let refuses_from = self.behaviour.lock().unwrap().refuses_from.clone();
+    /// Reads a whole request. Returns `None` if the request does not arrive, or is refused before its end.
+    async fn read_request(&self, send: &mut quinn::SendStream, mut recv: quinn::RecvStream) -> Option<Vec<u8>> {
+        let refuses_after_bytes = self.behaviour.lock().unwrap().refuses_after_bytes.clone();
         let mut bytes = Vec::new();
         while let Some(chunk) = recv.read_chunk(REQUEST_BYTES_MAX, true).await.ok()? {
             bytes.extend_from_slice(&chunk.bytes);
-            if let Some((from, refusal)) = &refuses_from
-                && bytes.len() >= *from
+            if let Some((limit, refusal)) = &refuses_after_bytes
+                && bytes.len() >= *limit
             {
                 drop(recv);
                 let result = Some(Answer::Error(refusal.clone()));
@@ -340,7 +344,7 @@ impl Shared {
         (bytes.len() <= REQUEST_BYTES_MAX).then_some(bytes)
     }
 
-    /// Answers a request; `None` if the connection is to be closed instead.
+    /// Computes the response to a request. Returns `None` if the connection must be closed instead.
     fn answer(
         &self,
         bytes: &[u8],
@@ -349,14 +353,14 @@ impl Shared {
     ) -> Option<(Answer, Option<ReleasedFragment>)> {
         let kind = v1::Request::decode(bytes).unwrap().kind.unwrap();
         let (name, min_index) = describe(&kind);
-        self.seen.lock().unwrap().push(name);
+        self.received_requests.lock().unwrap().push(name);
         if let Some(error) = &behaviour.refuse {
             return Some((Answer::Error(error.clone()), None));
         }
-        if let Kind::Rosters(asked) = &kind {
+        if let Kind::Rosters(request) = &kind {
             let steps = self.log.lock().unwrap().steps.clone().into_iter();
-            // One at a time.
-            let steps = steps.skip(asked.after as usize).take(1).collect();
+            // Send one roster step at a time.
+            let steps = steps.skip(request.after as usize).take(1).collect();
             return Some((Answer::Rosters(v1::RostersReply { steps, successor: None }), None));
         }
         if let Kind::Login(login) = kind {
@@ -366,7 +370,7 @@ impl Shared {
         if !self.log.lock().unwrap().principals.contains_key(&client_key) {
             return Some((refusal(Code::UnknownKey, "the key is not registered", 0), None));
         }
-        if matches!(kind, Kind::Status(_)) && behaviour.told_ms.is_some() {
+        if matches!(kind, Kind::Status(_)) && behaviour.lookup_time_ms.is_some() {
             return None;
         }
         let Some(upto) = self.catch_up(min_index, behaviour) else {
@@ -384,16 +388,17 @@ impl Shared {
         if let Kind::Submit(submit) = &kind {
             return self.submit(submit, behaviour).map(|answer| (answer, None));
         }
-        if let (Kind::Outcomes(asked), Some(code)) = (&kind, behaviour.lies_about_writes) {
-            let told = Answer::Outcomes(v1::OutcomesReply {
+        if let (Kind::Outcomes(request), Some(code)) = (&kind, behaviour.lies_about_writes) {
+            let answer = Answer::Outcomes(v1::OutcomesReply {
                 state_index: upto,
-                outcomes: asked.commands.iter().map(|_| lie(code)).collect(),
+                outcomes: request.commands.iter().map(|_| fake_outcome(code)).collect(),
             });
-            return Some((told, None));
+            return Some((answer, None));
         }
         Some((self.query(kind, client_key, upto, behaviour), None))
     }
 
+    /// Returns the log index from which the node responds, or `None` if it cannot reach `min_index`.
     fn catch_up(&self, min_index: u64, behaviour: &Behaviour) -> Option<u64> {
         let applied = self.log.lock().unwrap().index;
         match behaviour.lag_at {
@@ -405,13 +410,13 @@ impl Shared {
         }
     }
 
-    /// Delays the answer to a watch until there is a change, or the wait is over.
-    async fn wait_for_news(&self, bytes: &[u8]) {
+    /// Delays the response to a watch request until there is a change or the request's wait time has passed.
+    async fn wait_for_changes(&self, bytes: &[u8]) {
         let Some(Kind::Watch(watch)) = v1::Request::decode(bytes).unwrap().kind else {
             return;
         };
-        let by = tokio::time::Instant::now() + Duration::from_millis(watch.wait_ms.into());
-        let quiet = || {
+        let deadline = tokio::time::Instant::now() + Duration::from_millis(watch.wait_ms.into());
+        let has_no_changes = || {
             let behaviour = self.behaviour.lock().unwrap().clone();
             let upto = self.catch_up(0, &behaviour).unwrap();
             match self.watch(&watch, upto, &behaviour) {
@@ -419,25 +424,25 @@ impl Shared {
                 _ => false,
             }
         };
-        while !watch.now && tokio::time::Instant::now() < by && quiet() {
+        while !watch.now && tokio::time::Instant::now() < deadline && has_no_changes() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 
-    /// Answers a watch; only writes count as changes.
+    /// Responds to a watch request. Only writes count as changes.
     fn watch(&self, watch: &v1::WatchRequest, upto: u64, behaviour: &Behaviour) -> Answer {
         if !watch.now && watch.after < behaviour.forgot_until {
             return refusal(Code::TooFarBehind, "forgotten", upto);
         }
         let target = Target::of(watch);
         let log = self.log.lock().unwrap();
-        let changed = |version: &&Version| version.log_index > watch.after && version.log_index <= upto;
-        let told = log
+        let is_in_range = |version: &&Version| version.log_index > watch.after && version.log_index <= upto;
+        let versions = log
             .versions
             .iter()
-            .filter(changed)
+            .filter(is_in_range)
             .filter(|version| target.covers(&version.path));
-        let changes = told.map(|version| v1::Change {
+        let changes = versions.map(|version| v1::Change {
             log_index: version.log_index,
             path: version.path.clone(),
             kind: ChangeKind::Put.number(),
@@ -448,7 +453,7 @@ impl Shared {
             changes: if watch.now { Vec::new() } else { changes.collect() },
             upto,
         };
-        if let Some(change) = behaviour.news.as_ref().filter(|_| !watch.now) {
+        if let Some(change) = behaviour.change_watch_reply.as_ref().filter(|_| !watch.now) {
             change(&mut reply);
         }
         Answer::Watch(reply)
@@ -460,7 +465,7 @@ impl Shared {
         }
         let mut log = self.log.lock().unwrap();
         if let Some(code) = behaviour.lies_about_writes {
-            let lie = lie(code);
+            let lie = fake_outcome(code);
             return Some(Answer::Submitted(v1::Submitted {
                 index: 1,
                 chain: lie.chain,
@@ -472,7 +477,7 @@ impl Shared {
         if behaviour.never_confirms && submit.level > 0 {
             return Some(refusal(Code::Timeout, "committed, but 1 of 3 have confirmed", 0));
         }
-        if behaviour.gone_unconfirmed && submit.level > 0 {
+        if behaviour.destroyed_before_confirmation && submit.level > 0 {
             return Some(refusal(Code::NotFound, "committed, but destroyed meanwhile", 0));
         }
         let outcome = submitted.outcome.as_mut().unwrap();
@@ -491,31 +496,35 @@ impl Shared {
         match kind {
             Kind::Resolve(resolve) => {
                 let principal = &log.principals[&client_key];
-                let found = log.latest(&resolve.path, upto);
+                let latest_version = log.latest(&resolve.path, upto);
                 Answer::Resolve(v1::ResolveReply {
                     tenant: Bytes::copy_from_slice(log.roster.first_tenant.bytes()),
                     principal: Bytes::copy_from_slice(&principal.id),
-                    secret: found.map(|v| v.stored.secret.clone()).unwrap_or_default(),
+                    secret: latest_version.map(|v| v.stored.secret.clone()).unwrap_or_default(),
                     latest: behaviour
                         .latest
-                        .unwrap_or_else(|| found.map_or(0, |v| v.stored.version)),
+                        .unwrap_or_else(|| latest_version.map_or(0, |v| v.stored.version)),
                     settings: behaviour.settings,
-                    log_time_ms: behaviour.told_ms.unwrap_or(log.now_ms),
+                    log_time_ms: behaviour.lookup_time_ms.unwrap_or(log.now_ms),
                     name: principal.name.clone(),
                     state_index: upto,
                     ..v1::ResolveReply::default()
                 })
             }
-            Kind::Outcomes(asked) => Answer::Outcomes(v1::OutcomesReply {
+            Kind::Outcomes(request) => Answer::Outcomes(v1::OutcomesReply {
                 state_index: upto,
-                outcomes: asked.commands.iter().map(|one| log.recorded(one, upto)).collect(),
+                outcomes: request
+                    .commands
+                    .iter()
+                    .map(|command| log.recorded_outcome(command, upto))
+                    .collect(),
             }),
             Kind::List(_) => {
                 let mut names: Vec<_> = log
                     .versions
                     .iter()
-                    .filter(|v| v.log_index <= upto)
-                    .map(|v| v.path.clone())
+                    .filter(|version| version.log_index <= upto)
+                    .map(|version| version.path.clone())
                     .collect();
                 names.sort();
                 names.dedup();
@@ -530,9 +539,9 @@ impl Shared {
                 })
             }
             Kind::Metadata(metadata) => match log.latest(&metadata.path, upto) {
-                Some(v) => Answer::Metadata(v1::MetadataReply {
-                    secret: v.stored.secret.clone(),
-                    latest: v.stored.version,
+                Some(version) => Answer::Metadata(v1::MetadataReply {
+                    secret: version.stored.secret.clone(),
+                    latest: version.stored.version,
                     state_index: upto,
                     ..v1::MetadataReply::default()
                 }),
@@ -593,7 +602,7 @@ impl Shared {
         } else {
             audit.from as usize
         };
-        // A small page, so that several are needed.
+        // Keep the page small, so that the client needs several.
         let page = leaves
             .iter()
             .skip(from)
@@ -628,14 +637,14 @@ impl Shared {
         leaves.len() as u64 - 1
     }
 
-    /// The node's fragment, decrypted with its real key.
+    /// Decrypts this node's fragment of `version` with the node's real sealing key.
     pub fn fragment(&self, log: &Log, version: &Version) -> ReleasedFragment {
-        let place = self.roster.position(self.index()).unwrap();
-        let shared = self.keys.sealing.decapsulate(&log.sessions[&version.session][place]);
+        let position = self.roster.position(self.index()).unwrap();
+        let shared = self.keys.sealing.decapsulate(&log.sessions[&version.session][position]);
         let key = fragment_key(&shared, &version.session, &version.dd, self.index());
-        let sealed = version.sealed[place].as_ref().try_into().unwrap();
+        let sealed = version.sealed[position].as_ref().try_into().unwrap();
         let fragment = open_fragment(&AwsLc, &key, &version.dd, sealed).unwrap();
-        if version.ok {
+        if version.has_valid_fragments {
             log.with_dealing(&version.stored, |dealing| {
                 dealing.verify_fragment(self.index(), &fragment)
             })
@@ -653,20 +662,19 @@ impl Shared {
         behaviour: &Behaviour,
     ) -> (Answer, Option<ReleasedFragment>) {
         let log = self.log.lock().unwrap();
-        // A node that ignores the state asked for also ignores the version.
+        // A node that ignores `min_index` also ignores the requested version.
         let version = match if behaviour.ignores_min_index { 0 } else { read.version } {
             0 => log.latest(&read.path, upto),
-            number => log
-                .versions
-                .iter()
-                .find(|v| v.path == read.path && v.stored.version == number && v.log_index <= upto),
+            number => log.versions.iter().find(|version| {
+                version.path == read.path && version.stored.version == number && version.log_index <= upto
+            }),
         };
         let Some(version) = version else {
             return (refusal(Code::NotFound, "no such version", upto), None);
         };
         let mut fragment = match &version.fragments {
             None => self.fragment(&log, version),
-            Some(kept) => match kept.get(&self.index()) {
+            Some(fragments) => match fragments.get(&self.index()) {
                 Some(fragment) => ReleasedFragment::new(Box::new(*fragment)),
                 None => return (refusal(Code::NoValidFragment, "no fragment here", upto), None),
             },
@@ -749,6 +757,7 @@ impl Shared {
     }
 }
 
+/// Returns the name under which a request is counted, and the request's `min_index`.
 fn describe(kind: &Kind) -> (&'static str, u64) {
     match kind {
         Kind::Submit(_) => ("submit", 0),
@@ -776,7 +785,7 @@ fn describe(kind: &Kind) -> (&'static str, u64) {
     }
 }
 
-fn lie(code: u32) -> v1::RecordedOutcome {
+fn fake_outcome(code: u32) -> v1::RecordedOutcome {
     let outcome = v1::Outcome {
         code,
         version: 1,

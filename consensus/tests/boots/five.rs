@@ -1,6 +1,7 @@
-//! Five nodes, of which two boot with old disks: `model.rs` has one. Here a booted node counts the answers of t nodes that take
-//! part, and needs a rule of its own for whose answer that is. Logs with equal ends are equal, so that a position stands
-//! for a log.
+//! A model of five nodes, of which two boot with old disks. The model in `model.rs` has only one faulty disk.
+//!
+//! Here a booted node is admitted after answers from t admitted nodes, so it needs a rule for whose answers count. Logs
+//! that end at the same position are equal, so a position represents a whole log.
 
 use super::{Model, Step};
 
@@ -8,19 +9,21 @@ const NODES: usize = 5;
 /// A majority of five.
 const QUORUM: u32 = 3;
 
-/// Whose answer a booted node counts among the t that let it take part.
+/// The rule for which answers count towards the t answers that a booted node needs to be admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Counts {
-    /// Of each node that takes part.
-    TakesPart,
-    /// Of one whose own log has also reached what others reported when it booted.
+pub(crate) enum CountingRule {
+    /// The answer of every admitted node counts.
+    AnyAdmitted,
+    /// An admitted node's answer counts only if its own log has reached the position that others reported when it
+    /// booted.
     OwnLog,
-    /// The same, or where the asker's log has reached that.
+    /// An admitted node's answer counts if its own log or the asker's log has reached the position that others reported
+    /// when the admitted node booted.
     EitherLog,
 }
 
 /// Term and index of the last entry of a log.
-type Last = (u8, u8);
+type LogPosition = (u8, u8);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 enum Role {
@@ -31,43 +34,46 @@ enum Role {
 }
 
 /// A set of nodes, one bit each.
-type Set = u8;
+type NodeSet = u8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Node {
     up: bool,
     term: u8,
-    voted: Option<u8>,
-    last: Last,
+    voted_for: Option<u8>,
+    last: LogPosition,
     admitted: bool,
-    /// Nodes that have answered since it booted, and those of them that count as taking part.
-    heard: Set,
-    counted: Set,
-    /// The furthest that they reported; from admission on, its bars.
-    bar_term: u8,
-    bar_last: Last,
+    /// The nodes that have answered since this node booted.
+    responders: NodeSet,
+    /// The responders whose answers count under the [`CountingRule`].
+    counted_responders: NodeSet,
+    /// The highest term that the responders reported. After admission, this node votes only in later terms.
+    term_floor: u8,
+    /// The furthest log position that the responders reported. After admission, this node runs for election, or votes
+    /// for a candidate, only if the candidate's log reaches this position.
+    log_floor: LogPosition,
     role: Role,
-    votes: Set,
+    votes: NodeSet,
 }
 
-/// All nodes, and how many boots there have been.
+/// The state of all nodes, and the number of boots so far.
 pub(crate) type State = ([Node; NODES], u8);
 
-/// Where the search begins and ends.
+/// The five-node model, with the initial state and the bounds of its search.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Five {
-    pub(crate) counts: Counts,
+pub(crate) struct FiveNodeModel {
+    pub(crate) counting_rule: CountingRule,
     pub(crate) term_max: u8,
-    /// Further boots, each with the node's own disk.
+    /// The maximum number of further boots, each with the node's own disk.
     pub(crate) boots_max: u8,
-    /// What was acknowledged: every leader must have it.
-    pub(crate) acknowledged: Last,
+    /// The position of the last acknowledged entry, which every leader must have.
+    pub(crate) acknowledged: LogPosition,
     pub(crate) initial: [Node; NODES],
 }
 
 impl Node {
-    /// One that has run all the time.
-    pub(crate) fn running(last: Last) -> Self {
+    /// Returns an admitted node that has never restarted.
+    pub(crate) fn running(last: LogPosition) -> Self {
         Self {
             up: true,
             term: 1,
@@ -77,8 +83,8 @@ impl Node {
         }
     }
 
-    /// One that boots with an old disk, which knows of no term.
-    pub(crate) fn restored(last: Last) -> Self {
+    /// Returns a node that boots with an old disk, on which no term is recorded.
+    pub(crate) fn restored(last: LogPosition) -> Self {
         Self {
             up: true,
             last,
@@ -86,71 +92,72 @@ impl Node {
         }
     }
 
-    /// One that boots with its own disk.
+    /// Returns this node after it reboots with its own disk.
     pub(crate) fn rebooted(self) -> Self {
         Self {
             up: true,
             term: self.term,
-            voted: self.voted,
+            voted_for: self.voted_for,
             last: self.last,
             ..Self::default()
         }
     }
 
-    /// One that was admitted while another node reported a longer log, and lacks its end.
-    pub(crate) fn behind(self, bar_last: Last) -> Self {
-        Self { bar_last, ..self }
+    /// Returns this node as if it had been admitted while another node reported a longer log, which ends at
+    /// `log_floor`.
+    pub(crate) fn behind(self, log_floor: LogPosition) -> Self {
+        Self { log_floor, ..self }
     }
 }
 
-fn bit(node: usize) -> Set {
+fn bit(node: usize) -> NodeSet {
     1 << node
 }
 
-impl Five {
-    fn counts(&self, asker: &Node, other: &Node) -> bool {
-        let own = other.last >= other.bar_last;
+impl FiveNodeModel {
+    fn answer_counts(&self, asker: &Node, other: &Node) -> bool {
+        let caught_up = other.last >= other.log_floor;
         other.admitted
-            && match self.counts {
-                Counts::TakesPart => true,
-                Counts::OwnLog => own,
-                Counts::EitherLog => own || asker.last >= other.bar_last,
+            && match self.counting_rule {
+                CountingRule::AnyAdmitted => true,
+                CountingRule::OwnLog => caught_up,
+                CountingRule::EitherLog => caught_up || asker.last >= other.log_floor,
             }
     }
 
-    /// A booted node hears from others, or takes part.
-    fn boot(&self, a: usize, state: &State, next: &mut Vec<(Step, State)>) {
+    /// Adds the steps in which the booted node `a` receives an answer or is admitted.
+    fn add_boot_steps(&self, a: usize, state: &State, next: &mut Vec<(Step, State)>) {
         let asker = state.0[a];
         for (b, other) in state.0.iter().enumerate().filter(|(b, other)| *b != a && other.up) {
             let mut after = *state;
             let node = &mut after.0[a];
-            node.heard |= bit(b);
-            node.counted |= if self.counts(&asker, other) { bit(b) } else { 0 };
-            node.bar_term = node.bar_term.max(other.term);
-            node.bar_last = node.bar_last.max(other.last);
+            node.responders |= bit(b);
+            node.counted_responders |= if self.answer_counts(&asker, other) { bit(b) } else { 0 };
+            node.term_floor = node.term_floor.max(other.term);
+            node.log_floor = node.log_floor.max(other.last);
             next.push((Step("{} answers {}", [b + 1, a + 1]), after));
         }
-        if asker.heard.count_ones() as usize == NODES - 1 || asker.counted.count_ones() >= QUORUM {
+        if asker.responders.count_ones() as usize == NODES - 1 || asker.counted_responders.count_ones() >= QUORUM {
             let mut after = *state;
             let node = &mut after.0[a];
             node.admitted = true;
-            (node.heard, node.counted) = (0, 0);
-            node.bar_term = node.bar_term.max(node.term);
-            node.bar_last = node.bar_last.max(node.last);
-            if node.term < node.bar_term {
-                (node.term, node.voted) = (node.bar_term, Some(a as u8));
+            (node.responders, node.counted_responders) = (0, 0);
+            node.term_floor = node.term_floor.max(node.term);
+            node.log_floor = node.log_floor.max(node.last);
+            if node.term < node.term_floor {
+                (node.term, node.voted_for) = (node.term_floor, Some(a as u8));
             }
             next.push((Step("{} takes part", [a + 1, 0]), after));
         }
     }
 
-    fn elect(&self, a: usize, state: &State, next: &mut Vec<(Step, State)>) {
+    fn add_election_steps(&self, a: usize, state: &State, next: &mut Vec<(Step, State)>) {
         let node = state.0[a];
-        if node.term < self.term_max && node.last >= node.bar_last && node.role != Role::Leader {
+        if node.term < self.term_max && node.last >= node.log_floor && node.role != Role::Leader {
             let mut after = *state;
             let candidate = &mut after.0[a];
             candidate.term += 1;
-            candidate.voted = Some(a as u8);
+            candidate.voted_for = Some(a as u8);
             (candidate.role, candidate.votes) = (Role::Candidate, bit(a));
             next.push((Step("{} stands for election", [a + 1, 0]), after));
         }
@@ -163,22 +170,28 @@ impl Five {
             next.push((Step("{} leads", [a + 1, 0]), after));
         }
         for (b, voter) in state.0.iter().enumerate() {
-            let free = node.term > voter.term || node.term == voter.term && voter.voted.is_none_or(|of| of == a as u8);
+            let vote_available = node.term > voter.term
+                || node.term == voter.term && voter.voted_for.is_none_or(|candidate| candidate == a as u8);
             let leads = voter.role == Role::Leader && voter.term == node.term;
-            let asked = b != a && node.votes & bit(b) == 0 && voter.up && voter.admitted;
-            if !asked || !free || leads || node.term <= voter.bar_term || node.last < voter.last.max(voter.bar_last) {
+            let can_be_asked = b != a && node.votes & bit(b) == 0 && voter.up && voter.admitted;
+            if !can_be_asked
+                || !vote_available
+                || leads
+                || node.term <= voter.term_floor
+                || node.last < voter.last.max(voter.log_floor)
+            {
                 continue;
             }
             let mut after = *state;
             let voter = &mut after.0[b];
-            (voter.term, voter.voted) = (node.term, Some(a as u8));
+            (voter.term, voter.voted_for) = (node.term, Some(a as u8));
             (voter.role, voter.votes) = (Role::Follower, 0);
             after.0[a].votes |= bit(b);
             next.push((Step("{} votes for {}", [b + 1, a + 1]), after));
         }
     }
 
-    fn append(a: usize, state: &State, next: &mut Vec<(Step, State)>) {
+    fn add_append_steps(a: usize, state: &State, next: &mut Vec<(Step, State)>) {
         let leader = state.0[a];
         for (b, follower) in state.0.iter().enumerate() {
             if b == a || !follower.up || !follower.admitted || leader.term < follower.term {
@@ -187,7 +200,7 @@ impl Five {
             let mut after = *state;
             let follower = &mut after.0[b];
             if follower.term < leader.term {
-                (follower.term, follower.voted) = (leader.term, None);
+                (follower.term, follower.voted_for) = (leader.term, None);
             }
             (follower.role, follower.votes) = (Role::Follower, 0);
             follower.last = follower.last.max(leader.last);
@@ -196,7 +209,7 @@ impl Five {
     }
 }
 
-impl Model for Five {
+impl Model for FiveNodeModel {
     type State = State;
 
     fn initial(&self) -> State {
@@ -206,7 +219,7 @@ impl Model for Five {
     fn next(&self, state: &State, next: &mut Vec<(Step, State)>) {
         for (a, node) in state.0.iter().enumerate().filter(|(_, node)| node.up) {
             if !node.admitted {
-                self.boot(a, state, next);
+                self.add_boot_steps(a, state, next);
                 continue;
             }
             if state.1 < self.boots_max {
@@ -215,22 +228,22 @@ impl Model for Five {
                 after.1 += 1;
                 next.push((Step("{} boots with its own disk", [a + 1, 0]), after));
             }
-            self.elect(a, state, next);
+            self.add_election_steps(a, state, next);
             if node.role == Role::Leader {
-                Self::append(a, state, next);
+                Self::add_append_steps(a, state, next);
             }
         }
     }
 
-    /// Whether somebody leads in the last term.
-    fn is_full(&self, state: &State) -> bool {
+    /// Returns whether some node is the leader of the last term.
+    fn reaches_bounds(&self, state: &State) -> bool {
         let leads = |node: &Node| node.role == Role::Leader && node.term == self.term_max;
         state.0.iter().any(leads)
     }
 
     fn violation(&self, state: &State) -> Option<&'static str> {
         let mut leaders = state.0.iter().filter(|node| node.role == Role::Leader);
-        let lacks = leaders.any(|leader| leader.last < self.acknowledged);
-        lacks.then_some("an acknowledged write is lost")
+        let lacks_write = leaders.any(|leader| leader.last < self.acknowledged);
+        lacks_write.then_some("an acknowledged write is lost")
     }
 }

@@ -1,7 +1,9 @@
-//! Visits every state of three nodes that boot, one of them with a faulty disk; of five, two of them with old disks; and of three while
-//! one is replaced. No
-//! acknowledged write is lost, no term has two leaders, and no two processes of one node count. Each rule is needed:
-//! without it, the search finds the shortest way to a violation.
+//! Checks the boot protocol by visiting every state of three models: three nodes of which one has a faulty disk, five
+//! nodes of which two have old disks, and three nodes of which one is replaced.
+//!
+//! The tests check that no acknowledged write is lost, that no term has two leaders, and that no two processes of one
+//! node both count as members. They also show that each rule is needed: without it, the search finds the shortest path
+//! to a violation.
 //!
 //! The search is our own, breadth first over fingerprints: the states are small, it finds the shortest counterexample
 //! first, and a dependency would add nothing but its interface.
@@ -17,30 +19,30 @@ mod five;
 mod model;
 mod seats;
 
-use five::{Counts, Five, Node};
+use five::{CountingRule, FiveNodeModel, Node};
 use model::{Bounds, Fault, State, Step};
-use seats::{Seats, Without};
+use seats::{ReplacementModel, ReplacementRule};
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hash, Hasher};
 
-/// One rule that is left out.
+/// A deliberate flaw in the protocol, each of which leaves out one rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Broken {
+pub(crate) enum Flaw {
     /// A booted node trusts its disk.
     NoAnswer,
-    /// It votes before it has heard the others.
-    VotesAtOnce,
-    /// It counts for commits before it has heard the others.
-    CountsAtOnce,
-    /// It waits for only one of the two others.
+    /// A booted node votes before the others have answered it.
+    VotesBeforeAdmission,
+    /// A booted node counts towards commits before the others have answered it.
+    CountsBeforeAdmission,
+    /// A booted node waits for an answer from only one of the two others.
     OneAnswer,
-    /// It votes and follows in terms that the others have already left.
-    NoTermBar,
-    /// It votes for candidates that lack entries of the others.
-    NoLogBar,
-    /// It stands for election while it lacks entries of the others.
-    StandsBehindTheBar,
-    /// It answers reads before it has applied the entry with its nonce.
+    /// A booted node votes and follows in terms that the others have already left.
+    NoTermFloor,
+    /// A booted node votes for candidates that lack entries of the others.
+    NoLogFloor,
+    /// A booted node runs for election while it lacks entries of the others.
+    CampaignsBelowLogFloor,
+    /// A booted node answers reads before it has applied the entry with its nonce.
     ServesBeforeItsNonce,
     /// Nodes still accept messages from older boots.
     NoFence,
@@ -50,20 +52,20 @@ pub(crate) enum Broken {
     CopyIsAnswered,
 }
 
-/// Something to search: its states, and the steps between them.
+/// A state machine for the search to explore: its states, and the steps between them.
 pub(crate) trait Model {
     type State: Copy + Hash;
 
     fn initial(&self) -> Self::State;
 
-    /// Every state that one step leads to, with the step's name.
+    /// Appends to `next` every state that is one step from `state`, with the step's description.
     fn next(&self, state: &Self::State, next: &mut Vec<(Step, Self::State)>);
 
-    /// The rule that a state breaks, if any.
+    /// Returns the invariant that `state` violates, if any.
     fn violation(&self, state: &Self::State) -> Option<&'static str>;
 
-    /// Whether everything has happened that the bounds allow.
-    fn is_full(&self, state: &Self::State) -> bool;
+    /// Returns whether everything that the bounds allow has happened in `state`.
+    fn reaches_bounds(&self, state: &Self::State) -> bool;
 }
 
 impl Model for (Bounds, Variant) {
@@ -81,18 +83,19 @@ impl Model for (Bounds, Variant) {
         state.violation(self.1)
     }
 
-    fn is_full(&self, state: &State) -> bool {
-        state.is_full(self.0)
+    fn reaches_bounds(&self, state: &State) -> bool {
+        state.reaches_bounds(self.0)
     }
 }
 
-/// The protocol, or the protocol without one rule.
-pub(crate) type Variant = Option<Broken>;
+/// The version of the protocol to check: `None` for the correct one, or the flaw to inject.
+pub(crate) type Variant = Option<Flaw>;
 
-/// Two lanes of multiply and rotate: there are many small states, and no attacker chooses them.
-struct Lanes(u64, u64);
+/// A fast 128-bit hasher with two lanes of multiply and rotate. It suffices because the many states are small and no
+/// attacker chooses them.
+struct TwoLaneHasher(u64, u64);
 
-impl Hasher for Lanes {
+impl Hasher for TwoLaneHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -114,58 +117,64 @@ impl Hasher for Lanes {
 }
 
 fn fingerprint(state: &impl Hash) -> u128 {
-    let mut lanes = Lanes(1, 2);
-    state.hash(&mut lanes);
-    u128::from(lanes.0) << 64 | u128::from(lanes.1)
+    let mut hasher = TwoLaneHasher(1, 2);
+    state.hash(&mut hasher);
+    u128::from(hasher.0) << 64 | u128::from(hasher.1)
 }
 
-/// The result of a search: the number of states, and of those in which everything has happened that the bounds allow;
-/// or a violation and the steps that lead to it.
+/// The result of searching all states of a model.
 enum SearchResult {
-    Sound { states: usize, full: usize },
+    /// No state violates an invariant. `states` counts all states, and `at_bounds` counts those in which everything has
+    /// happened that the bounds allow.
+    Sound { states: usize, at_bounds: usize },
+    /// The violated invariant, and the steps that lead to the violation.
     Violation(&'static str, Vec<String>),
 }
 
-/// Visits states layer by layer, and keeps the steps that lead to them if `keep_ways` is set.
-fn search<M: Model>(model: &M, keep_ways: bool) -> SearchResult {
+/// Visits all states breadth first. If `keep_trace` is set, records the steps that lead to each state.
+fn search<M: Model>(model: &M, keep_trace: bool) -> SearchResult {
     let initial = model.initial();
     let mut seen: HashSet<u128, BuildHasherDefault<IdentityHasher>> = HashSet::default();
     seen.insert(fingerprint(&initial));
-    // How each state was reached: the place of its predecessor, and the step.
-    let mut ways: Vec<(usize, Step)> = vec![(0, Step::default())];
+    // For each state, the index of its predecessor and the step that led to it.
+    let mut predecessors: Vec<(usize, Step)> = vec![(0, Step::default())];
     let mut layer = vec![(0, initial)];
     let mut successors = Vec::new();
-    let mut full = 0;
+    let mut at_bounds = 0;
     while !layer.is_empty() {
-        let mut following = Vec::new();
-        for (at, state) in layer {
+        let mut next_layer = Vec::new();
+        for (parent, state) in layer {
             model.next(&state, &mut successors);
             for (step, next) in successors.drain(..) {
                 if !seen.insert(fingerprint(&next)) {
                     continue;
                 }
-                let place = ways.len();
-                if keep_ways {
-                    ways.push((at, step));
+                let index = predecessors.len();
+                if keep_trace {
+                    predecessors.push((parent, step));
                 }
-                if let Some(wrong) = model.violation(&next) {
-                    let mut way = if keep_ways { steps(&ways, at) } else { Vec::new() };
-                    way.push(tell(step));
-                    return SearchResult::Violation(wrong, way);
+                if let Some(violation) = model.violation(&next) {
+                    let mut trace = if keep_trace {
+                        trace_to(&predecessors, parent)
+                    } else {
+                        Vec::new()
+                    };
+                    trace.push(describe_step(step));
+                    return SearchResult::Violation(violation, trace);
                 }
-                full += usize::from(model.is_full(&next));
-                following.push((place, next));
+                at_bounds += usize::from(model.reaches_bounds(&next));
+                next_layer.push((index, next));
             }
         }
-        layer = following;
+        layer = next_layer;
     }
     SearchResult::Sound {
         states: seen.len(),
-        full,
+        at_bounds,
     }
 }
 
-/// Uses fingerprints unchanged, because they are hashes already.
+/// A hasher that uses fingerprints unchanged, because they are hashes already.
 #[derive(Default)]
 struct IdentityHasher(u64);
 
@@ -179,16 +188,17 @@ impl Hasher for IdentityHasher {
     }
 }
 
-fn tell(Step(what, [first, second]): Step) -> String {
-    what.replacen("{}", &first.to_string(), 1)
+fn describe_step(Step(template, [first, second]): Step) -> String {
+    template
+        .replacen("{}", &first.to_string(), 1)
         .replacen("{}", &second.to_string(), 1)
 }
 
-fn steps(ways: &[(usize, Step)], mut at: usize) -> Vec<String> {
+fn trace_to(predecessors: &[(usize, Step)], mut index: usize) -> Vec<String> {
     let mut steps = Vec::new();
-    while at != 0 {
-        steps.push(tell(ways[at].1));
-        at = ways[at].0;
+    while index != 0 {
+        steps.push(describe_step(predecessors[index].1));
+        index = predecessors[index].0;
     }
     steps.reverse();
     steps
@@ -203,159 +213,164 @@ fn bounds(fault: Fault, term_max: u8, log_max: u8, boots_max: u8) -> Bounds {
     }
 }
 
-fn holds(bounds: Bounds) {
-    is_sound(&(bounds, None));
+fn assert_protocol_sound(bounds: Bounds) {
+    assert_sound(&(bounds, None));
 }
 
-fn is_sound(model: &(impl Model + std::fmt::Debug)) {
+fn assert_sound(model: &(impl Model + std::fmt::Debug)) {
     match search(model, false) {
-        SearchResult::Sound { states, full } => {
-            println!("{states} states of {model:?}, in {full} of them all happened that the bounds allow");
-            assert!(full > 0, "the search got nowhere in {model:?}");
+        SearchResult::Sound { states, at_bounds } => {
+            println!("{states} states of {model:?}, in {at_bounds} of them all happened that the bounds allow");
+            assert!(at_bounds > 0, "the search got nowhere in {model:?}");
         }
         // Search again for the steps: keeping them for millions of states takes more memory than the states.
-        SearchResult::Violation(wrong, _) => match search(model, true) {
-            SearchResult::Violation(_, way) => panic!("{wrong}: {way:#?}"),
-            SearchResult::Sound { .. } => panic!("{wrong}, once"),
+        SearchResult::Violation(violation, _) => match search(model, true) {
+            SearchResult::Violation(_, trace) => panic!("{violation}: {trace:#?}"),
+            SearchResult::Sound { .. } => panic!("{violation}, once"),
         },
     }
 }
 
-fn breaks(broken: Broken, expected: &str, bounds: Bounds) {
-    match search(&(bounds, Some(broken)), true) {
+fn assert_flaw_violates(flaw: Flaw, expected: &str, bounds: Bounds) {
+    match search(&(bounds, Some(flaw)), true) {
         SearchResult::Sound { states, .. } => {
-            panic!("{broken:?} breaks nothing in {states} states: the model is blind to it")
+            panic!("{flaw:?} breaks nothing in {states} states: the model is blind to it")
         }
-        SearchResult::Violation(wrong, way) => {
-            println!("{broken:?}: {wrong}: {way:#?}");
-            assert_eq!(wrong, expected, "{broken:?}");
+        SearchResult::Violation(violation, trace) => {
+            println!("{flaw:?}: {violation}: {trace:#?}");
+            assert_eq!(violation, expected, "{flaw:?}");
         }
     }
 }
 
 #[test]
 fn a_disk_that_was_put_back_loses_nothing() {
-    holds(bounds(Fault::PutBack, 2, 2, 1));
+    assert_protocol_sound(bounds(Fault::Rollback, 2, 2, 1));
 }
 
 #[test]
 fn a_disk_that_was_put_back_loses_nothing_when_a_second_node_boots() {
-    holds(bounds(Fault::PutBack, 1, 2, 2));
+    assert_protocol_sound(bounds(Fault::Rollback, 1, 2, 2));
 }
 
 #[test]
 fn a_clone_and_its_original_never_both_count() {
-    holds(bounds(Fault::Cloned, 2, 2, 1));
+    assert_protocol_sound(bounds(Fault::CloneOfSilentNode, 2, 2, 1));
 }
 
 #[test]
 fn a_clone_and_its_original_never_both_count_when_one_boots_again() {
-    holds(bounds(Fault::Cloned, 1, 2, 2));
+    assert_protocol_sound(bounds(Fault::CloneOfSilentNode, 1, 2, 2));
 }
 
 #[test]
 fn a_copy_never_displaces_a_process_that_answers() {
-    holds(bounds(Fault::Copied, 1, 2, 2));
+    assert_protocol_sound(bounds(Fault::CloneOfResponsiveNode, 1, 2, 2));
 }
 
 #[test]
 fn answering_a_copy_displaces_the_process_that_runs() {
-    let wrong = "a copy displaces the process that runs";
-    breaks(Broken::CopyIsAnswered, wrong, bounds(Fault::Copied, 1, 1, 1));
+    let violation = "a copy displaces the process that runs";
+    assert_flaw_violates(
+        Flaw::CopyIsAnswered,
+        violation,
+        bounds(Fault::CloneOfResponsiveNode, 1, 1, 1),
+    );
 }
 
 #[test]
 fn without_an_answer_the_model_breaks() {
-    breaks(
-        Broken::NoAnswer,
+    assert_flaw_violates(
+        Flaw::NoAnswer,
         "two leaders of one term",
-        bounds(Fault::PutBack, 2, 2, 1),
+        bounds(Fault::Rollback, 2, 2, 1),
     );
 }
 
 #[test]
 fn voting_at_once_breaks() {
-    breaks(
-        Broken::VotesAtOnce,
+    assert_flaw_violates(
+        Flaw::VotesBeforeAdmission,
         "two leaders of one term",
-        bounds(Fault::PutBack, 2, 2, 1),
+        bounds(Fault::Rollback, 2, 2, 1),
     );
 }
 
 #[test]
 fn counting_for_commits_at_once_breaks() {
-    breaks(
-        Broken::CountsAtOnce,
+    assert_flaw_violates(
+        Flaw::CountsBeforeAdmission,
         "an acknowledged write is lost",
-        bounds(Fault::PutBack, 2, 2, 1),
+        bounds(Fault::Rollback, 2, 2, 1),
     );
 }
 
 #[test]
 fn one_answer_of_two_is_too_few() {
-    breaks(
-        Broken::OneAnswer,
+    assert_flaw_violates(
+        Flaw::OneAnswer,
         "two leaders of one term",
-        bounds(Fault::PutBack, 2, 2, 1),
+        bounds(Fault::Rollback, 2, 2, 1),
     );
 }
 
 #[test]
 fn without_a_term_bar_the_model_breaks() {
-    breaks(
-        Broken::NoTermBar,
+    assert_flaw_violates(
+        Flaw::NoTermFloor,
         "two leaders of one term",
-        bounds(Fault::PutBack, 2, 2, 1),
+        bounds(Fault::Rollback, 2, 2, 1),
     );
 }
 
 #[test]
 fn without_a_log_bar_the_model_breaks() {
-    breaks(
-        Broken::NoLogBar,
+    assert_flaw_violates(
+        Flaw::NoLogFloor,
         "an acknowledged write is lost",
-        bounds(Fault::PutBack, 2, 2, 1),
+        bounds(Fault::Rollback, 2, 2, 1),
     );
 }
 
 #[test]
 fn standing_for_election_behind_the_bar_breaks() {
-    breaks(
-        Broken::StandsBehindTheBar,
+    assert_flaw_violates(
+        Flaw::CampaignsBelowLogFloor,
         "an acknowledged write is lost",
-        bounds(Fault::PutBack, 2, 2, 1),
+        bounds(Fault::Rollback, 2, 2, 1),
     );
 }
 
 #[test]
 fn serving_before_the_nonce_is_applied_breaks() {
-    let wrong = "two nodes answer without what was acknowledged";
-    breaks(Broken::ServesBeforeItsNonce, wrong, bounds(Fault::PutBack, 2, 2, 1));
+    let violation = "two nodes answer without what was acknowledged";
+    assert_flaw_violates(Flaw::ServesBeforeItsNonce, violation, bounds(Fault::Rollback, 2, 2, 1));
 }
 
 #[test]
 fn without_fences_a_clone_and_its_original_both_count() {
-    breaks(
-        Broken::NoFence,
+    assert_flaw_violates(
+        Flaw::NoFence,
         "two processes of one node count",
-        bounds(Fault::Cloned, 2, 2, 1),
+        bounds(Fault::CloneOfSilentNode, 2, 2, 1),
     );
 }
 
 #[test]
 fn forgetting_fences_at_a_boot_breaks() {
-    breaks(
-        Broken::FencesAreForgotten,
+    assert_flaw_violates(
+        Flaw::FencesAreForgotten,
         "two processes of one node count",
-        bounds(Fault::Cloned, 1, 1, 2),
+        bounds(Fault::CloneOfSilentNode, 1, 1, 2),
     );
 }
 
-/// Nodes 3, 4 and 5 have committed an entry; then the disks of 4 and 5 are restored to a time before it.
-fn two_old_disks(counts: Counts) -> Five {
+/// Returns the model in which nodes 3, 4 and 5 have committed an entry, and the disks of 4 and 5 were then restored to
+/// a time before it.
+fn two_old_disks(counting_rule: CountingRule) -> FiveNodeModel {
     let (before, entry) = ((0, 0), (1, 1));
-    Five {
-        counts,
+    FiveNodeModel {
+        counting_rule,
         term_max: 2,
         boots_max: 1,
         acknowledged: entry,
@@ -371,64 +386,67 @@ fn two_old_disks(counts: Counts) -> Five {
 
 #[test]
 fn two_old_disks_among_five_nodes_lose_nothing() {
-    is_sound(&two_old_disks(Counts::EitherLog));
+    assert_sound(&two_old_disks(CountingRule::EitherLog));
 }
 
 #[test]
 fn counting_nodes_that_lack_what_they_heard_of_breaks() {
-    let SearchResult::Violation(wrong, way) = search(&two_old_disks(Counts::TakesPart), true) else {
+    let SearchResult::Violation(violation, trace) = search(&two_old_disks(CountingRule::AnyAdmitted), true) else {
         panic!("the model is blind to it");
     };
-    println!("{wrong}: {way:#?}");
-    assert_eq!(wrong, "an acknowledged write is lost");
+    println!("{violation}: {trace:#?}");
+    assert_eq!(violation, "an acknowledged write is lost");
 }
 
 /// Node 5 is dead. Node 3 restarts, while the leader, node 4, has an entry that it has sent to nobody; then node 4 restarts.
 #[test]
 fn with_a_dead_node_five_nodes_elect_a_leader_after_a_node_and_then_the_leader_restart() {
-    let (shared, own) = ((1, 1), (1, 2));
-    let restarted = |counts| Five {
-        counts,
+    let (shared_entry, unsent_entry) = ((1, 1), (1, 2));
+    let restarted = |counting_rule| FiveNodeModel {
+        counting_rule,
         term_max: 2,
         boots_max: 0,
-        acknowledged: shared,
+        acknowledged: shared_entry,
         initial: [
-            Node::running(shared),
-            Node::running(shared),
-            Node::running(shared).behind(own),
-            Node::running(own).rebooted(),
+            Node::running(shared_entry),
+            Node::running(shared_entry),
+            Node::running(shared_entry).behind(unsent_entry),
+            Node::running(unsent_entry).rebooted(),
             Node::default(),
         ],
     };
-    is_sound(&restarted(Counts::EitherLog));
-    let SearchResult::Sound { full, .. } = search(&restarted(Counts::OwnLog), false) else {
+    assert_sound(&restarted(CountingRule::EitherLog));
+    let SearchResult::Sound { at_bounds, .. } = search(&restarted(CountingRule::OwnLog), false) else {
         panic!("a stricter rule loses nothing");
     };
-    assert_eq!(full, 0, "node 3 waits for node 4, and node 4 for node 3");
+    assert_eq!(at_bounds, 0, "node 3 waits for node 4, and node 4 for node 3");
 }
 
 #[test]
 fn a_new_node_and_the_one_that_it_replaces_never_both_count() {
-    for runs_on in [false, true] {
-        is_sound(&Seats { without: None, runs_on });
+    for lost_node_runs in [false, true] {
+        assert_sound(&ReplacementModel {
+            omitted_rule: None,
+            lost_node_runs,
+        });
     }
 }
 
 #[test]
 fn each_rule_for_replaced_nodes_is_needed() {
-    for (without, runs_on) in [
-        (Without::TheLossBeforeTheSignature, true),
-        (Without::TheSameBoot, false),
-        (Without::FencesInAnswers, false),
+    for (omitted_rule, lost_node_runs) in [
+        (ReplacementRule::ApplyLossBeforeSigning, true),
+        (ReplacementRule::KeepBoot, false),
+        (ReplacementRule::FencesInAnswers, false),
     ] {
-        let model = Seats {
-            without: Some(without),
-            runs_on,
+        let model = ReplacementModel {
+            omitted_rule: Some(omitted_rule),
+            lost_node_runs,
         };
-        let SearchResult::Violation(wrong, way) = search(&model, true) else {
-            panic!("the model is blind to {without:?}");
+        let SearchResult::Violation(violation, trace) = search(&model, true) else {
+            panic!("the model is blind to {omitted_rule:?}");
         };
-        println!("{without:?}: {wrong}: {way:#?}");
-        assert_eq!(wrong, "a seat counts twice");
+        println!("{omitted_rule:?}: {violation}: {trace:#?}");
+        assert_eq!(violation, "a seat counts twice");
     }
 }

@@ -1,32 +1,35 @@
-//! Node 4 takes the seat of node 3, which is lost but may run on. Somebody also starts a copy of node 1's disk. No two processes of
-//! one seat ever count.
+//! A model in which node 4 takes the seat of node 3, which is declared lost but may keep running. A copy of node 1's
+//! disk is also started. The search checks that no two processes of one seat ever both count as members.
 //!
 //! The log has two entries: that node 3 is lost, and the roster with node 4 in its place.
 
 use super::{Model, Step};
 
 const PROCESSES: usize = 5;
-/// The lost node 3, the new node 4, and the copy of node 1. Places 0 and 1 are nodes 1 and 2.
+/// The process index of the lost node 3. Nodes 1 and 2 are processes 0 and 1.
 const LOST: usize = 2;
+/// The process index of the new node 4.
 const NEW: usize = 3;
+/// The process index of the copy of node 1.
 const COPY: usize = 4;
 const SEAT: [usize; PROCESSES] = [0, 1, 2, 2, 0];
-/// Whose keys a process has.
+/// For each process, the node whose keys it has.
 const NODE: [usize; PROCESSES] = [0, 1, 2, 3, 0];
 const TERM_MAX: u8 = 2;
-/// The nodes that stay, by seat.
+/// The seats of the nodes that stay, as a bit set.
 const STAYING: u8 = 0b011;
-/// The entries of the log.
+/// The log index of the entry that declares node 3 lost.
 const LOSS: usize = 1;
+/// The log index of the entry with the new roster.
 const ROSTER: usize = 2;
 
-/// One rule that is left out.
+/// A rule of node replacement, which a search can leave out to show that it is needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Without {
+pub(crate) enum ReplacementRule {
     /// Nodes sign the roster only after they have applied that node 3 is lost.
-    TheLossBeforeTheSignature,
-    /// A member keeps its boot when the roster comes into force.
-    TheSameBoot,
+    ApplyLossBeforeSigning,
+    /// A member keeps its boot when the new roster becomes active.
+    KeepBoot,
     /// Answers to a booted node name the newest boots of the others.
     FencesInAnswers,
 }
@@ -34,7 +37,7 @@ pub(crate) enum Without {
 /// Counter and key of a boot. Keys of two boots with one counter are ordered by chance, so both orders are tried.
 type Boot = (u8, u8);
 
-/// The terms of the entries.
+/// A log, represented by the term of each entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Log {
     terms: [u8; ROSTER],
@@ -68,11 +71,11 @@ impl Log {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Disk {
     term: u8,
-    voted: Option<usize>,
+    voted_seat: Option<usize>,
     log: Log,
-    /// The newest boot of each node that it has answered.
+    /// The newest boot of each node that this node has answered.
     fences: [Boot; 4],
-    /// How many entries it has applied.
+    /// The number of log entries that this node has applied.
     applied: usize,
 }
 
@@ -84,7 +87,7 @@ enum Role {
     Leader,
 }
 
-/// What another node has answered a booted one.
+/// A peer's answer to a booted node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct PeerReport {
     node: usize,
@@ -95,79 +98,84 @@ struct PeerReport {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Process {
-    runs: bool,
+    is_running: bool,
     disk: Disk,
     boot: Boot,
     admitted: bool,
     superseded: bool,
-    heard: [Option<PeerReport>; 3],
-    bar_term: u8,
-    bar_last: (u8, usize),
+    reports_by_seat: [Option<PeerReport>; 3],
+    min_term: u8,
+    min_log_end: (u8, usize),
     role: Role,
     votes: u8,
-    /// How much of the leader's log each seat has.
-    reached: [usize; 3],
+    /// For each seat, the number of entries of the leader's log that it has.
+    replicated_length: [usize; 3],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct State {
     processes: [Process; PROCESSES],
-    /// The copied disk of node 1, until it is started.
-    kept: Option<Disk>,
-    copied: bool,
+    /// The copy of node 1's disk, until a process starts on it.
+    disk_copy: Option<Disk>,
+    copy_started: bool,
     /// Seats whose nodes have signed the roster.
-    signed: u8,
-    keys: u8,
+    signed_seats: u8,
+    keys_generated: u8,
     acknowledged: Log,
-    led: [Option<usize>; TERM_MAX as usize + 1],
-    wrong: Option<&'static str>,
+    term_leaders: [Option<usize>; TERM_MAX as usize + 1],
+    violated_invariant: Option<&'static str>,
 }
 
-/// What is searched.
+/// The model of a node replacement, with the parameters of its search.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Seats {
-    pub(crate) without: Option<Without>,
-    /// Whether node 3 runs on. Then the search begins once its loss is committed, without its knowledge.
-    pub(crate) runs_on: bool,
+pub(crate) struct ReplacementModel {
+    pub(crate) omitted_rule: Option<ReplacementRule>,
+    /// Whether node 3 keeps running. If so, the search starts after its loss was committed without its knowledge.
+    pub(crate) lost_node_runs: bool,
 }
 
-type Next = Vec<(Step, State)>;
+type Successors = Vec<(Step, State)>;
 
-fn push(next: &mut Next, what: &'static str, who: [usize; 2], mut state: State) {
+fn push(next: &mut Successors, template: &'static str, arguments: [usize; 2], mut state: State) {
     for process in &mut state.processes {
         if process.role != Role::Candidate {
             process.votes = 0;
         }
         if process.role != Role::Leader {
-            process.reached = [0; 3];
+            process.replicated_length = [0; 3];
         }
     }
-    next.push((Step(what, who), state));
+    next.push((Step(template, arguments), state));
 }
 
 impl State {
-    /// Gives a process a new boot, for each order of its key among those of the others.
-    fn boots(&self, a: usize, process: Process, what: &'static str, next: &mut Next) {
+    /// Adds the steps that give process `a` a new boot, one for each way in which its key can be ordered among the
+    /// others.
+    fn add_boot_steps(&self, a: usize, process: Process, template: &'static str, next: &mut Successors) {
         for newest in [false, true] {
             let mut after = *self;
-            after.keys += 1;
-            let key = if newest { 50 + after.keys } else { 50 - after.keys };
+            after.keys_generated += 1;
+            let key = if newest {
+                50 + after.keys_generated
+            } else {
+                50 - after.keys_generated
+            };
             let mut process = process;
             process.boot = (process.disk.fences[NODE[a]].0 + 1, key);
             process.disk.fences[NODE[a]] = process.boot;
             after.processes[a] = process;
-            push(next, what, [a, 0], after);
+            push(next, template, [a, 0], after);
         }
     }
 
-    fn accepts(&self, by: usize, from: usize) -> bool {
-        self.processes[by].disk.fences[NODE[from]] <= self.processes[from].boot
+    fn accepts(&self, receiver: usize, sender: usize) -> bool {
+        self.processes[receiver].disk.fences[NODE[sender]] <= self.processes[sender].boot
     }
 
-    /// Whether one of them has given the other up.
-    fn given_up(&self, a: usize, b: usize) -> bool {
-        let gave_up = |by: usize, other: usize| other == LOST && self.processes[by].disk.applied >= LOSS;
-        gave_up(a, b) || gave_up(b, a)
+    /// Returns whether one of the two processes has applied that the other is lost.
+    fn either_declared_lost(&self, a: usize, b: usize) -> bool {
+        let knows_lost = |observer: usize, other: usize| other == LOST && self.processes[observer].disk.applied >= LOSS;
+        knows_lost(a, b) || knows_lost(b, a)
     }
 
     fn has_switched(&self, a: usize) -> bool {
@@ -175,46 +183,46 @@ impl State {
     }
 
     fn counts(&self, a: usize) -> bool {
-        let there = |process: &Process| process.runs && process.admitted && !process.superseded;
-        let with = |b: usize| {
-            there(&self.processes[b])
+        let is_active = |process: &Process| process.is_running && process.admitted && !process.superseded;
+        let can_communicate_with = |b: usize| {
+            is_active(&self.processes[b])
                 && SEAT[a] != SEAT[b]
-                && !self.given_up(a, b)
+                && !self.either_declared_lost(a, b)
                 && self.has_switched(a) == self.has_switched(b)
                 && self.accepts(a, b)
                 && self.accepts(b, a)
         };
-        there(&self.processes[a]) && (0..PROCESSES).any(with)
+        is_active(&self.processes[a]) && (0..PROCESSES).any(can_communicate_with)
     }
 }
 
-impl Seats {
-    /// The member begins anew under the roster with node 4.
-    fn switch(self, state: &State, a: usize, what: &'static str, from: usize, next: &mut Next) {
+impl ReplacementModel {
+    /// Adds the steps in which process `a` switches to the roster with node 4.
+    fn switch_roster(self, state: &State, a: usize, template: &'static str, from: usize, next: &mut Successors) {
         let mut after = *state;
         let process = &mut after.processes[a];
         process.disk.applied = ROSTER;
         if a == LOST {
             *process = Process::default();
-            return push(next, what, [a, from], after);
+            return push(next, template, [a, from], after);
         }
-        (process.role, process.heard) = (Role::Follower, [None; 3]);
+        (process.role, process.reports_by_seat) = (Role::Follower, [None; 3]);
         let process = *process;
-        if self.without == Some(Without::TheSameBoot) || !process.admitted {
-            return after.boots(a, process, what, next);
+        if self.omitted_rule == Some(ReplacementRule::KeepBoot) || !process.admitted {
+            return after.add_boot_steps(a, process, template, next);
         }
-        push(next, what, [a, from], after);
+        push(next, template, [a, from], after);
     }
 
-    /// What a process does alone.
-    fn alone(self, state: &State, a: usize, next: &mut Next) {
+    /// Adds the steps that process `a` takes without contacting another process.
+    fn add_local_steps(self, state: &State, a: usize, next: &mut Successors) {
         let process = state.processes[a];
         let disk = process.disk;
-        if process.role != Role::Leader && disk.term < TERM_MAX && disk.log.last() >= process.bar_last {
+        if process.role != Role::Leader && disk.term < TERM_MAX && disk.log.last() >= process.min_log_end {
             let mut after = *state;
             let candidate = &mut after.processes[a];
             candidate.disk.term += 1;
-            candidate.disk.voted = Some(SEAT[a]);
+            candidate.disk.voted_seat = Some(SEAT[a]);
             (candidate.role, candidate.votes) = (Role::Candidate, 1 << SEAT[a]);
             push(next, "{} stands for election", [a, 0], after);
         }
@@ -222,16 +230,16 @@ impl Seats {
             let mut after = *state;
             let leader = &mut after.processes[a];
             leader.role = Role::Leader;
-            leader.reached[SEAT[a]] = disk.log.length;
-            let led = &mut after.led[usize::from(disk.term)];
-            if led.is_some_and(|other| other != a) {
-                after.wrong = Some("two leaders of one term");
+            leader.replicated_length[SEAT[a]] = disk.log.length;
+            let term_leader = &mut after.term_leaders[usize::from(disk.term)];
+            if term_leader.is_some_and(|other| other != a) {
+                after.violated_invariant = Some("two leaders of one term");
             }
-            *led = Some(a);
+            *term_leader = Some(a);
             push(next, "{} leads", [a, 0], after);
         }
         if process.role == Role::Leader {
-            self.lead(state, a, next);
+            self.add_leader_steps(state, a, next);
         }
         let committed =
             |length| state.acknowledged.length >= length && disk.log.begins_with(&state.acknowledged.upto(length));
@@ -241,20 +249,21 @@ impl Seats {
             push(next, "{} applies that node 3 is lost", [a, 0], after);
         }
         if disk.applied == LOSS && committed(ROSTER) {
-            self.switch(state, a, "{} applies the roster", 0, next);
+            self.switch_roster(state, a, "{} applies the roster", 0, next);
         }
-        if disk.applied >= LOSS && SEAT[a] != SEAT[NEW] && state.signed & 1 << SEAT[a] == 0 {
+        if disk.applied >= LOSS && SEAT[a] != SEAT[NEW] && state.signed_seats & 1 << SEAT[a] == 0 {
             let mut after = *state;
-            after.signed |= 1 << SEAT[a];
+            after.signed_seats |= 1 << SEAT[a];
             push(next, "{} signs the roster", [a, 0], after);
         }
     }
 
-    /// A leader logs and commits.
-    fn lead(self, state: &State, a: usize, next: &mut Next) {
+    /// Adds the steps in which the leader `a` logs and commits entries.
+    fn add_leader_steps(self, state: &State, a: usize, next: &mut Successors) {
         let process = state.processes[a];
         let disk = process.disk;
-        let signed = state.signed == STAYING || self.without == Some(Without::TheLossBeforeTheSignature);
+        let signed =
+            state.signed_seats == STAYING || self.omitted_rule == Some(ReplacementRule::ApplyLossBeforeSigning);
         let may_log = match disk.log.length {
             0 => disk.applied == 0,
             1 => disk.applied == LOSS && signed,
@@ -264,63 +273,68 @@ impl Seats {
             let mut after = *state;
             let leader = &mut after.processes[a];
             leader.disk.log.push(disk.term);
-            leader.reached[SEAT[a]] = leader.disk.log.length;
+            leader.replicated_length[SEAT[a]] = leader.disk.log.length;
             push(next, "{} logs the next entry", [a, 0], after);
         }
         for length in 1..=disk.log.length {
             let log = disk.log.upto(length);
-            let held = process.reached.iter().filter(|reached| **reached >= length).count();
-            if log.last().0 != disk.term || held < 2 || state.acknowledged.begins_with(&log) {
+            let replicas = process
+                .replicated_length
+                .iter()
+                .filter(|match_index| **match_index >= length)
+                .count();
+            if log.last().0 != disk.term || replicas < 2 || state.acknowledged.begins_with(&log) {
                 continue;
             }
             let mut after = *state;
             match log.begins_with(&state.acknowledged) {
                 true => after.acknowledged = log,
-                false => after.wrong = Some("two histories were acknowledged"),
+                false => after.violated_invariant = Some("two histories were acknowledged"),
             }
             push(next, "{} commits {} entries", [a, length], after);
         }
     }
 
-    /// A booted process takes part once the others have answered; without node 3 if it is lost.
-    fn admit(state: &State, a: usize, next: &mut Next) {
+    /// Adds the step that admits the booted process `a` once the others have answered. Node 3's answer is not needed if
+    /// that node is lost.
+    fn admit(state: &State, a: usize, next: &mut Successors) {
         let process = state.processes[a];
-        let counts = |heard: &&PeerReport| process.disk.fences[heard.node] <= heard.boot;
-        let heard: Vec<&PeerReport> = process.heard.iter().flatten().filter(counts).collect();
-        if heard.len() < if process.disk.applied == LOSS { 1 } else { 2 } {
+        let counts = |report: &&PeerReport| process.disk.fences[report.node] <= report.boot;
+        let reports: Vec<&PeerReport> = process.reports_by_seat.iter().flatten().filter(counts).collect();
+        if reports.len() < if process.disk.applied == LOSS { 1 } else { 2 } {
             return;
         }
         let mut after = *state;
         let node = &mut after.processes[a];
-        (node.admitted, node.heard) = (true, [None; 3]);
-        for heard in heard {
-            node.bar_term = node.bar_term.max(heard.term);
-            node.bar_last = node.bar_last.max(heard.last);
+        (node.admitted, node.reports_by_seat) = (true, [None; 3]);
+        for report in reports {
+            node.min_term = node.min_term.max(report.term);
+            node.min_log_end = node.min_log_end.max(report.last);
         }
-        node.bar_term = node.bar_term.max(node.disk.term);
-        node.bar_last = node.bar_last.max(node.disk.log.last());
-        if node.disk.term < node.bar_term {
-            (node.disk.term, node.disk.voted) = (node.bar_term, Some(SEAT[a]));
+        node.min_term = node.min_term.max(node.disk.term);
+        node.min_log_end = node.min_log_end.max(node.disk.log.last());
+        if node.disk.term < node.min_term {
+            (node.disk.term, node.disk.voted_seat) = (node.min_term, Some(SEAT[a]));
         }
         push(next, "{} takes part", [a, 0], after);
     }
 
-    /// What happens when `a` reaches `b`.
-    fn meet(self, state: &State, a: usize, b: usize, next: &mut Next) {
-        let one = state.processes[a];
-        let other = state.processes[b];
-        if SEAT[a] == SEAT[b] || state.given_up(a, b) {
+    /// Adds the steps that can happen when process `a` contacts process `b`.
+    fn add_pair_steps(self, state: &State, a: usize, b: usize, next: &mut Successors) {
+        let sender = state.processes[a];
+        let receiver = state.processes[b];
+        if SEAT[a] == SEAT[b] || state.either_declared_lost(a, b) {
             return;
         }
         match (state.has_switched(a), state.has_switched(b)) {
-            (false, true) => return self.switch(state, a, "{} learns the roster from {}", b, next),
+            (false, true) => return self.switch_roster(state, a, "{} learns the roster from {}", b, next),
             (true, false) => return,
             _ => {}
         }
         let mut after = *state;
         if !state.accepts(b, a) {
             after.processes[a] = Process {
-                runs: true,
+                is_running: true,
                 superseded: true,
                 ..Process::default()
             };
@@ -329,55 +343,59 @@ impl Seats {
         if !state.accepts(a, b) {
             return;
         }
-        if !one.admitted {
-            after.processes[b].disk.fences[NODE[a]] = one.boot;
+        if !sender.admitted {
+            after.processes[b].disk.fences[NODE[a]] = sender.boot;
             let asker = &mut after.processes[a];
-            asker.heard[SEAT[b]] = Some(PeerReport {
+            asker.reports_by_seat[SEAT[b]] = Some(PeerReport {
                 node: NODE[b],
-                boot: other.boot,
-                term: other.disk.term,
-                last: other.disk.log.last(),
+                boot: receiver.boot,
+                term: receiver.disk.term,
+                last: receiver.disk.log.last(),
             });
-            if self.without != Some(Without::FencesInAnswers) {
+            if self.omitted_rule != Some(ReplacementRule::FencesInAnswers) {
                 for node in (0..4).filter(|node| *node != NODE[a]) {
                     let fence = &mut asker.disk.fences[node];
-                    *fence = (*fence).max(other.disk.fences[node]);
+                    *fence = (*fence).max(receiver.disk.fences[node]);
                 }
             }
             let fence = &mut asker.disk.fences[NODE[b]];
-            *fence = (*fence).max(other.boot);
+            *fence = (*fence).max(receiver.boot);
             return push(next, "{} is answered by {}", [a, b], after);
         }
-        if !other.admitted {
+        if !receiver.admitted {
             return;
         }
-        let term = one.disk.term;
-        if one.role == Role::Candidate {
-            let voted = other.disk.voted.is_none_or(|voted| voted == SEAT[a]);
-            let free = term > other.disk.term || term == other.disk.term && voted && other.role != Role::Leader;
-            let enough = one.disk.log.last() >= other.disk.log.last().max(other.bar_last);
-            if free && term > other.bar_term && enough {
+        let term = sender.disk.term;
+        if sender.role == Role::Candidate {
+            let vote_unspent = receiver
+                .disk
+                .voted_seat
+                .is_none_or(|vote_unspent| vote_unspent == SEAT[a]);
+            let vote_available = term > receiver.disk.term
+                || term == receiver.disk.term && vote_unspent && receiver.role != Role::Leader;
+            let log_up_to_date = sender.disk.log.last() >= receiver.disk.log.last().max(receiver.min_log_end);
+            if vote_available && term > receiver.min_term && log_up_to_date {
                 after.processes[a].votes |= 1 << SEAT[b];
                 let voter = &mut after.processes[b];
-                (voter.disk.term, voter.disk.voted, voter.role) = (term, Some(SEAT[a]), Role::Follower);
+                (voter.disk.term, voter.disk.voted_seat, voter.role) = (term, Some(SEAT[a]), Role::Follower);
                 push(next, "{} gets the vote of {}", [a, b], after);
             }
-        } else if one.role == Role::Leader && term >= other.disk.term {
+        } else if sender.role == Role::Leader && term >= receiver.disk.term {
             let follower = &mut after.processes[b];
             if follower.disk.term < term {
-                (follower.disk.term, follower.disk.voted) = (term, None);
+                (follower.disk.term, follower.disk.voted_seat) = (term, None);
             }
             follower.role = Role::Follower;
-            if !follower.disk.log.begins_with(&one.disk.log) {
-                follower.disk.log = one.disk.log;
+            if !follower.disk.log.begins_with(&sender.disk.log) {
+                follower.disk.log = sender.disk.log;
             }
-            after.processes[a].reached[SEAT[b]] = one.disk.log.length;
+            after.processes[a].replicated_length[SEAT[b]] = sender.disk.log.length;
             push(next, "{} appends to {}", [a, b], after);
         }
     }
 }
 
-impl Model for Seats {
+impl Model for ReplacementModel {
     type State = State;
 
     fn initial(&self) -> State {
@@ -388,56 +406,56 @@ impl Model for Seats {
         };
         let mut state = State {
             processes: [Process::default(); PROCESSES],
-            kept: None,
-            copied: false,
-            signed: 0,
-            keys: 0,
+            disk_copy: None,
+            copy_started: false,
+            signed_seats: 0,
+            keys_generated: 0,
             acknowledged: Log::default(),
-            led: [None; 3],
-            wrong: None,
+            term_leaders: [None; 3],
+            violated_invariant: None,
         };
         let running = |disk| Process {
-            runs: true,
+            is_running: true,
             admitted: true,
             boot,
             disk,
             ..Process::default()
         };
-        if self.runs_on {
+        if self.lost_node_runs {
             state.processes[LOST] = running(disk);
             disk.term = 1;
-            disk.voted = Some(1);
+            disk.voted_seat = Some(1);
             disk.log.push(1);
             state.acknowledged = disk.log;
-            state.led[1] = Some(1);
+            state.term_leaders[1] = Some(1);
         }
         for process in &mut state.processes[..LOST] {
             *process = running(disk);
         }
-        if self.runs_on {
+        if self.lost_node_runs {
             let leader = &mut state.processes[1];
-            (leader.role, leader.reached) = (Role::Leader, [1, 1, 0]);
+            (leader.role, leader.replicated_length) = (Role::Leader, [1, 1, 0]);
         }
         state
     }
 
-    fn next(&self, state: &State, next: &mut Next) {
+    fn next(&self, state: &State, next: &mut Successors) {
         for (a, process) in state.processes.iter().enumerate() {
-            if !process.runs || process.superseded {
+            if !process.is_running || process.superseded {
                 continue;
             }
             match process.admitted {
-                true => self.alone(state, a, next),
+                true => self.add_local_steps(state, a, next),
                 false => Self::admit(state, a, next),
             }
             for (b, other) in state.processes.iter().enumerate() {
-                if a != b && other.runs && !other.superseded {
-                    self.meet(state, a, b, next);
+                if a != b && other.is_running && !other.superseded {
+                    self.add_pair_steps(state, a, b, next);
                 }
             }
         }
-        let knows = |process: &Process| process.runs && process.disk.applied == ROSTER;
-        if !state.processes[NEW].runs && state.processes.iter().any(knows) {
+        let knows_roster = |process: &Process| process.is_running && process.disk.applied == ROSTER;
+        if !state.processes[NEW].is_running && state.processes.iter().any(knows_roster) {
             let mut after = *state;
             let mut disk = Disk {
                 applied: ROSTER,
@@ -445,32 +463,32 @@ impl Model for Seats {
             };
             disk.fences[NODE[NEW]] = (1, 50);
             after.processes[NEW] = Process {
-                runs: true,
+                is_running: true,
                 boot: (1, 50),
                 disk,
                 ..Process::default()
             };
             push(next, "{} starts with an empty disk", [NEW, 0], after);
         }
-        if state.processes[LOST].runs {
+        if state.processes[LOST].is_running {
             let mut after = *state;
             after.processes[LOST] = Process::default();
             push(next, "{} burns down", [LOST, 0], after);
         }
-        match state.kept {
+        match state.disk_copy {
             Some(disk) => {
                 let mut after = *state;
-                (after.kept, after.copied) = (None, true);
+                (after.disk_copy, after.copy_started) = (None, true);
                 let copy = Process {
-                    runs: true,
+                    is_running: true,
                     disk,
                     ..Process::default()
                 };
-                after.boots(COPY, copy, "{}, a copy of node 1, starts", next);
+                after.add_boot_steps(COPY, copy, "{}, a copy of node 1, starts", next);
             }
-            None if !state.copied => {
+            None if !state.copy_started => {
                 let mut after = *state;
-                after.kept = Some(state.processes[0].disk);
+                after.disk_copy = Some(state.processes[0].disk);
                 push(next, "the disk of {} is copied", [0, 0], after);
             }
             None => {}
@@ -479,20 +497,22 @@ impl Model for Seats {
 
     fn violation(&self, state: &State) -> Option<&'static str> {
         let mut leaders = state.processes.iter().filter(|process| process.role == Role::Leader);
-        let lacks = |leader: &Process| {
+        let lacks_write = |leader: &Process| {
             leader.disk.term >= state.acknowledged.last().0 && !leader.disk.log.begins_with(&state.acknowledged)
         };
-        if leaders.any(lacks) {
+        if leaders.any(lacks_write) {
             return Some("an acknowledged write is lost");
         }
-        let both = [(0, COPY), (LOST, NEW)]
+        let seat_counts_twice = [(0, COPY), (LOST, NEW)]
             .iter()
             .any(|(a, b)| state.counts(*a) && state.counts(*b));
-        state.wrong.or(both.then_some("a seat counts twice"))
+        state
+            .violated_invariant
+            .or(seat_counts_twice.then_some("a seat counts twice"))
     }
 
-    /// Whether node 4 takes part, and the roster was committed in the last term.
-    fn is_full(&self, state: &State) -> bool {
+    /// Returns whether node 4 is admitted and the roster was committed in the last term.
+    fn reaches_bounds(&self, state: &State) -> bool {
         state.processes[NEW].admitted && state.acknowledged.last() == (TERM_MAX, ROSTER)
     }
 }

@@ -1,4 +1,5 @@
-//! The attributes that a root reports for a key, and the check that they allow the key's one purpose and nothing else.
+//! The attributes that a root of trust reports for a key, and the check that they allow the key's one purpose and
+//! nothing else.
 //!
 //! Some tokens ignore parts of the template with which a key is created. So the attributes are read back after a key is
 //! created and at every boot, and the error names each one that differs.
@@ -63,7 +64,7 @@ pub enum Flag {
     Wrap,
     /// The key can unwrap other keys.
     Unwrap,
-    /// Other keys can be derived from it.
+    /// Other keys can be derived from the key.
     Derive,
 }
 
@@ -114,15 +115,15 @@ impl Flag {
     }
 }
 
-/// The only purpose of a key.
+/// The single purpose for which a key in the HSM token may be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// Signs for the node.
+    /// Signing as the node.
     Identity,
-    /// Wraps and unwraps secrets.
+    /// Wrapping and unwrapping secrets with CKM_AES_KEY_WRAP.
     Wrapping,
-    /// Also wraps and unwraps secrets, on a token without CKM_AES_KEY_WRAP: the key encrypts and decrypts single
-    /// blocks.
+    /// Wrapping and unwrapping secrets on a token without CKM_AES_KEY_WRAP, where the key encrypts and decrypts single
+    /// AES blocks.
     BlockWrapping,
 }
 
@@ -156,8 +157,8 @@ impl Purpose {
     }
 }
 
-/// Returns whether a token may omit `flag`. It may omit uses that do not exist for a class of keys, but not the flags
-/// that protect a key.
+/// Returns whether a token may leave `flag` out when it reports a key's attributes. It may omit usage flags that do not
+/// exist for a class of keys, but not the flags that protect a key.
 fn may_be_absent(flag: Flag) -> bool {
     !matches!(
         flag,
@@ -172,19 +173,19 @@ fn may_be_absent(flag: Flag) -> bool {
     )
 }
 
-/// The attributes that a root reports for one key.
+/// The attributes that a root of trust reports for one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyAttributes {
     /// The kind of the key.
     pub class: KeyClass,
-    /// The flags that the root reports. It omits those that do not exist for this class of keys.
+    /// The boolean attributes of the key. The root of trust omits flags that do not exist for this class of keys.
     pub flags: BTreeMap<Flag, bool>,
 }
 
 impl KeyAttributes {
-    /// Returns the attributes that exactly match `purpose`.
+    /// Returns the attributes that a key must have for `purpose`.
     #[must_use]
-    pub fn ideal(purpose: Purpose) -> Self {
+    pub fn required_for(purpose: Purpose) -> Self {
         Self {
             class: purpose.class(),
             flags: Flag::ALL.map(|flag| (flag, purpose.requires(flag))).into(),
@@ -195,67 +196,72 @@ impl KeyAttributes {
     /// block.
     #[must_use]
     pub fn wrapping_purpose(&self) -> Purpose {
-        let is_for = |flag| self.flags.get(&flag) == Some(&true);
-        match is_for(Flag::Encrypt) && !is_for(Flag::Wrap) {
+        let has_flag = |flag| self.flags.get(&flag) == Some(&true);
+        match has_flag(Flag::Encrypt) && !has_flag(Flag::Wrap) {
             true => Purpose::BlockWrapping,
             false => Purpose::Wrapping,
         }
     }
 
-    /// Returns every attribute that is wrong for `purpose`; empty if the key is fit for that purpose only.
+    /// Returns every attribute whose value is wrong for `purpose`. The list is empty if the key allows that purpose and
+    /// no other.
     #[must_use]
-    pub fn wrong_for(&self, purpose: Purpose) -> Vec<WrongAttribute> {
+    pub fn mismatches_for(&self, purpose: Purpose) -> Vec<WrongAttribute> {
         let class = (self.class != purpose.class()).then_some(WrongAttribute::Class {
             expected: purpose.class(),
             found: self.class,
         });
         let flags = Flag::ALL.into_iter().filter_map(|flag| {
             let expected = purpose.requires(flag);
-            let found = self.flags.get(&flag).copied();
+            let reported = self.flags.get(&flag).copied();
             // Tokens with fewer attributes, such as AWS CloudHSM, reject keys that cannot be modified. A changed use is
             // still noticed, because every start checks all attributes.
             let is_enforced = flag != Flag::Modifiable || self.flags.contains_key(&Flag::Copyable);
-            let is_valid = match found {
-                Some(found) => found == expected || !is_enforced,
+            let is_valid = match reported {
+                Some(reported) => reported == expected || !is_enforced,
                 None => !expected && may_be_absent(flag),
             };
-            (!is_valid).then_some(WrongAttribute::Flag { flag, expected, found })
+            (!is_valid).then_some(WrongAttribute::Flag {
+                flag,
+                expected,
+                found: reported,
+            })
         });
         class.into_iter().chain(flags).collect()
     }
 }
 
 impl KeyAttributes {
-    /// Checks that the key is fit for `purpose` and for nothing else.
+    /// Checks that the key's attributes allow `purpose` and nothing else.
     pub(crate) fn check_purpose(&self, label: &KeyLabel, purpose: Purpose) -> Result<(), RootError> {
-        let wrong = self.wrong_for(purpose);
-        match wrong.is_empty() {
+        let mismatches = self.mismatches_for(purpose);
+        match mismatches.is_empty() {
             true => Ok(()),
             false => Err(RootError::WrongAttributes {
                 label: label.clone(),
-                wrong,
+                wrong: mismatches,
             }),
         }
     }
 }
 
-/// An attribute with the wrong value.
+/// A key attribute whose value does not match the key's purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WrongAttribute {
-    /// The key has the wrong kind.
+    /// The key has the wrong class, type or size.
     Class {
-        /// The value that the purpose needs.
+        /// The kind of key that the key's purpose requires.
         expected: KeyClass,
-        /// The actual kind.
+        /// The kind that the key actually has.
         found: KeyClass,
     },
-    /// A flag has the wrong value, or the root does not report it.
+    /// A boolean attribute has the wrong value, or the root of trust does not report it.
     Flag {
-        /// The flag.
+        /// The boolean attribute that is wrong.
         flag: Flag,
-        /// The value that the purpose needs.
+        /// The value that the attribute must have for the key's purpose.
         expected: bool,
-        /// The value that the root reports, if any.
+        /// The value that the root of trust reports for the attribute, if any.
         found: Option<bool>,
     },
 }
@@ -291,16 +297,16 @@ mod tests {
     #[test]
     fn an_ideal_key_is_fit_for_its_purpose_and_not_for_the_other() {
         for purpose in PURPOSES {
-            assert_eq!(KeyAttributes::ideal(purpose).wrong_for(purpose), []);
+            assert_eq!(KeyAttributes::required_for(purpose).mismatches_for(purpose), []);
         }
         assert!(
-            !KeyAttributes::ideal(Purpose::Identity)
-                .wrong_for(Purpose::Wrapping)
+            !KeyAttributes::required_for(Purpose::Identity)
+                .mismatches_for(Purpose::Wrapping)
                 .is_empty()
         );
         assert!(
-            !KeyAttributes::ideal(Purpose::Wrapping)
-                .wrong_for(Purpose::Identity)
+            !KeyAttributes::required_for(Purpose::Wrapping)
+                .mismatches_for(Purpose::Identity)
                 .is_empty()
         );
     }
@@ -309,7 +315,7 @@ mod tests {
     fn each_inverted_flag_is_named_alone() {
         for purpose in PURPOSES {
             for flag in Flag::ALL {
-                let mut key = KeyAttributes::ideal(purpose);
+                let mut key = KeyAttributes::required_for(purpose);
                 let expected = purpose.requires(flag);
                 key.flags.insert(flag, !expected);
                 let wrong = WrongAttribute::Flag {
@@ -317,7 +323,7 @@ mod tests {
                     expected,
                     found: Some(!expected),
                 };
-                assert_eq!(key.wrong_for(purpose), [wrong], "{purpose:?} {flag:?}");
+                assert_eq!(key.mismatches_for(purpose), [wrong], "{purpose:?} {flag:?}");
                 assert_eq!(
                     wrong.to_string(),
                     format!("{} is {}, must be {expected}", flag.name(), !expected)
@@ -328,22 +334,22 @@ mod tests {
 
     #[test]
     fn a_key_may_be_modifiable_where_the_token_has_fewer_attributes() {
-        let mut key = KeyAttributes::ideal(Purpose::Identity);
+        let mut key = KeyAttributes::required_for(Purpose::Identity);
         key.flags.insert(Flag::Modifiable, true);
-        assert!(!key.wrong_for(Purpose::Identity).is_empty());
+        assert!(!key.mismatches_for(Purpose::Identity).is_empty());
         key.flags.remove(&Flag::Copyable);
-        assert_eq!(key.wrong_for(Purpose::Identity), []);
+        assert_eq!(key.mismatches_for(Purpose::Identity), []);
     }
 
     #[test]
     fn a_token_must_report_protection_and_use_of_a_key() {
         for purpose in PURPOSES {
             for flag in Flag::ALL {
-                let mut key = KeyAttributes::ideal(purpose);
+                let mut key = KeyAttributes::required_for(purpose);
                 key.flags.remove(&flag);
-                let refused = !key.wrong_for(purpose).is_empty();
+                let is_rejected = !key.mismatches_for(purpose).is_empty();
                 assert_eq!(
-                    refused,
+                    is_rejected,
                     purpose.requires(flag) || !may_be_absent(flag),
                     "{purpose:?} {flag:?}"
                 );
@@ -366,13 +372,13 @@ mod tests {
 
     #[test]
     fn a_key_of_another_kind_is_named() {
-        let mut key = KeyAttributes::ideal(Purpose::Wrapping);
+        let mut key = KeyAttributes::required_for(Purpose::Wrapping);
         key.class = KeyClass::Other;
         let wrong = WrongAttribute::Class {
             expected: KeyClass::Aes256,
             found: KeyClass::Other,
         };
-        assert_eq!(key.wrong_for(Purpose::Wrapping), [wrong]);
+        assert_eq!(key.mismatches_for(Purpose::Wrapping), [wrong]);
         assert_eq!(wrong.to_string(), "it is a key of another kind, not an AES-256 key");
     }
 }

@@ -21,10 +21,10 @@ use crate::{
     root::RootOfTrust,
 };
 
-/// A property: its name, which is a sentence, and the function that checks it.
+/// A conformance test: the name of a property, which is a sentence, and the function that checks it.
 pub type Property = (&'static str, fn(&dyn RootOfTrust));
 
-/// Every property.
+/// All properties that a root of trust must have.
 pub const PROPERTIES: [Property; 16] = [
     (
         "an_identity_key_signs_and_its_public_key_verifies",
@@ -69,9 +69,13 @@ pub const PROPERTIES: [Property; 16] = [
 ];
 
 /// Returns a label that no other key uses.
-fn fresh_label(what: &str) -> KeyLabel {
+fn fresh_label(prefix: &str) -> KeyLabel {
     static NEXT: AtomicU64 = AtomicU64::new(0);
-    let label = format!("{what}.{}.{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+    let label = format!(
+        "{prefix}.{}.{}",
+        std::process::id(),
+        NEXT.fetch_add(1, Ordering::Relaxed)
+    );
     KeyLabel::new(label).expect("a label within the grammar")
 }
 
@@ -83,7 +87,7 @@ fn secret(byte: u8) -> Secret<32> {
     })
 }
 
-/// A key that the check destroys if it passes.
+/// A key that a conformance test creates, and destroys if the test passes.
 struct TestKey<'a> {
     root: &'a dyn RootOfTrust,
     label: KeyLabel,
@@ -110,7 +114,7 @@ impl<'a> TestKey<'a> {
 fn check_signature(public: &[u8], message: &[u8], signature: &[u8; 64]) {
     let key = ecdsa::parse_spki(public).expect("a P-256 key in SPKI form");
     assert!(
-        ecdsa::verifies(&key, message, signature),
+        ecdsa::is_valid_signature(&key, message, signature),
         "the signature verifies and has a low s"
     );
 }
@@ -177,7 +181,7 @@ pub fn a_wrapped_secret_changed_in_any_byte_is_refused(root: &dyn RootOfTrust) {
 
 fn assert_refused(root: &dyn RootOfTrust, label: &KeyLabel, wrapped: &[u8]) {
     match root.unwrap(label, wrapped) {
-        Err(RootError::WrappedRefused { label: named }) => assert_eq!(named, *label),
+        Err(RootError::WrappedRefused { label: error_label }) => assert_eq!(error_label, *label),
         Err(other) => panic!("refused as {}: {other}", other.code()),
         Ok(_) => panic!("a wrapped secret was opened that must not be"),
     }
@@ -242,19 +246,19 @@ pub fn a_missing_key_is_named(root: &dyn RootOfTrust) {
     assert_missing(root, &fresh_label("missing"));
 }
 
-fn assert_missing(root: &dyn RootOfTrust, missing: &KeyLabel) {
+fn assert_missing(root: &dyn RootOfTrust, missing_label: &KeyLabel) {
     let results = [
-        root.public_key(missing).map(drop),
-        root.sign(missing, b"message").map(drop),
-        root.wrap(missing, &secret(6)).map(drop),
-        root.unwrap(missing, &[0; WRAPPED_BYTES]).map(drop),
-        root.attributes(missing).map(drop),
-        root.verify_attributes(missing, Purpose::Identity),
-        root.destroy(missing),
+        root.public_key(missing_label).map(drop),
+        root.sign(missing_label, b"message").map(drop),
+        root.wrap(missing_label, &secret(6)).map(drop),
+        root.unwrap(missing_label, &[0; WRAPPED_BYTES]).map(drop),
+        root.attributes(missing_label).map(drop),
+        root.verify_attributes(missing_label, Purpose::Identity),
+        root.destroy(missing_label),
     ];
     for result in results {
         assert!(
-            matches!(&result, Err(RootError::KeyMissing { label }) if label == missing),
+            matches!(&result, Err(RootError::KeyMissing { label }) if label == missing_label),
             "{result:?}"
         );
     }
@@ -283,14 +287,14 @@ pub fn a_key_serves_its_one_purpose_only(root: &dyn RootOfTrust) {
             Purpose::Identity,
         ),
     ];
-    for (result, needed, is) in misuses {
+    for (result, used_for, created_for) in misuses {
         let expected = WrongAttribute::Class {
-            expected: needed.class(),
-            found: is.class(),
+            expected: used_for.class(),
+            found: created_for.class(),
         };
         match result {
             Err(RootError::WrongAttributes { wrong, .. }) => assert_eq!(wrong, [expected]),
-            other => panic!("a key for {is:?} used for {needed:?} gave {other:?}"),
+            other => panic!("a key for {created_for:?} used for {used_for:?} gave {other:?}"),
         }
     }
     identity.destroy();
@@ -307,13 +311,13 @@ pub fn attributes_read_back_are_right(root: &dyn RootOfTrust) {
     ] {
         root.verify_attributes(&key.label, purpose).expect("right attributes");
         let reported = root.attributes(&key.label).expect("attributes");
-        let ideal = KeyAttributes::ideal(purpose);
-        assert_eq!(reported.class, ideal.class);
+        let required = KeyAttributes::required_for(purpose);
+        assert_eq!(reported.class, required.class);
         for (flag, value) in &reported.flags {
-            assert_eq!(ideal.flags.get(flag), Some(value), "{}", flag.name());
+            assert_eq!(required.flags.get(flag), Some(value), "{}", flag.name());
         }
-        let refused = root.verify_attributes(&key.label, other);
-        assert!(matches!(refused, Err(RootError::WrongAttributes { .. })), "{refused:?}");
+        let result = root.verify_attributes(&key.label, other);
+        assert!(matches!(result, Err(RootError::WrongAttributes { .. })), "{result:?}");
     }
     identity.destroy();
     wrapping.destroy();
@@ -346,14 +350,23 @@ pub fn a_probe_passes_with_the_right_key_only(root: &dyn RootOfTrust) {
     let ((key, public), (other, other_public)) = (TestKey::identity(root), TestKey::identity(root));
     let nonce = [9; 32];
     probe(root, &key.label, &public, &nonce).expect("a probe");
-    let wrong = probe(root, &key.label, &other_public, &nonce);
-    assert!(matches!(wrong, Err(RootError::BadSignature { .. })), "{wrong:?}");
-    let none = probe(root, &key.label, b"no key", &nonce);
-    assert!(matches!(none, Err(RootError::BadExpectedKey { .. })), "{none:?}");
+    let with_other_key = probe(root, &key.label, &other_public, &nonce);
+    assert!(
+        matches!(with_other_key, Err(RootError::BadSignature { .. })),
+        "{with_other_key:?}"
+    );
+    let with_invalid_key = probe(root, &key.label, b"no key", &nonce);
+    assert!(
+        matches!(with_invalid_key, Err(RootError::BadExpectedKey { .. })),
+        "{with_invalid_key:?}"
+    );
     let destroyed_label = key.label.clone();
     key.destroy();
-    let missing = probe(root, &destroyed_label, &public, &nonce);
-    assert!(matches!(missing, Err(RootError::KeyMissing { .. })), "{missing:?}");
+    let with_missing_key = probe(root, &destroyed_label, &public, &nonce);
+    assert!(
+        matches!(with_missing_key, Err(RootError::KeyMissing { .. })),
+        "{with_missing_key:?}"
+    );
     other.destroy();
 }
 

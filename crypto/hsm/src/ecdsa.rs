@@ -24,8 +24,9 @@ pub(crate) fn spki(key: &VerifyingKey) -> Option<Vec<u8>> {
     Some(key.to_public_key_der().ok()?.into_vec())
 }
 
-/// Converts a token's signature r‖s to the lower of the two possible s, as verifiers refuse the higher.
-pub(crate) fn low_s(signature: &[u8]) -> Option<[u8; SIGNATURE_BYTES]> {
+/// Normalizes a token's signature r‖s to the lower of the two possible values of s, because verifiers reject the higher
+/// one.
+pub(crate) fn normalize_to_low_s(signature: &[u8]) -> Option<[u8; SIGNATURE_BYTES]> {
     Some(Signature::from_slice(signature).ok()?.normalize_s().to_bytes().into())
 }
 
@@ -35,7 +36,7 @@ pub(crate) fn parse_spki(spki: &[u8]) -> Option<VerifyingKey> {
 }
 
 /// Returns whether `signature` is valid for `message` under `key`, and has a low s.
-pub(crate) fn verifies(key: &VerifyingKey, message: &[u8], signature: &[u8; SIGNATURE_BYTES]) -> bool {
+pub(crate) fn is_valid_signature(key: &VerifyingKey, message: &[u8], signature: &[u8; SIGNATURE_BYTES]) -> bool {
     Signature::from_slice(signature)
         .is_ok_and(|signature| signature.normalize_s() == signature && key.verify(message, &signature).is_ok())
 }
@@ -74,16 +75,28 @@ mod tests {
         let signature: Signature = key().sign(b"message");
         let low = signature.normalize_s();
         let high = Signature::from_scalars(low.r(), -low.s()).unwrap();
-        assert_eq!(low_s(&high.to_bytes()), Some(low.to_bytes().into()));
-        assert_eq!(low_s(&low.to_bytes()), Some(low.to_bytes().into()));
-        assert!(verifies(key().verifying_key(), b"message", &low.to_bytes().into()));
-        assert!(!verifies(key().verifying_key(), b"message", &high.to_bytes().into()));
-        assert!(!verifies(key().verifying_key(), b"another", &low.to_bytes().into()));
+        assert_eq!(normalize_to_low_s(&high.to_bytes()), Some(low.to_bytes().into()));
+        assert_eq!(normalize_to_low_s(&low.to_bytes()), Some(low.to_bytes().into()));
+        assert!(is_valid_signature(
+            key().verifying_key(),
+            b"message",
+            &low.to_bytes().into()
+        ));
+        assert!(!is_valid_signature(
+            key().verifying_key(),
+            b"message",
+            &high.to_bytes().into()
+        ));
+        assert!(!is_valid_signature(
+            key().verifying_key(),
+            b"another",
+            &low.to_bytes().into()
+        ));
     }
 
     #[test]
     fn zeros_and_short_signatures_are_refused() {
-        assert_eq!(low_s(&[0; 64]), None);
-        assert_eq!(low_s(&[1; 63]), None);
+        assert_eq!(normalize_to_low_s(&[0; 64]), None);
+        assert_eq!(normalize_to_low_s(&[1; 63]), None);
     }
 }

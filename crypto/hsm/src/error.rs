@@ -14,10 +14,10 @@ use crate::{
     pkcs11::TokenSelector,
 };
 
-/// The operation during which a root failed.
+/// The operation during which a root of trust failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
-    /// Opening the root.
+    /// Opening the root of trust.
     Open,
     /// Initialising a new token.
     InitToken,
@@ -56,11 +56,11 @@ impl fmt::Display for Operation {
     }
 }
 
-/// An operation of a root of trust failed. No variant has a PIN or key material.
+/// An operation of a root of trust failed. No variant contains a PIN or key material.
 #[derive(Debug, Error)]
 pub enum RootError {
     /// The PKCS#11 module cannot be loaded or initialised.
-    #[error("the PKCS#11 module {} can not be used: {}{}", path.display(), brief_message(reason), softhsm_hint(path))]
+    #[error("the PKCS#11 module {} cannot be used: {}{}", path.display(), brief_message(reason), softhsm_hint(path))]
     ModuleLoad {
         /// The path of the module.
         path: PathBuf,
@@ -68,13 +68,13 @@ pub enum RootError {
         #[source]
         reason: cryptoki::error::Error,
     },
-    /// No slot has the token.
+    /// No slot holds the requested HSM token.
     #[error("no slot holds a token with {token}")]
     TokenNotFound {
         /// The requested token.
         token: TokenSelector,
     },
-    /// Several tokens match.
+    /// Several HSM tokens match the selector.
     #[error("{count} tokens have {token}; choose one by its serial number: {}", serials.join(" or "))]
     TokenAmbiguous {
         /// The requested token.
@@ -84,7 +84,7 @@ pub enum RootError {
         /// The serial numbers of the matching tokens.
         serials: Vec<String>,
     },
-    /// A token with that label already exists.
+    /// An HSM token with the requested label already exists.
     #[error("a token labelled {label:?} exists already")]
     TokenExists {
         /// The token's label.
@@ -99,41 +99,41 @@ pub enum RootError {
     /// This process has already opened the token. Login is per process, so the token would not check a second PIN.
     #[error("the token with {token} is already open in this process")]
     AlreadyOpen {
-        /// The token.
+        /// The label or serial number of the HSM token.
         token: TokenSelector,
     },
-    /// The token refuses the PIN.
+    /// The HSM token rejected the PIN.
     #[error("wrong PIN for the token with {token}; too many wrong PINs lock it")]
     WrongPin {
-        /// The token.
+        /// The label or serial number of the HSM token.
         token: TokenSelector,
     },
     /// The next wrong PIN would lock the token, so the login is not attempted.
     #[error(
-        "one more wrong PIN locks the token with {token}, so none is tried; log in once by hand with the right one, which counts \
-         the wrong ones anew"
+        "one more wrong PIN locks the token with {token}, so none is tried; log in manually with the correct PIN \
+         to reset the count of failed attempts"
     )]
     LastTry {
-        /// The token.
+        /// The label or serial number of the HSM token.
         token: TokenSelector,
     },
-    /// Too many wrong PINs were tried.
+    /// The PIN is locked, because too many wrong PINs were tried.
     #[error("the PIN of the token with {token} is locked; its security officer can unlock it")]
     PinLocked {
-        /// The token.
+        /// The label or serial number of the HSM token.
         token: TokenSelector,
     },
     /// The user PIN is not set, or has expired.
     #[error("the token with {token} has no usable user PIN; set one as its security officer")]
     PinNotSet {
-        /// The token.
+        /// The label or serial number of the HSM token.
         token: TokenSelector,
     },
     /// The token does not accept the new PIN: it is too short, too long, or has characters that the token does not
     /// allow.
     #[error("the token with {token} does not accept this as a new PIN")]
     PinUnacceptable {
-        /// The token.
+        /// The label or serial number of the HSM token.
         token: TokenSelector,
     },
     /// The token is missing, or this process is not logged in to it any more.
@@ -154,20 +154,20 @@ pub enum RootError {
         /// The key's label.
         label: KeyLabel,
     },
-    /// Several keys have the label.
-    #[error("the token holds {count} keys {label}; one must be the only one")]
+    /// Several keys in the token have the same label.
+    #[error("the token holds {count} keys {label}; the label must be unique")]
     KeyAmbiguous {
         /// The label that the keys share.
         label: KeyLabel,
-        /// The number of keys.
+        /// The number of keys with this label.
         count: usize,
     },
-    /// The key is not fit for its one purpose, or is fit for anything else.
+    /// The key's attributes do not allow its purpose, or also allow other uses.
     #[error("the key {label} must not be used: {}", join_attributes(wrong))]
     WrongAttributes {
         /// The key's label.
         label: KeyLabel,
-        /// All wrong attributes.
+        /// The attributes whose values do not match the key's purpose.
         wrong: Vec<WrongAttribute>,
     },
     /// The token still has the key after it was destroyed.
@@ -185,13 +185,13 @@ pub enum RootError {
     /// The token's signature is malformed, or not by the expected key.
     #[error("the token's signature by {label} does not verify under the key that belongs to it")]
     BadSignature {
-        /// Label of the key that should have signed.
+        /// The label of the key that should have signed.
         label: KeyLabel,
     },
-    /// The public key to check a probe against is invalid.
+    /// The public key against which a probe's signature is to be verified is invalid.
     #[error("the public key that belongs to {label} is not a P-256 key in SubjectPublicKeyInfo form")]
     BadExpectedKey {
-        /// Label of the key.
+        /// The label of the key that was to be probed.
         label: KeyLabel,
     },
     /// The token lacks mechanisms that its keys need.
@@ -201,7 +201,7 @@ pub enum RootError {
         missing: Vec<&'static str>,
     },
     /// The wrapped secret has the wrong size.
-    #[error("a wrapped secret has {found} bytes; {WRAPPED_BYTES} belong there")]
+    #[error("a wrapped secret has {found} bytes, expected {WRAPPED_BYTES}")]
     WrappedLength {
         /// The wrapped secret's length in bytes.
         found: usize,
@@ -209,21 +209,21 @@ pub enum RootError {
     /// The key cannot unwrap the secret: it is damaged, or another key wrapped it.
     #[error("the key {label} does not open this wrapped secret: it is damaged or was wrapped by another key")]
     WrappedRefused {
-        /// Label of the wrapping key.
+        /// The label of the wrapping key.
         label: KeyLabel,
     },
     /// The token is present, but refused the operation.
-    #[error("the token is there but failed at {during}: {}", brief_message(source))]
+    #[error("the token is present but failed while {during}: {}", brief_message(source))]
     Refused {
-        /// The operation.
+        /// The operation that the token refused.
         during: Operation,
         /// The token's error.
         source: cryptoki::error::Error,
     },
     /// The token returned a result with a length that PKCS#11 does not allow.
-    #[error("the token answered {during} with {found} bytes where {expected} belong")]
+    #[error("the token returned {found} bytes while {during}, expected {expected}")]
     AnswerLength {
-        /// The operation.
+        /// The operation that returned the result.
         during: Operation,
         /// The expected length in bytes.
         expected: usize,
@@ -236,23 +236,23 @@ pub enum RootError {
     /// A file or directory of the software root cannot be read or written.
     #[error("{}: {source}", path.display())]
     KeyFile {
-        /// The path.
+        /// The path of the file or directory.
         path: PathBuf,
-        /// The cause.
+        /// The I/O error.
         source: io::Error,
     },
     /// The group or other users have permissions on a file or directory of the software root.
-    #[error("{} has mode {mode:03o}; take all rights from group and others (chmod go=)", path.display())]
+    #[error("{} has mode {mode:03o}; remove all permissions from group and others (chmod go=)", path.display())]
     KeyFileOpenToOthers {
-        /// The path.
+        /// The path of the file or directory.
         path: PathBuf,
         /// The permission bits of the file or directory.
         mode: u32,
     },
     /// A key file of the software root has no valid key.
-    #[error("{} holds no key of its kind", path.display())]
+    #[error("{} does not contain a valid key", path.display())]
     KeyFileDamaged {
-        /// The path.
+        /// The path of the key file.
         path: PathBuf,
     },
     /// The operating system returned no random bytes.
@@ -309,11 +309,12 @@ fn brief_message(error: &cryptoki::error::Error) -> String {
     }
 }
 
-/// Returns a hint to append to a load error of SoftHSM, which does not report that its token directory is missing.
+/// Returns a hint to append to the load error if the module is SoftHSM, which does not itself report a missing token
+/// directory.
 fn softhsm_hint(module: &Path) -> &'static str {
     let is_softhsm = module.to_string_lossy().contains("softhsm");
     if is_softhsm {
-        "; is there the folder that SoftHSM's configuration (SOFTHSM2_CONF) names as directories.tokendir?"
+        "; check that directories.tokendir in SoftHSM's configuration (SOFTHSM2_CONF) names an existing directory"
     } else {
         ""
     }

@@ -30,10 +30,10 @@ pub enum BadLabel {
         /// The label's length in bytes.
         found: usize,
     },
-    /// The label has a character outside the grammar, or starts with a punctuation mark.
+    /// The label has a character that is not allowed, or starts with a punctuation mark.
     #[error("a key label may not hold {character:?} at position {position}")]
     Character {
-        /// The character.
+        /// The character that is not allowed.
         character: char,
         /// The character's byte offset.
         position: usize,
@@ -41,7 +41,7 @@ pub enum BadLabel {
 }
 
 impl KeyLabel {
-    /// Checks `label` against the grammar.
+    /// Creates a key label after checking its length and characters.
     ///
     /// # Errors
     /// [`BadLabel`], naming the first defect.

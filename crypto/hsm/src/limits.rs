@@ -1,7 +1,7 @@
 //! Every limit of this crate, with its reason.
 
-/// The size of a secret that a wrapping key wraps, in bytes: K_token, E_e and X-Wing seeds all have this size
-/// (docs/specs/sealing.md).
+/// The size of a secret that a wrapping key wraps, in bytes. The token's part of the key encryption key (K_token),
+/// epoch storage keys (E_e) and X-Wing seeds all have this size (docs/specs/sealing.md).
 pub const SECRET_BYTES: usize = 32;
 
 /// The size of a wrapped secret, in bytes: RFC 3394 adds one 64-bit integrity block.

@@ -9,13 +9,13 @@ use zeroize::Zeroize;
 pub struct Pin(AuthPin);
 
 impl Pin {
-    /// Copies `pin` and wipes the string.
+    /// Creates a PIN from a copy of `pin`, and wipes the original string.
     #[must_use]
     pub fn new(mut pin: String) -> Self {
         // Copy exactly: converting a string with spare capacity into a box may leave the original bytes in memory.
-        let exact: Box<str> = Box::from(pin.as_str());
+        let exact_copy: Box<str> = Box::from(pin.as_str());
         pin.zeroize();
-        Self(AuthPin::from(exact))
+        Self(AuthPin::from(exact_copy))
     }
 
     pub(crate) fn as_auth(&self) -> &AuthPin {

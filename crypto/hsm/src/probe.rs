@@ -1,10 +1,12 @@
-//! The probe: proof that the root still has the node's key and can still use it (docs/operations/hsm.md).
+//! The health probe, which proves that the root of trust still has the node's key and can still use it
+//! (docs/operations/hsm.md).
 
 use symbolon_crypto::enc::enc;
 
 use crate::{ecdsa, error::RootError, label::KeyLabel, root::RootOfTrust};
 
-/// The label of a probe's message. No other message that an identity key signs begins with it.
+/// The domain separation label at the start of the message that a probe signs. No other message that an identity key
+/// signs begins with it.
 pub const PROBE_LABEL: &[u8] = b"symbolon/v1/probe";
 
 /// Asks the root to sign `enc("symbolon/v1/probe", nonce)` with the identity key `label`, and verifies the signature
@@ -18,7 +20,7 @@ pub fn probe(root: &dyn RootOfTrust, label: &KeyLabel, public_key: &[u8], nonce:
     let key = ecdsa::parse_spki(public_key).ok_or_else(|| RootError::BadExpectedKey { label: label.clone() })?;
     let message = enc(&[PROBE_LABEL, nonce]);
     let signature = root.sign(label, &message)?;
-    if ecdsa::verifies(&key, &message, &signature) {
+    if ecdsa::is_valid_signature(&key, &message, &signature) {
         Ok(())
     } else {
         Err(RootError::BadSignature { label: label.clone() })

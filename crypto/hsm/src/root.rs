@@ -25,7 +25,7 @@ pub enum RootKind {
 }
 
 impl RootKind {
-    /// Returns the warning that must be shown when a node starts on such a root, and in its status.
+    /// Returns the warning to show at startup and in the status of a node with this kind of root, if there is one.
     #[must_use]
     pub fn warning(self) -> Option<&'static str> {
         match self {
@@ -44,7 +44,7 @@ impl fmt::Display for RootKind {
     }
 }
 
-/// The description of a root, for status displays.
+/// The description of a root of trust, for status displays.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootInfo {
     /// The kind of root.
@@ -59,7 +59,8 @@ pub struct RootInfo {
     pub manufacturer: String,
 }
 
-/// Stores a node's long-lived keys and uses them on its behalf. No method returns a key.
+/// A store for a node's long-lived keys, which uses them on the node's behalf. No method returns a private or secret
+/// key.
 ///
 /// Calls block, for microseconds on SoftHSM and for longer on a network HSM: never call these methods while a request
 /// waits. Calls from several threads are safe; a root may serialise them.
@@ -103,7 +104,8 @@ pub trait RootOfTrust: Send + Sync + fmt::Debug {
     /// [`RootError::WrongAttributes`] if the key is not a signing key; [`RootError::BadSignature`].
     fn sign(&self, label: &KeyLabel, message: &[u8]) -> Result<[u8; SIGNATURE_BYTES], RootError>;
 
-    /// Wraps `secret` by RFC 3394 under a wrapping key. A token's result is checked: it must unwrap to `secret`.
+    /// Wraps `secret` according to RFC 3394 under the wrapping key `label`. With an HSM token, it also checks that the
+    /// result unwraps to `secret`.
     ///
     /// # Errors
     /// [`RootError::WrongAttributes`] if the key is not a wrapping key; [`RootError::WrappedRefused`] if the token's
@@ -129,7 +131,7 @@ pub trait RootOfTrust: Send + Sync + fmt::Debug {
     /// See the trait.
     fn attributes(&self, label: &KeyLabel) -> Result<KeyAttributes, RootError>;
 
-    /// Reads the key's attributes and fails unless the key is fit for `purpose` and for nothing else.
+    /// Reads the key's attributes, and checks that they allow `purpose` and nothing else.
     ///
     /// # Errors
     /// [`RootError::WrongAttributes`], which names each wrong attribute.

@@ -35,7 +35,7 @@ const DEFAULT_MODULE_PATHS: [&str; 6] = [
 )]
 pub struct NotInstalled {
     /// The paths that were searched.
-    pub looked_at: Vec<PathBuf>,
+    pub searched_paths: Vec<PathBuf>,
 }
 
 fn join_paths(paths: &[PathBuf]) -> String {
@@ -52,24 +52,24 @@ fn join_paths(paths: &[PathBuf]) -> String {
 /// [`NotInstalled`].
 pub fn module() -> Result<PathBuf, NotInstalled> {
     match env::var_os(MODULE_VARIABLE) {
-        Some(configured) => first_file(vec![configured.into()]),
+        Some(path) => first_file(vec![path.into()]),
         None => first_file(DEFAULT_MODULE_PATHS.map(PathBuf::from).into()),
     }
 }
 
 fn first_file(paths: Vec<PathBuf>) -> Result<PathBuf, NotInstalled> {
     match paths.iter().find(|path| path.is_file()) {
-        Some(place) => Ok(place.clone()),
-        None => Err(NotInstalled { looked_at: paths }),
+        Some(path) => Ok(path.clone()),
+        None => Err(NotInstalled { searched_paths: paths }),
     }
 }
 
-/// Returns the text of a configuration file that stores tokens in `folder`, which must exist.
+/// Returns the text of a SoftHSM configuration file that stores tokens in `directory`, which must exist.
 #[must_use]
-pub fn configuration(folder: &Path) -> String {
+pub fn configuration(directory: &Path) -> String {
     format!(
         "directories.tokendir = {}\nobjectstore.backend = file\nlog.level = ERROR\nslots.removable = false\n",
-        folder.display()
+        directory.display()
     )
 }
 

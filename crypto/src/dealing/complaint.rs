@@ -4,13 +4,13 @@
 use super::{Dealing, OpenFragmentError, SealedFragment, WrongFragment, open_fragment};
 use crate::{provider::Aead, secret::Secret};
 
-/// The verdict on a complaint.
+/// The verdict on a node's complaint that its fragment is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// The fragment opens under the revealed key but does not match its commitment: the author is at fault.
     AuthorAtFault,
-    /// The tag fails under the revealed key. Either side may have lied, so nobody is blamed; the author must write the
-    /// value again.
+    /// The sealed fragment fails authentication under the revealed key. Either side may have lied, so nobody is blamed;
+    /// the author must write the value again.
     NobodyToBlame,
     /// The fragment opens and matches its commitment: the complaint is wrong.
     Unfounded,
@@ -18,7 +18,8 @@ pub enum Verdict {
     NoSuchNode,
 }
 
-/// Judges the complaint of the node `index` about its sealed fragment.
+/// Judges the complaint of node `index` that its sealed fragment is invalid, using the fragment key that the node has
+/// revealed.
 #[must_use]
 pub fn judge_complaint(
     aead: &(impl Aead + ?Sized),

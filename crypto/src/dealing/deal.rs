@@ -26,17 +26,17 @@ use crate::{
 /// The target secret version and the author of one write.
 #[derive(Debug, Clone, Copy)]
 pub struct Write<'a> {
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: &'a Id,
-    /// The tenant.
+    /// The id of the tenant that owns the secret.
     pub tenant: &'a Id,
-    /// The secret.
+    /// The id of the secret.
     pub secret: &'a Id,
-    /// The version that this write creates, from 1.
+    /// The version of the secret that this write creates. Versions start at 1.
     pub version: u64,
-    /// The principal that writes and deals.
+    /// The id of the principal that writes the value and deals its fragments.
     pub author: &'a Id,
-    /// The content type, for readers of the value; public.
+    /// The content type, for readers of the value. It is not encrypted.
     pub content_type: &'a str,
 }
 
@@ -49,11 +49,11 @@ pub struct Dealt {
     pub header: Vec<u8>,
     /// The encrypted value, with its tag.
     pub ciphertext: Vec<u8>,
-    /// The key commitment (KC).
+    /// The commitment to the data key (KC), against which a reader checks the key before it decrypts.
     pub key_commitment: Hash,
-    /// The commitments C_i, one per node in ascending index.
+    /// The hash commitments C_i to the fragments, one per node in ascending order of index.
     pub commitments: Vec<Hash>,
-    /// The coefficients of z, lowest first.
+    /// The coefficients of the masked polynomial z, lowest degree first. It proves that the key was split correctly.
     pub z: Vec<[u8; 32]>,
     /// The sealed fragments, one per node in ascending index.
     pub sealed: Vec<SealedFragment>,
@@ -61,13 +61,13 @@ pub struct Dealt {
     pub vctx: Hash,
     /// The hash of the sharing context (sctx).
     pub sctx: Hash,
-    /// The dealing digest (dd).
+    /// The dealing digest (dd): the hash over all public data of the dealing.
     pub dd: Hash,
-    /// The record hash.
+    /// The hash that identifies the stored version. It covers `vctx`, `sctx` and `dd`.
     pub record_hash: Hash,
 }
 
-/// The write cannot be dealt.
+/// The reason why a value cannot be encrypted and split into fragments.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DealError {
     /// The value is too long.
@@ -80,10 +80,10 @@ pub enum DealError {
         found: usize,
     },
     /// The sealing session belongs to another cluster.
-    #[error("the sealing session is of another cluster")]
+    #[error("the sealing session belongs to another cluster")]
     SessionOfAnotherCluster,
     /// The sealing session belongs to another dealer.
-    #[error("the sealing session is of another dealer")]
+    #[error("the sealing session belongs to another dealer")]
     SessionOfAnotherDealer,
     /// The sealing session belongs to another epoch or roster.
     #[error("the sealing session is of epoch {session}, the roster of epoch {roster}")]
@@ -94,7 +94,7 @@ pub enum DealError {
         roster: u64,
     },
     /// The sealing session is for other nodes than those of the sharing.
-    #[error("the sealing session reaches other nodes than the roster names")]
+    #[error("the sealing session is for different nodes than those in the roster")]
     SessionOfOtherNodes,
     /// The encryption library failed.
     #[error(transparent)]
@@ -125,9 +125,17 @@ pub fn deal(
         });
     }
     let seed = hedge.value_seed(rng, value, write.tenant, write.secret, write.version);
-    let binding = Binding::new(write, sharing, seed.write_nonce());
-    let coins = Coins::from_seed(&seed, &binding, sharing);
-    deal_with(aead, &binding, value, sharing, session.id(), session.shared(), &coins)
+    let binding = WriteBinding::new(write, sharing, seed.write_nonce());
+    let randomness = DealingRandomness::from_seed(&seed, &binding, sharing);
+    deal_with(
+        aead,
+        &binding,
+        value,
+        sharing,
+        session.id(),
+        session.shared_secrets(),
+        &randomness,
+    )
 }
 
 fn check_session(write: &Write<'_>, sharing: &Sharing, session: &SealingSession) -> Result<(), DealError> {
@@ -151,14 +159,14 @@ fn check_session(write: &Write<'_>, sharing: &Sharing, session: &SealingSession)
 }
 
 /// The contexts and the header to which a write is bound.
-pub(super) struct Binding {
+pub(super) struct WriteBinding {
     write_nonce: [u8; 32],
     header: Vec<u8>,
     vctx: Hash,
     sctx: Hash,
 }
 
-impl Binding {
+impl WriteBinding {
     pub(super) fn new(write: &Write<'_>, sharing: &Sharing, write_nonce: [u8; 32]) -> Self {
         let &Write {
             cluster,
@@ -195,8 +203,8 @@ impl Binding {
     }
 }
 
-/// All randomness of a dealing.
-pub(super) struct Coins {
+/// The random values from which one dealing is computed.
+pub(super) struct DealingRandomness {
     /// The polynomial f: t coefficients, the secret scalar first.
     pub(super) f: Polynomial,
     /// The masking polynomial b: t coefficients.
@@ -206,8 +214,8 @@ pub(super) struct Coins {
     pub(super) gamma: Vec<Secret<32>>,
 }
 
-impl Coins {
-    fn from_seed(seed: &Seed, binding: &Binding, sharing: &Sharing) -> Self {
+impl DealingRandomness {
+    fn from_seed(seed: &Seed, binding: &WriteBinding, sharing: &Sharing) -> Self {
         let vctx = &binding.vctx;
         let sctx = &binding.sctx;
         let header_hash = &sha256(&binding.header);
@@ -240,24 +248,25 @@ fn blinding(g: &Polynomial, index: u16) -> Zeroizing<Scalar> {
     gamma
 }
 
-/// Deals with the given randomness. The test vectors fix its output.
+/// Encrypts `value` and deals its fragments with the given randomness. The test vectors check the output of this
+/// function.
 pub(super) fn deal_with(
     aead: &(impl Aead + ?Sized),
-    binding: &Binding,
+    binding: &WriteBinding,
     value: &[u8],
     sharing: &Sharing,
     session: &Hash,
-    shared: &[Secret<32>],
-    coins: &Coins,
+    shared_secrets: &[Secret<32>],
+    randomness: &DealingRandomness,
 ) -> Result<Dealt, DealError> {
-    let Binding {
+    let WriteBinding {
         write_nonce,
         header,
         vctx,
         sctx,
     } = binding;
 
-    let s = coins.f.at(0);
+    let s = randomness.f.at(0);
     let keys = ValueKeys::derive(&s, vctx);
     let key_commitment = *keys.commitment.expose();
     let mut ciphertext = padme::pad(value, VALUE_BYTES_MAX)?.into_vec();
@@ -266,19 +275,19 @@ pub(super) fn deal_with(
     let fragments: Vec<(u16, Fragment)> = sharing
         .indices()
         .iter()
-        .zip(&coins.gamma)
-        .map(|(&index, gamma)| (index, Fragment::from_parts(&coins.f.at(index), gamma)))
+        .zip(&randomness.gamma)
+        .map(|(&index, gamma)| (index, Fragment::from_parts(&randomness.f.at(index), gamma)))
         .collect();
-    let commit = |(index, fragment): &(u16, Fragment)| commitment(sctx, *index, fragment, &coins.b.at(*index));
+    let commit = |(index, fragment): &(u16, Fragment)| commitment(sctx, *index, fragment, &randomness.b.at(*index));
     let commitments: Vec<Hash> = fragments.iter().map(commit).collect();
 
     let d = scalar::challenge(sctx, &commitments);
     let masked = |(b_k, f_k): (&Scalar, &Scalar)| -> [u8; 32] { (*b_k + d * f_k).to_bytes().into() };
-    let z: Vec<[u8; 32]> = coins
+    let z: Vec<[u8; 32]> = randomness
         .b
         .coefficients()
         .iter()
-        .zip(coins.f.coefficients())
+        .zip(randomness.f.coefficients())
         .map(masked)
         .collect();
 
@@ -290,10 +299,14 @@ pub(super) fn deal_with(
         &commitments,
         &z,
     );
-    let seal = |((index, fragment), shared): (&(u16, Fragment), &Secret<32>)| {
-        seal_fragment(aead, &fragment_key(shared, session, &dd, *index), &dd, fragment)
+    let seal = |((index, fragment), shared_secret): (&(u16, Fragment), &Secret<32>)| {
+        seal_fragment(aead, &fragment_key(shared_secret, session, &dd, *index), &dd, fragment)
     };
-    let sealed = fragments.iter().zip(shared).map(seal).collect::<Result<Vec<_>, _>>()?;
+    let sealed = fragments
+        .iter()
+        .zip(shared_secrets)
+        .map(seal)
+        .collect::<Result<Vec<_>, _>>()?;
 
     Ok(Dealt {
         write_nonce: *write_nonce,

@@ -22,10 +22,11 @@ const COMMITMENT_LABEL: &[u8] = b"symbolon/v1/dealing/commitment";
 /// A fragment encrypted to its node: 64 bytes and a tag.
 pub type SealedFragment = [u8; SEALED_FRAGMENT_BYTES];
 
-/// One node's fragment in the clear: s_i ‖ γ_i, with s_i below q. Redacted, wiped on drop, never cloned.
+/// One node's fragment in plaintext: its Shamir share s_i, which is below the group order q, followed by its blinding
+/// value γ_i. It is redacted in `Debug` output, wiped on drop and never cloned.
 pub struct Fragment(Secret<FRAGMENT_BYTES>);
 
-/// The bytes are not a fragment.
+/// The reason why bytes are not a valid fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadFragment {
     /// The input does not have 64 bytes.
@@ -34,13 +35,13 @@ pub enum BadFragment {
         /// The input's length in bytes.
         found: usize,
     },
-    /// s_i is not below q. It is refused, as each scalar has only one valid encoding.
+    /// The share s_i is not below the group order q. It is rejected, so that each scalar has only one valid encoding.
     #[error("the fragment's scalar is not canonical")]
     ScalarNotCanonical,
 }
 
 impl Fragment {
-    /// Creates a fragment from s_i ‖ γ_i.
+    /// Creates a fragment from its bytes: the share s_i followed by the blinding value γ_i.
     ///
     /// # Errors
     /// [`BadFragment::ScalarNotCanonical`].
@@ -52,7 +53,7 @@ impl Fragment {
         }
     }
 
-    /// Creates a fragment from a copy of s_i ‖ γ_i; the caller must wipe the original.
+    /// Creates a fragment from a copy of its bytes (s_i ‖ γ_i). The caller must wipe the original.
     ///
     /// # Errors
     /// [`BadFragment`].
@@ -68,7 +69,7 @@ impl Fragment {
         }))
     }
 
-    /// Returns s_i ‖ γ_i. The caller must wipe every copy.
+    /// Returns the fragment's secret bytes (s_i ‖ γ_i). The caller must wipe every copy.
     #[must_use]
     pub fn expose(&self) -> &[u8; FRAGMENT_BYTES] {
         self.0.expose()
@@ -81,7 +82,7 @@ impl Fragment {
         sha256(self.0.expose())
     }
 
-    /// Returns whether both fragments have the same s_i, regardless of their blinding values.
+    /// Returns whether both fragments have the same Shamir share s_i, regardless of their blinding values.
     #[must_use]
     pub fn has_scalar_of(&self, other: &Self) -> bool {
         self.scalar_bytes().ct_eq(other.scalar_bytes()).into()
@@ -97,7 +98,8 @@ impl Fragment {
         self.0.expose().last_chunk().expect("32 bytes of 64")
     }
 
-    /// Returns γ_i as a scalar. An older client may have dealt any 32 bytes, so the value is reduced mod q.
+    /// Returns the blinding value γ_i as a scalar. An older client may have dealt any 32 bytes, so the value is reduced
+    /// mod q.
     pub(super) fn blinding(&self) -> Zeroizing<Scalar> {
         let wide = Secret::fill(|wide: &mut [u8; 48]| wide[16..].copy_from_slice(self.gamma()));
         scalar::reduce_wide(&wide)
@@ -115,7 +117,8 @@ impl fmt::Debug for Fragment {
     }
 }
 
-/// Returns the commitment C_i.
+/// Computes the hash commitment C_i to the fragment of node `index`. `b_i` is the value of the masking polynomial at
+/// `index`.
 pub(super) fn commitment(sctx: &Hash, index: u16, fragment: &Fragment, b_i: &Scalar) -> Hash {
     let mut hasher = Sha256::new();
     hasher.update(COMMITMENT_LABEL);
@@ -127,7 +130,7 @@ pub(super) fn commitment(sctx: &Hash, index: u16, fragment: &Fragment, b_i: &Sca
     hasher.finalize().into()
 }
 
-/// Seals a fragment under a key that encrypts nothing else, bound to `dd`.
+/// Encrypts a fragment, with the dealing digest `dd` as associated data. `key` must encrypt nothing else.
 ///
 /// # Errors
 /// [`SealError`] if the library fails.
@@ -144,7 +147,7 @@ pub fn seal_fragment(
     Ok(sealed)
 }
 
-/// The sealed fragment cannot be opened.
+/// The reason why a sealed fragment cannot be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum OpenFragmentError {
     /// The authentication tag is invalid: the key, session, dealing or node is wrong, or the bytes are damaged. Nobody
@@ -152,11 +155,11 @@ pub enum OpenFragmentError {
     #[error("the sealed fragment does not open: {0}")]
     Tag(#[from] OpenError),
     /// The decrypted bytes are not a fragment: the dealer is at fault.
-    #[error("the sealed fragment opens to something else: {0}")]
+    #[error("the sealed fragment decrypts to an invalid fragment: {0}")]
     Content(#[from] BadFragment),
 }
 
-/// Opens a sealed fragment with its K_i. The caller must still check it with [`check_fragment`].
+/// Decrypts a sealed fragment with its fragment key K_i. The caller must still check it with [`check_fragment`].
 ///
 /// # Errors
 /// [`OpenFragmentError`].
@@ -175,7 +178,7 @@ pub fn open_fragment(
     Ok(Fragment::new(bytes)?)
 }
 
-/// The fragment is not the one that was dealt.
+/// The reason why a fragment does not match its dealing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum WrongFragment {
     /// The dealing has no commitment to a fragment of this node.
@@ -185,9 +188,9 @@ pub enum WrongFragment {
         index: u16,
     },
     /// The fragment does not match its commitment.
-    #[error("the fragment of node {index} does not fit its commitment")]
+    #[error("the fragment of node {index} does not match its commitment")]
     Commitment {
-        /// The node that holds or sent it.
+        /// The index of the node that holds or sent the fragment.
         index: u16,
     },
 }

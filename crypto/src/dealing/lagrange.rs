@@ -52,8 +52,8 @@ impl Lagrange {
         &self.indices
     }
 
-    /// Returns the coefficient of one index.
-    pub(crate) fn of(&self, index: u16) -> Option<Scalar> {
+    /// Returns the Lagrange coefficient for the node `index`, if it is in the set.
+    pub(crate) fn coefficient(&self, index: u16) -> Option<Scalar> {
         let position = self.indices.iter().position(|other| *other == index)?;
         self.weights.get(position).copied()
     }
@@ -74,7 +74,7 @@ impl Lagrange {
     }
 }
 
-/// The coefficients of every t-subset of one sharing's nodes.
+/// A table of precomputed Lagrange coefficients for every subset of t nodes in one sharing.
 #[derive(Debug, Clone)]
 pub struct LagrangeTable {
     subsets: Vec<Lagrange>,
@@ -108,17 +108,17 @@ pub(super) fn subsets(indices: &[u16], count: usize) -> Vec<Vec<u16>> {
     if count == 0 {
         return vec![vec![]];
     }
-    let mut all = Vec::new();
+    let mut result = Vec::new();
     let mut rest = indices;
     while let Some((first, tail)) = rest.split_first() {
-        all.extend(
+        result.extend(
             subsets(tail, count - 1)
                 .into_iter()
                 .map(|tail| [&[*first], tail.as_slice()].concat()),
         );
         rest = tail;
     }
-    all
+    result
 }
 
 #[cfg(test)]
@@ -142,8 +142,8 @@ mod tests {
         }
         let table = LagrangeTable::new(&sharing(vec![1, 2, 3]));
         assert!(table.get(&[1, 3]).is_some());
-        for none in [&[3, 1][..], &[1, 1], &[0, 1], &[1], &[1, 2, 3], &[1, 4]] {
-            assert!(table.get(none).is_none(), "{none:?}");
+        for invalid_subset in [&[3, 1][..], &[1, 1], &[0, 1], &[1], &[1, 2, 3], &[1, 4]] {
+            assert!(table.get(invalid_subset).is_none(), "{invalid_subset:?}");
         }
     }
 
@@ -159,7 +159,7 @@ mod tests {
                 let values: Vec<_> = subset.iter().map(|&i| evaluate(&coefficients, i)).collect();
                 let combined = table.get(subset).unwrap().combine(&values);
                 prop_assert_eq!(*combined, coefficients[0]);
-                let theirs: Vec<PrimeFieldShare<Scalar>> = subset
+                let vsss_shares: Vec<PrimeFieldShare<Scalar>> = subset
                     .iter()
                     .zip(&values)
                     .map(|(&i, value)| {
@@ -167,7 +167,7 @@ mod tests {
                         PrimeFieldShare::with_identifier_and_value(index, IdentifierPrimeField(**value))
                     })
                     .collect();
-                prop_assert_eq!(theirs.combine().unwrap().0, *combined);
+                prop_assert_eq!(vsss_shares.combine().unwrap().0, *combined);
             }
         }
     }

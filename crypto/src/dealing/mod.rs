@@ -47,26 +47,26 @@ pub struct Sharing {
     indices: Vec<u16>,
 }
 
-/// The parameters of the sharing are invalid.
+/// The reason why the parameters of a secret sharing are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadSharing {
-    /// n must be 3, 5 or 7.
+    /// The number of fragment holders (n) is not 3, 5 or 7.
     #[error("{n} fragment holders; only 3, 5 or 7 are allowed")]
     Holders {
         /// The given number of fragment holders.
         n: u16,
     },
-    /// t must be ⌊n/2⌋+1.
+    /// The threshold t is not the majority ⌊n/2⌋+1 of the n fragment holders.
     #[error("threshold {t} of {n}; it must be {expected}")]
     Threshold {
         /// The number of fragment holders.
         n: u16,
         /// The threshold given.
         t: u16,
-        /// The threshold for n.
+        /// The required threshold for `n` fragment holders.
         expected: u16,
     },
-    /// The number of indices must equal the number of holders.
+    /// The number of node indices differs from the number of fragment holders.
     #[error("{found} node indices for {n} fragment holders")]
     IndexCount {
         /// The number of fragment holders.
@@ -74,7 +74,8 @@ pub enum BadSharing {
         /// The number of indices given.
         found: usize,
     },
-    /// Indices must ascend from 1 or above; the value at zero would be the secret itself.
+    /// A node index is zero, repeated or out of order. Indices start at 1, because the share at zero would be the
+    /// secret itself.
     #[error("node index {index} is zero, repeated or out of order")]
     IndexOrder {
         /// The invalid index.
@@ -83,7 +84,8 @@ pub enum BadSharing {
 }
 
 impl Sharing {
-    /// Checks the parameters of one epoch; `indices` are the indices of the nodes, ascending.
+    /// Validates and creates the sharing parameters of one epoch. `indices` are the indices of the nodes, in ascending
+    /// order.
     ///
     /// # Errors
     /// [`BadSharing`].
@@ -101,12 +103,12 @@ impl Sharing {
                 found: indices.len(),
             });
         }
-        let mut last = 0;
+        let mut previous_index = 0;
         for &index in &indices {
-            if index <= last {
+            if index <= previous_index {
                 return Err(BadSharing::IndexOrder { index });
             }
-            last = index;
+            previous_index = index;
         }
         Ok(Self {
             epoch,
@@ -135,7 +137,7 @@ impl Sharing {
         self.indices.len() as u16
     }
 
-    /// Returns the number of fragments that open a value: ⌊n/2⌋+1.
+    /// Returns the threshold: the number of fragments that are needed to decrypt a value, ⌊n/2⌋+1.
     #[must_use]
     pub fn t(&self) -> u16 {
         self.t

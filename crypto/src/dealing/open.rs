@@ -18,7 +18,8 @@ const DATA_KEY_LABEL: &[u8] = b"symbolon/v1/data-key";
 const ENCRYPT_LABEL: &[u8] = b"symbolon/v1/data-key/encrypt";
 const COMMIT_LABEL: &[u8] = b"symbolon/v1/data-key/commit";
 
-/// The two outputs derived from a dealt scalar: the key of the value, and the commitment to it.
+/// The two values derived from a dealing's secret scalar: the key that encrypts the value, and the commitment to that
+/// key.
 pub(super) struct ValueKeys {
     pub(super) encrypt: Secret<32>,
     pub(super) commitment: Secret<32>,
@@ -34,15 +35,15 @@ impl ValueKeys {
     }
 }
 
-/// Returns the associated data of a value: vctx ‖ header.
+/// Returns the associated data for the encryption of a value: the hash of its context, followed by its header.
 pub(super) fn value_aad(vctx: &Hash, header: &[u8]) -> Vec<u8> {
     [vctx.as_slice(), header].concat()
 }
 
-/// The fragments do not yield the data key.
+/// The reason why fragments cannot be combined into the data key.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum UnlockError {
-    /// Exactly t fragments must be given.
+    /// The number of fragments is not exactly the threshold t.
     #[error("{found} fragments were combined where {needed} are needed")]
     Count {
         /// The threshold.
@@ -50,8 +51,8 @@ pub enum UnlockError {
         /// The number of fragments given.
         found: usize,
     },
-    /// The fragments must come from t different nodes of the dealing's sharing, and the table must belong to that
-    /// sharing.
+    /// The fragments do not come from t different nodes of the dealing's sharing, or the Lagrange table belongs to
+    /// another sharing.
     #[error("nodes {indices:?} are not {} different holders of this dealing", indices.len())]
     Nodes {
         /// The indices of the given nodes.
@@ -67,8 +68,8 @@ pub enum UnlockError {
 }
 
 impl<'a> Dealing<'a> {
-    /// Combines exactly t fragments, each with the index of its node, and checks the key commitment in constant time.
-    /// `table` must belong to the dealing's sharing.
+    /// Recovers the data key from exactly t fragments, each with the index of its node, and checks the key commitment
+    /// in constant time. `table` must belong to the dealing's sharing.
     ///
     /// The fragments may be unchecked: a key that matches the commitment is correct, no matter which fragments the
     /// nodes sent. If it does not match, [`Dealing::culprits`] returns the nodes whose fragments are wrong.
@@ -96,10 +97,11 @@ impl<'a> Dealing<'a> {
         };
         let values: Vec<Zeroizing<Scalar>> = sorted.iter().map(|(_, fragment)| fragment.scalar()).collect();
         let keys = ValueKeys::derive(&lagrange.combine(&values), self.vctx());
-        let committed = keys.commitment.expose().ct_eq(self.key_commitment());
+        let matches_commitment = keys.commitment.expose().ct_eq(self.key_commitment());
         #[cfg(feature = "sabotage")]
-        let committed = committed | subtle::Choice::from(u8::from(symbolon_sabotage::Bug::KeyCommitmentUnchecked.on()));
-        if committed.into() {
+        let matches_commitment =
+            matches_commitment | subtle::Choice::from(u8::from(symbolon_sabotage::Bug::KeyCommitmentUnchecked.on()));
+        if matches_commitment.into() {
             Ok(DataKey {
                 dealing: self,
                 key: keys.encrypt,
@@ -109,12 +111,12 @@ impl<'a> Dealing<'a> {
         }
     }
 
-    /// Unlocks the data key as [`Self::unlock`] does, with any t of these fragments that give the committed key, if
-    /// there are any. This is for repaired fragments that no commitment proves.
+    /// Recovers the data key as [`Self::unlock`] does, but tries every subset of t fragments. Returns `None` if no
+    /// subset gives the committed key. This is for repaired fragments, which cannot be checked against a commitment.
     #[must_use]
     pub fn unlock_any<'d>(&'d self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Option<DataKey<'d, 'a>> {
         let mut sets = combinations(fragments, usize::from(self.sharing().t())).into_iter();
-        sets.find_map(|chosen| self.unlock(table, &chosen).ok())
+        sets.find_map(|subset| self.unlock(table, &subset).ok())
     }
 
     /// Returns the nodes whose fragments are not the ones that were dealt. If the key commitment failed and this list
@@ -133,8 +135,8 @@ impl<'a> Dealing<'a> {
     /// is empty if no t fragments give that key.
     fn culprits_after_resharing(&self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Vec<u16> {
         let t = usize::from(self.sharing().t());
-        let unlocks = |chosen: &[(u16, &Fragment)]| self.unlock(table, chosen).is_ok();
-        let Some(valid_set) = combinations(fragments, t).into_iter().find(|chosen| unlocks(chosen)) else {
+        let unlocks = |subset: &[(u16, &Fragment)]| self.unlock(table, subset).is_ok();
+        let Some(valid_set) = combinations(fragments, t).into_iter().find(|subset| unlocks(subset)) else {
             return Vec::new();
         };
         let Some((_, others)) = valid_set.split_first() else {
@@ -149,9 +151,9 @@ impl<'a> Dealing<'a> {
     }
 }
 
-/// Returns all combinations of `count` elements of `all`. There are at most 35.
-fn combinations<T: Copy>(all: &[T], count: usize) -> Vec<Vec<T>> {
-    match (all.split_first(), count) {
+/// Returns all combinations of `count` elements of `items`. There are at most 35.
+fn combinations<T: Copy>(items: &[T], count: usize) -> Vec<Vec<T>> {
+    match (items.split_first(), count) {
         (_, 0) => vec![Vec::new()],
         (None, _) => Vec::new(),
         (Some((first, rest)), _) => {
@@ -162,7 +164,8 @@ fn combinations<T: Copy>(all: &[T], count: usize) -> Vec<Vec<T>> {
     }
 }
 
-/// The value does not open although the key matches its commitment: the author is at fault.
+/// The reason why a value cannot be decrypted even though the key matches its commitment. The value's author is at
+/// fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum OpenValueError {
     /// The authentication tag is invalid.

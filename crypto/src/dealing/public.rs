@@ -16,7 +16,7 @@ use crate::{
 /// The public half of a dealing as received, unchecked.
 #[derive(Debug, Clone, Copy)]
 pub struct Unchecked<'a, B> {
-    /// The header.
+    /// The encoded header, which names the suite, the padding rule and the content type.
     pub header: &'a [u8],
     /// The encrypted value, with its tag.
     pub ciphertext: &'a [u8],
@@ -24,7 +24,7 @@ pub struct Unchecked<'a, B> {
     pub key_commitment: &'a [u8],
     /// The commitments C_i, one per node in ascending index.
     pub commitments: &'a [B],
-    /// The coefficients of z, lowest first.
+    /// The coefficients of the masked polynomial z, with which fragments are verified, lowest degree first.
     pub z: &'a [B],
 }
 
@@ -55,25 +55,26 @@ pub enum BadDealing {
     /// There must be one commitment per node.
     #[error("{found} commitments for {expected} nodes")]
     CommitmentCount {
-        /// The number of nodes.
+        /// The required number of commitments, which is one for each node.
         expected: usize,
-        /// The number of commitments.
+        /// The number of commitments that were received.
         found: usize,
     },
     /// A commitment must have 32 bytes.
     #[error("the commitment to node {index}'s fragment has {found} bytes, not 32")]
     CommitmentLength {
-        /// The node.
+        /// The index of the node that the commitment is for.
         index: u16,
         /// The commitment's length in bytes.
         found: usize,
     },
-    /// z must have t coefficients: with more, the polynomial has a higher degree, and t fragments do not determine it.
+    /// The polynomial z does not have t coefficients. With more, it has a higher degree, and t fragments do not
+    /// determine it.
     #[error("z has {found} coefficients, not {expected}")]
     CoefficientCount {
-        /// The threshold.
+        /// The required number of coefficients, which is the threshold t.
         expected: usize,
-        /// The number of coefficients.
+        /// The number of coefficients that were received.
         found: usize,
     },
     /// A coefficient must have 32 bytes.
@@ -84,7 +85,7 @@ pub enum BadDealing {
         /// The coefficient's length in bytes.
         found: usize,
     },
-    /// A coefficient must be below q.
+    /// A coefficient of the polynomial z is not below q, the order of the P-256 group.
     #[error("coefficient {place} of z is not canonical")]
     CoefficientNotCanonical {
         /// The position of the coefficient, from 0.
@@ -93,24 +94,24 @@ pub enum BadDealing {
     /// There must be one sealed fragment per node.
     #[error("{found} sealed fragments for {expected} nodes")]
     SealedCount {
-        /// The number of nodes.
+        /// The required number of sealed fragments, which is one for each node.
         expected: usize,
-        /// The number of sealed fragments.
+        /// The number of sealed fragments that were received.
         found: usize,
     },
     /// A sealed fragment must have 80 bytes.
     #[error("the sealed fragment of node {index} has {found} bytes, not {SEALED_FRAGMENT_BYTES}")]
     SealedLength {
-        /// The node.
+        /// The index of the node that the fragment is sealed to.
         index: u16,
         /// The sealed fragment's length in bytes.
         found: usize,
     },
 }
 
-/// The public data with which each single fragment can be verified as the one that was dealt.
+/// The public data that proves, for each single fragment, that it is the one that the dealer created.
 #[derive(Debug, Clone)]
-struct Proof {
+struct FragmentProof {
     commitments: Vec<Hash>,
     z: Vec<Scalar>,
     challenge: Scalar,
@@ -124,8 +125,8 @@ pub struct Dealing<'a> {
     content_type: &'a str,
     ciphertext: &'a [u8],
     key_commitment: Hash,
-    /// The data to verify single fragments with, or `None` after a resharing.
-    proof: Option<Proof>,
+    /// The public data for verifying single fragments, or `None` if a resharing created the fragments.
+    proof: Option<FragmentProof>,
     vctx: Hash,
     sctx: Hash,
     dd: Hash,
@@ -133,7 +134,8 @@ pub struct Dealing<'a> {
 }
 
 impl<'a> Dealing<'a> {
-    /// Checks a dealing by `dealer` of the value that `value` describes.
+    /// Parses and checks the public half of a dealing. `value` identifies the secret version, and `dealer` the
+    /// principal that split its key.
     ///
     /// # Errors
     /// [`BadDealing`], one variant per defect.
@@ -147,7 +149,7 @@ impl<'a> Dealing<'a> {
         let (z, z_bytes) = parse_z(sharing, unchecked.z)?;
         let public = (commitments.as_slice(), z_bytes.as_slice());
         let mut dealing = Self::parse_common(value, Origin::Dealer(dealer), sharing, unchecked, public)?;
-        dealing.proof = Some(Proof {
+        dealing.proof = Some(FragmentProof {
             challenge: scalar::challenge(&dealing.sctx, &commitments),
             commitments,
             z,
@@ -184,11 +186,11 @@ impl<'a> Dealing<'a> {
     ) -> Result<Self, BadDealing> {
         let content_type = parse_header(unchecked.header)?;
         check_ciphertext_size(unchecked.ciphertext.len())?;
-        let found = unchecked.key_commitment.len();
+        let commitment_len = unchecked.key_commitment.len();
         let key_commitment: Hash = unchecked
             .key_commitment
             .try_into()
-            .map_err(|_| BadDealing::KeyCommitmentLength { found })?;
+            .map_err(|_| BadDealing::KeyCommitmentLength { found: commitment_len })?;
         let vctx = value.hash();
         let sctx = SharingContext {
             vctx: &vctx,
@@ -216,13 +218,13 @@ impl<'a> Dealing<'a> {
         })
     }
 
-    /// Returns the sharing parameters of its epoch.
+    /// Returns the sharing parameters of the dealing's epoch.
     #[must_use]
     pub fn sharing(&self) -> &'a Sharing {
         self.sharing
     }
 
-    /// Returns the header.
+    /// Returns the encoded header of the value.
     #[must_use]
     pub fn header(&self) -> &'a [u8] {
         self.header
@@ -264,7 +266,7 @@ impl<'a> Dealing<'a> {
         &self.dd
     }
 
-    /// Returns the record hash.
+    /// Returns the hash over the value context, the sharing context and the dealing digest.
     #[must_use]
     pub fn record_hash(&self) -> &Hash {
         &self.record_hash
@@ -284,13 +286,13 @@ impl<'a> Dealing<'a> {
     }
 }
 
-fn check_ciphertext_size(found: usize) -> Result<(), BadDealing> {
-    if found > CIPHERTEXT_BYTES_MAX {
-        return Err(BadDealing::CiphertextTooLong { found });
+fn check_ciphertext_size(ciphertext_len: usize) -> Result<(), BadDealing> {
+    if ciphertext_len > CIPHERTEXT_BYTES_MAX {
+        return Err(BadDealing::CiphertextTooLong { found: ciphertext_len });
     }
-    match found.checked_sub(TAG_BYTES) {
+    match ciphertext_len.checked_sub(TAG_BYTES) {
         Some(padded) if padme::is_padme_size(padded) => Ok(()),
-        _ => Err(BadDealing::CiphertextSize { found }),
+        _ => Err(BadDealing::CiphertextSize { found: ciphertext_len }),
     }
 }
 
@@ -318,13 +320,13 @@ fn parse_z<B: AsRef<[u8]>>(sharing: &Sharing, z: &[B]) -> Result<Coefficients, B
     if found != expected {
         return Err(BadDealing::CoefficientCount { expected, found });
     }
-    let parse = |(place, coefficient): (usize, &B)| {
+    let parse = |(position, coefficient): (usize, &B)| {
         let bytes = coefficient.as_ref();
         let bytes: [u8; 32] = bytes.try_into().map_err(|_| BadDealing::CoefficientLength {
-            place,
+            place: position,
             found: bytes.len(),
         })?;
-        let scalar = scalar::parse(&bytes).ok_or(BadDealing::CoefficientNotCanonical { place })?;
+        let scalar = scalar::parse(&bytes).ok_or(BadDealing::CoefficientNotCanonical { place: position })?;
         Ok((scalar, bytes))
     };
     z.iter().enumerate().map(parse).collect()

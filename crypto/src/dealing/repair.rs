@@ -1,5 +1,5 @@
-//! Repairs a holder's lost fragment (docs/specs/repair.md). It is computed by t other nodes, the helpers, and none of
-//! them sees it or another helper's fragment.
+//! Repairs a node's lost fragment (docs/specs/repair.md). The fragment is computed by t other nodes, the helpers, and
+//! none of them sees it or another helper's fragment.
 //!
 //! Both halves of a fragment lie on polynomials of degree t−1, so the lost one is a sum of λ_j·(s_j, γ_j) over t helpers. Each
 //! helper hides its term behind masks that it shares with each other helper, and that cancel in the sum.
@@ -21,7 +21,7 @@ const MASK_LABEL: &[u8] = b"symbolon/v1/repair-mask";
 /// One boot of a node that helps to repair another node's fragments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Helper {
-    /// The node.
+    /// The index of the helping node.
     pub node: u16,
     /// The node's boot counter.
     pub boot: u64,
@@ -35,7 +35,7 @@ pub struct Repair {
     helpers: Vec<Helper>,
 }
 
-/// These nodes cannot repair a fragment together.
+/// The reason why a set of nodes cannot repair a fragment together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadRepair {
     /// The helpers are not distinct and in ascending order.
@@ -47,7 +47,7 @@ pub enum BadRepair {
     /// The number of helpers is not the threshold. With fewer helpers, a term would hide less than a fragment.
     #[error("{found} helpers, not {needed}")]
     Count {
-        /// The threshold.
+        /// The required number of helpers, which is the threshold t.
         needed: u16,
         /// The number of helpers given.
         found: usize,
@@ -55,7 +55,7 @@ pub enum BadRepair {
     /// The node holds no fragment of this dealing.
     #[error("node {0} holds no fragment of this dealing")]
     NoHolder(u16),
-    /// A mask key is missing.
+    /// The mask key that these two helpers share is missing.
     #[error("the mask key between node {0} and node {1} is missing")]
     NoKey(u16, u16),
 }
@@ -100,7 +100,7 @@ impl Repair {
         &self.helpers
     }
 
-    /// Returns the boot with which a node helps.
+    /// Returns the boot counter of the helper `node`, or `None` if that node is not a helper.
     #[must_use]
     pub fn boot_of(&self, node: u16) -> Option<u64> {
         let participant = self.helpers.iter().find(|helper| helper.node == node);
@@ -112,9 +112,10 @@ impl Repair {
         self.helpers.iter().flat_map(encoded).collect()
     }
 
-    /// Prepares `node` to help with dealings of `sharing`. `point` returns the index at which a node holds its
-    /// fragment: its own index, or that of the node whose seat it took. `keys` are the mask keys that it shares with
-    /// each other helper.
+    /// Prepares the state with which the helper `node` computes its repair terms for dealings of `sharing`.
+    ///
+    /// `point` returns the index at which a node holds its fragment: its own index, or that of the node whose seat it
+    /// took. `keys` are the mask keys that `node` shares with each other helper.
     ///
     /// # Errors
     /// [`BadRepair`].
@@ -126,12 +127,13 @@ impl Repair {
         keys: &BTreeMap<u16, Secret<32>>,
     ) -> Result<Helping, BadRepair> {
         let (needed, found) = (sharing.t(), self.helpers.len());
-        let enough = found == usize::from(needed);
+        let has_enough_helpers = found == usize::from(needed);
         #[cfg(feature = "sabotage")]
-        let enough = enough || symbolon_sabotage::Bug::FewHelpers.on();
-        if !enough {
+        let has_enough_helpers = has_enough_helpers || symbolon_sabotage::Bug::FewHelpers.on();
+        if !has_enough_helpers {
             return Err(BadRepair::Count { needed, found });
         }
+
         let holder_point = |node: u16| {
             let valid_point = point(node).filter(|point| sharing.place(*point).is_some());
             valid_point.ok_or(BadRepair::NoHolder(node))
@@ -139,7 +141,10 @@ impl Repair {
         let nodes: Vec<u16> = self.helpers.iter().map(|helper| helper.node).collect();
         let points = nodes.iter().map(|node| holder_point(*node)).collect::<Result<_, _>>()?;
         let weights = Lagrange::at(points, holder_point(self.receiver)?);
-        let weight = weights.of(holder_point(node)?).ok_or(BadRepair::NoHolder(node))?;
+        let weight = weights
+            .coefficient(holder_point(node)?)
+            .ok_or(BadRepair::NoHolder(node))?;
+
         let others = nodes.into_iter().filter(|other| *other != node);
         let mask_keys = others.map(|other| {
             let key = keys.get(&other).ok_or(BadRepair::NoKey(node, other))?;
@@ -153,8 +158,8 @@ impl Repair {
     }
 }
 
-/// The secret from which a node derives the mask keys that it shares with the helpers of higher index. It lives as long
-/// as a boot.
+/// The secret from which a node derives the mask keys that it shares with the helpers of higher index. It is kept only
+/// until the node restarts.
 #[derive(Debug)]
 pub struct MaskSeed(Secret<32>);
 
@@ -190,7 +195,8 @@ impl MaskSeed {
     }
 }
 
-/// One helper's prepared state, with which it computes its terms for any number of dealings of one sharing.
+/// One helper's Lagrange weight and mask keys in a repair session. The helper uses them to compute its masked term for
+/// any number of dealings of one sharing.
 pub struct Helping {
     node: u16,
     weight: Scalar,
@@ -206,7 +212,8 @@ impl fmt::Debug for Helping {
 }
 
 impl Helping {
-    /// Computes this helper's masked term for the dealing with digest `dd`, of which it holds `fragment`.
+    /// Computes this helper's masked term for the repair of a lost fragment. `dd` is the dealing's digest, and
+    /// `fragment` is the helper's own fragment of that dealing.
     #[must_use]
     pub fn part(&self, dd: &Hash, fragment: &Fragment) -> RepairPart {
         let mut s = Zeroizing::new(self.weight * *fragment.scalar());
@@ -236,12 +243,14 @@ impl Helping {
     }
 }
 
-/// One helper's masked term. All t of them reveal the fragment; fewer reveal nothing.
+/// One helper's masked contribution to the repair of a fragment. The sum of all t contributions is the fragment, and
+/// fewer reveal nothing.
 #[derive(Debug)]
 pub struct RepairPart(Secret<64>);
 
 impl RepairPart {
-    /// Copies the bytes that a helper sent. Returns `None` unless they are two scalars below q.
+    /// Parses the masked term that a helper sent. Returns `None` unless the bytes are two scalars below the group order
+    /// q.
     #[must_use]
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         let part = Self(Secret::copy_from(bytes).ok()?);
@@ -249,7 +258,7 @@ impl RepairPart {
         Some(part)
     }
 
-    /// Returns the bytes, which only the receiver may see.
+    /// Returns the bytes of the term, which only the node that is being repaired may see.
     #[must_use]
     pub fn expose(&self) -> &[u8; 64] {
         self.0.expose()
@@ -261,8 +270,8 @@ impl RepairPart {
         Some([parse(s)?, parse(gamma)?])
     }
 
-    /// Adds up the parts of all helpers to the repaired fragment. Its commitment shows whether it is the one that was
-    /// dealt.
+    /// Computes the repaired fragment by adding up the masked terms of all helpers. The fragment's commitment shows
+    /// whether the result is the fragment that was dealt.
     #[must_use]
     pub fn sum<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Fragment {
         let mut s = Zeroizing::new(Scalar::ZERO);

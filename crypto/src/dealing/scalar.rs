@@ -12,7 +12,8 @@ use crate::{Hash, secret::Secret};
 
 const CHALLENGE_LABEL: &[u8] = b"symbolon/v1/dealing/challenge";
 
-/// Parses 32 big-endian bytes; `None` unless they are below q. The time depends on nothing but this result.
+/// Parses a scalar from 32 big-endian bytes. Returns `None` unless the number is below the group order q. The running
+/// time depends only on which of the two it returns.
 pub(crate) fn parse(bytes: &[u8; 32]) -> Option<Scalar> {
     Scalar::from_repr((*bytes).into()).into()
 }
@@ -22,13 +23,13 @@ pub(crate) fn to_bytes(scalar: &Scalar) -> Zeroizing<[u8; 32]> {
     Zeroizing::new(scalar.to_bytes().into())
 }
 
-/// Reduces 48 uniform bytes, big-endian, mod q.
+/// Reduces 48 uniformly random big-endian bytes to a scalar modulo the group order q.
 pub(crate) fn reduce_wide(bytes: &Secret<48>) -> Zeroizing<Scalar> {
     let wide: &Array<u8, U48> = bytes.expose().into();
     Zeroizing::new(Scalar::reduce(wide))
 }
 
-/// Returns the challenge d of a dealing; it depends on every commitment.
+/// Computes the challenge d of a dealing by hashing the sharing context and all commitments to a scalar.
 pub(crate) fn challenge(sctx: &Hash, commitments: &[Hash]) -> Scalar {
     #[expect(
         clippy::expect_used,
@@ -51,11 +52,12 @@ pub(crate) fn evaluate(coefficients: &[Scalar], x: u16) -> Zeroizing<Scalar> {
     value
 }
 
-/// A polynomial whose coefficients are secret; wiped on drop.
+/// A polynomial with secret coefficients, which are wiped on drop.
 pub(crate) struct Polynomial(Zeroizing<Vec<Scalar>>);
 
 impl Polynomial {
-    /// Collects coefficients, lowest first, into one allocation that never grows.
+    /// Builds a polynomial from `count` coefficients, lowest degree first. They are stored in one allocation that never
+    /// grows.
     pub(crate) fn collect(count: usize, coefficients: impl IntoIterator<Item = Zeroizing<Scalar>>) -> Self {
         let mut buffer = Zeroizing::new(Vec::with_capacity(count));
         buffer.extend(coefficients.into_iter().take(count).map(|coefficient| *coefficient));
@@ -123,7 +125,7 @@ mod tests {
             type VsssShare = PrimeFieldShare<Scalar>;
             // A polynomial of `vsss-rs` stores the constant term as the value of its first entry, and the others as
             // identifiers.
-            let theirs: Vec<VsssShare> = coefficients
+            let reference_polynomial: Vec<VsssShare> = coefficients
                 .iter()
                 .enumerate()
                 .map(|(k, c)| match k {
@@ -131,8 +133,8 @@ mod tests {
                     _ => VsssShare::with_identifier_and_value(IdentifierPrimeField(*c), IdentifierPrimeField::ZERO),
                 })
                 .collect();
-            let x_theirs = IdentifierPrimeField(Scalar::from(u64::from(x)));
-            let value = vsss_rs::Polynomial::<VsssShare>::evaluate(&theirs, &x_theirs, coefficients.len());
+            let reference_x = IdentifierPrimeField(Scalar::from(u64::from(x)));
+            let value = vsss_rs::Polynomial::<VsssShare>::evaluate(&reference_polynomial, &reference_x, coefficients.len());
             prop_assert_eq!(*evaluate(&coefficients, x), value.0);
         }
     }

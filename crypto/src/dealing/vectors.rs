@@ -5,7 +5,7 @@
 use serde::Deserialize;
 
 use super::{
-    deal::{Binding, Coins, deal_with},
+    deal::{DealingRandomness, WriteBinding, deal_with},
     scalar::{self, Polynomial},
     *,
 };
@@ -76,8 +76,8 @@ fn polynomial(hex: &[String]) -> Polynomial {
     Polynomial::collect(hex.len(), coefficients)
 }
 
-/// Does the same as `opens` of the Python implementation: every node opens and checks its fragment, then the first t
-/// and the last t fragments open the value.
+/// Decrypts the value of a test case, like `opens` in the Python implementation. Every node opens and checks its
+/// fragment, and then the first t and the last t fragments must yield the same key.
 fn open(case: &Case) -> Result<Vec<u8>, String> {
     let sharing =
         Sharing::new(case.epoch, array(&case.roster), case.n, case.t, case.indices.clone()).map_err(error_name)?;
@@ -89,9 +89,9 @@ fn open(case: &Case) -> Result<Vec<u8>, String> {
         author: &array(&case.author),
         write_nonce: &array(&case.write_nonce),
     };
-    let lists = |list: &[String]| list.iter().map(|hex| bytes(hex)).collect::<Vec<_>>();
-    let commitments = lists(&case.commitments);
-    let z = lists(&case.z);
+    let decode_list = |list: &[String]| list.iter().map(|hex| bytes(hex)).collect::<Vec<_>>();
+    let commitments = decode_list(&case.commitments);
+    let z = decode_list(&case.z);
     let header = header(&case.content_type);
     let unchecked = Unchecked {
         header: &header,
@@ -101,7 +101,7 @@ fn open(case: &Case) -> Result<Vec<u8>, String> {
         z: &z,
     };
     let dealing = Dealing::parse(&value, &array(&case.author), &sharing, &unchecked).map_err(error_name)?;
-    let sealed = parse_sealed(&sharing, &lists(&case.sealed)).map_err(error_name)?;
+    let sealed = parse_sealed(&sharing, &decode_list(&case.sealed)).map_err(error_name)?;
     let mut fragments = Vec::new();
     for ((&index, sealed), shared) in case.indices.iter().zip(&sealed).zip(&secrets(&case.shared_secrets)) {
         let key = fragment_key(shared, &array(&case.session), dealing.dd(), index);
@@ -114,12 +114,12 @@ fn open(case: &Case) -> Result<Vec<u8>, String> {
         .collect();
     let table = LagrangeTable::new(&sharing);
     let t = usize::from(case.t);
-    let first = dealing.unlock(&table, &points[..t]).map_err(error_name)?;
-    let last = dealing
+    let key_from_first = dealing.unlock(&table, &points[..t]).map_err(error_name)?;
+    let key_from_last = dealing
         .unlock(&table, &points[points.len() - t..])
         .map_err(error_name)?;
-    assert!(first.expose().ct_eq(last.expose()));
-    Ok(first.open(&Portable).map_err(error_name)?.expose().to_vec())
+    assert!(key_from_first.expose().ct_eq(key_from_last.expose()));
+    Ok(key_from_first.open(&Portable).map_err(error_name)?.expose().to_vec())
 }
 
 /// Returns the name `Type::Variant` of an error, without its named fields.
@@ -132,9 +132,9 @@ fn error_name<E: std::fmt::Debug>(error: E) -> String {
 
 #[test]
 fn every_valid_case_is_reproduced_byte_for_byte() {
-    let valid: Vec<_> = cases().into_iter().filter(|case| case.valid).collect();
-    assert_eq!(valid.len(), 10);
-    for case in valid {
+    let valid_cases: Vec<_> = cases().into_iter().filter(|case| case.valid).collect();
+    assert_eq!(valid_cases.len(), 10);
+    for case in valid_cases {
         let sharing = Sharing::new(case.epoch, array(&case.roster), case.n, case.t, case.indices.clone()).unwrap();
         let write = Write {
             cluster: &array(&case.cluster),
@@ -144,8 +144,8 @@ fn every_valid_case_is_reproduced_byte_for_byte() {
             author: &array(&case.author),
             content_type: &case.content_type,
         };
-        let binding = Binding::new(&write, &sharing, array(&case.write_nonce));
-        let coins = Coins {
+        let binding = WriteBinding::new(&write, &sharing, array(&case.write_nonce));
+        let coins = DealingRandomness {
             f: polynomial(&case.f),
             b: polynomial(&case.b),
             gamma: secrets(&case.gamma),
@@ -225,8 +225,8 @@ fn every_refused_case_is_refused_for_its_defect() {
         ("other threshold", "BadSharing::Threshold"),
         ("other content type", "OpenFragmentError::Tag(OpenError)"),
     ];
-    let refused: Vec<_> = cases().into_iter().filter(|case| !case.valid).collect();
-    let defects: Vec<_> = refused
+    let invalid_cases: Vec<_> = cases().into_iter().filter(|case| !case.valid).collect();
+    let defects: Vec<_> = invalid_cases
         .iter()
         .map(|case| (case.name.clone(), open(case).unwrap_err()))
         .collect();
@@ -318,22 +318,22 @@ fn reshared_values_open_and_wrong_fragments_are_named() {
             .iter()
             .map(|fragment| Fragment::from_slice(&bytes(fragment)).unwrap())
             .collect();
-        let mut all: Vec<(u16, &Fragment)> = case.indices.iter().copied().zip(&fragments).collect();
+        let mut points: Vec<(u16, &Fragment)> = case.indices.iter().copied().zip(&fragments).collect();
         let t = usize::from(case.t);
-        for chosen in [&all[..t], &all[all.len() - t..]] {
-            let key = dealing.unlock(&table, chosen).unwrap();
+        for subset in [&points[..t], &points[points.len() - t..]] {
+            let key = dealing.unlock(&table, subset).unwrap();
             assert_eq!(key.open(&Portable).unwrap().expose(), bytes(&case.value), "{name}");
         }
-        assert_eq!(dealing.culprits(&table, &all), [0_u16; 0], "{name}");
+        assert_eq!(dealing.culprits(&table, &points), [0_u16; 0], "{name}");
 
-        let wrong = Fragment::from_slice(&[7; 64]).unwrap();
-        all[1].1 = &wrong;
-        assert!(dealing.unlock(&table, &all[..t]).is_err());
+        let wrong_fragment = Fragment::from_slice(&[7; 64]).unwrap();
+        points[1].1 = &wrong_fragment;
+        assert!(dealing.unlock(&table, &points[..t]).is_err());
         assert_eq!(
-            dealing.culprits(&table, &all[..t]),
+            dealing.culprits(&table, &points[..t]),
             [0_u16; 0],
             "{name}: too few to tell"
         );
-        assert_eq!(dealing.culprits(&table, &all), [all[1].0], "{name}");
+        assert_eq!(dealing.culprits(&table, &points), [points[1].0], "{name}");
     }
 }

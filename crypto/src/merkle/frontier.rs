@@ -5,7 +5,7 @@ use thiserror::Error;
 use super::{NodeReader, empty_root, node_hash};
 use crate::Hash;
 
-/// The right edge of an append-only tree.
+/// The right edge of an append-only Merkle tree, which is enough to append leaves and to compute the root.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Frontier {
     size: u64,
@@ -19,7 +19,7 @@ pub struct Frontier {
 pub struct BadFrontier {
     /// The number of leaves.
     pub size: u64,
-    /// The number of hashes for that size.
+    /// The number of hashes that a tree of `size` leaves has on its right edge.
     pub expected: usize,
     /// The number of hashes given.
     pub found: usize,
@@ -93,11 +93,11 @@ impl Frontier {
     /// Returns the tree's root hash.
     #[must_use]
     pub fn root(&self) -> Hash {
-        let mut from_the_right = self.subtrees.iter().rev();
-        let Some(&smallest) = from_the_right.next() else {
+        let mut smallest_first = self.subtrees.iter().rev();
+        let Some(&smallest) = smallest_first.next() else {
             return empty_root();
         };
-        from_the_right.fold(smallest, |right, left| node_hash(left, &right))
+        smallest_first.fold(smallest, |right, left| node_hash(left, &right))
     }
 }
 

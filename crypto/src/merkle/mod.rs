@@ -21,9 +21,10 @@ pub use proof::{
 };
 pub use tree::{MissingNode, Tree};
 
-/// The prefix of a leaf (RFC 9162, 2.1.1). It differs from that of a node, so that neither can pass for the other.
+/// The byte that is hashed before a leaf (RFC 9162, 2.1.1). It differs from the prefix of an inner node, so that
+/// neither can be mistaken for the other.
 const LEAF_PREFIX: u8 = 0x00;
-/// The prefix of an inner node.
+/// The byte that is hashed before the two children of an inner node.
 const NODE_PREFIX: u8 = 0x01;
 
 /// Returns the hash of a leaf.
@@ -60,13 +61,13 @@ pub fn empty_root() -> Hash {
     Sha256::digest(b"").into()
 }
 
-/// Reads the hashes of complete subtrees.
+/// A source of the hashes of a Merkle tree's complete subtrees.
 pub trait NodeReader {
     /// The error of a failed read.
     type Error;
 
-    /// Returns the hash over the leaves `index`·2^`level` up to (`index`+1)·2^`level`, all of which exist; level 0 has
-    /// the leaf hashes themselves.
+    /// Returns the hash of the complete subtree over the leaves from `index`·2^`level` up to (`index`+1)·2^`level`. All
+    /// these leaves must exist. Level 0 holds the leaf hashes themselves.
     ///
     /// # Errors
     /// Any error of the storage.

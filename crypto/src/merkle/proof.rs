@@ -1,4 +1,5 @@
-//! Proofs of RFC 9162: that a leaf is in a tree (2.1.3), and that one tree begins with another (2.1.4).
+//! Merkle proofs of RFC 9162. An inclusion proof shows that a leaf is in a tree (2.1.3), and a consistency proof shows
+//! that one tree is a prefix of another (2.1.4).
 
 use thiserror::Error;
 
@@ -11,7 +12,7 @@ pub enum ProofError<E> {
     /// The leaf or the older tree is not in the tree.
     #[error("{asked} is outside a tree of {size} leaves")]
     OutOfRange {
-        /// The leaf index, or the size of the older tree.
+        /// The requested leaf index, or the requested size of the older tree.
         asked: u64,
         /// The size of the tree.
         size: u64,
@@ -24,13 +25,13 @@ pub enum ProofError<E> {
 /// The proof is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadProof {
-    /// No proof exists for these sizes or this index.
+    /// The leaf index or the size of the older tree is outside the tree, so no proof can exist.
     #[error("the leaf or the older tree lies outside the tree")]
     OutOfRange,
-    /// The proof has too few or too many hashes for these sizes.
+    /// The proof has too few or too many hashes for the size of the tree.
     #[error("the proof has another number of hashes than its sizes ask for")]
     Length,
-    /// The hashes lead to another root.
+    /// The root that is computed from the proof is not the expected root.
     #[error("the proof leads to another root")]
     Root,
 }
@@ -47,8 +48,8 @@ pub fn root_at<R: NodeReader + ?Sized>(reader: &R, size: u64) -> Result<Hash, R:
     }
 }
 
-/// Returns the hash over the leaves `low` up to `high`; `low` is a multiple of the largest power of two below their
-/// count.
+/// Returns the hash over the leaves from `low` up to `high`. `low` must be a multiple of the largest power of two below
+/// their count.
 fn range_hash<R: NodeReader + ?Sized>(reader: &R, low: u64, high: u64) -> Result<Hash, R::Error> {
     let count = high - low;
     if count.is_power_of_two() {
@@ -56,15 +57,16 @@ fn range_hash<R: NodeReader + ?Sized>(reader: &R, low: u64, high: u64) -> Result
         let level = count.trailing_zeros() as u8;
         return reader.node(level, low >> level);
     }
-    let middle = low + split(count);
+    let middle = low + left_subtree_size(count);
     Ok(node_hash(
         &range_hash(reader, low, middle)?,
         &range_hash(reader, middle, high)?,
     ))
 }
 
-/// Returns k of RFC 9162: the largest power of two below `count`, which is at least 2.
-fn split(count: u64) -> u64 {
+/// Returns the size of the left subtree in a tree of `count` leaves, which must be at least 2. This is k of RFC 9162:
+/// the largest power of two below `count`.
+fn left_subtree_size(count: u64) -> u64 {
     1 << (count - 1).ilog2()
 }
 
@@ -83,7 +85,7 @@ pub fn inclusion_proof<R: NodeReader + ?Sized>(
     let (mut low, mut high) = (0, size);
     let mut path = Vec::new();
     while high - low > 1 {
-        let middle = low + split(high - low);
+        let middle = low + left_subtree_size(high - low);
         let sibling = if index < middle { (middle, high) } else { (low, middle) };
         path.push(range_hash(reader, sibling.0, sibling.1).map_err(ProofError::Read)?);
         if index < middle { high = middle } else { low = middle }
@@ -113,7 +115,7 @@ pub fn consistency_proof<R: NodeReader + ?Sized>(
     // Descend to the subtree that ends where the old tree ends. The proof needs its hash, unless it is the whole old
     // tree.
     while high != old {
-        let middle = low + split(high - low);
+        let middle = low + left_subtree_size(high - low);
         let sibling = if old <= middle { (middle, high) } else { (low, middle) };
         path.push(range_hash(reader, sibling.0, sibling.1).map_err(ProofError::Read)?);
         if old <= middle { high = middle } else { low = middle }
@@ -125,7 +127,7 @@ pub fn consistency_proof<R: NodeReader + ?Sized>(
     Ok(path)
 }
 
-/// Checks that the leaf with this hash is the leaf `index` of the tree of `size` leaves and this root (RFC 9162,
+/// Verifies that `path` proves `leaf` to be the leaf hash at `index` in the tree with this `size` and `root` (RFC 9162,
 /// 2.1.3.2).
 ///
 /// # Errors
@@ -138,8 +140,8 @@ pub fn verify_inclusion(leaf: &Hash, index: u64, size: u64, path: &[Hash], root:
     }
 }
 
-/// Returns the root to which `path` leads from the leaf `index` of a tree of `size` leaves: for callers that know the
-/// root only through a signature over it.
+/// Computes the root from a leaf hash and its inclusion proof `path`, in a tree of `size` leaves. This is for callers
+/// that know the root only through a signature over it.
 ///
 /// # Errors
 /// [`BadProof::OutOfRange`] or [`BadProof::Length`].
@@ -150,6 +152,7 @@ pub fn inclusion_root(leaf: &Hash, index: u64, size: u64, path: &[Hash]) -> Resu
     if path.len() > PROOF_HASHES_MAX {
         return Err(BadProof::Length);
     }
+
     let mut node = index;
     let mut last = size - 1;
     let mut hash = *leaf;
@@ -173,8 +176,8 @@ pub fn inclusion_root(leaf: &Hash, index: u64, size: u64, path: &[Hash]) -> Resu
     if last == 0 { Ok(hash) } else { Err(BadProof::Length) }
 }
 
-/// Checks that the tree of `new` leaves and `new_root` begins with that of `old` leaves and `old_root` (RFC 9162,
-/// 2.1.4.2).
+/// Verifies that the tree with `old` leaves and `old_root` is a prefix of the tree with `new` leaves and `new_root`
+/// (RFC 9162, 2.1.4.2).
 ///
 /// # Errors
 /// [`BadProof`].
@@ -193,6 +196,7 @@ pub fn verify_consistency(old: u64, new: u64, old_root: &Hash, new_root: &Hash, 
             _ => Err(BadProof::Length),
         };
     }
+
     // If the old tree is one complete subtree, its root is the first hash and is not sent.
     let mut hashes = path.iter();
     let first = if old.is_power_of_two() {
@@ -205,6 +209,7 @@ pub fn verify_consistency(old: u64, new: u64, old_root: &Hash, new_root: &Hash, 
         node >>= 1;
         last >>= 1;
     }
+
     let (mut old_hash, mut new_hash) = (*first, *first);
     for sibling in hashes {
         if last == 0 {
@@ -223,6 +228,7 @@ pub fn verify_consistency(old: u64, new: u64, old_root: &Hash, new_root: &Hash, 
         node >>= 1;
         last >>= 1;
     }
+
     match last {
         0 if old_hash == *old_root && new_hash == *new_root => Ok(()),
         0 => Err(BadProof::Root),

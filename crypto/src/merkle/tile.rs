@@ -10,7 +10,8 @@ pub const TILE_HEIGHT: u8 = 8;
 /// The number of hashes in a full tile.
 pub const TILE_WIDTH: u64 = 1 << TILE_HEIGHT;
 
-/// A tile: hashes `index`·256 up to `index`·256 + `width` of the tile level `level`.
+/// The position of a tile, which holds the hashes from `index`·256 up to `index`·256 + `width` of the tile level
+/// `level`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tile {
     /// The tile level, 0 for leaf hashes.
@@ -26,12 +27,12 @@ impl Tile {
     /// in that tile. Returns `None` if the tree has no such hash.
     #[must_use]
     pub fn of(level: u8, index: u64, size: u64) -> Option<(Self, u16)> {
-        let hashes = size.checked_shr(u32::from(level) * u32::from(TILE_HEIGHT)).unwrap_or(0);
-        if index >= hashes {
+        let hash_count = size.checked_shr(u32::from(level) * u32::from(TILE_HEIGHT)).unwrap_or(0);
+        if index >= hash_count {
             return None;
         }
         let tile = index / TILE_WIDTH;
-        let width = (hashes - tile * TILE_WIDTH).min(TILE_WIDTH);
+        let width = (hash_count - tile * TILE_WIDTH).min(TILE_WIDTH);
         let width = u16::try_from(width).ok()?;
         let offset = u16::try_from(index % TILE_WIDTH).ok()?;
         Some((
@@ -71,8 +72,8 @@ impl Tile {
     }
 }
 
-/// Reads a tree through its tiles: `read` returns the hash at a given offset of a tile. The reader computes the levels
-/// between tile levels.
+/// A [`NodeReader`] for a tree that is stored in tiles. Its function `read` returns the hash at a given offset of a
+/// tile, and the reader computes the levels between tile levels.
 #[derive(Debug, Clone, Copy)]
 pub struct TileReader<F> {
     size: u64,

@@ -3,7 +3,7 @@
 use super::{Frontier, NodeReader, ProofError, inclusion_proof};
 use crate::Hash;
 
-/// A tree with all its complete subtrees.
+/// A Merkle tree that keeps the hashes of all its complete subtrees in memory.
 #[derive(Debug, Clone, Default)]
 pub struct Tree {
     /// Hashes by level, then by index.
@@ -11,7 +11,7 @@ pub struct Tree {
     frontier: Frontier,
 }
 
-/// The tree has no such complete subtree.
+/// The error for a request for a complete subtree that the tree does not have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the tree has no complete subtree {index} at level {level}")]
 pub struct MissingNode {

@@ -1,4 +1,5 @@
-//! aws-lc, the library that also serves TLS. AES-GCM is 2.7 times as fast as [`Portable`], ECDSA verification 5 times.
+//! The provider that uses aws-lc, the library that also implements TLS. Its AES-GCM is 2.7 times as fast as that of
+//! [`Portable`], and its ECDSA verification 5 times.
 //!
 //! [`Portable`]: super::Portable
 
@@ -21,20 +22,20 @@ use crate::{
     },
 };
 
-/// The provider over aws-lc.
+/// The provider that implements AES-GCM and signature verification with aws-lc.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AwsLc;
 
-fn gcm(key: &Secret<32>) -> Result<LessSafeKey, aws_lc_rs::error::Unspecified> {
+fn gcm_key(key: &Secret<32>) -> Result<LessSafeKey, aws_lc_rs::error::Unspecified> {
     UnboundKey::new(&AES_256_GCM, key.expose()).map(LessSafeKey::new)
 }
 
 impl Aead for AwsLc {
     fn seal_detached(&self, key: &Secret<32>, nonce: &Nonce, aad: &[u8], data: &mut [u8]) -> Result<Tag, SealError> {
-        let sealed = gcm(key).and_then(|key| {
+        let result = gcm_key(key).and_then(|key| {
             key.seal_in_place_separate_tag(AwsNonce::assume_unique_for_key(*nonce), Aad::from(aad), data)
         });
-        let tag = sealed.ok().and_then(|tag| Tag::try_from(tag.as_ref()).ok());
+        let tag = result.ok().and_then(|tag| Tag::try_from(tag.as_ref()).ok());
         tag.ok_or_else(|| {
             data.zeroize();
             SealError
@@ -50,11 +51,11 @@ impl Aead for AwsLc {
         tag: &Tag,
     ) -> Result<(), OpenError> {
         let nonce = AwsNonce::assume_unique_for_key(*nonce);
-        let opened = gcm(key).and_then(|key| {
+        let result = gcm_key(key).and_then(|key| {
             key.open_in_place_separate_tag(nonce, Aad::from(aad), tag, data)
                 .map(|_| ())
         });
-        opened.map_err(|_| {
+        result.map_err(|_| {
             data.zeroize();
             OpenError
         })
@@ -90,7 +91,7 @@ pub struct AwsLcSigningKey {
 }
 
 impl AwsLcSigningKey {
-    /// Imports a key.
+    /// Imports a P-256 signing key into aws-lc.
     ///
     /// # Errors
     /// [`SignError`] if aws-lc does not accept it.

@@ -22,10 +22,10 @@ use crate::{
     sign::{BadSignature, Ed25519Signature, Ed25519VerifyingKey, P256Signature, VerifyingKey},
 };
 
-/// A 96-bit nonce.
+/// A 96-bit AES-GCM nonce.
 pub type Nonce = [u8; 12];
 
-/// A 128-bit tag.
+/// A 128-bit AES-GCM authentication tag.
 pub type Tag = [u8; TAG_BYTES];
 
 /// The all-zero nonce, for keys that encrypt exactly one message.
@@ -90,15 +90,15 @@ pub trait Aead {
     /// # Errors
     /// [`OpenError`]; `buf` is then wiped and emptied.
     fn open_in_place(&self, key: &Secret<32>, nonce: &Nonce, aad: &[u8], buf: &mut Vec<u8>) -> Result<(), OpenError> {
-        let opened = match buf.split_last_chunk_mut::<TAG_BYTES>() {
+        let result = match buf.split_last_chunk_mut::<TAG_BYTES>() {
             Some((data, tag)) => self.open_detached(key, nonce, aad, data, tag),
             None => Err(OpenError),
         };
-        match opened {
+        match result {
             Ok(()) => buf.truncate(buf.len() - TAG_BYTES),
             Err(_) => buf.zeroize(),
         }
-        opened
+        result
     }
 }
 
@@ -122,7 +122,7 @@ pub trait Verify {
     ) -> Result<(), BadSignature>;
 }
 
-/// Everything that a node or client needs from one implementation.
+/// An implementation of all the replaceable primitives that a node or client needs: AES-GCM and signature verification.
 pub trait Provider: Aead + Verify + Send + Sync {}
 
 impl<T: Aead + Verify + Send + Sync> Provider for T {}

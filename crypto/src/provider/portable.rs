@@ -1,4 +1,4 @@
-//! The provider over RustCrypto: pure Rust, runs everywhere.
+//! The provider that uses the RustCrypto crates. It is pure Rust and runs on every platform.
 
 use aes_gcm::{AeadInOut, Aes256Gcm, KeyInit};
 use ed25519_dalek::Verifier;
@@ -10,14 +10,14 @@ use crate::{
     sign::{BadSignature, Ed25519Signature, Ed25519VerifyingKey, P256Signature, VerifyingKey, is_low_s},
 };
 
-/// The portable provider.
+/// The provider that implements AES-GCM and signature verification in pure Rust.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Portable;
 
 impl Aead for Portable {
     fn seal_detached(&self, key: &Secret<32>, nonce: &Nonce, aad: &[u8], data: &mut [u8]) -> Result<Tag, SealError> {
-        let sealed = Aes256Gcm::new(key.expose().into()).encrypt_inout_detached(nonce.into(), aad, (&mut *data).into());
-        sealed.map(Into::into).map_err(|_| {
+        let result = Aes256Gcm::new(key.expose().into()).encrypt_inout_detached(nonce.into(), aad, (&mut *data).into());
+        result.map(Into::into).map_err(|_| {
             data.zeroize();
             SealError
         })

@@ -28,7 +28,7 @@ struct SignatureCache {
 }
 
 impl<P> Remembering<P> {
-    /// Caches the last `capacity` valid signatures.
+    /// Wraps the provider `inner` with a cache of the last `capacity` valid signatures.
     pub fn new(inner: P, capacity: usize) -> Self {
         Self {
             inner,

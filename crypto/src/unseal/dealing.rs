@@ -1,12 +1,12 @@
-//! Distributed key generation, by which holders get their shares: each holder deals to all holders, and nobody ever
-//! knows the whole secret number.
+//! Distributed key generation for unsealing. Each share holder deals a random secret to all holders, and nobody ever
+//! knows the joint secret, which is their sum.
 
 use p256::{ProjectivePoint, Scalar};
 use rand_core::CryptoRng;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::{Point, Proof, challenge, draw, parse, parse_proof, proof, to_bytes};
+use super::{Point, Proof, challenge, encode_point, encode_proof, parse_point, parse_proof, random_scalar};
 use crate::{
     Hash,
     dealing::scalar::{self, Polynomial},
@@ -19,22 +19,24 @@ use crate::{
 const KNOWLEDGE_LABEL: &[u8] = b"symbolon/v1/unseal/knowledge";
 const SEALED_LABEL: &[u8] = b"symbolon/v1/unseal/share";
 
-/// One holder's dealing to all holders. It is public; the number for each holder is sealed to that holder.
+/// One share holder's contribution to the distributed key generation. It is public, because the value for each holder
+/// is encrypted to that holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dealing {
-    /// The coefficients of the dealer's polynomial, times the generator. Their number is the number of parts needed.
+    /// The commitments to the dealer's polynomial: each coefficient times the generator. Their number is the threshold
+    /// of holders that unsealing needs.
     pub commitments: Vec<Point>,
-    /// The proof that the dealer knows the first coefficient. Without it, a dealer could choose that coefficient to
-    /// cancel those of others.
+    /// The proof that the dealer knows the constant term of its polynomial. Without it, a dealer could choose that term
+    /// to cancel those of other dealers.
     pub knowledge: Proof,
-    /// For each holder: a point, and the sealed value of the polynomial at the holder's place.
+    /// For each holder, an ephemeral public key and the encrypted value of the polynomial at the holder's index.
     pub sealed: Vec<(Point, Vec<u8>)>,
 }
 
 /// The dealing is invalid and must not be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadDealing {
-    /// The number of commitments or of sealed shares is wrong for this ceremony.
+    /// The number of commitments or of encrypted shares does not match the threshold or the number of holders.
     #[error("it has another size than this ceremony asks for")]
     Size,
     /// A commitment is not a point of the curve.
@@ -45,17 +47,18 @@ pub enum BadDealing {
     Knowledge,
 }
 
-/// A dealer gave this holder a number that does not match the dealer's commitments.
+/// A dealer gave this holder a share that does not match the dealer's commitments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("holder {dealer} dealt a wrong number to this one")]
+#[error("holder {dealer} dealt an invalid share to this holder")]
 pub struct WrongShare {
     /// The dealer's position among the holders, from 1.
     pub dealer: u16,
 }
 
 impl Dealing {
-    /// Deals to `holders`, in the order of their places, so that any `needed` of them suffice. `ceremony` is the hash
-    /// of the parameters that all holders agreed on, `dealer` the dealer's own place.
+    /// Splits a new random secret among `holders`, which are in the order of their indices, so that any `needed` of
+    /// them can use it. `ceremony` is the hash of the parameters that all holders agreed on, and `dealer` is the
+    /// dealer's own index.
     ///
     /// # Errors
     /// [`SealError`] if the library fails.
@@ -68,31 +71,35 @@ impl Dealing {
         holders: &[VerifyingKey],
     ) -> Result<Self, SealError> {
         let count = usize::from(needed);
-        let polynomial = Polynomial::collect(count, (0..count).map(|_| draw(rng)));
+        let polynomial = Polynomial::collect(count, (0..count).map(|_| random_scalar(rng)));
         let commitments: Vec<Point> = polynomial
             .coefficients()
             .iter()
-            .map(|coefficient| to_bytes(&(ProjectivePoint::GENERATOR * coefficient)))
+            .map(|coefficient| encode_point(&(ProjectivePoint::GENERATOR * coefficient)))
             .collect();
-        let nonce = draw(rng);
-        let nonce_point = to_bytes(&(ProjectivePoint::GENERATOR * *nonce));
-        let first = polynomial.coefficients().first().copied().map(Zeroizing::new);
-        let first = first.unwrap_or_default();
+
+        // Prove knowledge of the constant term.
+        let nonce = random_scalar(rng);
+        let nonce_point = encode_point(&(ProjectivePoint::GENERATOR * *nonce));
+        let constant_term = polynomial.coefficients().first().copied().map(Zeroizing::new);
+        let constant_term = constant_term.unwrap_or_default();
         let proof_challenge =
             knowledge_challenge(ceremony, dealer, commitments.first().unwrap_or(&[0; 33]), &nonce_point);
+
+        // Encrypt each holder's share to that holder.
         let mut sealed = Vec::with_capacity(holders.len());
-        for (place, holder) in (1..).zip(holders) {
-            let ephemeral = draw(rng);
-            let point = to_bytes(&(ProjectivePoint::GENERATOR * *ephemeral));
+        for (holder_index, holder) in (1..).zip(holders) {
+            let ephemeral = random_scalar(rng);
+            let point = encode_point(&(ProjectivePoint::GENERATOR * *ephemeral));
             let shared = Zeroizing::new(holder_point(holder) * *ephemeral);
-            let key = sealing_key(&shared, ceremony, (dealer, place), &point);
-            let mut value = scalar::to_bytes(&polynomial.at(place)).to_vec();
+            let key = sealing_key(&shared, ceremony, (dealer, holder_index), &point);
+            let mut value = scalar::to_bytes(&polynomial.at(holder_index)).to_vec();
             aead.seal_in_place(&key, &NONCE_0, ceremony, &mut value)?;
             sealed.push((point, value));
         }
         Ok(Self {
             commitments,
-            knowledge: proof(&proof_challenge, &(*nonce + proof_challenge * *first)),
+            knowledge: encode_proof(&proof_challenge, &(*nonce + proof_challenge * *constant_term)),
             sealed,
         })
     }
@@ -105,55 +112,59 @@ impl Dealing {
         if self.commitments.len() != usize::from(needed) || self.sealed.len() != holders {
             return Err(BadDealing::Size);
         }
-        if self.commitments.iter().any(|commitment| parse(commitment).is_none()) {
+        if self
+            .commitments
+            .iter()
+            .any(|commitment| parse_point(commitment).is_none())
+        {
             return Err(BadDealing::Point);
         }
-        let first = self.commitments.first().ok_or(BadDealing::Size)?;
-        let point = parse(first).ok_or(BadDealing::Point)?;
+        let first_commitment = self.commitments.first().ok_or(BadDealing::Size)?;
+        let point = parse_point(first_commitment).ok_or(BadDealing::Point)?;
         let (proof_challenge, response) = parse_proof(&self.knowledge).ok_or(BadDealing::Knowledge)?;
-        let nonce_point = to_bytes(&(ProjectivePoint::GENERATOR * response - point * proof_challenge));
-        let is_valid = knowledge_challenge(ceremony, dealer, first, &nonce_point) == proof_challenge;
+        let nonce_point = encode_point(&(ProjectivePoint::GENERATOR * response - point * proof_challenge));
+        let is_valid = knowledge_challenge(ceremony, dealer, first_commitment, &nonce_point) == proof_challenge;
         #[cfg(feature = "sabotage")]
         let is_valid = is_valid || symbolon_sabotage::Bug::KnowledgeUnproved.on();
         is_valid.then_some(()).ok_or(BadDealing::Knowledge)
     }
 
-    /// Returns the polynomial's value at `place`, times the generator.
-    fn at(&self, place: u16) -> Option<ProjectivePoint> {
+    /// Evaluates the commitments at a holder's index. The result is the polynomial's value there, times the generator.
+    fn evaluate_commitments(&self, place: u16) -> Option<ProjectivePoint> {
         let x = Scalar::from(u64::from(place));
         self.commitments
             .iter()
             .rev()
             .try_fold(ProjectivePoint::IDENTITY, |sum, commitment| {
-                Some(sum * x + parse(commitment)?)
+                Some(sum * x + parse_point(commitment)?)
             })
     }
 }
 
-/// Returns the public share of a holder: the secret share times the generator.
+/// Returns the public share of the holder with the index `place`, which is its secret share times the generator.
 #[must_use]
 pub fn public_share(dealings: &[Dealing], place: u16) -> Option<Point> {
-    let sum = dealings
-        .iter()
-        .try_fold(ProjectivePoint::IDENTITY, |sum, dealing| Some(sum + dealing.at(place)?))?;
-    Some(to_bytes(&sum))
+    let sum = dealings.iter().try_fold(ProjectivePoint::IDENTITY, |sum, dealing| {
+        Some(sum + dealing.evaluate_commitments(place)?)
+    })?;
+    Some(encode_point(&sum))
 }
 
-/// Returns the holders' public key: u times the generator.
+/// Returns the joint public key of all holders, which is their joint secret u times the generator.
 #[must_use]
 pub fn public_key(dealings: &[Dealing]) -> Option<Point> {
     public_share(dealings, 0)
 }
 
-/// One holder's share of u, the number that all holders share.
+/// One holder's Shamir share of the joint secret u, with which operators unseal nodes.
 pub struct Share {
     pub(super) place: u16,
     pub(super) scalar: Zeroizing<Scalar>,
 }
 
 impl Share {
-    /// Opens the numbers that all dealers sealed to the holder at `place`, whose key is `key`, and checks them against
-    /// the dealers' commitments.
+    /// Computes a holder's share: decrypts the value that each dealer encrypted to it, checks that value against the
+    /// dealer's commitments, and adds the values up. `place` is the holder's index and `key` its private key.
     ///
     /// # Errors
     /// [`WrongShare`] names the dealer at fault.
@@ -167,7 +178,8 @@ impl Share {
         let mut sum = Zeroizing::new(Scalar::ZERO);
         for (dealer, dealing) in (1..).zip(dealings) {
             let value = open_dealt_value(aead, key, ceremony, (dealer, place), dealing);
-            let value = value.filter(|value| dealing.at(place) == Some(ProjectivePoint::GENERATOR * **value));
+            let value =
+                value.filter(|value| dealing.evaluate_commitments(place) == Some(ProjectivePoint::GENERATOR * **value));
             *sum += *value.ok_or(WrongShare { dealer })?;
         }
         Ok(Self { place, scalar: sum })
@@ -179,11 +191,12 @@ impl Share {
         Secret::fill(|bytes| bytes.copy_from_slice(scalar::to_bytes(&self.scalar).as_slice()))
     }
 
-    /// Restores a share from `bytes`. `None` if it does not belong to any holder of these dealings.
+    /// Restores a share from `bytes`, and finds the index of its holder. Returns `None` if it does not belong to any
+    /// holder of these dealings.
     #[must_use]
     pub fn find(bytes: &Secret<32>, dealings: &[Dealing], holders: u16) -> Option<Self> {
         let scalar = Zeroizing::new(scalar::parse(bytes.expose())?);
-        let public = to_bytes(&(ProjectivePoint::GENERATOR * *scalar));
+        let public = encode_point(&(ProjectivePoint::GENERATOR * *scalar));
         let place = (1..=holders).find(|place| public_share(dealings, *place) == Some(public))?;
         Some(Self { place, scalar })
     }
@@ -209,12 +222,12 @@ fn open_dealt_value(
     dealing: &Dealing,
 ) -> Option<Zeroizing<Scalar>> {
     let (point, sealed) = dealing.sealed.get(usize::from(place).checked_sub(1)?)?;
-    let shared = Zeroizing::new(parse(point)? * *key.private_scalar());
+    let shared = Zeroizing::new(parse_point(point)? * *key.private_scalar());
     let key = sealing_key(&shared, ceremony, (dealer, place), point);
     let mut value = sealed.clone();
-    let opened = aead.open_in_place(&key, &NONCE_0, ceremony, &mut value);
+    let result = aead.open_in_place(&key, &NONCE_0, ceremony, &mut value);
     let value = SecretBytes::from_vec(value);
-    opened.ok()?;
+    result.ok()?;
     scalar::parse(Secret::copy_from(value.expose()).ok()?.expose()).map(Zeroizing::new)
 }
 
@@ -222,12 +235,16 @@ fn holder_point(holder: &VerifyingKey) -> ProjectivePoint {
     ProjectivePoint::from(*holder.point().as_affine())
 }
 
-fn knowledge_challenge(ceremony: &Hash, dealer: u16, first: &Point, nonce_point: &Point) -> Scalar {
-    challenge(KNOWLEDGE_LABEL, &[ceremony, &dealer.to_be_bytes(), first, nonce_point])
+fn knowledge_challenge(ceremony: &Hash, dealer: u16, first_commitment: &Point, nonce_point: &Point) -> Scalar {
+    challenge(
+        KNOWLEDGE_LABEL,
+        &[ceremony, &dealer.to_be_bytes(), first_commitment, nonce_point],
+    )
 }
 
-/// Returns the key that seals one number. It encrypts nothing else, as `point` is drawn for this number only.
+/// Derives the key that encrypts one dealer's value for one holder. It encrypts nothing else, because the ephemeral key
+/// `point` is generated for this value only.
 fn sealing_key(shared: &ProjectivePoint, ceremony: &Hash, (dealer, place): (u16, u16), point: &Point) -> Secret<32> {
-    let shared = Zeroizing::new(to_bytes(shared));
+    let shared = Zeroizing::new(encode_point(shared));
     Prk::extract(SEALED_LABEL, &[&*shared]).expand_enc(&[ceremony, &dealer.to_be_bytes(), &place.to_be_bytes(), point])
 }

@@ -1,4 +1,5 @@
-//! The operators' part of a node's key: a number u that they share and that nobody ever knows (docs/specs/unseal.md).
+//! The operators' contribution to a node's key. It is derived from a joint secret u, of which each operator holds a
+//! share and which nobody ever knows (docs/specs/unseal.md).
 //!
 //! Each holder deals a part of u to all holders ([`Dealing`]); the sum of the numbers that a holder receives is its
 //! [`Share`]. Each node has its own point ([`NodePoint`]). A holder multiplies that point by its share and proves that
@@ -27,22 +28,23 @@ use crate::{dealing::scalar, enc::enc, secret::Secret};
 /// A compressed SEC1 point of P-256.
 pub type Point = [u8; 33];
 
-/// A proof about discrete logarithms: challenge ‖ response.
+/// A zero-knowledge proof about discrete logarithms, encoded as challenge ‖ response.
 pub type Proof = [u8; 64];
 
-/// Encodes a point. The points here are at infinity only with a probability of 2^-256.
-fn to_bytes(point: &ProjectivePoint) -> Point {
+/// Encodes a curve point in compressed SEC1 form. The points in this module are at infinity only with a probability of
+/// 2^-256.
+fn encode_point(point: &ProjectivePoint) -> Point {
     let encoded = point.to_affine().to_sec1_point(true);
     let mut bytes = [0; 33];
-    // The point at infinity has an encoding of one byte. It becomes all zeros here, which `parse` refuses.
+    // The point at infinity has an encoding of one byte. It becomes all zeros here, which `parse_point` rejects.
     if encoded.as_bytes().len() == bytes.len() {
         bytes.copy_from_slice(encoded.as_bytes());
     }
     bytes
 }
 
-/// Parses a point; `None` if it is not on the curve, or is at infinity.
-fn parse(bytes: &Point) -> Option<ProjectivePoint> {
+/// Parses a compressed curve point. Returns `None` if it is not on the curve, or is at infinity.
+fn parse_point(bytes: &Point) -> Option<ProjectivePoint> {
     let encoded = p256::Sec1Point::from_bytes(bytes).ok()?;
     let point = Option::<AffinePoint>::from(AffinePoint::from_sec1_point(&encoded))?;
     let point = ProjectivePoint::from(point);
@@ -59,11 +61,11 @@ fn challenge(label: &[u8], inputs: &[&[u8]]) -> Scalar {
         .expect("48 bytes under a fixed label")
 }
 
-fn proof(challenge: &Scalar, response: &Scalar) -> Proof {
+fn encode_proof(challenge: &Scalar, response: &Scalar) -> Proof {
     let mut proof = [0; 64];
-    let (first, second) = proof.split_at_mut(32);
-    first.copy_from_slice(scalar::to_bytes(challenge).as_slice());
-    second.copy_from_slice(scalar::to_bytes(response).as_slice());
+    let (challenge_bytes, response_bytes) = proof.split_at_mut(32);
+    challenge_bytes.copy_from_slice(scalar::to_bytes(challenge).as_slice());
+    response_bytes.copy_from_slice(scalar::to_bytes(response).as_slice());
     proof
 }
 
@@ -72,8 +74,8 @@ fn parse_proof(proof: &Proof) -> Option<(Scalar, Scalar)> {
     Some((challenge, scalar::parse(proof.last_chunk()?)?))
 }
 
-/// Draws a secret scalar, from enough bytes to be uniform.
-fn draw(rng: &mut (impl rand_core::CryptoRng + ?Sized)) -> zeroize::Zeroizing<Scalar> {
+/// Generates a random secret scalar, from enough bytes to be uniform.
+fn random_scalar(rng: &mut (impl rand_core::CryptoRng + ?Sized)) -> zeroize::Zeroizing<Scalar> {
     scalar::reduce_wide(&Secret::random(rng))
 }
 

@@ -1,4 +1,5 @@
-//! The part that a holder sends to one node, and how the node combines such parts into its key.
+//! Partial keys for unsealing: how a share holder computes its part for one node, and how the node combines such parts
+//! into its key.
 
 use hash2curve::ExpandMsgXmd;
 use p256::{NistP256, ProjectivePoint, Scalar};
@@ -7,7 +8,7 @@ use sha2::Sha256;
 use thiserror::Error;
 use zeroize::Zeroizing;
 
-use super::{Point, Proof, Share, challenge, draw, parse, parse_proof, proof, to_bytes};
+use super::{Point, Proof, Share, challenge, encode_point, encode_proof, parse_point, parse_proof, random_scalar};
 use crate::{Hash, Id, dealing::Lagrange, enc::enc, kdf::Prk, secret::Secret};
 
 const POINT_LABEL: &[u8] = b"symbolon/v1/unseal";
@@ -15,10 +16,11 @@ const KEY_LABEL: &[u8] = b"symbolon/v1/unseal-key";
 const PROOF_LABEL: &[u8] = b"symbolon/v1/unseal/part";
 const DRAWN_LABEL: &[u8] = b"symbolon/v1/unseal/drawn";
 
-/// A random point that a node chose, with the proof that the node knows its discrete logarithm.
+/// A random curve point that a node generated, followed by the proof that the node knows its discrete logarithm.
 pub type DrawnPoint = [u8; 97];
 
-/// One node's own point, for one generation of the operators' keys.
+/// The curve point that share holders multiply by their shares to unseal one node. It differs for each node and for
+/// each generation of the operators' keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodePoint {
     pub(super) point: ProjectivePoint,
@@ -26,8 +28,8 @@ pub struct NodePoint {
 }
 
 impl NodePoint {
-    /// Computes the point from the node's entry in the signed roster; `identity` is the hash of the node's identity
-    /// key.
+    /// Derives a node's point by hashing its entry in the signed roster to the curve. `identity` is the hash of the
+    /// node's identity key.
     #[must_use]
     pub fn new(cluster: &Id, node: u16, identity: &Hash, generation: u64) -> Self {
         #[cfg(feature = "sabotage")]
@@ -50,29 +52,31 @@ impl NodePoint {
         }
     }
 
-    /// Draws another random point for the same node, and computes its key immediately from the holders' public key. The
-    /// holders' parts for the drawn point later yield the same key. Returns `None` if `public` is not a valid point.
+    /// Generates a new random point for this node, and derives the unseal key for it from the holders' joint public key
+    /// `public`, without their help. The holders' parts for the new point later yield the same key. Returns `None` if
+    /// `public` is not a valid point.
     #[must_use]
     pub fn draw(&self, rng: &mut (impl CryptoRng + ?Sized), public: &Point) -> Option<(DrawnPoint, Secret<32>)> {
-        let (secret, nonce) = (draw(rng), draw(rng));
-        let point = to_bytes(&(ProjectivePoint::GENERATOR * *secret));
-        let proof_challenge = self.drawn_point_challenge(&point, &to_bytes(&(ProjectivePoint::GENERATOR * *nonce)));
+        let (secret, nonce) = (random_scalar(rng), random_scalar(rng));
+        let point = encode_point(&(ProjectivePoint::GENERATOR * *secret));
+        let proof_challenge = self.drawn_point_challenge(&point, &encode_point(&(ProjectivePoint::GENERATOR * *nonce)));
         let mut drawn = [0; 97];
-        let (first, last) = drawn.split_at_mut(point.len());
-        first.copy_from_slice(&point);
-        last.copy_from_slice(&proof(&proof_challenge, &(*nonce + proof_challenge * *secret)));
-        let shared_point = Zeroizing::new(to_bytes(&(parse(public)? * *secret)));
-        Some((drawn, self.key(&shared_point)))
+        let (point_bytes, proof_bytes) = drawn.split_at_mut(point.len());
+        point_bytes.copy_from_slice(&point);
+        proof_bytes.copy_from_slice(&encode_proof(&proof_challenge, &(*nonce + proof_challenge * *secret)));
+        let shared_point = Zeroizing::new(encode_point(&(parse_point(public)? * *secret)));
+        Some((drawn, self.derive_key(&shared_point)))
     }
 
-    /// Parses and verifies a point that this node drew. Without the proof that the node knows its logarithm, a node
-    /// could ask for parts of another node's key. Returns `None` if the proof is invalid.
+    /// Parses a random point that this node generated with [`Self::draw`], and verifies the proof that the node knows
+    /// its discrete logarithm. Returns `None` if the proof is invalid. Without the proof, a node could request parts of
+    /// another node's key.
     #[must_use]
     pub fn drawn(&self, drawn: &DrawnPoint) -> Option<Self> {
         let encoded = drawn.first_chunk()?;
         let (proof_challenge, response) = parse_proof(drawn.last_chunk()?)?;
-        let point = parse(encoded)?;
-        let nonce_point = to_bytes(&(ProjectivePoint::GENERATOR * response - point * proof_challenge));
+        let point = parse_point(encoded)?;
+        let nonce_point = encode_point(&(ProjectivePoint::GENERATOR * response - point * proof_challenge));
         let is_valid = self.drawn_point_challenge(encoded, &nonce_point) == proof_challenge;
         #[cfg(feature = "sabotage")]
         let is_valid = is_valid || symbolon_sabotage::Bug::DrawnUnproved.on();
@@ -83,10 +87,10 @@ impl NodePoint {
     }
 
     fn drawn_point_challenge(&self, point: &Point, nonce_point: &Point) -> Scalar {
-        challenge(DRAWN_LABEL, &[&to_bytes(&self.point), point, nonce_point])
+        challenge(DRAWN_LABEL, &[&encode_point(&self.point), point, nonce_point])
     }
 
-    fn key(&self, shared_point: &Point) -> Secret<32> {
+    fn derive_key(&self, shared_point: &Point) -> Secret<32> {
         Prk::extract(KEY_LABEL, &[shared_point]).expand(&[&self.info])
     }
 }
@@ -107,14 +111,14 @@ impl Share {
     /// Returns this holder's part of the key of the node with the point `node`.
     #[must_use]
     pub fn part(&self, rng: &mut (impl CryptoRng + ?Sized), node: &NodePoint) -> Part {
-        let value = Zeroizing::new(to_bytes(&(node.point * *self.scalar)));
-        let public_share = to_bytes(&(ProjectivePoint::GENERATOR * *self.scalar));
-        let nonce = draw(rng);
-        let nonce_points = [ProjectivePoint::GENERATOR * *nonce, node.point * *nonce].map(|point| to_bytes(&point));
+        let value = Zeroizing::new(encode_point(&(node.point * *self.scalar)));
+        let public_share = encode_point(&(ProjectivePoint::GENERATOR * *self.scalar));
+        let nonce = random_scalar(rng);
+        let nonce_points = [ProjectivePoint::GENERATOR * *nonce, node.point * *nonce].map(|point| encode_point(&point));
         let proof_challenge = part_challenge(node, &public_share, &value, &nonce_points);
         Part {
             value,
-            proof: proof(&proof_challenge, &(*nonce + proof_challenge * *self.scalar)),
+            proof: encode_proof(&proof_challenge, &(*nonce + proof_challenge * *self.scalar)),
         }
     }
 }
@@ -130,7 +134,7 @@ impl Part {
         })
     }
 
-    /// Reads the bytes of a part and checks that the holder of the public share `public_share` made it for this node.
+    /// Parses a part, and verifies its proof that the holder of `public_share` computed it for this node.
     ///
     /// # Errors
     /// [`WrongPart`].
@@ -138,15 +142,19 @@ impl Part {
         let bytes = bytes.expose();
         let value = Zeroizing::new(*bytes.first_chunk::<33>().ok_or(WrongPart)?);
         let proof = *bytes.last_chunk::<64>().ok_or(WrongPart)?;
-        let point = parse(&value).ok_or(WrongPart)?;
-        let public = parse(public_share).ok_or(WrongPart)?;
+        let point = parse_point(&value).ok_or(WrongPart)?;
+        let public = parse_point(public_share).ok_or(WrongPart)?;
         let (proof_challenge, response) = parse_proof(&proof).ok_or(WrongPart)?;
         let nonce_points = [
             ProjectivePoint::GENERATOR * response - public * proof_challenge,
             node.point * response - point * proof_challenge,
         ];
-        let is_valid =
-            part_challenge(node, public_share, &value, &nonce_points.map(|point| to_bytes(&point))) == proof_challenge;
+        let is_valid = part_challenge(
+            node,
+            public_share,
+            &value,
+            &nonce_points.map(|point| encode_point(&point)),
+        ) == proof_challenge;
         #[cfg(feature = "sabotage")]
         let is_valid = is_valid || symbolon_sabotage::Bug::PartUnchecked.on();
         is_valid.then_some(Self { value, proof }).ok_or(WrongPart)
@@ -159,22 +167,25 @@ impl std::fmt::Debug for Part {
     }
 }
 
-/// Computes the operators' part of a node's key (Y), from exactly the needed number of checked parts. Each comes with
-/// its holder's place; places are ascending and distinct.
+/// Combines the holders' parts into Y, the operators' contribution to a node's key. `parts` must hold exactly the
+/// threshold number of verified parts, each with its holder's index, and the indices must be distinct and ascending.
 #[must_use]
 pub fn combine(node: &NodePoint, parts: &[(u16, &Part)]) -> Secret<32> {
     let lagrange = Lagrange::new(parts.iter().map(|(place, _)| *place).collect());
-    let values = parts.iter().filter_map(|(_, part)| parse(&part.value));
-    let shared_point = Zeroizing::new(to_bytes(&lagrange.combine_points(values)));
-    node.key(&shared_point)
+    let values = parts.iter().filter_map(|(_, part)| parse_point(&part.value));
+    let shared_point = Zeroizing::new(encode_point(&lagrange.combine_points(values)));
+    node.derive_key(&shared_point)
 }
 
 fn part_challenge(
     node: &NodePoint,
     public_share: &Point,
     value: &Point,
-    [of_generator, of_node]: &[Point; 2],
+    [generator_nonce_point, node_nonce_point]: &[Point; 2],
 ) -> Scalar {
-    let node = to_bytes(&node.point);
-    challenge(PROOF_LABEL, &[&node, public_share, value, of_generator, of_node])
+    let node = encode_point(&node.point);
+    challenge(
+        PROOF_LABEL,
+        &[&node, public_share, value, generator_nonce_point, node_nonce_point],
+    )
 }

@@ -36,15 +36,15 @@ impl Holders {
         Share::collect(&Portable, key, &CEREMONY, place, &self.dealings).unwrap()
     }
 
-    /// Returns the key of a node from the parts of the holders at `places`; each part is checked as the node would
-    /// check it.
+    /// Computes a node's key from the parts of the holders with the indices `places`. Each part is verified as the node
+    /// would verify it.
     fn key(&mut self, node: &NodePoint, places: &[u16]) -> Secret<32> {
         let parts: Vec<(u16, Part)> = places
             .iter()
             .map(|&place| {
-                let sent = self.share(place).part(&mut self.rng, node).to_bytes();
-                let own = public_share(&self.dealings, place).unwrap();
-                (place, Part::check(&sent, node, &own).unwrap())
+                let part_bytes = self.share(place).part(&mut self.rng, node).to_bytes();
+                let holder_public_share = public_share(&self.dealings, place).unwrap();
+                (place, Part::check(&part_bytes, node, &holder_public_share).unwrap())
             })
             .collect();
         let parts: Vec<(u16, &Part)> = parts.iter().map(|(place, part)| (*place, part)).collect();
@@ -83,19 +83,28 @@ fn each_node_and_generation_has_a_key_of_its_own() {
 #[test]
 fn a_part_counts_only_at_its_node_and_only_for_its_holder() {
     let mut holders = ceremony(2, 3);
-    let sent = holders.share(1).part(&mut holders.rng, &node(1, 1)).to_bytes();
-    let own = |place| public_share(&holders.dealings, place).unwrap();
-    assert!(Part::check(&sent, &node(1, 1), &own(1)).is_ok());
-    assert_eq!(Part::check(&sent, &node(2, 1), &own(1)).unwrap_err(), WrongPart);
-    assert_eq!(Part::check(&sent, &node(1, 2), &own(1)).unwrap_err(), WrongPart);
-    assert_eq!(Part::check(&sent, &node(1, 1), &own(2)).unwrap_err(), WrongPart);
+    let part_bytes = holders.share(1).part(&mut holders.rng, &node(1, 1)).to_bytes();
+    let public_share_of = |place| public_share(&holders.dealings, place).unwrap();
+    assert!(Part::check(&part_bytes, &node(1, 1), &public_share_of(1)).is_ok());
+    assert_eq!(
+        Part::check(&part_bytes, &node(2, 1), &public_share_of(1)).unwrap_err(),
+        WrongPart
+    );
+    assert_eq!(
+        Part::check(&part_bytes, &node(1, 2), &public_share_of(1)).unwrap_err(),
+        WrongPart
+    );
+    assert_eq!(
+        Part::check(&part_bytes, &node(1, 1), &public_share_of(2)).unwrap_err(),
+        WrongPart
+    );
     for byte in [1, 40, 90] {
         let corrupted = Secret::fill(|bytes: &mut [u8; 97]| {
-            bytes.copy_from_slice(sent.expose());
+            bytes.copy_from_slice(part_bytes.expose());
             bytes[byte] ^= 1;
         });
         assert_eq!(
-            Part::check(&corrupted, &node(1, 1), &own(1)).unwrap_err(),
+            Part::check(&corrupted, &node(1, 1), &public_share_of(1)).unwrap_err(),
             WrongPart,
             "byte {byte}"
         );
@@ -108,8 +117,8 @@ fn a_dealer_who_deals_a_wrong_number_is_named() {
     let other = ceremony(2, 4);
     // The second dealer publishes the commitments of another ceremony, which do not match the numbers that it sealed.
     holders.dealings[1].commitments = other.dealings[1].commitments.clone();
-    let wrong = Share::collect(&Portable, &holders.keys[2], &CEREMONY, 3, &holders.dealings).unwrap_err();
-    assert_eq!(wrong, WrongShare { dealer: 2 });
+    let error = Share::collect(&Portable, &holders.keys[2], &CEREMONY, 3, &holders.dealings).unwrap_err();
+    assert_eq!(error, WrongShare { dealer: 2 });
 }
 
 #[test]
@@ -118,8 +127,8 @@ fn a_dealing_without_proof_of_knowledge_is_refused() {
     // The second dealer subtracts the first dealer's commitment from its own, so that the sum would be a number that it
     // knows.
     let target = ProjectivePoint::GENERATOR * Scalar::from(5u64);
-    let chosen = target - parse(&holders.dealings[0].commitments[0]).unwrap();
-    holders.dealings[1].commitments[0] = to_bytes(&chosen);
+    let rogue_commitment = target - parse_point(&holders.dealings[0].commitments[0]).unwrap();
+    holders.dealings[1].commitments[0] = encode_point(&rogue_commitment);
     assert_eq!(
         holders.dealings[1].check(&CEREMONY, 2, 2, 2).unwrap_err(),
         BadDealing::Knowledge
@@ -165,10 +174,10 @@ fn a_node_cannot_pass_another_point_off_as_drawn() {
     let (drawn, _) = node(1, 1).draw(&mut holders.rng, &public).unwrap();
     assert!(node(2, 1).drawn(&drawn).is_none(), "another node's");
     assert!(node(1, 2).drawn(&drawn).is_none(), "of another generation");
-    let mut hashed = drawn;
-    hashed[..33].copy_from_slice(&to_bytes(&node(2, 1).point));
+    let mut forged_point = drawn;
+    forged_point[..33].copy_from_slice(&encode_point(&node(2, 1).point));
     assert!(
-        node(1, 1).drawn(&hashed).is_none(),
+        node(1, 1).drawn(&forged_point).is_none(),
         "the point of which parts open node 2"
     );
 }

@@ -8,15 +8,15 @@ use std::{cell::RefCell, collections::BTreeSet, fmt::Write};
 /// Hex digits per line.
 const WIDTH: usize = 64;
 
-/// The example of one document.
+/// The worked example of one specification, with a record of which entries a test has used and which differ.
 pub struct Example {
     entries: Vec<(String, String)>,
-    seen: RefCell<BTreeSet<String>>,
-    wrong: RefCell<String>,
+    used_names: RefCell<BTreeSet<String>>,
+    mismatches: RefCell<String>,
 }
 
 impl Example {
-    /// The example in `document`, which must have exactly one.
+    /// Parses the example in `document`, which must have exactly one.
     pub fn of(document: &str) -> Self {
         let blocks: Vec<&str> = document.split("```example\n").skip(1).collect();
         assert_eq!(blocks.len(), 1, "a specification has one example");
@@ -36,29 +36,29 @@ impl Example {
         }
         Self {
             entries,
-            seen: RefCell::default(),
-            wrong: RefCell::default(),
+            used_names: RefCell::default(),
+            mismatches: RefCell::default(),
         }
     }
 
     fn find(&self, name: &str) -> Option<&str> {
-        self.seen.borrow_mut().insert(name.to_owned());
-        let found = self.entries.iter().find(|(entry, _)| entry == name);
-        found.map(|(_, value)| value.as_str())
+        self.used_names.borrow_mut().insert(name.to_owned());
+        let entry = self.entries.iter().find(|(entry, _)| entry == name);
+        entry.map(|(_, value)| value.as_str())
     }
 
-    /// An input that is text.
+    /// Returns the entry `name` as text.
     pub fn text(&self, name: &str) -> &str {
         self.find(name).unwrap_or_else(|| panic!("the example has no {name}"))
     }
 
-    /// An input that is a number.
+    /// Returns the entry `name` as a number.
     pub fn number<N: std::str::FromStr>(&self, name: &str) -> N {
         let text = self.text(name);
         text.parse().unwrap_or_else(|_| panic!("{name} is {text}, no number"))
     }
 
-    /// An input of `N` bytes.
+    /// Returns the entry `name`, decoded from hex, as `N` bytes.
     pub fn array<const N: usize>(&self, name: &str) -> [u8; N] {
         let bytes = hex::decode(self.text(name)).unwrap_or_else(|_| panic!("{name} is no hex"));
         bytes.try_into().unwrap_or_else(|_| panic!("{name} has not {N} bytes"))
@@ -70,13 +70,13 @@ impl Example {
     }
 
     /// Compares a result of the code, as text or a number, with the entry `name`.
-    pub fn shows_text(&self, name: &str, made: &str) {
-        if self.find(name) != Some(made) {
-            let mut wrong = self.wrong.borrow_mut();
-            let digits: Vec<char> = made.chars().collect();
+    pub fn shows_text(&self, name: &str, actual: &str) {
+        if self.find(name) != Some(actual) {
+            let mut mismatches = self.mismatches.borrow_mut();
+            let digits: Vec<char> = actual.chars().collect();
             for (nth, line) in digits.chunks(WIDTH).enumerate() {
                 let name = if nth == 0 { name } else { "" };
-                writeln!(wrong, "{name:<18}  {}", line.iter().collect::<String>()).unwrap();
+                writeln!(mismatches, "{name:<18}  {}", line.iter().collect::<String>()).unwrap();
             }
         }
     }
@@ -88,12 +88,16 @@ impl Example {
 
     /// Fails unless all results matched the example and every entry was used.
     pub fn finish(self) {
-        let wrong = self.wrong.into_inner();
-        let seen = self.seen.into_inner();
-        let unused: Vec<_> = self.entries.iter().filter(|(name, _)| !seen.contains(name)).collect();
+        let mismatches = self.mismatches.into_inner();
+        let used_names = self.used_names.into_inner();
+        let unused: Vec<_> = self
+            .entries
+            .iter()
+            .filter(|(name, _)| !used_names.contains(name))
+            .collect();
         assert!(
-            wrong.is_empty(),
-            "the document differs from what the code makes:\n{wrong}"
+            mismatches.is_empty(),
+            "the document differs from what the code makes:\n{mismatches}"
         );
         assert!(unused.is_empty(), "nothing looks at {unused:?}");
     }

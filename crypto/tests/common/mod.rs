@@ -17,7 +17,7 @@ use symbolon_crypto::{
 
 /// All fields to which a write is bound, in one flat record, so that tests can change each of them.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Bound {
+pub struct Binding {
     pub cluster: Id,
     pub tenant: Id,
     pub secret: Id,
@@ -30,10 +30,10 @@ pub struct Bound {
     pub dealer: Id,
 }
 
-/// One write, with all data that its nodes and readers have.
-pub struct World {
-    pub bound: Bound,
-    pub pairs: Vec<SealingKeyPair>,
+/// A test fixture with one write and all data that its nodes and readers have.
+pub struct Fixture {
+    pub bound: Binding,
+    pub key_pairs: Vec<SealingKeyPair>,
     pub session: SealingSession,
     pub dealt: Dealt,
 }
@@ -46,8 +46,8 @@ pub fn hedge() -> Hedge {
     Hedge::new(Secret::fill(|b| b.fill(1)))
 }
 
-pub fn bound(indices: &[u16]) -> Bound {
-    Bound {
+pub fn bound(indices: &[u16]) -> Binding {
+    Binding {
         cluster: [1; 16],
         tenant: [2; 16],
         secret: [3; 16],
@@ -61,18 +61,18 @@ pub fn bound(indices: &[u16]) -> Bound {
     }
 }
 
-pub fn sharing(bound: &Bound) -> Sharing {
+pub fn sharing(bound: &Binding) -> Sharing {
     let n = u16::try_from(bound.indices.len()).unwrap();
     Sharing::new(bound.epoch, bound.roster_hash, n, n / 2 + 1, bound.indices.clone()).unwrap()
 }
 
-pub fn pairs(count: usize) -> Vec<SealingKeyPair> {
+pub fn key_pairs(count: usize) -> Vec<SealingKeyPair> {
     (1..=count)
         .map(|i| SealingKeyPair::from_seed(&Secret::fill(|b| b.fill(u8::try_from(i).unwrap()))))
         .collect()
 }
 
-pub fn scope(bound: &Bound) -> SessionScope {
+pub fn scope(bound: &Binding) -> SessionScope {
     SessionScope {
         cluster: bound.cluster,
         dealer: bound.dealer,
@@ -81,13 +81,13 @@ pub fn scope(bound: &Bound) -> SessionScope {
     }
 }
 
-pub fn session(bound: &Bound, pairs: &[SealingKeyPair], seed: u64) -> SealingSession {
+pub fn session(bound: &Binding, pairs: &[SealingKeyPair], seed: u64) -> SealingSession {
     let keys: Vec<SealingPublicKey> = pairs.iter().map(SealingKeyPair::public_key).collect();
     let nodes: Vec<_> = bound.indices.iter().copied().zip(&keys).collect();
     SealingSession::create(&mut rng(seed), &hedge(), scope(bound), &nodes).unwrap()
 }
 
-pub fn write<'a>(bound: &'a Bound, content_type: &'a str) -> Write<'a> {
+pub fn write<'a>(bound: &'a Binding, content_type: &'a str) -> Write<'a> {
     Write {
         cluster: &bound.cluster,
         tenant: &bound.tenant,
@@ -98,10 +98,10 @@ pub fn write<'a>(bound: &'a Bound, content_type: &'a str) -> Write<'a> {
     }
 }
 
-impl World {
+impl Fixture {
     pub fn new(indices: &[u16], value: &[u8]) -> Self {
         let mut bound = bound(indices);
-        let pairs = pairs(indices.len());
+        let pairs = key_pairs(indices.len());
         let session = session(&bound, &pairs, 1);
         let write = write(&bound, "text/plain");
         let dealt = deal(
@@ -117,7 +117,7 @@ impl World {
         bound.write_nonce = dealt.write_nonce;
         Self {
             bound,
-            pairs,
+            key_pairs: pairs,
             session,
             dealt,
         }
@@ -125,8 +125,8 @@ impl World {
 
     /// Opens the fragment of the node at `place`, as if the write were bound to `bound` and the session had the scope
     /// `scope`.
-    pub fn open_as(&self, place: usize, bound: &Bound, scope: &SessionScope) -> Result<Fragment, OpenFragmentError> {
-        let shared = self.pairs[place].decapsulate(&self.session.ciphertexts()[place]);
+    pub fn open_as(&self, place: usize, bound: &Binding, scope: &SessionScope) -> Result<Fragment, OpenFragmentError> {
+        let shared = self.key_pairs[place].decapsulate(&self.session.ciphertexts()[place]);
         let session = session_id(scope, self.session.ciphertexts());
         let sharing = sharing(bound);
         let dealing = dealing(bound, &sharing, &self.dealt);
@@ -138,7 +138,7 @@ impl World {
         self.open_as(place, &self.bound, &scope(&self.bound)).unwrap()
     }
 
-    pub fn checked(&self) -> Vec<CheckedFragment> {
+    pub fn checked_fragments(&self) -> Vec<CheckedFragment> {
         let sharing = sharing(&self.bound);
         let dealing = dealing(&self.bound, &sharing, &self.dealt);
         let check = |(place, &index)| check_fragment(&dealing, index, self.fragment(place)).unwrap();
@@ -146,8 +146,8 @@ impl World {
     }
 }
 
-/// The public half of `dealt`, parsed as if it were bound to `bound`.
-pub fn dealing<'a>(bound: &Bound, sharing: &'a Sharing, dealt: &'a Dealt) -> Dealing<'a> {
+/// Parses the public half of `dealt` as if it were bound to `bound`.
+pub fn dealing<'a>(bound: &Binding, sharing: &'a Sharing, dealt: &'a Dealt) -> Dealing<'a> {
     let value = ValueContext {
         cluster: &bound.cluster,
         tenant: &bound.tenant,

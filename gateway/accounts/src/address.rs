@@ -24,7 +24,7 @@ impl Kind {
     const ALL: [Self; 3] = [Self::Postgres, Self::Mysql, Self::Redis];
 
     /// Returns the names that identify this kind in URL schemes, such as `mysql` in `jdbc:mysql`.
-    fn names(self) -> &'static [&'static str] {
+    fn scheme_names(self) -> &'static [&'static str] {
         match self {
             Self::Postgres => &["postgres"],
             Self::Mysql => &["mysql", "mariadb"],
@@ -34,11 +34,11 @@ impl Kind {
 
     /// Returns whether a URL scheme refers to this kind of server.
     pub(crate) fn matches_scheme(self, scheme: &str) -> bool {
-        self.names().iter().any(|name| scheme.contains(name))
+        self.scheme_names().iter().any(|name| scheme.contains(name))
     }
 
     /// Returns an example of a URL with credentials, for error messages.
-    pub(crate) fn example(self) -> &'static str {
+    pub(crate) fn example_url(self) -> &'static str {
         match self {
             Self::Postgres => "postgres://USER:PASSWORD@HOST/DATABASE",
             Self::Mysql => "mysql://USER:PASSWORD@HOST/DATABASE",
@@ -46,7 +46,7 @@ impl Kind {
         }
     }
 
-    pub(crate) fn port(self) -> u16 {
+    pub(crate) fn default_port(self) -> u16 {
         match self {
             Self::Postgres => 5432,
             Self::Mysql => 3306,
@@ -101,13 +101,14 @@ impl Address {
                 "run it without --replica",
             ));
         }
-        let invalid = || AccountError::new(format!("{text} is no address of a server"), "--replica HOST:PORT");
-        self.at(text).ok_or_else(invalid)
+        let invalid = || AccountError::new(format!("{text} is not a valid server address"), "--replica HOST:PORT");
+        self.with_host_and_port(text).ok_or_else(invalid)
     }
 
-    /// Returns the same database at `HOST:PORT`, or `None` if the text has another form.
+    /// Returns this address with the host and port from `text`, which is `HOST:PORT`. Returns `None` if the text has
+    /// another form.
     #[must_use]
-    pub fn at(&self, text: &str) -> Option<Self> {
+    pub fn with_host_and_port(&self, text: &str) -> Option<Self> {
         let url = Url::parse(&format!("copy://{text}")).ok();
         let url = url.filter(|url| url.username().is_empty() && url.path().is_empty() && url.query().is_none());
         let host = url
@@ -116,7 +117,7 @@ impl Address {
             .filter(|host| !host.is_empty())?;
         Some(Self {
             host: host.trim_matches(['[', ']']).to_owned(),
-            port: url.as_ref().and_then(Url::port).unwrap_or(self.kind.port()),
+            port: url.as_ref().and_then(Url::port).unwrap_or(self.kind.default_port()),
             ..self.clone()
         })
     }
@@ -132,10 +133,10 @@ impl Address {
                 "postgres://ADMIN@HOST/DATABASE, mysql://ADMIN@HOST or rediss://ADMIN@HOST",
             )
         };
-        let url = Url::parse(text).map_err(|_| invalid("this is no address of a database"))?;
+        let url = Url::parse(text).map_err(|_| invalid("invalid database address"))?;
         let kind = Kind::ALL
             .into_iter()
-            .find(|kind| kind.names().iter().any(|name| url.scheme().starts_with(name)));
+            .find(|kind| kind.scheme_names().iter().any(|name| url.scheme().starts_with(name)));
         let kind = kind.ok_or_else(|| invalid("passwords rotate on PostgreSQL, MySQL, MariaDB, Redis and Valkey"))?;
         if url.password().is_some() {
             return Err(
@@ -143,13 +144,15 @@ impl Address {
                     .because("the command asks for it, or reads it from @file or - for stdin"),
             );
         }
+
         let decode = |encoded: &str| percent_decode_str(encoded).decode_utf8_lossy().into_owned();
         let host = url.host_str().map(|host| decode(host.trim_matches(['[', ']'])));
         let host = host.filter(|host| !host.is_empty() && !host.contains(','));
-        let host = host.ok_or_else(|| invalid("the address names not exactly one host"))?;
+        let host = host.ok_or_else(|| invalid("the address must name exactly one host"))?;
         let user = Some(decode(url.username())).filter(|user| !user.is_empty());
         let user = user.ok_or_else(|| invalid("the address names no user"))?;
         let name = decode(url.path().trim_matches('/'));
+
         let is_local = host == "localhost" || host.parse().is_ok_and(|host: std::net::IpAddr| host.is_loopback());
         let mut requested_tls = None;
         for (name, value) in url.query_pairs() {
@@ -169,9 +172,10 @@ impl Address {
                 }
             };
         }
+
         let address = Self {
             kind,
-            port: url.port().unwrap_or(kind.port()),
+            port: url.port().unwrap_or(kind.default_port()),
             name: match kind {
                 Kind::Postgres if name.is_empty() => user.clone(),
                 _ => name,
@@ -194,12 +198,12 @@ mod tests {
     #[test]
     fn a_copy_is_at_another_place_and_otherwise_alike() {
         let (address, _) = Address::parse("postgres://admin@db.example:6000/shop").unwrap();
-        for (text, shown) in [
+        for (text, expected) in [
             ("read.db.example", "read.db.example:5432/shop"),
             ("[::1]:7000", "[::1]:7000/shop"),
         ] {
-            let copy = address.replica_at(text).unwrap();
-            assert_eq!((copy.to_string().as_str(), copy.tls), (shown, true));
+            let replica = address.replica_at(text).unwrap();
+            assert_eq!((replica.to_string().as_str(), replica.tls), (expected, true));
         }
         for text in ["", "postgres://db/shop", "admin@db", "db/shop", "db:port"] {
             assert!(address.replica_at(text).is_err(), "{text}");
@@ -208,7 +212,7 @@ mod tests {
 
     #[test]
     fn an_address_is_encrypted_unless_it_is_this_machine_or_says_otherwise() {
-        for (url, kind, shown, tls) in [
+        for (url, kind, expected, tls) in [
             (
                 "postgres://admin@db.example/shop",
                 Kind::Postgres,
@@ -259,7 +263,7 @@ mod tests {
             let (address, user) = Address::parse(url).unwrap();
             assert_eq!(
                 (address.kind, address.to_string().as_str(), address.tls, user.as_str()),
-                (kind, shown, tls, "admin"),
+                (kind, expected, tls, "admin"),
                 "{url}"
             );
         }

@@ -28,13 +28,14 @@ pub struct AccountError {
     /// The description of the error.
     pub message: String,
     /// The causes of the error.
-    pub because: Vec<String>,
+    pub causes: Vec<String>,
     /// The next step that the user should take.
-    pub next: String,
+    pub next_step: String,
     /// The category of the error, on which callers base their decisions.
-    pub(crate) fault: ErrorCategory,
+    pub(crate) category: ErrorCategory,
 }
 
+/// The category of an [`AccountError`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorCategory {
     /// The server rejected the user or the password.
@@ -53,7 +54,7 @@ pub(crate) enum ErrorCategory {
     PermissionDenied,
     /// The statement refers to an object that has been dropped.
     ObjectDropped,
-    /// The lease is over, or belongs to another holder.
+    /// The lease has expired or was revoked, or belongs to another holder.
     LeaseOver,
     Other,
 }
@@ -62,26 +63,26 @@ impl AccountError {
     pub(crate) fn new(message: impl Into<String>, next: impl Into<String>) -> Self {
         Self {
             message: message.into(),
-            because: Vec::new(),
-            next: next.into(),
-            fault: ErrorCategory::Other,
+            causes: Vec::new(),
+            next_step: next.into(),
+            category: ErrorCategory::Other,
         }
     }
 
-    pub(crate) fn refused_login(address: &address::Address, user: &str) -> Self {
+    pub(crate) fn login_rejected(address: &address::Address, user: &str) -> Self {
         let message = format!("{address} refuses the password of {user}");
         Self {
-            fault: ErrorCategory::Login,
+            category: ErrorCategory::Login,
             ..Self::new(message, "check user and password")
         }
     }
 
-    pub(crate) fn locked(address: &address::Address, user: &str, statement: &str) -> Self {
+    pub(crate) fn locked(address: &address::Address, user: &str, unlock_statement: &str) -> Self {
         Self {
-            fault: ErrorCategory::Locked,
+            category: ErrorCategory::Locked,
             ..Self::new(
                 format!("{address} has locked {user}"),
-                format!("if it may log in again: {statement}"),
+                format!("if it may log in again: {unlock_statement}"),
             )
         }
     }
@@ -89,24 +90,24 @@ impl AccountError {
     /// Returns whether the server rejected the managing account's credentials. More attempts might lock that account.
     #[must_use]
     pub fn is_manager_login_rejected(&self) -> bool {
-        self.fault == ErrorCategory::ManagerLogin
+        self.category == ErrorCategory::ManagerLogin
     }
 
     /// Returns whether the server is unreachable or does not answer, so that each attempt takes long.
     #[must_use]
     pub fn is_unreachable(&self) -> bool {
-        self.fault == ErrorCategory::Unreachable
+        self.category == ErrorCategory::Unreachable
     }
 
-    /// Returns whether the lease is over or belongs to another holder, so that no retry can succeed.
+    /// Returns whether the lease has expired, was revoked or belongs to another holder, so that no retry can succeed.
     #[must_use]
     pub fn is_final(&self) -> bool {
-        self.fault == ErrorCategory::LeaseOver
+        self.category == ErrorCategory::LeaseOver
     }
 
-    pub(crate) fn away(address: &address::Address, reason: impl Into<String>, next: &str) -> Self {
+    pub(crate) fn unreachable(address: &address::Address, reason: impl Into<String>, next: &str) -> Self {
         Self {
-            fault: ErrorCategory::Unreachable,
+            category: ErrorCategory::Unreachable,
             ..Self::new(format!("{address} cannot be reached"), next)
         }
         .because(reason)
@@ -121,7 +122,7 @@ impl AccountError {
             ),
             false => (
                 format!("the certificate of {address} is not trusted here"),
-                "name the file of its authority in SSL_CERT_FILE",
+                "set SSL_CERT_FILE to the file of its certificate authority",
             ),
         };
         Self::new(message, next).because(reason)
@@ -129,21 +130,22 @@ impl AccountError {
 
     /// Returns whether the server rejected the credentials, or has locked the account.
     pub(crate) fn is_login_failure(&self) -> bool {
-        matches!(self.fault, ErrorCategory::Login | ErrorCategory::Locked)
+        matches!(self.category, ErrorCategory::Login | ErrorCategory::Locked)
     }
 
     /// Formats the message and its causes as one line.
     #[must_use]
-    pub fn brief(&self) -> String {
+    pub fn summary(&self) -> String {
         std::iter::once(&self.message)
-            .chain(&self.because)
+            .chain(&self.causes)
             .cloned()
             .collect::<Vec<_>>()
             .join("; ")
     }
 
+    /// Adds a cause to the error.
     pub(crate) fn because(mut self, reason: impl Into<String>) -> Self {
-        self.because.push(reason.into());
+        self.causes.push(reason.into());
         self
     }
 }

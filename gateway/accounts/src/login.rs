@@ -12,11 +12,12 @@ use crate::AccountError;
 use crate::address::{Address, Kind};
 use crate::password::Password;
 
-/// The suffixes of keys that hold a user or a password, in lowercase and without punctuation.
+/// The suffixes of keys that hold a user name, in lowercase and without punctuation.
 const USER_KEY_SUFFIXES: [&str; 6] = ["username", "userid", "user", "login", "uid", "usr"];
+/// The suffixes of keys that hold a password, in the same form.
 const PASSWORD_KEY_SUFFIXES: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
 
-/// A user and a password, with each position in the value where one of them appears.
+/// The credentials found in a secret's value: a user and a password, with each position at which one of them appears.
 #[derive(Debug)]
 pub struct Login {
     /// The account's name.
@@ -24,17 +25,18 @@ pub struct Login {
     /// The account's password.
     pub password: Password,
     occurrences: Vec<Occurrence>,
-    /// The kind of server for which the credentials were searched.
+    /// The kind of database server that the credentials are for.
     kind: Kind,
     /// The host and port, if the credentials appear in a URL.
-    place: Option<String>,
+    host_and_port: Option<String>,
 }
 
+/// A position in a secret's value at which the user or the password appears.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Occurrence {
-    at: Range<usize>,
-    what: CredentialPart,
-    form: Escaping,
+    range: Range<usize>,
+    part: CredentialPart,
+    escaping: Escaping,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +49,7 @@ enum CredentialPart {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Escaping {
     Plain,
-    /// Between double quotes, as in shells and `.env` files.
+    /// The backslash escapes that apply between double quotes in shells and `.env` files.
     Quoted,
     Json,
     Url,
@@ -59,15 +61,15 @@ impl Login {
     /// # Errors
     /// Fails if there are none, or several.
     pub fn find(value: &str, kind: Kind) -> Result<Self, AccountError> {
-        if let Err(error) = json(value).map_or(Ok(IgnoredAny), serde_json::from_str) {
+        if let Err(error) = as_json_object(value).map_or(Ok(IgnoredAny), serde_json::from_str) {
             let message = format!(
-                "the value begins like JSON, but is none (line {}, column {})",
+                "the value looks like JSON, but is invalid (line {}, column {})",
                 error.line(),
                 error.column()
             );
             return Err(AccountError::new(message, "symbolon edit PATH"));
         }
-        let mut urls = urls(value, kind);
+        let mut urls = logins_in_urls(value, kind);
         let has_own_scheme = |(url, _): &(&str, Login)| kind.matches_scheme(url);
         let logins_in_pairs = logins_in_pairs(value, kind);
         // Other URLs may hold tokens of other services, but some programs name a database in their own way.
@@ -76,17 +78,17 @@ impl Login {
         }
         let mut logins: Vec<Self> = Vec::new();
         for login in urls.into_iter().map(|(_, login)| login).chain(logins_in_pairs) {
-            let same =
+            let has_same_credentials =
                 |other: &&mut Self| other.user == login.user && other.password.expose() == login.password.expose();
-            match logins.iter_mut().find(same) {
+            match logins.iter_mut().find(has_same_credentials) {
                 Some(other) => {
-                    let new = login
+                    let new_occurrences = login
                         .occurrences
                         .into_iter()
-                        .filter(|place| !other.occurrences.contains(place));
-                    let new: Vec<Occurrence> = new.collect();
-                    other.occurrences.extend(new);
-                    other.place = other.place.take().or(login.place);
+                        .filter(|occurrence| !other.occurrences.contains(occurrence));
+                    let new_occurrences: Vec<Occurrence> = new_occurrences.collect();
+                    other.occurrences.extend(new_occurrences);
+                    other.host_and_port = other.host_and_port.take().or(login.host_and_port);
                 }
                 None => logins.push(login),
             }
@@ -97,8 +99,8 @@ impl Login {
             return Err(AccountError::new(message, "keep each in a secret of its own"));
         }
         if let Some(login) = logins.first_mut() {
-            let lone = users_without_password(value, kind, &login.user);
-            login.occurrences.extend(lone);
+            let user_occurrences = users_without_password(value, kind, &login.user);
+            login.occurrences.extend(user_occurrences);
         }
         logins.pop().ok_or_else(|| {
             AccountError::new(
@@ -106,58 +108,68 @@ impl Login {
                 format!(
                     "store both as the program reads them, and have it take the user from there too: {}, \
                      {{\"username\": …, \"password\": …}}, or lines such as DB_USER=… and DB_PASSWORD=…",
-                    kind.example()
+                    kind.example_url()
                 ),
             )
             .because("two accounts take turns, so the user changes with the password")
         })
     }
 
-    /// Returns the address at which programs log in, if the value names one and it differs from the given address.
-    pub(crate) fn elsewhere(&self, known: &Address) -> Option<Address> {
-        let place = self.place.as_ref().filter(|place| !place.contains([',', '[', '$']))?;
-        let (host, port) = place.split_once(':').unwrap_or((place, ""));
+    /// Returns the address at which programs log in, if the secret's URL names a server other than `known_address`.
+    pub(crate) fn address_if_different(&self, known_address: &Address) -> Option<Address> {
+        let host_and_port = self
+            .host_and_port
+            .as_ref()
+            .filter(|host_and_port| !host_and_port.contains([',', '[', '$']))?;
+        let (host, port) = host_and_port.split_once(':').unwrap_or((host_and_port, ""));
         let address = Address {
             host: host.to_owned(),
             port: if port.is_empty() {
-                self.kind.port()
+                self.kind.default_port()
             } else {
                 port.parse().ok()?
             },
-            ..known.clone()
+            ..known_address.clone()
         };
-        (!host.is_empty() && !address.is_same_server(known)).then_some(address)
+        (!host.is_empty() && !address.is_same_server(known_address)).then_some(address)
     }
 
-    /// Returns the value in which these credentials were found, with new credentials in their place.
+    /// Returns a copy of `value`, the text in which these credentials were found, with `user` and `password` in their
+    /// place.
     ///
     /// # Errors
     /// Fails if a part of the old credentials would remain.
-    pub fn replaced(&self, value: &str, user: &str, password: &Password) -> Result<Zeroizing<String>, AccountError> {
+    pub fn replace_in(&self, value: &str, user: &str, password: &Password) -> Result<Zeroizing<String>, AccountError> {
         let mut occurrences = self.occurrences.clone();
-        occurrences.sort_by_key(|place| place.at.start);
+        occurrences.sort_by_key(|occurrence| occurrence.range.start);
         let mut text = Zeroizing::new(String::with_capacity(
             value.len() + occurrences.len() * (3 * user.len() + password.expose().len()),
         ));
         let mut copied_to = 0;
-        for Occurrence { at, what, form } in occurrences {
+        for Occurrence {
+            range: at,
+            part: what,
+            escaping: form,
+        } in occurrences
+        {
             text.push_str(value.get(copied_to..at.start).unwrap_or_default());
-            let new = match what {
+            let replacement = match what {
                 CredentialPart::User => user,
                 CredentialPart::Password => password.expose(),
             };
-            push(&mut text, new, form);
+            push_escaped(&mut text, replacement, form);
             copied_to = at.end;
         }
         text.push_str(value.get(copied_to..).unwrap_or_default());
         let is_new_login = |login: &Self| login.user == user && login.password.expose() == password.expose();
-        let is_whole = Self::find(&text, self.kind).is_ok_and(|login| is_new_login(&login));
+        let has_new_login = Self::find(&text, self.kind).is_ok_and(|login| is_new_login(&login));
         let old_user = self.user.as_str();
-        let old = self.password.expose();
-        let old_remains = old != password.expose()
-            && (is_assigned(&text, old, &PASSWORD_KEY_SUFFIXES) || contains_long_password(&text, old))
+        let old_password = self.password.expose();
+        let old_remains = old_password != password.expose()
+            && (is_assigned(&text, old_password, &PASSWORD_KEY_SUFFIXES)
+                || contains_long_password(&text, old_password))
             || old_user != user && is_assigned(&text, old_user, &USER_KEY_SUFFIXES);
-        match is_whole && !old_remains {
+        match has_new_login && !old_remains {
             true => Ok(text),
             false => Err(AccountError::new(
                 "the value holds the login in a place where it cannot be changed",
@@ -173,9 +185,10 @@ fn contains_long_password(text: &str, password: &str) -> bool {
     password.len() >= DISTINCTIVE_LENGTH && text.contains(password)
 }
 
-/// Finds the user in URLs of this kind of server that have no password, because the program reads it from elsewhere.
+/// Finds `user` in the URLs for this kind of server that have no password, because the program reads the password from
+/// elsewhere.
 fn users_without_password(value: &str, kind: Kind, user: &str) -> Vec<Occurrence> {
-    let mut found = Vec::new();
+    let mut occurrences = Vec::new();
     for (colon, slashes) in value.match_indices("://") {
         let before = value.get(..colon).unwrap_or_default();
         let scheme = before
@@ -187,22 +200,23 @@ fn users_without_password(value: &str, kind: Kind, user: &str) -> Vec<Occurrence
         let host = rest.get(..end.unwrap_or(rest.len())).unwrap_or_default();
         if let Some((raw, _)) = host.rsplit_once('@')
             && scheme.is_some_and(|scheme| kind.matches_scheme(scheme))
-            && unescape(raw, Escaping::Url).is_some_and(|found| *found == user)
+            && unescape(raw, Escaping::Url).is_some_and(|decoded| *decoded == user)
         {
-            found.push(Occurrence {
-                at: begin..begin + raw.len(),
-                what: CredentialPart::User,
-                form: Escaping::Url,
+            occurrences.push(Occurrence {
+                range: begin..begin + raw.len(),
+                part: CredentialPart::User,
+                escaping: Escaping::Url,
             });
         }
     }
-    found
+    occurrences
 }
 
-/// Returns whether `text` assigns this user or password to a key with one of these suffixes, as `password=…` does.
-fn is_assigned(text: &str, part: &str, endings: &[&str]) -> bool {
-    text.match_indices(part).any(|(at, _)| {
-        let after = text.get(at + part.len()..).and_then(|after| after.chars().next());
+/// Returns whether `text` assigns `credential`, a user or password, to a key with one of `suffixes`, as `password=…`
+/// does.
+fn is_assigned(text: &str, credential: &str, suffixes: &[&str]) -> bool {
+    text.match_indices(credential).any(|(at, _)| {
+        let after = text.get(at + credential.len()..).and_then(|after| after.chars().next());
         if after.is_some_and(|character| character.is_ascii_alphanumeric() || "_-.".contains(character)) {
             return false;
         }
@@ -210,19 +224,20 @@ fn is_assigned(text: &str, part: &str, endings: &[&str]) -> bool {
         let name = before.trim_end_matches([' ', '"', '\'', '\\']);
         let name = name.strip_suffix(['=', ':']).unwrap_or_default();
         let name = name.trim_end_matches([' ', '"', '\'', '\\']).to_lowercase();
-        endings.iter().any(|ending| name.ends_with(ending))
+        suffixes.iter().any(|suffix| name.ends_with(suffix))
     })
 }
 
-/// Returns the value without whitespace and the byte order mark of Windows editors, if it looks like a JSON object.
-fn json(value: &str) -> Option<&str> {
+/// Returns `value` without surrounding whitespace and without a byte order mark, if it looks like a JSON object.
+fn as_json_object(value: &str) -> Option<&str> {
     let text = value.trim_start_matches('\u{feff}').trim();
     text.starts_with('{').then_some(text)
 }
 
-fn push(text: &mut String, new: &str, form: Escaping) {
-    for character in new.chars() {
-        match form {
+/// Appends `unescaped` to `text`, with the given escaping.
+fn push_escaped(text: &mut String, unescaped: &str, escaping: Escaping) {
+    for character in unescaped.chars() {
+        match escaping {
             Escaping::Url if !(character.is_ascii_alphanumeric() || "-._~".contains(character)) => {
                 let mut bytes = [0; 4];
                 for byte in character.encode_utf8(&mut bytes).bytes() {
@@ -237,13 +252,13 @@ fn push(text: &mut String, new: &str, form: Escaping) {
 }
 
 /// Finds the credentials in all URLs in the value, each with its scheme. JSON may write `\/` for `/`.
-fn urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
+fn logins_in_urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
     let mut logins = Vec::new();
     for slashes in ["://", ":\\/\\/"] {
         for (colon, _) in value.match_indices(slashes) {
             let before = value.get(..colon).unwrap_or_default();
-            let of_scheme = |c: &char| c.is_ascii_alphanumeric() || "+.-:".contains(*c);
-            let scheme = colon - before.chars().rev().take_while(of_scheme).count();
+            let is_scheme_char = |c: &char| c.is_ascii_alphanumeric() || "+.-:".contains(*c);
+            let scheme_start = colon - before.chars().rev().take_while(is_scheme_char).count();
             let begin = colon + slashes.len();
             // Skip comments, which often hold the credentials of another environment.
             if before
@@ -254,17 +269,17 @@ fn urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
                 continue;
             }
             let rest = value.get(begin..).unwrap_or_default();
-            let whole = rest
+            let url_rest = rest
                 .split([' ', '\t', '\r', '\n', '"', '\''])
                 .next()
                 .unwrap_or_default();
-            let host = whole.split(['/', '\\', '?', '#']).next().unwrap_or_default();
+            let host = url_rest.split(['/', '\\', '?', '#']).next().unwrap_or_default();
             let login = match host.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) {
                 Some((user, password)) => Some((
                     begin..begin + user.len(),
                     begin + user.len() + 1..begin + user.len() + 1 + password.len(),
                 )),
-                None => credentials_in_query(whole).map(|(user, password)| {
+                None => credentials_in_query(url_rest).map(|(user, password)| {
                     (
                         begin + user.start..begin + user.end,
                         begin + password.start..begin + password.end,
@@ -276,10 +291,10 @@ fn urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
             let login = login.filter(|(user, password)| !is_reference(user) && !is_reference(password));
             let login = login.and_then(|(user, password)| login_at(value, (user, password), Escaping::Url, kind));
             let login = login.map(|login| Login {
-                place: host.rsplit('@').next().map(str::to_owned),
+                host_and_port: host.rsplit('@').next().map(str::to_owned),
                 ..login
             });
-            logins.extend(login.map(|login| (value.get(scheme..colon).unwrap_or_default(), login)));
+            logins.extend(login.map(|login| (value.get(scheme_start..colon).unwrap_or_default(), login)));
         }
     }
     logins
@@ -298,50 +313,56 @@ fn credentials_in_query(url: &str) -> Option<(Range<usize>, Range<usize>)> {
     Some((occurrences.remove("user")?, occurrences.remove("password")?))
 }
 
-fn login_at(value: &str, (user, password): (Range<usize>, Range<usize>), form: Escaping, kind: Kind) -> Option<Login> {
+/// Builds the credentials from the user and password at these byte ranges of `value`.
+fn login_at(
+    value: &str,
+    (user, password): (Range<usize>, Range<usize>),
+    escaping: Escaping,
+    kind: Kind,
+) -> Option<Login> {
     // Connection strings with semicolons have no escapes.
-    let escapes = form == Escaping::Plain && (!value.contains(';') || value.trim().contains('\n'));
-    let form_of = |at: &Range<usize>| match value.get(..at.start) {
-        Some(before) if escapes && before.ends_with('"') => Escaping::Quoted,
-        _ => form,
+    let has_escapes = escaping == Escaping::Plain && (!value.contains(';') || value.trim().contains('\n'));
+    let escaping_at = |at: &Range<usize>| match value.get(..at.start) {
+        Some(before) if has_escapes && before.ends_with('"') => Escaping::Quoted,
+        _ => escaping,
     };
-    let text = |at: &Range<usize>| unescape(value.get(at.clone())?, form_of(at));
+    let text = |at: &Range<usize>| unescape(value.get(at.clone())?, escaping_at(at));
     let login = Login {
         user: match text(&user)?.as_str() {
             // `redis://:PASSWORD@HOST`
-            "" if kind == Kind::Redis && form == Escaping::Url => "default".to_owned(),
+            "" if kind == Kind::Redis && escaping == Escaping::Url => "default".to_owned(),
             "" => return None,
             user => user.to_owned(),
         },
         password: Password::new(&text(&password).filter(|password| !password.is_empty())?),
         occurrences: Vec::new(),
         kind,
-        place: None,
+        host_and_port: None,
     };
-    let place = |at, what| Occurrence {
-        form: form_of(&at),
-        at,
-        what,
+    let occurrence = |at, part| Occurrence {
+        escaping: escaping_at(&at),
+        range: at,
+        part,
     };
     Some(Login {
         occurrences: vec![
-            place(user, CredentialPart::User),
-            place(password, CredentialPart::Password),
+            occurrence(user, CredentialPart::User),
+            occurrence(password, CredentialPart::Password),
         ],
         ..login
     })
 }
 
 /// Decodes the escapes in `raw`.
-fn unescape(raw: &str, form: Escaping) -> Option<Zeroizing<String>> {
-    match form {
+fn unescape(raw: &str, escaping: Escaping) -> Option<Zeroizing<String>> {
+    match escaping {
         Escaping::Plain => Some(Zeroizing::new(raw.to_owned())),
         Escaping::Quoted => {
             let mut text = Zeroizing::new(String::with_capacity(raw.len()));
-            let mut letters = raw.chars();
-            while let Some(character) = letters.next() {
+            let mut characters = raw.chars();
+            while let Some(character) = characters.next() {
                 match character {
-                    '\\' => match letters.next()? {
+                    '\\' => match characters.next()? {
                         'n' => text.push('\n'),
                         escaped @ ('"' | '\\' | '$' | '`') => text.push(escaped),
                         other => text.extend(['\\', other]),
@@ -377,39 +398,44 @@ fn unescape(raw: &str, form: Escaping) -> Option<Zeroizing<String>> {
 /// `PGPASSWORD`, or the only user and password in a group.
 fn logins_in_pairs(value: &str, kind: Kind) -> Vec<Login> {
     let mut groups = Vec::new();
-    let form = match json(value) {
+    let escaping = match as_json_object(value) {
         Some(json) => {
             collect_json_strings(json, value, &mut groups);
             Escaping::Json
         }
         None => {
-            groups.push(pairs(value));
+            groups.push(parse_pairs(value));
             Escaping::Plain
         }
     };
     let mut logins = Vec::new();
     for group in groups {
-        let with_suffix = |endings: &[&str]| -> Vec<(String, Range<usize>)> {
-            let begin = |(name, at): &(String, Range<usize>)| {
+        let with_suffix = |suffixes: &[&str]| -> Vec<(String, Range<usize>)> {
+            let strip_suffix = |(name, at): &(String, Range<usize>)| {
                 let name: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
                 let name = name.to_lowercase();
-                let begin = endings.iter().find_map(|ending| name.strip_suffix(ending))?;
-                Some((begin.to_owned(), at.clone()))
+                let prefix = suffixes.iter().find_map(|suffix| name.strip_suffix(suffix))?;
+                Some((prefix.to_owned(), at.clone()))
             };
-            group.iter().filter_map(begin).collect()
+            group.iter().filter_map(strip_suffix).collect()
         };
         let users = with_suffix(&USER_KEY_SUFFIXES);
         let passwords = with_suffix(&PASSWORD_KEY_SUFFIXES);
         if let ([(_, user)], [(_, password)]) = (users.as_slice(), passwords.as_slice()) {
-            logins.extend(login_at(value, (user.clone(), password.clone()), form, kind));
+            logins.extend(login_at(value, (user.clone(), password.clone()), escaping, kind));
             continue;
         }
-        for (number, (begin, user)) in users.iter().enumerate() {
-            let earlier = users.iter().take(number).filter(|(other, _)| other == begin).count();
-            let mut own = passwords.iter().filter(|(other, _)| other == begin);
+        for (number, (prefix, user)) in users.iter().enumerate() {
+            let earlier = users.iter().take(number).filter(|(other, _)| other == prefix).count();
+            let mut matching_passwords = passwords.iter().filter(|(other, _)| other == prefix);
             // One password for several names of the user, or one for each, as in a file with sections.
-            let own = own.clone().nth(earlier).or_else(|| own.next_back());
-            logins.extend(own.and_then(|(_, password)| login_at(value, (user.clone(), password.clone()), form, kind)));
+            let password = matching_passwords
+                .clone()
+                .nth(earlier)
+                .or_else(|| matching_passwords.next_back());
+            logins.extend(
+                password.and_then(|(_, password)| login_at(value, (user.clone(), password.clone()), escaping, kind)),
+            );
         }
     }
     logins
@@ -435,36 +461,36 @@ fn collect_json_strings(json: &str, value: &str, groups: &mut Vec<Vec<(String, R
 }
 
 /// Parses `NAME=value` pairs that are on separate lines, or on one line and separated by semicolons or spaces.
-fn pairs(value: &str) -> Vec<(String, Range<usize>)> {
-    let ends: &[char] = match value.contains(';') {
+fn parse_pairs(value: &str) -> Vec<(String, Range<usize>)> {
+    let separators: &[char] = match value.contains(';') {
         _ if value.trim().contains(['\n', '\r']) => &['\n', '\r'],
         true => &[';', '\n', '\r'],
         false => &[' ', '\n', '\r'],
     };
-    let mut found = Vec::new();
+    let mut pairs = Vec::new();
     let mut at = 0;
     while let Some(rest) = value.get(at..).filter(|rest| !rest.is_empty()) {
-        let end_of = |text: &str| text.find(ends).unwrap_or(text.len());
+        let end_of = |text: &str| text.find(separators).unwrap_or(text.len());
         let line = rest.get(..end_of(rest)).unwrap_or(rest);
-        let sign = match (line.find('='), line.find(": ")) {
+        let assignment_at = match (line.find('='), line.find(": ")) {
             (Some(equals), Some(colon)) => Some(equals.min(colon)),
             (equals, colon) => equals.or(colon),
         };
-        let Some(sign) = sign.filter(|_| !line.trim_start().starts_with('#')) else {
+        let Some(assignment_at) = assignment_at.filter(|_| !line.trim_start().starts_with('#')) else {
             at += line.len() + 1;
             continue;
         };
         let name = line
-            .get(..sign)
+            .get(..assignment_at)
             .unwrap_or_default()
             .trim()
             .trim_start_matches("export ");
-        let after = rest.get(sign + 1..).unwrap_or_default();
+        let after = rest.get(assignment_at + 1..).unwrap_or_default();
         let blanks = after.len() - after.trim_start_matches([' ', '\t']).len();
-        let begin = at + sign + 1 + blanks;
+        let begin = at + assignment_at + 1 + blanks;
         let text = value.get(begin..).unwrap_or_default();
         let quote = text.chars().next().filter(|first| matches!(first, '"' | '\''));
-        let (begin, length) = match quote.and_then(|quote| quoted(text, quote)) {
+        let (begin, length) = match quote.and_then(|quote| quoted_length(text, quote)) {
             Some(length) => (begin + 1, length),
             None => {
                 let text = text.get(..end_of(text)).unwrap_or(text);
@@ -473,21 +499,21 @@ fn pairs(value: &str) -> Vec<(String, Range<usize>)> {
                 (begin, text.trim_end().len())
             }
         };
-        found.push((name.to_owned(), begin..begin + length));
+        pairs.push((name.to_owned(), begin..begin + length));
         let after = value.get(begin + length..).unwrap_or_default();
         at = begin + length + end_of(after) + 1;
     }
-    found
+    pairs
 }
 
 /// Returns the length of the quoted string at the start of `text`, without its quotes. `\"` does not close it.
-fn quoted(text: &str, quote: char) -> Option<usize> {
+fn quoted_length(text: &str, quote: char) -> Option<usize> {
     let mut escaped = false;
-    let within = text.get(1..)?;
-    within.char_indices().find_map(|(at, character)| {
-        let ends = character == quote && !escaped;
+    let content = text.get(1..)?;
+    content.char_indices().find_map(|(at, character)| {
+        let is_closing_quote = character == quote && !escaped;
         escaped = quote == '"' && character == '\\' && !escaped;
-        ends.then_some(at)
+        is_closing_quote.then_some(at)
     })
 }
 
@@ -601,7 +627,7 @@ mod tests {
                 ("shop", "s3cret"),
                 "{value}"
             );
-            let replaced = login.replaced(value, "shop_2", &Password::new("new"));
+            let replaced = login.replace_in(value, "shop_2", &Password::new("new"));
             assert_eq!(replaced.unwrap().as_str(), expected);
         }
     }
@@ -611,24 +637,27 @@ mod tests {
         let url = "postgres://shop%40srv:p%2Fw%C3%A9@db/shop";
         let login = Login::find(url, Kind::Postgres).unwrap();
         assert_eq!((login.user.as_str(), login.password.expose()), ("shop@srv", "p/wé"));
-        assert_eq!(login.replaced(url, &login.user, &login.password).unwrap().as_str(), url);
+        assert_eq!(
+            login.replace_in(url, &login.user, &login.password).unwrap().as_str(),
+            url
+        );
         let lines = "DB_USER=shop\nDB_PASSWORD=\"it's \\$5 \\\"or\\\" \\\\\"\n";
         let login = Login::find(lines, Kind::Postgres).unwrap();
         assert_eq!(login.password.expose(), "it's $5 \"or\" \\");
         assert_eq!(
-            login.replaced(lines, &login.user, &login.password).unwrap().as_str(),
+            login.replace_in(lines, &login.user, &login.password).unwrap().as_str(),
             lines
         );
         let json = r#"{"user":"a\"b","password":"c\\d\u0041"}"#;
         let login = Login::find(json, Kind::Postgres).unwrap();
         assert_eq!((login.user.as_str(), login.password.expose()), ("a\"b", "c\\dA"));
-        let replaced = login.replaced(json, "a\"b", &Password::new("x")).unwrap();
+        let replaced = login.replace_in(json, "a\"b", &Password::new("x")).unwrap();
         assert_eq!(replaced.as_str(), r#"{"user":"a\"b","password":"x"}"#);
     }
 
     #[test]
     fn a_value_without_one_login_is_refused() {
-        let refused = |value: &str| Login::find(value, Kind::Postgres).unwrap_err();
+        let error_for = |value: &str| Login::find(value, Kind::Postgres).unwrap_err();
         for value in [
             "s3cret",
             "",
@@ -638,24 +667,30 @@ mod tests {
             "PGPASSWORD=x",
             "[1]",
         ] {
-            let error = refused(value);
+            let error = error_for(value);
             assert_eq!(
                 error.message, "the value holds no user together with a password",
                 "{value}"
             );
         }
-        let broken = refused("{\"user\": \"a\",\n}").message;
-        assert_eq!(broken, "the value begins like JSON, but is none (line 2, column 1)");
-        // Half of it could not change.
-        for half in [
+        let json_error = error_for("{\"user\": \"a\",\n}").message;
+        assert_eq!(
+            json_error,
+            "the value looks like JSON, but is invalid (line 2, column 1)"
+        );
+        // In these values, a part of the credentials could not be replaced.
+        for value in [
             "DB_USER=shop\nDB_PASSWORD=s3cret\nDSN=\"host=db user=shop password=s3cret\"\n",
             r#"{"username":"shop","password":"s3cret-9f8e7d","pgpass":"db:5432:shop:shop:s3cret-9f8e7d"}"#,
             r#"{"username":"shop","password":"s3cret","conninfo":"host=db user=shop"}"#,
         ] {
-            let login = Login::find(half, Kind::Postgres).unwrap();
-            assert!(login.replaced(half, "shop_2", &Password::new("new")).is_err(), "{half}");
+            let login = Login::find(value, Kind::Postgres).unwrap();
+            assert!(
+                login.replace_in(value, "shop_2", &Password::new("new")).is_err(),
+                "{value}"
+            );
         }
-        let two = refused("postgres://a:1@db/shop postgres://b:2@db/shop");
-        assert_eq!(two.message, "the value holds several logins: a, b");
+        let ambiguity_error = error_for("postgres://a:1@db/shop postgres://b:2@db/shop");
+        assert_eq!(ambiguity_error.message, "the value holds several logins: a, b");
     }
 }

@@ -5,14 +5,14 @@ use tokio::time::{Instant, sleep};
 use crate::address::Address;
 use crate::password::Password;
 use crate::records::Database;
-use crate::server::{POLL_INTERVAL, SERVER_TIMEOUT, Server, log_in, prove};
+use crate::server::{POLL_INTERVAL, SERVER_TIMEOUT, Server, log_in, verify_password};
 use crate::{AccountError, ErrorCategory};
 
 type Replica = (Address, Box<dyn Server>);
 
 pub(crate) struct ManagedServers {
     /// The primary, on which changes are made.
-    pub(crate) server: Box<dyn Server>,
+    pub(crate) primary: Box<dyn Server>,
     /// The configured replicas, which the primary does not report itself. An unreachable replica blocks only the steps
     /// that depend on it.
     replicas: Vec<Result<Replica, AccountError>>,
@@ -20,29 +20,36 @@ pub(crate) struct ManagedServers {
 
 impl ManagedServers {
     pub(crate) async fn log_in(name: &str, database: &Database) -> Result<Self, AccountError> {
-        let server = manager(name, database, &database.address).await?;
+        let server = log_in_as_manager(name, database, &database.address).await?;
         let mut replicas = Vec::new();
         for address in &database.replicas {
-            let opened = manager(name, database, address).await;
-            replicas.push(opened.map(|server| (address.clone(), server)));
+            let session = log_in_as_manager(name, database, address).await;
+            replicas.push(session.map(|server| (address.clone(), server)));
         }
-        Ok(Self { server, replicas })
+        Ok(Self {
+            primary: server,
+            replicas,
+        })
     }
 
     /// Lists the sessions of an account, with one line for each program and host.
     pub(crate) async fn sessions(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
-        let mut all = self.server.sessions(account).await?;
+        let mut sessions = self.primary.sessions(account).await?;
         for replica in &mut self.replicas {
             match replica {
-                Ok((_, server)) => all.extend(server.sessions(account).await?),
-                Err(error) => return Err(replica_unavailable(error)),
+                Ok((_, server)) => sessions.extend(server.sessions(account).await?),
+                Err(error) => return Err(replica_unavailable_error(error)),
             }
         }
-        Ok(all)
+        Ok(sessions)
     }
 
     /// Waits until the replicas accept a new password too, because programs would use it there immediately.
-    pub(crate) async fn prove(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
+    pub(crate) async fn verify_password_on_replicas(
+        &mut self,
+        account: &str,
+        password: &Password,
+    ) -> Result<(), AccountError> {
         for (address, _) in self.replicas.iter_mut().flatten() {
             wait_for_password(address, account, password).await?;
         }
@@ -51,9 +58,9 @@ impl ManagedServers {
 
     /// Terminates an account's sessions and invalidates its password. Returns the error that prevented this on a
     /// replica, if any.
-    pub(crate) async fn shut_out(&mut self, account: &str) -> Result<Option<AccountError>, AccountError> {
+    pub(crate) async fn revoke_access(&mut self, account: &str) -> Result<Option<AccountError>, AccountError> {
         let password = Password::random();
-        self.server.shut_out(account, &password).await?;
+        self.primary.revoke_access(account, &password).await?;
         let mut replica_error = None;
         for replica in &mut self.replicas {
             let result = match replica {
@@ -61,9 +68,9 @@ impl ManagedServers {
                     // Until the replica has the new password, the old one still works there. A locked account has no
                     // password.
                     let _ = wait_for_password(address, account, &password).await;
-                    server.end_sessions(account, &password).await
+                    server.terminate_sessions(account, &password).await
                 }
-                Err(error) => Err(replica_unavailable(error)),
+                Err(error) => Err(replica_unavailable_error(error)),
             };
             replica_error = replica_error.or(result.err());
         }
@@ -73,13 +80,15 @@ impl ManagedServers {
 
 /// Waits until a replica accepts a password, which it receives a moment later than its primary.
 async fn wait_for_password(address: &Address, account: &str, password: &Password) -> Result<(), AccountError> {
-    let until = Instant::now() + SERVER_TIMEOUT;
+    let deadline = Instant::now() + SERVER_TIMEOUT;
     loop {
-        match prove(address, account, password).await {
-            Err(error) if error.fault == ErrorCategory::Login && Instant::now() < until => sleep(POLL_INTERVAL).await,
-            Err(error) if error.fault == ErrorCategory::Login => {
+        match verify_password(address, account, password).await {
+            Err(error) if error.category == ErrorCategory::Login && Instant::now() < deadline => {
+                sleep(POLL_INTERVAL).await
+            }
+            Err(error) if error.category == ErrorCategory::Login => {
                 let message = format!(
-                    "{address} has not got the new password of {account} after {} s",
+                    "{address} has not received the new password of {account} after {} s",
                     SERVER_TIMEOUT.as_secs()
                 );
                 let next = "check that it still replicates from its primary; the next run continues. If it is permanently gone: the same \
@@ -91,29 +100,31 @@ async fn wait_for_password(address: &Address, account: &str, password: &Password
     }
 }
 
-fn replica_unavailable(error: &AccountError) -> AccountError {
+fn replica_unavailable_error(error: &AccountError) -> AccountError {
     AccountError {
-        next: "if it is permanently gone: the same symbolon database add with --replica none".to_owned(),
+        next_step: "if it is permanently gone: the same symbolon database add with --replica none".to_owned(),
         ..error.clone()
     }
     .because("programs may use the account on this replica")
 }
 
-pub(crate) async fn manager(
+/// Logs in to `address` as the database's managing account. If its password is rejected, tries its pending next
+/// password.
+pub(crate) async fn log_in_as_manager(
     name: &str,
     database: &Database,
     address: &Address,
 ) -> Result<Box<dyn Server>, AccountError> {
-    let mut opened = log_in(address, &database.user, &database.password).await;
-    if let (Err(error), Some(next)) = (&opened, &database.next)
+    let mut session = log_in(address, &database.user, &database.password).await;
+    if let (Err(error), Some(next_password)) = (&session, &database.next)
         && error.is_login_failure()
     {
-        opened = log_in(address, &database.user, next).await;
+        session = log_in(address, &database.user, next_password).await;
     }
-    opened.map_err(|error| match error.is_login_failure() {
+    session.map_err(|error| match error.is_login_failure() {
         true => AccountError {
-            next: format!("it is our own account there: run the same symbolon database add {name} again"),
-            fault: ErrorCategory::ManagerLogin,
+            next_step: format!("it is our own account there: run the same symbolon database add {name} again"),
+            category: ErrorCategory::ManagerLogin,
             ..error
         },
         false => error,

@@ -1,4 +1,4 @@
-//! Passwords, which are never printed.
+//! A password type that is never printed, and the generation of random passwords.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
-/// The number of letters and digits between two hyphens.
+/// The number of letters and digits in each hyphen-separated group of a generated password.
 const GROUP_LENGTH: usize = 8;
 const GROUP_COUNT: usize = 4;
 

@@ -20,7 +20,8 @@ use zeroize::Zeroizing;
 use crate::AccountError;
 use crate::password::Password;
 use crate::records::{
-    By, Call, Failed, Records, Rotation, contention_error, rotation, rotation_path, secret, text, write,
+    OperationError, ProgramCall, Records, Rotation, RotationMethod, contention_error, read_rotation, read_secret,
+    rotation_path, value_as_text, write,
 };
 use crate::rotation::{Outcome, RotationRequest, Step};
 
@@ -33,16 +34,16 @@ const VALUE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug)]
 pub struct Programs {
     /// The directories to search. The first that contains the program is used.
-    pub folders: Vec<PathBuf>,
+    pub directories: Vec<PathBuf>,
     /// How long a program may run.
-    pub within: Duration,
+    pub timeout: Duration,
 }
 
 impl Default for Programs {
     fn default() -> Self {
         Self {
-            folders: Vec::new(),
-            within: Duration::from_secs(60),
+            directories: Vec::new(),
+            timeout: Duration::from_secs(60),
         }
     }
 }
@@ -54,52 +55,52 @@ impl Programs {
     /// Fails if the program is missing, or others could modify it.
     pub fn find(&self, name: &str) -> Result<PathBuf, AccountError> {
         let searched_paths = || {
-            let all = self
-                .folders
+            let paths = self
+                .directories
                 .iter()
-                .map(|folder| folder.join(name).display().to_string());
-            all.collect::<Vec<_>>().join(" or ")
+                .map(|directory| directory.join(name).display().to_string());
+            paths.collect::<Vec<_>>().join(" or ")
         };
-        let is_name = !name.is_empty() && !name.starts_with('.') && !name.contains('/');
-        let candidates = self.folders.iter().map(|folder| folder.join(name));
+        let is_valid_name = !name.is_empty() && !name.starts_with('.') && !name.contains('/');
+        let candidates = self.directories.iter().map(|directory| directory.join(name));
         let candidates = candidates.filter_map(|path| Some((std::fs::metadata(&path).ok()?, path)));
-        let Some((file, path)) = candidates.into_iter().find(|(file, _)| is_name && file.is_file()) else {
+        let Some((file, path)) = candidates.into_iter().find(|(file, _)| is_valid_name && file.is_file()) else {
             let message = format!("the machine that changes it has no program {name} for rotations");
             return Err(AccountError::new(message, format!("put it here: {}", searched_paths())));
         };
-        let shown = path.display();
+        let display_path = path.display();
         if file.permissions().mode() & 0o111 == 0 {
             return Err(AccountError::new(
-                format!("{shown} cannot be run"),
-                format!("chmod +x {shown}"),
+                format!("{display_path} cannot be run"),
+                format!("chmod +x {display_path}"),
             ));
         }
         if file.permissions().mode() & 0o022 != 0 || ![0, geteuid().as_raw()].contains(&file.uid()) {
-            let message = format!("others can change {shown}, which gets passwords");
+            let message = format!("others can change {display_path}, which gets passwords");
             return Err(AccountError::new(
                 message,
-                format!("chmod go-w {shown}, and let it belong to you or root"),
+                format!("chmod go-w {display_path}, and let it belong to you or root"),
             ));
         }
         Ok(path)
     }
 }
 
-/// Runs one rotation, like [`crate::turn::run`]. After a leak, the program is called twice, because it may leave the
-/// previous value valid.
-pub(crate) async fn turn<R: Records>(
+/// Runs one rotation with a program, like [`crate::read_rotation::run`]. After a leak, the program is called twice,
+/// because it may leave the previous value valid.
+pub(crate) async fn rotate<R: Records>(
     records: &R,
     path: &str,
     (name, programs): (&str, &Programs),
     request: RotationRequest,
     on_step: &(impl Fn(Step) + Sync),
-) -> Result<Outcome, Failed<R::Error>> {
+) -> Result<Outcome, OperationError<R::Error>> {
     let program = programs.find(name)?;
     let id = rand::random();
-    if let Some(due_ms) = claim(records, path, (request, id), programs.within * 3, on_step).await? {
+    if let Some(due_ms) = claim(records, path, (request, id), programs.timeout * 3, on_step).await? {
         return Ok(Outcome::NotDue(due_ms));
     }
-    let result = run_until_published(records, path, (&program, programs.within), (id, request), on_step).await;
+    let result = run_until_published(records, path, (&program, programs.timeout), (id, request), on_step).await;
     if result.is_err() {
         // Release the claim, so that nobody waits for this process. If that fails too, the first error says more.
         let _ = update(records, path, id, |rotation| {
@@ -112,44 +113,44 @@ pub(crate) async fn turn<R: Records>(
     result.map(|()| Outcome::Replaced)
 }
 
-/// Claims the record as soon as no other process can be working on it. A claim lasts for `hold`. If no rotation is due
-/// by then, returns the time at which it will be.
+/// Claims the rotation record as soon as no other process can be working on it. Another process's claim expires after
+/// `claim_ttl`. If no rotation is due, claims nothing and returns the time at which the next one is due.
 async fn claim<R: Records>(
     records: &R,
     path: &str,
     (request, id): (RotationRequest, u64),
-    hold: Duration,
+    claim_ttl: Duration,
     on_step: &(impl Fn(Step) + Sync),
-) -> Result<Option<u64>, Failed<R::Error>> {
-    let (mut seen_version, first) = rotation(records, path).await?;
-    let mut until = Instant::now() + hold;
+) -> Result<Option<u64>, OperationError<R::Error>> {
+    let (mut seen_version, initial_rotation) = read_rotation(records, path).await?;
+    let mut deadline = Instant::now() + claim_ttl;
     let mut has_reported = false;
     loop {
-        let (version, mut rotation) = rotation(records, path).await?;
+        let (version, mut rotation) = read_rotation(records, path).await?;
         if version != seen_version {
-            (seen_version, until) = (version, Instant::now() + hold);
+            (seen_version, deadline) = (version, Instant::now() + claim_ttl);
         }
-        if rotation.call.as_ref().is_some_and(|call| call.claim.is_some()) && Instant::now() < until {
+        if rotation.call.as_ref().is_some_and(|call| call.claim.is_some()) && Instant::now() < deadline {
             if !std::mem::replace(&mut has_reported, true) {
-                on_step(Step::Waits);
+                on_step(Step::Waiting);
             }
             sleep(POLL_INTERVAL).await;
             continue;
         }
-        let now = request.leaked || request.now && rotation.since_ms == first.since_ms;
-        if rotation.call.is_none() && !now && request.now_ms < rotation.due_ms() {
+        let is_forced = request.leaked || request.force && rotation.since_ms == initial_rotation.since_ms;
+        if rotation.call.is_none() && !is_forced && request.now_ms < rotation.due_ms() {
             // Check the secret now, so that a problem shows before the rotation is due.
-            text(&secret(records, path).await?)?;
+            value_as_text(&read_secret(records, path).await?)?;
             return Ok(Some(rotation.due_ms()));
         }
         let mut call = match rotation.call.take() {
-            Some(call) => Call { is_again: true, ..call },
-            None => Call::new(),
+            Some(call) => ProgramCall { is_again: true, ..call },
+            None => ProgramCall::new(),
         };
         if request.leaked {
             // A value that is already published has leaked too.
-            if call.is_taken && secret(records, path).await?.value.expose() == call.value.expose().as_bytes() {
-                call = Call::new();
+            if call.is_taken && read_secret(records, path).await?.value.expose() == call.value.expose().as_bytes() {
+                call = ProgramCall::new();
             }
             call.leaked = true;
         }
@@ -169,18 +170,18 @@ async fn run_until_published<R: Records>(
     program: (&Path, Duration),
     (id, request): (u64, RotationRequest),
     on_step: &(impl Fn(Step) + Sync),
-) -> Result<(), Failed<R::Error>> {
+) -> Result<(), OperationError<R::Error>> {
     loop {
-        let (_, rotation) = rotation(records, path).await?;
-        let prints_value = matches!(rotation.by, By::Program { prints_value: true, .. });
+        let (_, rotation) = read_rotation(records, path).await?;
+        let prints_value = matches!(rotation.by, RotationMethod::Program { prints_value: true, .. });
         let call = rotation
             .call
             .filter(|call| call.claim == Some(id))
             .ok_or_else(|| contention_error(path))?;
-        let stored = secret(records, path).await?;
+        let stored = read_secret(records, path).await?;
         if !call.is_taken {
             on_step(Step::Recorded);
-            let new_value = run(program, path, (&call.value, prints_value), text(&stored)?).await;
+            let new_value = run(program, path, (&call.value, prints_value), value_as_text(&stored)?).await;
             let new_value = match new_value {
                 // An earlier call may have set the new value, so that the service no longer accepts the current one.
                 Err(_) if call.is_again && !prints_value => {
@@ -195,9 +196,9 @@ async fn run_until_published<R: Records>(
                 }
             };
             // Nobody else may know this value, so a brief outage of the cluster must not lose it.
-            let until = Instant::now() + program.1 / 2;
+            let deadline = Instant::now() + program.1 / 2;
             while let Err(error) = update(records, path, id, record_value).await {
-                if !matches!(error, Failed::Records(_)) || Instant::now() >= until {
+                if !matches!(error, OperationError::Records(_)) || Instant::now() >= deadline {
                     return Err(error);
                 }
                 sleep(POLL_INTERVAL).await;
@@ -210,15 +211,15 @@ async fn run_until_published<R: Records>(
             let written = records
                 .write(path, &value, &stored.content_type, Some(stored.version))
                 .await;
-            if !written.map_err(Failed::Records)? {
+            if !written.map_err(OperationError::Records)? {
                 continue;
             }
         }
         on_step(Step::Published);
         update(records, path, id, |rotation| {
-            rotation.call = call.leaked.then(|| Call {
+            rotation.call = call.leaked.then(|| ProgramCall {
                 claim: Some(id),
-                ..Call::new()
+                ..ProgramCall::new()
             });
             rotation.since_ms = request.now_ms;
         })
@@ -229,19 +230,19 @@ async fn run_until_published<R: Records>(
     }
 }
 
-/// Changes the record, unless another process has taken over.
+/// Applies `modify` to the rotation record. Fails if the record is no longer claimed by the process `id`.
 async fn update<R: Records>(
     records: &R,
     path: &str,
     id: u64,
-    set: impl Fn(&mut Rotation),
-) -> Result<(), Failed<R::Error>> {
+    modify: impl Fn(&mut Rotation),
+) -> Result<(), OperationError<R::Error>> {
     loop {
-        let (version, mut rotation) = rotation(records, path).await?;
+        let (version, mut rotation) = read_rotation(records, path).await?;
         if rotation.call.as_ref().and_then(|call| call.claim) != Some(id) {
             return Err(contention_error(path).into());
         }
-        set(&mut rotation);
+        modify(&mut rotation);
         if write(records, &rotation_path(path), &rotation, Some(version)).await? {
             return Ok(());
         }
@@ -251,15 +252,15 @@ async fn update<R: Records>(
 /// Calls the program with the new value. Returns the value that the program generated instead, if any. All its other
 /// output goes to the user.
 async fn run(
-    (program, within): (&Path, Duration),
+    (program, time_limit): (&Path, Duration),
     path: &str,
-    (new, prints_value): (&Password, bool),
+    (proposed_value, prints_value): (&Password, bool),
     current: &str,
 ) -> Result<Option<Password>, AccountError> {
-    let shown = program.display();
+    let display_path = program.display();
     let io_error = |error: io::Error| {
         AccountError::new(
-            format!("{shown}: {error}"),
+            format!("{display_path}: {error}"),
             "a script begins with the program that reads it: #!/bin/sh",
         )
     };
@@ -279,7 +280,7 @@ async fn run(
     let mut input = child.stdin.take();
     let running = async {
         if let Some(input) = &mut input {
-            let line = Zeroizing::new(format!("{}\n", new.expose()));
+            let line = Zeroizing::new(format!("{}\n", proposed_value.expose()));
             match input.write_all(line.as_bytes()).await {
                 // The program does not have to read its input.
                 Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(error),
@@ -289,48 +290,48 @@ async fn run(
         drop(input);
         child.wait_with_output().await
     };
-    let result = timeout(within, running).await;
+    let result = timeout(time_limit, running).await;
     // None of the program's processes may change anything later.
     if let Some(group) = group {
         let _ = kill_process_group(group, Signal::KILL);
     }
     let Ok(output) = result else {
-        let message = format!("{shown} takes longer than {} s", within.as_secs());
+        let message = format!("{display_path} takes longer than {} s", time_limit.as_secs());
         return Err(AccountError::new(
             message,
-            "let it end sooner; it will be called again with the same new value",
+            "make it finish sooner; it will be called again with the same new value",
         ));
     };
     let output = output.map_err(io_error)?;
-    let printed = Zeroizing::new(output.stdout);
+    let stdout = Zeroizing::new(output.stdout);
     if !output.status.success() {
-        let message = format!("{shown} failed ({})", output.status);
+        let message = format!("{display_path} failed ({})", output.status);
         return Err(AccountError::new(
             message,
             "see its own message; it will be called again with the same new value",
         ));
     }
-    let printed = std::str::from_utf8(&printed)
+    let stdout = std::str::from_utf8(&stdout)
         .ok()
         .filter(|text| text.len() <= VALUE_BYTES_MAX);
-    let printed = printed.ok_or_else(|| {
+    let stdout = stdout.ok_or_else(|| {
         AccountError::new(
-            format!("{shown} printed no text, or more than 64 KiB"),
+            format!("{display_path} printed no text, or more than 64 KiB"),
             "print the new value alone",
         )
     })?;
     // Some programs need the final newline of a multi-line key. Whitespace around a short key belongs to the program's
     // output.
-    let new_value = match printed.trim() {
+    let new_value = match stdout.trim() {
         text if !text.contains('\n') && current.trim() == current => text,
-        text if text.starts_with("-----BEGIN ") => printed.trim_start(),
-        _ => printed.trim_end_matches(['\r', '\n']),
+        text if text.starts_with("-----BEGIN ") => stdout.trim_start(),
+        _ => stdout.trim_end_matches(['\r', '\n']),
     };
     if prints_value && let Some(problem) = diagnose_bad_output(new_value, current) {
         return Err(AccountError::new(
-            format!("{shown} printed {problem}, which is no new value"),
+            format!("{display_path} printed {problem}, which is no new value"),
             format!(
-                "let it end with 1 when something fails, and write messages to its standard error; or, if that is a value: symbolon put {path} -"
+                "make it exit with 1 when something fails, and write messages to its standard error; or, if that is a value: symbolon put {path} -"
             ),
         ));
     }
@@ -372,15 +373,15 @@ const ERROR_RESPONSE_KEYS: [&str; 14] = [
 /// Returns whether a JSON value is empty, as in `"errors": []`.
 fn is_empty(value: &serde_json::Value) -> bool {
     match value {
-        serde_json::Value::Array(all) => all.is_empty(),
-        serde_json::Value::Object(all) => all.is_empty(),
+        serde_json::Value::Array(items) => items.is_empty(),
+        serde_json::Value::Object(members) => members.is_empty(),
         serde_json::Value::String(text) => text.is_empty(),
         other => other.is_null() || *other == false,
     }
 }
 
-/// Describes what a program printed if it is not a plausible value, judging by the current one: an error response, or
-/// messages next to the value.
+/// Checks a program's output against the form of the current value. Returns a description of the problem if the output
+/// is not a plausible value, such as an error response or a value mixed with messages.
 fn diagnose_bad_output(new_value: &str, current: &str) -> Option<&'static str> {
     const PLACEHOLDER_WORDS: [&str; 8] = ["null", "undefined", "none", "nil", "nan", "true", "false", "error"];
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text.trim_start_matches('\u{feff}')).ok();

@@ -12,9 +12,9 @@ use crate::address::Address;
 use crate::password::Password;
 
 /// The folder of the database records.
-pub const DATABASES: &str = "rotation/databases";
+pub const DATABASES_FOLDER: &str = "rotation/databases";
 /// The folder of the rotation records, each of which is stored under its secret's path.
-pub const ROTATIONS: &str = "rotation/secrets";
+pub const ROTATIONS_FOLDER: &str = "rotation/secrets";
 
 /// A versioned store for the records and for the secrets that are rotated.
 pub trait Records: Sync {
@@ -22,21 +22,21 @@ pub trait Records: Sync {
     type Error: fmt::Display + Send;
 
     /// Formats an error as one line, to be saved in a record.
-    fn brief(error: &Self::Error) -> String {
+    fn summarize_error(error: &Self::Error) -> String {
         error.to_string()
     }
 
     /// Reads the latest version of the secret at `path`, if there is one.
     fn read(&self, path: &str) -> impl Future<Output = Result<Option<SecretVersion>, Self::Error>> + Send;
 
-    /// Writes a new version. Returns false if `after` is not the latest version. With `None`, the write is
+    /// Writes a new version. Returns false if `expected_version` is not the latest version. With `None`, the write is
     /// unconditional.
     fn write(
         &self,
         path: &str,
         value: &SecretBytes,
         content_type: &str,
-        after: Option<u64>,
+        expected_version: Option<u64>,
     ) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 }
 
@@ -53,18 +53,18 @@ pub struct SecretVersion {
 
 /// An error of the record store, or of the accounts that the records describe.
 #[derive(Debug, thiserror::Error)]
-pub enum Failed<E> {
+pub enum OperationError<E> {
     /// The records cannot be read or written.
     #[error("{0}")]
     Records(E),
     /// Any other error, such as an error of a database server.
     #[error("{0}")]
-    Trouble(AccountError),
+    Account(AccountError),
 }
 
-impl<E> From<AccountError> for Failed<E> {
+impl<E> From<AccountError> for OperationError<E> {
     fn from(error: AccountError) -> Self {
-        Self::Trouble(error)
+        Self::Account(error)
     }
 }
 
@@ -78,7 +78,8 @@ pub struct Database {
     pub user: String,
     /// The managing account's password.
     pub password: Password,
-    /// The managing account's next password. Until it has been used to log in, either password may be the valid one.
+    /// The managing account's pending new password. Until it has been used to log in, either password may be the valid
+    /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Password>,
     /// The read replicas that the primary does not report itself.
@@ -92,7 +93,7 @@ pub struct Database {
 #[serde(deny_unknown_fields)]
 pub struct Rotation {
     /// The database or program that changes the secret.
-    pub by: By,
+    pub by: RotationMethod,
     /// The interval between two rotations, in seconds.
     pub every_s: u64,
     /// When the active account was published, in milliseconds since 1970.
@@ -100,19 +101,19 @@ pub struct Rotation {
     /// Whether rotations happen only on request.
     #[serde(default)]
     pub paused: bool,
-    /// Whether a rotation was requested and had to wait.
+    /// Whether a rotation was requested but had to be postponed, so that it is due immediately.
     #[serde(default)]
     pub asked: bool,
     /// The database rotation that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub turn: Option<Turn>,
+    pub turn: Option<PendingRotation>,
     /// The call of a rotation program that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub call: Option<Call>,
+    pub call: Option<ProgramCall>,
     /// When a program was last seen using the idle account, in milliseconds since 1970, and which program it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<(u64, String)>,
-    /// The reason why the last attempt changed nothing.
+    /// The reason why the last rotation attempt changed nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_up: Option<String>,
     /// The version of the secret whose credentials the server rejected, and when, in milliseconds since 1970. Each
@@ -124,15 +125,15 @@ pub struct Rotation {
 /// The method by which a secret is rotated.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
-pub enum By {
-    /// Two accounts of a database alternate.
+pub enum RotationMethod {
+    /// Rotation by alternating between two accounts of a database.
     Database {
         /// The database's name.
         name: String,
-        /// The original account, and the twin that alternates with it.
+        /// The program's original account, and the second account that alternates with it.
         accounts: [String; 2],
     },
-    /// A program on the machine that runs the rotation.
+    /// Rotation by a user-supplied program on the machine that runs the rotation.
     Program {
         /// The program's name.
         name: String,
@@ -142,7 +143,7 @@ pub enum By {
     },
 }
 
-impl fmt::Display for By {
+impl fmt::Display for RotationMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Database { name, .. } => f.write_str(name),
@@ -151,7 +152,7 @@ impl fmt::Display for By {
     }
 }
 
-impl By {
+impl RotationMethod {
     /// Returns the database's name, or `None` for a program.
     #[must_use]
     pub fn database(&self) -> Option<&str> {
@@ -162,27 +163,27 @@ impl By {
     }
 }
 
-/// A call of a rotation program in progress, which either applies this value or generates its own.
+/// The state of a rotation program's call that is in progress. The program either applies `value` or generates its own.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Call {
+pub struct ProgramCall {
     /// The new value.
     pub value: Password,
-    /// Whether the program has applied or generated the value.
+    /// Whether the program has applied or generated the new value, so that it only remains to be published.
     #[serde(default)]
     pub is_taken: bool,
     /// Whether the previous value has leaked, so that a second call follows.
     #[serde(default)]
     pub leaked: bool,
-    /// The random id of the process that is working on the call.
+    /// The random id of the process that has claimed the call and is working on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<u64>,
-    /// Whether an earlier call was interrupted, so that the service may already have the new value.
+    /// Whether this call is a retry after an interrupted one, so that the service may already have the new value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_again: bool,
 }
 
-impl Call {
+impl ProgramCall {
     pub(crate) fn new() -> Self {
         Self {
             value: Password::random(),
@@ -198,10 +199,10 @@ impl Call {
 /// lose it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Turn {
+pub struct PendingRotation {
     /// The account that becomes active next.
     pub account: String,
-    /// That account's new password.
+    /// The new password of the account that becomes active next.
     pub password: Password,
     /// Whether the old credentials have leaked, and must be revoked immediately.
     #[serde(default)]
@@ -209,7 +210,7 @@ pub struct Turn {
 }
 
 impl Rotation {
-    pub(crate) fn new(by: By, every_s: u64, now_ms: u64) -> Self {
+    pub(crate) fn new(by: RotationMethod, every_s: u64, now_ms: u64) -> Self {
         Self {
             by,
             every_s,
@@ -225,7 +226,7 @@ impl Rotation {
     }
 
     pub(crate) fn was_used_since(&self, ms: u64) -> bool {
-        self.seen.as_ref().is_some_and(|(seen, _)| *seen > ms)
+        self.seen.as_ref().is_some_and(|(seen_ms, _)| *seen_ms > ms)
     }
 
     /// Returns whether a rotation has started and not finished.
@@ -248,14 +249,14 @@ impl Rotation {
 pub async fn find<R: Records, T: DeserializeOwned>(
     records: &R,
     path: &str,
-) -> Result<Option<(u64, T)>, Failed<R::Error>> {
-    let Some(stored) = records.read(path).await.map_err(Failed::Records)? else {
+) -> Result<Option<(u64, T)>, OperationError<R::Error>> {
+    let Some(stored) = records.read(path).await.map_err(OperationError::Records)? else {
         return Ok(None);
     };
     let record = serde_json::from_slice(stored.value.expose()).map_err(|error| {
         let place = format!("line {}, column {}", error.line(), error.column());
         AccountError::new(
-            format!("{path} is no record that this build can read"),
+            format!("{path} is not a record that this build can read"),
             "update symbolon",
         )
         .because(place)
@@ -263,61 +264,64 @@ pub async fn find<R: Records, T: DeserializeOwned>(
     Ok(Some((stored.version, record)))
 }
 
-/// Writes a record. Returns false if `after` is not the latest version.
+/// Writes a record. Returns false if `expected_version` is not the latest version.
 pub async fn write<R: Records>(
     records: &R,
     path: &str,
     record: &impl Serialize,
-    after: Option<u64>,
-) -> Result<bool, Failed<R::Error>> {
+    expected_version: Option<u64>,
+) -> Result<bool, OperationError<R::Error>> {
     let json = serde_json::to_vec(record).map_err(|error| AccountError::new(error.to_string(), "update symbolon"))?;
     let value = SecretBytes::from_vec(json);
-    let written = records.write(path, &value, "application/json", after).await;
-    written.map_err(Failed::Records)
+    let written = records.write(path, &value, "application/json", expected_version).await;
+    written.map_err(OperationError::Records)
 }
 
 /// Returns the path of the rotation record for the secret at `path`.
 #[must_use]
 pub fn rotation_path(path: &str) -> String {
-    format!("{ROTATIONS}/{path}")
+    format!("{ROTATIONS_FOLDER}/{path}")
 }
 
 /// Reads the rotation record for the secret at `path`, and its version.
-pub async fn rotation<R: Records>(records: &R, path: &str) -> Result<(u64, Rotation), Failed<R::Error>> {
-    let found = find(records, &rotation_path(path)).await?;
+pub async fn read_rotation<R: Records>(records: &R, path: &str) -> Result<(u64, Rotation), OperationError<R::Error>> {
+    let record = find(records, &rotation_path(path)).await?;
     let next = || format!("symbolon rotation add {path} --database NAME --every 30d");
-    Ok(found.ok_or_else(|| AccountError::new(format!("nothing rotates {path}"), next()))?)
+    Ok(record.ok_or_else(|| AccountError::new(format!("nothing rotates {path}"), next()))?)
 }
 
 /// Reads the record of the database with this name.
-pub async fn database<R: Records>(records: &R, name: &str) -> Result<Database, Failed<R::Error>> {
-    let found: Option<(u64, Database)> = find(records, &format!("{DATABASES}/{name}")).await?;
+pub async fn read_database<R: Records>(records: &R, name: &str) -> Result<Database, OperationError<R::Error>> {
+    let record: Option<(u64, Database)> = find(records, &format!("{DATABASES_FOLDER}/{name}")).await?;
     let next = || format!("symbolon database add {name} postgres://ADMIN@HOST/DATABASE");
-    let (_, database) = found.ok_or_else(|| AccountError::new(format!("no database is called {name}"), next()))?;
+    let (_, database) = record.ok_or_else(|| AccountError::new(format!("no database is called {name}"), next()))?;
     Ok(database)
 }
 
 /// Reads the secret at `path`, which must exist.
-pub(crate) async fn secret<R: Records>(records: &R, path: &str) -> Result<SecretVersion, Failed<R::Error>> {
-    let stored = records.read(path).await.map_err(Failed::Records)?;
+pub(crate) async fn read_secret<R: Records>(
+    records: &R,
+    path: &str,
+) -> Result<SecretVersion, OperationError<R::Error>> {
+    let stored = records.read(path).await.map_err(OperationError::Records)?;
     let next = || format!("symbolon put {path}");
     Ok(stored.ok_or_else(|| AccountError::new(format!("there is nothing at {path}"), next()))?)
 }
 
-pub(crate) fn text(stored: &SecretVersion) -> Result<&str, AccountError> {
+pub(crate) fn value_as_text(stored: &SecretVersion) -> Result<&str, AccountError> {
     std::str::from_utf8(stored.value.expose())
-        .map_err(|_| AccountError::new("the value is no text in UTF-8", "symbolon put PATH @FILE --text"))
+        .map_err(|_| AccountError::new("the value is not UTF-8 text", "symbolon put PATH @FILE --text"))
 }
 
 /// Modifies a rotation record, and retries if others modify it concurrently.
-pub async fn change<R: Records>(
+pub async fn update_rotation<R: Records>(
     records: &R,
     path: &str,
-    change: impl Fn(&mut Rotation),
-) -> Result<(), Failed<R::Error>> {
+    modify: impl Fn(&mut Rotation),
+) -> Result<(), OperationError<R::Error>> {
     for _ in 0..10 {
-        let (version, mut rotation) = rotation(records, path).await?;
-        change(&mut rotation);
+        let (version, mut rotation) = read_rotation(records, path).await?;
+        modify(&mut rotation);
         if write(records, &rotation_path(path), &rotation, Some(version)).await? {
             return Ok(());
         }
@@ -327,7 +331,7 @@ pub async fn change<R: Records>(
 
 pub(crate) fn contention_error(path: &str) -> AccountError {
     AccountError::new(
-        format!("others change {path} or its rotation all the time"),
+        format!("other processes keep changing {path} or its rotation"),
         "run the command again",
     )
 }

@@ -1,5 +1,5 @@
-//! Runs one rotation (a *turn*). If the process is killed after any step, the published credentials still work, and the
-//! next call continues from there.
+//! Sets up and runs password rotations. If the process is killed after any step, the published credentials still work,
+//! and the next call continues from there.
 
 use std::time::Duration;
 
@@ -12,17 +12,19 @@ use crate::managed::ManagedServers;
 use crate::password::Password;
 use crate::program::{self, Programs};
 use crate::records::{
-    By, DATABASES, Database, Failed, Records, Rotation, SecretVersion, Turn, change, contention_error, database, find,
-    rotation, rotation_path, secret, text, write,
+    DATABASES_FOLDER, Database, OperationError, PendingRotation, Records, Rotation, RotationMethod, SecretVersion,
+    contention_error, find, read_database, read_rotation, read_secret, rotation_path, update_rotation, value_as_text,
+    write,
 };
-use crate::server::{POLL_INTERVAL, Server, prove};
+use crate::server::{POLL_INTERVAL, Server, verify_password};
 use crate::{AccountError, ErrorCategory};
 
 /// How long an account counts as used after a program was seen using it, in milliseconds.
 const RECENT_USE_MS: u64 = 86_400_000;
 /// The interval between two attempts with credentials that the server has rejected, in milliseconds.
 const REJECTED_LOGIN_RETRY_MS: u64 = 86_400_000;
-/// How long the server named in a secret's value may take to answer. It need not be reachable from here.
+/// The timeout for a test login at the server address in a secret's value, which need not be reachable from this
+/// machine.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many times the sessions are checked before an account is considered unused.
 const SESSION_CHECKS: usize = 15;
@@ -45,7 +47,7 @@ fn expiry_margin(every_s: u64) -> Duration {
 #[derive(Debug, Clone, Copy)]
 pub struct RotationRequest {
     /// Whether to rotate now, even if the rotation is not due.
-    pub now: bool,
+    pub force: bool,
     /// Whether the active credentials have leaked, in which case they and their sessions are revoked immediately.
     pub leaked: bool,
     /// The current time, in milliseconds since 1970.
@@ -60,33 +62,34 @@ pub enum Step {
     /// The database has the new password.
     Changed,
     /// A login with the new password has succeeded.
-    Proved,
+    Verified,
     /// The secret holds the new credentials, so programs get them.
     Published,
     /// The old credentials, which have leaked, no longer work.
-    Ended,
+    Revoked,
     /// The rotation is waiting, because another process may be working on it.
-    Waits,
+    Waiting,
 }
 
 impl Step {
     /// The steps of every rotation, in order.
-    pub const ALL: [Self; 4] = [Self::Recorded, Self::Changed, Self::Proved, Self::Published];
+    pub const ALL: [Self; 4] = [Self::Recorded, Self::Changed, Self::Verified, Self::Published];
 }
 
 /// The result of running a rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The rotation succeeded, and this account is now active.
-    Turned(String),
-    /// A program has changed the value.
+    Rotated(String),
+    /// A rotation program has replaced the secret's value.
     Replaced,
     /// No rotation is due before this time, in milliseconds since 1970.
     NotDue(u64),
     /// The rotation is paused.
     Paused,
-    /// Programs still use the account whose password would change, and would be cut off.
-    Waits {
+    /// The rotation is postponed, because programs still use the account whose password would change, and would be cut
+    /// off.
+    Postponed {
         /// The account that is still in use.
         account: String,
         /// The programs that use it, with one line for each program and host.
@@ -94,7 +97,8 @@ pub enum Outcome {
     },
 }
 
-/// Credentials that are already rotated: the path of their secret, their server, and the account that owns the tables.
+/// A set of credentials that already has a rotation: the path of its secret, its server, and the account that owns the
+/// tables.
 pub type RotatingLogin = (String, Address, String);
 
 /// Sets up rotation for the credentials at `path`, or changes its settings.
@@ -107,47 +111,48 @@ pub async fn add<R: Records>(
     (name, every_s): (&str, u64),
     others: &[RotatingLogin],
     now_ms: u64,
-) -> Result<Rotation, Failed<R::Error>> {
-    let database: Database = database(records, name).await?;
+) -> Result<Rotation, OperationError<R::Error>> {
+    let database: Database = read_database(records, name).await?;
     let (stored, login) = read_published(records, path, &database).await?;
-    reject_second_rotation(records, path, text(&stored)?, &database).await?;
-    let mut server = ManagedServers::log_in(name, &database).await?.server;
-    // If the secret was rotated before, the twin may be active now, or somebody may have dropped it while it was
-    // active.
-    let known = find::<_, Rotation>(records, &rotation_path(path)).await?;
-    let was_twin = known
-        .is_some_and(|(_, known)| matches!(known.by, By::Database { accounts: [_, twin], .. } if twin == login.user));
+    reject_second_rotation(records, path, value_as_text(&stored)?, &database).await?;
+    let mut server = ManagedServers::log_in(name, &database).await?.primary;
+    // If the secret was rotated before, the alternate account may be active now, or somebody may have dropped it while
+    // it was active.
+    let existing = find::<_, Rotation>(records, &rotation_path(path)).await?;
+    let was_alternate = existing
+        .is_some_and(|(_, rotation)| matches!(rotation.by, RotationMethod::Database { accounts: [_, alternate], .. } if alternate == login.user));
     let owner = match login.user.strip_suffix("_2") {
-        Some(owner) if was_twin || server.is_twin(&login.user, owner).await? => owner,
+        Some(owner) if was_alternate || server.is_alternate(&login.user, owner).await? => owner,
         _ => &login.user,
     };
-    server.may_change(owner).await?;
-    let proof = prove(&database.address, &login.user, &login.password).await;
-    let proof = proof.map_err(|cause| cause.because(format!("this is the login at {path}")));
-    let login_error = match proof {
-        Err(cause) if was_twin && cause.is_login_failure() => Some(cause),
-        proof => proof.map(|()| None)?,
+    server.ensure_can_change(owner).await?;
+    let login_result = verify_password(&database.address, &login.user, &login.password).await;
+    let login_result = login_result.map_err(|cause| cause.because(format!("this is the login at {path}")));
+    let login_error = match login_result {
+        Err(cause) if was_alternate && cause.is_login_failure() => Some(cause),
+        result => result.map(|()| None)?,
     };
-    if let Some((other, _, _)) = others.iter().find(|(other, address, account)| {
-        other != path && address.is_same_server(&database.address) && account == owner
+    if let Some((other_path, _, _)) = others.iter().find(|(other_path, address, account)| {
+        other_path != path && address.is_same_server(&database.address) && account == owner
     }) {
-        let message = format!("{other} holds the same login, and would not learn of the new password");
-        let next = format!("let all programs read {other}, or give this one an account of its own");
+        let message = format!("{other_path} holds the same login, and would not learn of the new password");
+        let next = format!("let all programs read {other_path}, or give this one an account of its own");
         return Err(AccountError::new(message, next).into());
     }
-    let twin = &format!("{owner}_2");
-    let by = By::Database {
+
+    let alternate = &format!("{owner}_2");
+    let method = RotationMethod::Database {
         name: name.to_owned(),
-        accounts: [owner.to_owned(), twin.clone()],
+        accounts: [owner.to_owned(), alternate.clone()],
     };
     // The managing account must also be known at the address that programs use. Otherwise that is another server.
-    if let Some(program_address) = login.elsewhere(&database.address)
+    if let Some(program_address) = login.address_if_different(&database.address)
         && let Ok(Err(cause)) = timeout(
             PROBE_TIMEOUT,
-            prove(&program_address, &database.user, &database.password),
+            verify_password(&program_address, &database.user, &database.password),
         )
         .await
-        && cause.fault == ErrorCategory::Login
+        && cause.category == ErrorCategory::Login
     {
         let message = format!(
             "programs with the login at {path} go to {program_address}, which does not know the accounts of {}",
@@ -157,27 +162,30 @@ pub async fn add<R: Records>(
             "name the database of that server; if it is a pooler, let it ask the server for passwords (auth_query)";
         return Err(AccountError::new(message, next).into());
     }
-    // It must be possible to write the other login into the value.
-    login.replaced(text(&stored)?, twin, &Password::random())?;
+
+    // Check that the alternate account's credentials can be written into the value.
+    login.replace_in(value_as_text(&stored)?, alternate, &Password::random())?;
     server.lock(owner).await?;
-    let twin_password = server.make_twin(owner, twin).await?;
-    if let (None, Some(cause)) = (&twin_password, &login_error) {
+    let alternate_password = server.create_alternate(owner, alternate).await?;
+    if let (None, Some(cause)) = (&alternate_password, &login_error) {
         return Err(cause.clone().into());
     }
-    server.align(owner, twin).await?;
-    server.lives(twin, owner, password_lifetime(every_s)).await?;
-    if let Some(password) = twin_password {
-        prove(&database.address, twin, &password).await?;
+    server.sync_alternate(owner, alternate).await?;
+    server
+        .extend_password_validity(alternate, owner, password_lifetime(every_s))
+        .await?;
+    if let Some(password) = alternate_password {
+        verify_password(&database.address, alternate, &password).await?;
         if login_error.is_some() {
-            let turn = Turn {
-                account: twin.clone(),
+            let pending = PendingRotation {
+                account: alternate.clone(),
                 password,
                 leaked: false,
             };
-            publish(records, path, &turn, (stored, &login), &database).await?;
+            publish(records, path, &pending, (stored, &login), &database).await?;
         }
     }
-    save_rotation(records, path, by, (every_s, now_ms)).await
+    save_rotation(records, path, method, (every_s, now_ms)).await
 }
 
 /// Fails if other credentials in the value are already rotated, because each secret has only one rotation.
@@ -185,18 +193,18 @@ async fn reject_second_rotation<R: Records>(
     records: &R,
     path: &str,
     value: &str,
-    on: &Database,
-) -> Result<(), Failed<R::Error>> {
-    let known = find::<_, Rotation>(records, &rotation_path(path)).await?;
+    database: &Database,
+) -> Result<(), OperationError<R::Error>> {
+    let existing = find::<_, Rotation>(records, &rotation_path(path)).await?;
     if let Some((
         _,
         Rotation {
-            by: By::Database { name, accounts },
+            by: RotationMethod::Database { name, accounts },
             ..
         },
-    )) = known
-        && let Some((_, other)) = find::<_, Database>(records, &format!("{DATABASES}/{name}")).await?
-        && other.address.kind != on.address.kind
+    )) = existing
+        && let Some((_, other)) = find::<_, Database>(records, &format!("{DATABASES_FOLDER}/{name}")).await?
+        && other.address.kind != database.address.kind
         && Login::find(value, other.address.kind).is_ok_and(|login| accounts.contains(&login.user))
     {
         let message = format!("another login at {path} rotates already, on {name}");
@@ -216,17 +224,17 @@ pub async fn add_program<R: Records>(
     (name, prints_value, programs): (&str, bool, Option<&Programs>),
     every_s: u64,
     now_ms: u64,
-) -> Result<Rotation, Failed<R::Error>> {
+) -> Result<Rotation, OperationError<R::Error>> {
     programs.map(|local| local.find(name)).transpose()?;
-    let stored = secret(records, path).await?;
-    if !prints_value && is_structured(text(&stored)?) {
+    let stored = read_secret(records, path).await?;
+    if !prints_value && is_structured(value_as_text(&stored)?) {
         let message =
             format!("{path} holds more than a password, and one new random value would take the place of all of it");
         let next =
             "keep the password in a secret of its own; or let the program print the whole new value: --prints-value";
         return Err(AccountError::new(message, next).into());
     }
-    let by = By::Program {
+    let by = RotationMethod::Program {
         name: name.to_owned(),
         prints_value,
     };
@@ -246,31 +254,43 @@ fn is_structured(value: &str) -> bool {
 async fn save_rotation<R: Records>(
     records: &R,
     path: &str,
-    by: By,
+    method: RotationMethod,
     (every_s, now_ms): (u64, u64),
-) -> Result<Rotation, Failed<R::Error>> {
-    let known = find::<_, Rotation>(records, &rotation_path(path)).await?;
-    let same = |known: &By| match (known, &by) {
-        (By::Database { accounts: known, .. }, By::Database { accounts, .. }) => known == accounts,
-        (known, by) => known == by,
+) -> Result<Rotation, OperationError<R::Error>> {
+    let existing = find::<_, Rotation>(records, &rotation_path(path)).await?;
+    let is_same_method = |existing: &RotationMethod| match (existing, &method) {
+        (
+            RotationMethod::Database {
+                accounts: existing_accounts,
+                ..
+            },
+            RotationMethod::Database { accounts, .. },
+        ) => existing_accounts == accounts,
+        (existing, method) => existing == method,
     };
-    if let Some((_, known)) = known
+    if let Some((_, existing)) = existing
         .as_ref()
-        .filter(|(_, known)| known.is_in_progress() && !same(&known.by))
+        .filter(|(_, existing)| existing.is_in_progress() && !is_same_method(&existing.by))
     {
-        let message = format!("a change of {path} by {} is under way", known.by);
+        let message = format!("a change of {path} by {} is under way", existing.by);
         return Err(AccountError::new(message, format!("let it finish: symbolon rotation run {path}")).into());
     }
-    if known.is_some_and(|(_, known)| same(&known.by)) {
-        let set = |rotation: &mut Rotation| {
+    if existing.is_some_and(|(_, existing)| is_same_method(&existing.by)) {
+        let update_settings = |rotation: &mut Rotation| {
             rotation.every_s = every_s;
-            rotation.by.clone_from(&by);
+            rotation.by.clone_from(&method);
         };
-        change(records, path, set).await?;
+        update_rotation(records, path, update_settings).await?;
     } else {
-        write(records, &rotation_path(path), &Rotation::new(by, every_s, now_ms), None).await?;
+        write(
+            records,
+            &rotation_path(path),
+            &Rotation::new(method, every_s, now_ms),
+            None,
+        )
+        .await?;
     }
-    Ok(rotation(records, path).await?.1)
+    Ok(read_rotation(records, path).await?.1)
 }
 
 /// Rotates the secret at `path` if that is due, or finishes what an earlier call left undone.
@@ -284,28 +304,32 @@ pub async fn run<R: Records>(
     path: &str,
     request: RotationRequest,
     on_step: &(impl Fn(Step) + Sync),
-) -> Result<Outcome, Failed<R::Error>> {
-    let (_, before) = rotation(records, path).await?;
-    if before.paused && !request.now {
+) -> Result<Outcome, OperationError<R::Error>> {
+    let (_, before) = read_rotation(records, path).await?;
+    if before.paused && !request.force {
         return Ok(Outcome::Paused);
     }
     let result = match &before.by {
-        By::Database { name, accounts } => {
-            turn(records, path, request, (name, accounts, before.since_ms), on_step).await
+        RotationMethod::Database { name, accounts } => {
+            rotate_database(records, path, request, (name, accounts, before.since_ms), on_step).await
         }
-        By::Program { name, .. } => program::turn(records, path, (name, programs), request, on_step).await,
+        RotationMethod::Program { name, .. } => {
+            program::rotate(records, path, (name, programs), request, on_step).await
+        }
     };
     let is_due = before.is_in_progress() || request.now_ms >= before.due_ms();
-    let held_up = match &result {
-        Ok(Outcome::Waits { account, sessions }) => Some(format!("{account} is still used by {}", sessions.join(", "))),
+    let blocked_reason = match &result {
+        Ok(Outcome::Postponed { account, sessions }) => {
+            Some(format!("{account} is still used by {}", sessions.join(", ")))
+        }
         Ok(_) => None,
         // The server may be back long before the rotation is due.
-        Err(Failed::Trouble(cause)) if cause.fault == ErrorCategory::Unreachable && !is_due => None,
-        Err(Failed::Trouble(cause)) => Some(cause.brief()),
-        Err(Failed::Records(error)) => Some(R::brief(error)),
+        Err(OperationError::Account(cause)) if cause.category == ErrorCategory::Unreachable && !is_due => None,
+        Err(OperationError::Account(cause)) => Some(cause.summary()),
+        Err(OperationError::Records(error)) => Some(R::summarize_error(error)),
     };
-    if held_up != before.held_up {
-        let saved = change(records, path, |rotation| rotation.held_up.clone_from(&held_up)).await;
+    if blocked_reason != before.held_up {
+        let saved = update_rotation(records, path, |rotation| rotation.held_up.clone_from(&blocked_reason)).await;
         // Of two errors, the first says more.
         if result.is_ok() {
             saved?;
@@ -314,102 +338,109 @@ pub async fn run<R: Records>(
     result
 }
 
-async fn turn<R: Records>(
+/// Rotates database credentials if that is due, or finishes an interrupted rotation.
+async fn rotate_database<R: Records>(
     records: &R,
     path: &str,
     request: RotationRequest,
     (name, accounts, since_ms): (&str, &[String; 2], u64),
     on_step: &(impl Fn(Step) + Sync),
-) -> Result<Outcome, Failed<R::Error>> {
-    let [owner, twin] = accounts;
-    let database = database(records, name).await?;
+) -> Result<Outcome, OperationError<R::Error>> {
+    let [owner, alternate] = accounts;
+    let database = read_database(records, name).await?;
     let mut managed = ManagedServers::log_in(name, &database).await?;
-    managed.server.lock(owner).await?;
+    managed.primary.lock(owner).await?;
+
     // Another process may have rotated the secret while we waited for the lock. A second rotation is then unnecessary,
     // except after a leak, because the account that is idle now may be the one that leaked.
-    let (version, mut rotation) = rotation(records, path).await?;
-    let now = request.leaked || request.now && rotation.since_ms == since_ms;
+    let (version, mut rotation) = read_rotation(records, path).await?;
+    let is_forced = request.leaked || request.force && rotation.since_ms == since_ms;
     let (stored, login) = read_published(records, path, &database).await?;
     let idle_account = match &login.user {
-        user if user == owner => twin.clone(),
-        user if user == twin => owner.clone(),
+        user if user == owner => alternate.clone(),
+        user if user == alternate => owner.clone(),
         user => {
-            let message = format!("{path} holds the login of {user}, which is neither {owner} nor {twin}");
+            let message = format!("{path} holds the login of {user}, which is neither {owner} nor {alternate}");
             let next = format!("symbolon rotation add {path} --database {name} --every …");
             return Err(AccountError::new(message, next).into());
         }
     };
-    managed.server.align(owner, twin).await?;
-    let is_published = |turn: &Turn| turn.account == login.user && turn.password.expose() == login.password.expose();
+    managed.primary.sync_alternate(owner, alternate).await?;
+
+    let is_published = |pending: &PendingRotation| {
+        pending.account == login.user && pending.password.expose() == login.password.expose()
+    };
     // A rotation that began before the leak, or is already published, does not revoke the leaked credentials.
     rotation.turn = rotation
         .turn
-        .filter(|turn| !request.leaked || turn.leaked && !is_published(turn));
+        .filter(|pending| !request.leaked || pending.leaked && !is_published(pending));
     if rotation.turn.is_none() {
-        let is_due = now || request.now_ms >= rotation.due_ms();
+        let is_due = is_forced || request.now_ms >= rotation.due_ms();
         let is_due = is_due
             || managed
-                .server
-                .ends_within(&login.user, expiry_margin(rotation.every_s))
+                .primary
+                .password_expires_within(&login.user, expiry_margin(rotation.every_s))
                 .await?;
         let next = format!("symbolon rotation run {path}");
-        let tried_ms = rotation.refused.filter(|(version, _)| *version == stored.version);
+        let last_rejection = rotation.refused.filter(|(version, _)| *version == stored.version);
         if !is_due
-            && tried_ms.is_some_and(|(_, tried_ms)| request.now_ms < tried_ms.saturating_add(REJECTED_LOGIN_RETRY_MS))
+            && last_rejection
+                .is_some_and(|(_, tried_ms)| request.now_ms < tried_ms.saturating_add(REJECTED_LOGIN_RETRY_MS))
             && let Some(previous_error) = &rotation.held_up
         {
             return Err(AccountError::new(previous_error, next).into());
         }
         // Somebody may have changed the password by hand.
-        let proof = prove(&database.address, &login.user, &login.password).await;
-        let refused = match proof {
+        let login_result = verify_password(&database.address, &login.user, &login.password).await;
+        let rejection = match login_result {
             Err(cause) if cause.is_login_failure() => Some(cause),
-            proof => proof.map(|()| None)?,
+            result => result.map(|()| None)?,
         };
         if !is_due {
-            if let Some(cause) = refused {
-                if cause.fault == ErrorCategory::Login {
-                    change(records, path, |rotation| {
+            if let Some(cause) = rejection {
+                if cause.category == ErrorCategory::Login {
+                    update_rotation(records, path, |rotation| {
                         rotation.refused = Some((stored.version, request.now_ms))
                     })
                     .await?;
                 }
                 let login_error = AccountError::new(format!("the login at {path} does not work"), next);
-                return Err(login_error.because(cause.brief()).into());
+                return Err(login_error.because(cause.summary()).into());
             }
-            let seen = managed.sessions(&idle_account).await?.into_iter().next();
+            let first_session = managed.sessions(&idle_account).await?.into_iter().next();
             if let Some(program) =
-                seen.filter(|_| !rotation.was_used_since(request.now_ms.saturating_sub(RECENT_USE_MS / 4)))
+                first_session.filter(|_| !rotation.was_used_since(request.now_ms.saturating_sub(RECENT_USE_MS / 4)))
             {
-                let seen = |rotation: &mut Rotation| rotation.seen = Some((request.now_ms, program.clone()));
-                change(records, path, seen).await?;
+                let record_use = |rotation: &mut Rotation| rotation.seen = Some((request.now_ms, program.clone()));
+                update_rotation(records, path, record_use).await?;
             }
             return Ok(Outcome::NotDue(rotation.due_ms()));
         }
+
         // After a leak, the rotation does not wait for open sessions.
         let mut sessions = match request.leaked {
             true => Vec::new(),
             false => managed.sessions(&idle_account).await?,
         };
-        if !now {
+        if !is_forced {
             sessions = recent_sessions(&mut managed, &idle_account, (sessions, &rotation), request.now_ms).await?;
         }
-        let is_free = sessions.is_empty();
-        if !is_free && refused.is_none() {
-            if now {
-                change(records, path, |rotation| rotation.asked = true).await?;
+        let is_unused = sessions.is_empty();
+        if !is_unused && rejection.is_none() {
+            if is_forced {
+                update_rotation(records, path, |rotation| rotation.asked = true).await?;
             }
-            return Ok(Outcome::Waits {
+            return Ok(Outcome::Postponed {
                 account: idle_account,
                 sessions,
             });
         }
         if request.leaked {
-            managed.shut_out(&idle_account).await?;
+            managed.revoke_access(&idle_account).await?;
         }
-        rotation.turn = Some(Turn {
+        rotation.turn = Some(PendingRotation {
             // If programs use the idle account, the published account, which no longer works, is repaired instead.
-            account: if is_free { idle_account } else { login.user.clone() },
+            account: if is_unused { idle_account } else { login.user.clone() },
             password: Password::random(),
             leaked: request.leaked,
         });
@@ -418,44 +449,49 @@ async fn turn<R: Records>(
         }
         on_step(Step::Recorded);
     }
-    let Some(turn) = &mut rotation.turn else {
+
+    let Some(pending) = &mut rotation.turn else {
         return Err(contention_error(path).into());
     };
-    if !is_published(turn) {
-        let server = &mut *managed.server;
-        set_acceptable_password(records, path, server, turn).await?;
-        let other = if turn.account == *owner { twin } else { owner };
+    if !is_published(pending) {
+        let server = &mut *managed.primary;
+        set_acceptable_password(records, path, server, pending).await?;
+        let other = if pending.account == *owner { alternate } else { owner };
         server
-            .lives(&turn.account, other, password_lifetime(rotation.every_s))
+            .extend_password_validity(&pending.account, other, password_lifetime(rotation.every_s))
             .await?;
         on_step(Step::Changed);
-        prove(&database.address, &turn.account, &turn.password).await?;
-        managed.prove(&turn.account, &turn.password).await?;
-        on_step(Step::Proved);
-        publish(records, path, turn, (stored, &login), &database).await?;
+        verify_password(&database.address, &pending.account, &pending.password).await?;
+        managed
+            .verify_password_on_replicas(&pending.account, &pending.password)
+            .await?;
+        on_step(Step::Verified);
+        publish(records, path, pending, (stored, &login), &database).await?;
         on_step(Step::Published);
     }
-    if turn.leaked {
-        let old = if turn.account == *owner { twin } else { owner };
-        if let Some(cause) = managed.shut_out(old).await? {
+
+    if pending.leaked {
+        let leaked_account = if pending.account == *owner { alternate } else { owner };
+        if let Some(cause) = managed.revoke_access(leaked_account).await? {
             return Err(cause.into());
         }
-        on_step(Step::Ended);
+        on_step(Step::Revoked);
     }
+
     let mark_finished = |rotation: &mut Rotation| {
         // The record may belong to another process if this one was suspended.
         if rotation
             .turn
             .as_ref()
-            .is_some_and(|stored| stored.password.expose() == turn.password.expose())
+            .is_some_and(|stored| stored.password.expose() == pending.password.expose())
         {
             (rotation.turn, rotation.seen) = (None, None);
             (rotation.asked, rotation.since_ms) = (false, request.now_ms);
             rotation.refused = None;
         }
     };
-    change(records, path, mark_finished).await?;
-    Ok(Outcome::Turned(turn.account.clone()))
+    update_rotation(records, path, mark_finished).await?;
+    Ok(Outcome::Rotated(pending.account.clone()))
 }
 
 /// Returns the sessions of an account whose scheduled rotation is due. Some programs connect for each request, with the
@@ -486,22 +522,22 @@ async fn set_acceptable_password<R: Records>(
     records: &R,
     path: &str,
     server: &mut dyn Server,
-    turn: &mut Turn,
-) -> Result<(), Failed<R::Error>> {
+    pending: &mut PendingRotation,
+) -> Result<(), OperationError<R::Error>> {
     for _ in 1..PASSWORD_ATTEMPTS_MAX {
-        match server.set_password(&turn.account, &turn.password).await {
-            Err(cause) if cause.fault == ErrorCategory::NewPassword => {}
+        match server.set_password(&pending.account, &pending.password).await {
+            Err(cause) if cause.category == ErrorCategory::NewPassword => {}
             result => return Ok(result?),
         }
-        turn.password = Password::random();
+        pending.password = Password::random();
         let store_password = |rotation: &mut Rotation| {
             if let Some(stored) = &mut rotation.turn {
-                stored.password = Password::new(turn.password.expose());
+                stored.password = Password::new(pending.password.expose());
             }
         };
-        change(records, path, store_password).await?;
+        update_rotation(records, path, store_password).await?;
     }
-    Ok(server.set_password(&turn.account, &turn.password).await?)
+    Ok(server.set_password(&pending.account, &pending.password).await?)
 }
 
 /// Reads the secret at `path`, and finds the credentials in it.
@@ -509,9 +545,9 @@ async fn read_published<R: Records>(
     records: &R,
     path: &str,
     database: &Database,
-) -> Result<(SecretVersion, Login), Failed<R::Error>> {
-    let stored = secret(records, path).await?;
-    let login = Login::find(text(&stored)?, database.address.kind)?;
+) -> Result<(SecretVersion, Login), OperationError<R::Error>> {
+    let stored = read_secret(records, path).await?;
+    let login = Login::find(value_as_text(&stored)?, database.address.kind)?;
     Ok((stored, login))
 }
 
@@ -519,22 +555,22 @@ async fn read_published<R: Records>(
 async fn publish<R: Records>(
     records: &R,
     path: &str,
-    turn: &Turn,
+    pending: &PendingRotation,
     (mut stored, old): (SecretVersion, &Login),
     database: &Database,
-) -> Result<(), Failed<R::Error>> {
+) -> Result<(), OperationError<R::Error>> {
     for _ in 0..10 {
-        let login = Login::find(text(&stored)?, database.address.kind)?;
+        let login = Login::find(value_as_text(&stored)?, database.address.kind)?;
         if login.user != old.user || login.password.expose() != old.password.expose() {
             let message = format!("somebody else has just changed the login at {path}");
             return Err(AccountError::new(message, format!("symbolon history {path}")).into());
         }
-        let value = login.replaced(text(&stored)?, &turn.account, &turn.password)?;
+        let value = login.replace_in(value_as_text(&stored)?, &pending.account, &pending.password)?;
         let value = SecretBytes::copy_from(value.as_bytes());
         let written = records
             .write(path, &value, &stored.content_type, Some(stored.version))
             .await;
-        if written.map_err(Failed::Records)? {
+        if written.map_err(OperationError::Records)? {
             return Ok(());
         }
         (stored, _) = read_published(records, path, database).await?;

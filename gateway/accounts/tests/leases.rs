@@ -1,10 +1,10 @@
-//! Accounts for one run, on each kind of server.
+//! Tests leases (dynamic database credentials) on each kind of server.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use symbolon_accounts::AccountError;
 use symbolon_accounts::address::Address;
-use symbolon_accounts::lease::{Account, Holder, Id, LeaseSession, New, Options, SetRole};
+use symbolon_accounts::lease::{Account, AccountOptions, Holder, Id, LeaseSession, NewLease, SetRole};
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::Database;
 use symbolon_accounts::server::log_in;
@@ -12,7 +12,7 @@ use symbolon_accounts::server::log_in;
 use crate::live::{Live, Mysql, Redis, Relay, Session, eventually};
 use crate::server::Server;
 
-/// As long as real ones: names have limits.
+/// The name of the managing account. It is as long as a real one, because servers limit the length of account names.
 const MANAGER: &str = "symbolon_7f3a12bc";
 
 struct Lease {
@@ -36,21 +36,21 @@ impl Lease {
         }
     }
 
-    fn asked(&self) -> New<'_> {
-        New {
+    fn request(&self) -> NewLease<'_> {
+        NewLease {
             id: &self.id,
             holder: &self.holder,
             like: "shop",
             password: &self.password,
-            term_s: 120,
+            ttl_s: 120,
             now_s: UNIX_EPOCH.elapsed().unwrap().as_secs(),
-            options: Options::default(),
+            options: AccountOptions::default(),
         }
     }
 
-    async fn made(lender: &mut LeaseSession) -> Self {
+    async fn create(manager: &mut LeaseSession) -> Self {
         let lease = Self::random();
-        lender.make(&lease.asked()).await.unwrap();
+        manager.create(&lease.request()).await.unwrap();
         lease
     }
 
@@ -62,8 +62,8 @@ impl Lease {
         server.session(&self.user(), self.password.expose()).await
     }
 
-    async fn account(&self, lender: &mut LeaseSession) -> Option<Account> {
-        lender
+    async fn account(&self, manager: &mut LeaseSession) -> Option<Account> {
+        manager
             .list()
             .await
             .unwrap()
@@ -71,12 +71,12 @@ impl Lease {
             .find(|account| account.id == self.id)
     }
 
-    /// As the sweeper does, without its waiting.
-    async fn sweep(&self, lender: &mut LeaseSession) -> Result<(), AccountError> {
+    /// Revokes and drops the lease's account as the sweeper does, but without the sweeper's delays.
+    async fn sweep(&self, manager: &mut LeaseSession) -> Result<(), AccountError> {
         for _ in 0..100 {
-            lender.end(&self.id, None).await?;
-            lender.remove(&self.id, 0).await?;
-            if self.account(lender).await.is_none() {
+            manager.revoke(&self.id, None).await?;
+            manager.remove(&self.id, 0).await?;
+            if self.account(manager).await.is_none() {
                 return Ok(());
             }
         }
@@ -84,18 +84,18 @@ impl Lease {
     }
 }
 
-async fn managed(server: &impl Live, user: &str) -> Database {
+async fn set_up_manager(server: &impl Live, user: &str) -> Database {
     let address = server.address().clone();
     let password = Password::random();
     let mut admin = log_in(&address, "admin", &Password::new("admin")).await.unwrap();
-    let accounts = admin.make_manager(user, &password).await.unwrap();
+    let accounts = admin.set_up_manager(user, &password).await.unwrap();
     assert!(
         accounts
             .iter()
             .all(|account| !account.starts_with(&format!("{MANAGER}_"))),
         "{accounts:?}"
     );
-    // As `lease add` does.
+    // Check the account as `lease add` does.
     let mut manager = log_in(&address, user, &password).await.unwrap();
     manager.check_leasable("shop").await.unwrap();
     Database {
@@ -111,8 +111,8 @@ async fn open(database: &Database) -> LeaseSession {
     LeaseSession::log_in("main", database, &database.address).await.unwrap()
 }
 
-async fn lender(server: &impl Live) -> LeaseSession {
-    open(&managed(server, MANAGER).await).await
+async fn manager_session(server: &impl Live) -> LeaseSession {
+    open(&set_up_manager(server, MANAGER).await).await
 }
 
 crate::on_each_server! {
@@ -122,62 +122,62 @@ crate::on_each_server! {
 }
 
 async fn a_lease_works_until_it_ends_with_its_sessions(server: impl Live) {
-    let mut lender = lender(&server).await;
+    let mut manager = manager_session(&server).await;
     let lease = Lease::random();
-    let refused = lender
-        .try_out(
-            &New {
+    let error = manager
+        .test_role(
+            &NewLease {
                 like: "nobody",
-                ..lease.asked()
+                ..lease.request()
             },
             server.address(),
         )
         .await
         .unwrap_err();
-    assert!(refused.message.contains("has no account nobody"), "{refused:?}");
-    let refused = lender
-        .make(&New {
-            now_s: lease.asked().now_s + 3_600,
-            ..lease.asked()
+    assert!(error.message.contains("has no account nobody"), "{error:?}");
+    let error = manager
+        .create(&NewLease {
+            now_s: lease.request().now_s + 3_600,
+            ..lease.request()
         })
         .await
         .unwrap_err();
     assert!(
-        refused.message.contains("60 min behind") && refused.next.contains("NTP"),
-        "{refused:?}"
+        error.message.contains("60 min behind") && error.next_step.contains("NTP"),
+        "{error:?}"
     );
-    lender.try_out(&lease.asked(), server.address()).await.unwrap();
-    assert_eq!(lender.list().await.unwrap(), []);
+    manager.test_role(&lease.request(), server.address()).await.unwrap();
+    assert_eq!(manager.list().await.unwrap(), []);
 
-    let lease = Lease::made(&mut lender).await;
+    let lease = Lease::create(&mut manager).await;
     let mut session = lease.session(&server).await.unwrap();
-    assert_eq!(lender.renew(&lease.id, &lease.holder, 900).await.unwrap(), 900);
-    lender.remove(&lease.id, 0).await.unwrap();
-    let account = lease.account(&mut lender).await.unwrap();
+    assert_eq!(manager.renew(&lease.id, &lease.holder, 900).await.unwrap(), 900);
+    manager.remove(&lease.id, 0).await.unwrap();
+    let account = lease.account(&mut manager).await.unwrap();
     assert_eq!((account.holder().as_ref(), account.sessions), (Some(&lease.holder), 1));
     assert!(
-        (121..900).contains(&account.left_s()) && session.works().await,
+        (121..900).contains(&account.remaining_s()) && session.works().await,
         "{account:?}"
     );
-    let of_another_cluster = managed(&server, "symbolon_00000002").await;
-    assert_eq!(open(&of_another_cluster).await.list().await.unwrap(), []);
+    let other_cluster = set_up_manager(&server, "symbolon_00000002").await;
+    assert_eq!(open(&other_cluster).await.list().await.unwrap(), []);
 
-    lender.end(&lease.id, Some(&lease.holder)).await.unwrap();
+    manager.revoke(&lease.id, Some(&lease.holder)).await.unwrap();
     assert!(!session.works().await && lease.session(&server).await.is_none());
-    lender.remove(&lease.id, 120).await.unwrap();
+    manager.remove(&lease.id, 120).await.unwrap();
     assert!(
-        lender.make(&lease.asked()).await.unwrap_err().is_final(),
+        manager.create(&lease.request()).await.unwrap_err().is_final(),
         "its name is taken"
     );
     assert!(
-        lender
+        manager
             .renew(&lease.id, &lease.holder, 900)
             .await
             .unwrap_err()
             .is_final()
     );
     for _ in 0..2 {
-        lease.sweep(&mut lender).await.unwrap();
+        lease.sweep(&mut manager).await.unwrap();
     }
 }
 
@@ -189,26 +189,30 @@ enum Call {
     Remove,
 }
 
-/// What becomes of the first gateway, whose message is on its way.
+/// The failure of the first gateway while one of its messages is in flight.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Fate {
+enum GatewayFailure {
     Dies,
-    WakesAfterTheEnd,
-    WakesAfterTheDrop,
+    ResumesAfterRevocation,
+    ResumesAfterDrop,
 }
 
 async fn a_gateway_that_dies_or_hangs_at_any_step_leaves_nothing_open(server: impl Live) {
-    let database = managed(&server, MANAGER).await;
+    let database = set_up_manager(&server, MANAGER).await;
     let relay = Relay::to(server.address().port).await;
     let mut other = open(&database).await;
     for call in [Call::Make, Call::Renew, Call::End, Call::Remove] {
-        for fate in [Fate::Dies, Fate::WakesAfterTheEnd, Fate::WakesAfterTheDrop] {
-            // Its voucher and its session end before the name is free again.
-            if (call, fate) == (Call::Make, Fate::WakesAfterTheDrop) {
+        for failure in [
+            GatewayFailure::Dies,
+            GatewayFailure::ResumesAfterRevocation,
+            GatewayFailure::ResumesAfterDrop,
+        ] {
+            // Skip this case: the gateway's voucher and session expire before the account name is free again.
+            if (call, failure) == (Call::Make, GatewayFailure::ResumesAfterDrop) {
                 continue;
             }
             let mut step = 0;
-            while breaks(&server, (&database, &relay), &mut other, (call, fate, step)).await {
+            while interrupt_call(&server, (&database, &relay), &mut other, (call, failure, step)).await {
                 step += 1;
             }
             assert!(step >= 2, "{call:?} has {step} steps");
@@ -216,72 +220,76 @@ async fn a_gateway_that_dies_or_hangs_at_any_step_leaves_nothing_open(server: im
     }
 }
 
-/// False if the call has fewer steps.
-async fn breaks(
+/// Interrupts a gateway's call at one step, and checks that a second gateway can continue and revoke the lease. Returns
+/// false if the call has fewer steps.
+async fn interrupt_call(
     server: &impl Live,
     (database, relay): (&Database, &Relay),
     other: &mut LeaseSession,
-    at: (Call, Fate, usize),
+    case: (Call, GatewayFailure, usize),
 ) -> bool {
-    let ((call, fate, step), lease) = (at, Lease::random());
+    let ((call, failure, step), lease) = (case, Lease::random());
     let mut session = None;
     if call != Call::Make {
-        other.make(&lease.asked()).await.unwrap();
+        other.create(&lease.request()).await.unwrap();
         session = lease.session(server).await;
     }
     if call == Call::Remove {
-        other.end(&lease.id, None).await.unwrap();
+        other.revoke(&lease.id, None).await.unwrap();
     }
     let address = Address {
         port: relay.port,
         ..database.address.clone()
     };
     let mut first = LeaseSession::log_in("main", database, &address).await.unwrap();
-    let reached = relay.hold_after(step);
-    let mut calling = Box::pin(async {
+    let pause_reached = relay.hold_after(step);
+    let mut pending_call = Box::pin(async {
         match call {
-            Call::Make => first.make(&lease.asked()).await.map(drop),
+            Call::Make => first.create(&lease.request()).await.map(drop),
             Call::Renew => first.renew(&lease.id, &lease.holder, 900).await.map(drop),
-            Call::End => first.end(&lease.id, None).await,
+            Call::End => first.revoke(&lease.id, None).await,
             Call::Remove => first.remove(&lease.id, 0).await,
         }
     });
-    let held = tokio::select! {
-        held = reached => held.unwrap(),
-        done = &mut calling => {
+    let paused_message = tokio::select! {
+        held = pause_reached => held.unwrap(),
+        done = &mut pending_call => {
             done.unwrap();
             lease.sweep(other).await.unwrap();
             return false;
         }
     };
-    let hangs = (fate != Fate::Dies).then_some((held, calling));
+    let stalled = (failure != GatewayFailure::Dies).then_some((paused_message, pending_call));
     if matches!(call, Call::Make | Call::Renew) {
-        // The last message of a dead gateway may still be at work.
+        // The server may still be executing the last message of the dead gateway.
         eventually("the other gateway goes on", async || {
-            other.make(&lease.asked()).await.is_ok() && other.renew(&lease.id, &lease.holder, 600).await.is_ok()
+            other.create(&lease.request()).await.is_ok() && other.renew(&lease.id, &lease.holder, 600).await.is_ok()
         })
         .await;
         session = lease.session(server).await;
-        assert!(session.as_mut().unwrap().works().await, "{at:?}");
-        assert_eq!(other.list().await.unwrap().len(), 1, "{at:?}");
+        assert!(session.as_mut().unwrap().works().await, "{case:?}");
+        assert_eq!(other.list().await.unwrap().len(), 1, "{case:?}");
     }
-    other.end(&lease.id, None).await.unwrap();
-    if fate == Fate::WakesAfterTheDrop {
+    other.revoke(&lease.id, None).await.unwrap();
+    if failure == GatewayFailure::ResumesAfterDrop {
         lease.sweep(other).await.unwrap();
     }
-    if let Some((held, calling)) = hangs {
-        drop(held);
-        // It may fail or not.
-        drop(calling.await);
+    if let Some((paused_message, pending_call)) = stalled {
+        drop(paused_message);
+        // The resumed call may fail or succeed.
+        drop(pending_call.await);
     }
-    assert!(!session.unwrap().works().await, "{at:?}");
+    assert!(!session.unwrap().works().await, "{case:?}");
     assert!(
-        lease.account(other).await.is_none_or(|account| account.left_s() == 0),
-        "{at:?}"
+        lease
+            .account(other)
+            .await
+            .is_none_or(|account| account.remaining_s() == 0),
+        "{case:?}"
     );
     for password in [lease.password.expose(), ""] {
         if let Some(mut session) = server.session(&lease.user(), password).await {
-            assert!(!session.works().await && password.is_empty(), "{at:?}");
+            assert!(!session.works().await && password.is_empty(), "{case:?}");
         }
     }
     eventually("the account goes", async || lease.sweep(other).await.is_ok()).await;
@@ -289,18 +297,18 @@ async fn breaks(
 }
 
 async fn two_gateways_at_once_make_and_drop_one_account(server: impl Live) {
-    let database = managed(&server, MANAGER).await;
-    let mut one = open(&database).await;
-    let mut other = open(&database).await;
+    let database = set_up_manager(&server, MANAGER).await;
+    let mut first = open(&database).await;
+    let mut second = open(&database).await;
     for _ in 0..10 {
         let lease = Lease::random();
-        let new = lease.asked();
-        let made = tokio::join!(one.make(&new), other.make(&new));
-        made.0.or(made.1).unwrap();
+        let request = lease.request();
+        let results = tokio::join!(first.create(&request), second.create(&request));
+        results.0.or(results.1).unwrap();
         let mut session = lease.session(&server).await.unwrap();
         assert!(session.works().await);
-        tokio::try_join!(one.end(&lease.id, None), other.end(&lease.id, None)).unwrap();
-        let swept = tokio::join!(lease.sweep(&mut one), lease.sweep(&mut other));
+        tokio::try_join!(first.revoke(&lease.id, None), second.revoke(&lease.id, None)).unwrap();
+        let swept = tokio::join!(lease.sweep(&mut first), lease.sweep(&mut second));
         swept.0.or(swept.1).unwrap();
     }
 }
@@ -308,30 +316,36 @@ async fn two_gateways_at_once_make_and_drop_one_account(server: impl Live) {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_its_holder_has_a_lease() {
     let server = Redis::start().await;
-    let mut lender = lender(&server).await;
-    let lease = Lease::made(&mut lender).await;
-    let own = || lease.holder.clone();
-    let other = || "00".to_owned();
+    let mut manager = manager_session(&server).await;
+    let lease = Lease::create(&mut manager).await;
+    let real_holder = || lease.holder.clone();
+    let wrong_id = || "00".to_owned();
     for holder in &[
         Holder {
-            principal: other(),
-            ..own()
+            principal: wrong_id(),
+            ..real_holder()
         },
-        Holder { key: other(), ..own() },
-        Holder { role: other(), ..own() },
+        Holder {
+            key: wrong_id(),
+            ..real_holder()
+        },
+        Holder {
+            role: wrong_id(),
+            ..real_holder()
+        },
     ] {
         assert!(
-            lender
-                .make(&New {
+            manager
+                .create(&NewLease {
                     holder,
-                    ..lease.asked()
+                    ..lease.request()
                 })
                 .await
                 .unwrap_err()
                 .is_final()
         );
-        assert!(lender.renew(&lease.id, holder, 900).await.unwrap_err().is_final());
-        assert!(lender.end(&lease.id, Some(holder)).await.unwrap_err().is_final());
+        assert!(manager.renew(&lease.id, holder, 900).await.unwrap_err().is_final());
+        assert!(manager.revoke(&lease.id, Some(holder)).await.unwrap_err().is_final());
     }
     assert!(lease.session(&server).await.unwrap().works().await);
 }
@@ -345,16 +359,16 @@ fn seeded_bugs_are_found() {
 async fn on_postgres_tables_survive_their_lease_and_belong_to_the_role() {
     let mut server = Server::start().await;
     server.run("admin", "admin", "CREATE DATABASE other OWNER shop").await;
-    let mut lender = lender(&server).await;
-    let lease = Lease::made(&mut lender).await;
-    // Pools give up the role, and migrations grant rights to the session's user.
-    let work = "CREATE TABLE usual (id serial); GRANT ALL ON usual, usual_id_seq TO SESSION_USER; SET ROLE NONE; \
+    let mut manager = manager_session(&server).await;
+    let lease = Lease::create(&mut manager).await;
+    // Connection pools reset the role, and migrations grant privileges to the session's user.
+    let statements = "CREATE TABLE usual (id serial); GRANT ALL ON usual, usual_id_seq TO SESSION_USER; SET ROLE NONE; \
                 CREATE TABLE own AS SELECT 1; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC";
     for name in ["shop", "other"] {
         name.clone_into(&mut server.address.name);
-        server.run(&lease.user(), lease.password.expose(), work).await;
+        server.run(&lease.user(), lease.password.expose(), statements).await;
     }
-    lender.end(&lease.id, None).await.unwrap();
+    manager.revoke(&lease.id, None).await.unwrap();
     for name in ["shop", "other"] {
         name.clone_into(&mut server.address.name);
         server
@@ -365,36 +379,36 @@ async fn on_postgres_tables_survive_their_lease_and_belong_to_the_role() {
             )
             .await;
     }
-    lease.sweep(&mut lender).await.unwrap();
+    lease.sweep(&mut manager).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_postgres_a_hostile_program_cannot_keep_its_account() {
     let server = Server::start().await;
-    let database = managed(&server, MANAGER).await;
-    let lease = Lease::made(&mut open(&database).await).await;
+    let database = set_up_manager(&server, MANAGER).await;
+    let lease = Lease::create(&mut open(&database).await).await;
     let hostile = server.client(&lease.user(), lease.password.expose()).await.unwrap();
-    for trick in [
+    for statement in [
         "CREATE VIEW public.pg_roles AS SELECT * FROM pg_catalog.pg_roles WHERE false",
         "ALTER DATABASE shop SET search_path = public, pg_catalog",
         "ALTER DATABASE shop SET default_transaction_read_only = on",
         "ALTER DATABASE shop SET role = shop",
         "SET ROLE NONE; ALTER ROLE CURRENT_USER PASSWORD 'mine'",
     ] {
-        hostile.batch_execute(trick).await.unwrap();
+        hostile.batch_execute(statement).await.unwrap();
     }
-    let longer = hostile
+    let extension = hostile
         .batch_execute("ALTER ROLE CURRENT_USER VALID UNTIL 'infinity'")
         .await;
-    assert!(longer.is_err());
+    assert!(extension.is_err());
     hostile
         .batch_execute("BEGIN; ALTER ROLE CURRENT_USER PASSWORD 'blocks its row'")
         .await
         .unwrap();
-    let mut lender = open(&database).await;
+    let mut manager = open(&database).await;
     let (slept, ended) = tokio::join!(
         hostile.batch_execute("SELECT pg_sleep(100)"),
-        lender.end(&lease.id, None)
+        manager.revoke(&lease.id, None)
     );
     ended.unwrap();
     assert!(slept.is_err() && server.client(&lease.user(), "mine").await.is_err());
@@ -403,29 +417,35 @@ async fn on_postgres_a_hostile_program_cannot_keep_its_account() {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_postgres_a_group_lends_its_rights_and_an_admin_does_not() {
     let server = Server::start().await;
-    let mut lender = lender(&server).await;
+    let mut manager = manager_session(&server).await;
     server.run("admin", "admin", "CREATE ROLE \"Read Only\" CONNECTION LIMIT 3; ALTER ROLE \"Read Only\" SET statement_timeout = '7s'; \
                                   ALTER ROLE \"Read Only\" SET default_transaction_read_only = on; CREATE ROLE deputy IN ROLE admin").await;
     let lease = Lease::random();
-    let like = |like| New { like, ..lease.asked() };
+    let like = |like| NewLease {
+        like,
+        ..lease.request()
+    };
     assert!(
-        lender
-            .try_out(&like("deputy"), &server.address)
+        manager
+            .test_role(&like("deputy"), &server.address)
             .await
             .unwrap_err()
             .message
             .contains("is an admin")
     );
-    assert!(lender.try_out(&like("shop"), &server.address).await.unwrap()[0].contains("NOLOGIN"));
-    let refused = lender.try_out(&like("Read Only"), &server.address).await.unwrap_err();
+    assert!(manager.test_role(&like("shop"), &server.address).await.unwrap()[0].contains("NOLOGIN"));
+    let error = manager
+        .test_role(&like("Read Only"), &server.address)
+        .await
+        .unwrap_err();
     server
-        .run("admin", "admin", refused.next.strip_prefix("as an admin: ").unwrap())
+        .run("admin", "admin", error.next_step.strip_prefix("as an admin: ").unwrap())
         .await;
     assert_eq!(
-        lender.try_out(&like("Read Only"), &server.address).await.unwrap(),
+        manager.test_role(&like("Read Only"), &server.address).await.unwrap(),
         [""; 0]
     );
-    lender.make(&like("Read Only")).await.unwrap();
+    manager.create(&like("Read Only")).await.unwrap();
     let session = server.client(&lease.user(), lease.password.expose()).await.unwrap();
     assert_eq!(
         session
@@ -435,12 +455,12 @@ async fn on_postgres_a_group_lends_its_rights_and_an_admin_does_not() {
             .get::<_, &str>(0),
         "7s"
     );
-    // Also while no gateway runs.
+    // The lease expires even while no gateway runs.
     let short = Lease::random();
-    lender
-        .make(&New {
-            term_s: 5,
-            ..short.asked()
+    manager
+        .create(&NewLease {
+            ttl_s: 5,
+            ..short.request()
         })
         .await
         .unwrap();
@@ -450,20 +470,26 @@ async fn on_postgres_a_group_lends_its_rights_and_an_admin_does_not() {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_postgres_sessions_on_a_replica_end_too() {
     let server = Server::start().await;
-    let database = managed(&server, MANAGER).await;
-    let mut lender = open(&database).await;
-    let ends = Lease::made(&mut lender).await;
-    let stays = Lease::made(&mut lender).await;
-    let Some(copy) = server.copy().await else { return };
-    let ending = copy.client(&ends.user(), ends.password.expose()).await.unwrap();
-    let staying = copy.client(&stays.user(), stays.password.expose()).await.unwrap();
-    lender.end(&ends.id, None).await.unwrap();
-    lender
-        .clear(&mut LeaseSession::log_in("main", &database, &copy.address).await.unwrap())
+    let database = set_up_manager(&server, MANAGER).await;
+    let mut manager = open(&database).await;
+    let revoked_lease = Lease::create(&mut manager).await;
+    let active_lease = Lease::create(&mut manager).await;
+    let Some(replica) = server.copy().await else { return };
+    let revoked_session = replica
+        .client(&revoked_lease.user(), revoked_lease.password.expose())
         .await
         .unwrap();
-    eventually("its session ends", async || ending.is_closed()).await;
-    staying.batch_execute("SELECT * FROM orders").await.unwrap();
+    let active_session = replica
+        .client(&active_lease.user(), active_lease.password.expose())
+        .await
+        .unwrap();
+    manager.revoke(&revoked_lease.id, None).await.unwrap();
+    manager
+        .terminate_replica_sessions(&mut LeaseSession::log_in("main", &database, &replica.address).await.unwrap())
+        .await
+        .unwrap();
+    eventually("its session ends", async || revoked_session.is_closed()).await;
+    active_session.batch_execute("SELECT * FROM orders").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -472,29 +498,26 @@ async fn on_mysql_what_a_lease_has_made_goes_on_working() {
     server
         .run("GRANT CREATE, CREATE VIEW, SELECT ON shop.* TO shop@'%'; ALTER USER shop@'%' WITH MAX_USER_CONNECTIONS 1")
         .await;
-    let database = managed(&server, MANAGER).await;
-    // As on managed servers.
-    let right = if server.is_mariadb().await {
+    let database = set_up_manager(&server, MANAGER).await;
+    // Revoke the privilege that managed servers do not grant.
+    let privilege = if server.is_mariadb().await {
         "CONNECTION ADMIN"
     } else {
         "CONNECTION_ADMIN"
     };
-    server.run(&format!("REVOKE {right} ON *.* FROM {MANAGER}")).await;
-    let mut lender = open(&database).await;
-    let lease = Lease::made(&mut lender).await;
+    server.run(&format!("REVOKE {privilege} ON *.* FROM {MANAGER}")).await;
+    let mut manager = open(&database).await;
+    let lease = Lease::create(&mut manager).await;
     let mut session = server.client(&lease.user(), lease.password.expose()).await.unwrap();
-    let work = "CREATE TABLE made (id int); CREATE VIEW recent AS SELECT * FROM orders";
-    sqlx::raw_sql(work).execute(&mut session).await.unwrap();
-    let longer = sqlx::raw_sql("ALTER USER CURRENT_USER() ATTRIBUTE '{\"end\": 9999999999}'");
-    assert!(longer.execute(&mut session).await.is_err());
-    let refused = lease.sweep(&mut lender).await.unwrap_err();
-    assert!(
-        refused.message.starts_with("the view shop.recent runs as"),
-        "{refused:?}"
-    );
+    let statements = "CREATE TABLE made (id int); CREATE VIEW recent AS SELECT * FROM orders";
+    sqlx::raw_sql(statements).execute(&mut session).await.unwrap();
+    let extension = sqlx::raw_sql("ALTER USER CURRENT_USER() ATTRIBUTE '{\"end\": 9999999999}'");
+    assert!(extension.execute(&mut session).await.is_err());
+    let error = lease.sweep(&mut manager).await.unwrap_err();
+    assert!(error.message.starts_with("the view shop.recent runs as"), "{error:?}");
     assert!(!session.works().await && lease.session(&server).await.is_none());
     server.run("SELECT * FROM recent; DROP VIEW recent").await;
-    lease.sweep(&mut lender).await.unwrap();
+    lease.sweep(&mut manager).await.unwrap();
     server.run("SELECT * FROM made").await;
 }
 
@@ -506,7 +529,7 @@ async fn on_redis_leases_outlast_a_restart_reach_replicas_and_are_no_admins() {
         .ask::<()>("ACL SETUSER shop +@all (~other:* +@all)")
         .await
         .unwrap();
-    let lease = Lease::made(&mut lender(&server).await).await;
+    let lease = Lease::create(&mut manager_session(&server).await).await;
     server.restart().await;
     let mut session = server.client(&lease.user(), lease.password.expose()).await.unwrap();
     assert!(
@@ -539,15 +562,15 @@ async fn on_redis_leases_outlast_a_restart_reach_replicas_and_are_no_admins() {
     {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let mut lender = lender(&server).await;
-    lender.mirror().await.unwrap();
+    let mut manager = manager_session(&server).await;
+    manager.sync_replicas().await.unwrap();
     let mut reader = replica.client(&lease.user(), lease.password.expose()).await.unwrap();
-    lender.renew(&lease.id, &lease.holder, 900).await.unwrap();
-    lender.mirror().await.unwrap();
+    manager.renew(&lease.id, &lease.holder, 900).await.unwrap();
+    manager.sync_replicas().await.unwrap();
     ::redis::cmd("PING").exec_async(&mut reader).await.unwrap();
-    lease.sweep(&mut lender).await.unwrap();
+    lease.sweep(&mut manager).await.unwrap();
     assert!(::redis::cmd("PING").exec_async(&mut reader).await.is_err() && lease.session(&replica).await.is_none());
-    lender.mirror().await.unwrap();
+    manager.sync_replicas().await.unwrap();
     assert!(
         !replica
             .ask::<Vec<String>>("ACL USERS")
@@ -560,13 +583,13 @@ async fn on_redis_leases_outlast_a_restart_reach_replicas_and_are_no_admins() {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_postgres_a_role_that_has_become_an_admin_gets_no_lease_and_loses_those_it_has() {
     let server = Server::start().await;
-    let mut lender = lender(&server).await;
-    let lease = Lease::made(&mut lender).await;
+    let mut manager = manager_session(&server).await;
+    let lease = Lease::create(&mut manager).await;
     server.run("admin", "admin", "ALTER ROLE shop CREATEROLE").await;
-    let refused = lender.make(&Lease::random().asked()).await.unwrap_err();
-    assert!(refused.message.contains("is an admin"), "{refused:?}");
+    let error = manager.create(&Lease::random().request()).await.unwrap_err();
+    assert!(error.message.contains("is an admin"), "{error:?}");
     assert!(
-        lender
+        manager
             .renew(&lease.id, &lease.holder, 900)
             .await
             .unwrap_err()
@@ -585,15 +608,15 @@ async fn on_postgres_the_managing_account_is_only_in_the_accounts_that_it_uses()
             "CREATE ROLE rds_iam; CREATE ROLE analyst LOGIN IN ROLE rds_iam",
         )
         .await;
-    managed(&server, MANAGER).await;
+    set_up_manager(&server, MANAGER).await;
     let admin = server.client("admin", "admin").await.unwrap();
-    let is_in = async |role: &str| -> bool {
+    let is_member_of = async |role: &str| -> bool {
         let query = format!("SELECT pg_has_role('{MANAGER}', '{role}', 'MEMBER')");
         admin.query_one(&query, &[]).await.unwrap().get(0)
     };
-    assert!(is_in("shop").await && !is_in("rds_iam").await);
+    assert!(is_member_of("shop").await && !is_member_of("rds_iam").await);
 
-    // As earlier builds have left it.
+    // Recreate the membership that earlier builds left behind.
     server
         .run(
             "admin",
@@ -602,9 +625,9 @@ async fn on_postgres_the_managing_account_is_only_in_the_accounts_that_it_uses()
         )
         .await;
     let mut session = log_in(&server.address, "admin", &Password::new("admin")).await.unwrap();
-    let left = session.leave_unused(MANAGER, &["shop".to_owned()]).await.unwrap();
-    assert_eq!(left, ["analyst"]);
-    assert!(is_in("shop").await && !is_in("rds_iam").await);
+    let left_roles = session.leave_unused_roles(MANAGER, &["shop".to_owned()]).await.unwrap();
+    assert_eq!(left_roles, ["analyst"]);
+    assert!(is_member_of("shop").await && !is_member_of("rds_iam").await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -620,24 +643,24 @@ async fn on_postgres_a_lease_that_keeps_its_own_role_cancels_its_queries_and_has
             "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO reports",
         )
         .await;
-    let mut lender = lender(&server).await;
+    let mut manager = manager_session(&server).await;
     let lease = Lease::random();
-    let options = Options {
+    let options = AccountOptions {
         set_role: SetRole::Never,
-        ..Options::default()
+        ..AccountOptions::default()
     };
-    lender
-        .make(&New {
+    manager
+        .create(&NewLease {
             options,
-            ..lease.asked()
+            ..lease.request()
         })
         .await
         .unwrap();
     let client = async || server.client(&lease.user(), lease.password.expose()).await.unwrap();
     let (first, second) = (client().await, client().await);
     let pid: i32 = first.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
-    let work = format!("SELECT pg_cancel_backend({pid}); CREATE TABLE public.made (id int)");
-    second.batch_execute(&work).await.unwrap();
+    let statements = format!("SELECT pg_cancel_backend({pid}); CREATE TABLE public.made (id int)");
+    second.batch_execute(&statements).await.unwrap();
     server.run("reports", "reports", "SELECT * FROM made").await;
 }
 
@@ -649,7 +672,7 @@ async fn on_mysql_the_name_of_a_column_does_not_run_as_sql() {
         "CREATE DATABASE payroll; CREATE TABLE t ({column} int); GRANT UPDATE ({column}) ON shop.t TO shop@'%'"
     );
     server.run(&setup).await;
-    let lease = Lease::made(&mut lender(&server).await).await;
+    let lease = Lease::create(&mut manager_session(&server).await).await;
     let mut session = server.client(&lease.user(), lease.password.expose()).await.unwrap();
     let update = sqlx::raw_sql(sqlx::AssertSqlSafe(format!("UPDATE t SET {column} = 1")));
     update.execute(&mut session).await.unwrap();
@@ -664,17 +687,17 @@ async fn on_mysql_the_name_of_a_column_does_not_run_as_sql() {
 #[tokio::test(flavor = "multi_thread")]
 async fn on_mysql_a_lease_has_the_limits_of_its_account_and_survives_a_new_grant() {
     let server = Mysql::start().await;
-    let mut lender = lender(&server).await;
+    let mut manager = manager_session(&server).await;
     server
         .run("GRANT SELECT ON mysql.time_zone TO shop@'%'; GRANT FILE ON *.* TO shop@'%'")
         .await;
     let lease = Lease::random();
-    let created = lender.make(&lease.asked()).await.unwrap();
+    let created = manager.create(&lease.request()).await.unwrap();
     assert!(
         created
-            .missing
+            .missing_privileges
             .iter()
-            .any(|missing| missing.because.concat().contains("FILE")),
+            .any(|missing| missing.causes.concat().contains("FILE")),
         "{created:?}"
     );
     assert!(lease.session(&server).await.unwrap().works().await);
@@ -682,11 +705,11 @@ async fn on_mysql_a_lease_has_the_limits_of_its_account_and_survives_a_new_grant
     server
         .run("ALTER USER shop@'%' REQUIRE SUBJECT '/CN=shop' WITH MAX_QUERIES_PER_HOUR 70 ACCOUNT LOCK")
         .await;
-    let lease = Lease::made(&mut lender).await;
-    let copied = format!(
+    let lease = Lease::create(&mut manager).await;
+    let limits_query = format!(
         "SELECT count(*) FROM mysql.user WHERE User = '{}' AND x509_subject = '/CN=shop' AND max_questions = 70",
         lease.user()
     );
-    assert_eq!(server.number(&copied).await, 1);
+    assert_eq!(server.number(&limits_query).await, 1);
     assert!(lease.session(&server).await.is_none(), "it has no certificate");
 }

@@ -1,5 +1,5 @@
-//! Turns on real servers. `SYMBOLON_POSTGRES` names the folder with the programs of another version, `SYMBOLON_MYSQL` and
-//! `SYMBOLON_REDIS` another server.
+//! Tests password rotation and leases on real database servers. `SYMBOLON_POSTGRES` names the directory with the
+//! programs of another PostgreSQL version. `SYMBOLON_MYSQL` and `SYMBOLON_REDIS` name another server program.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,

@@ -1,4 +1,4 @@
-//! Records in memory, with compare-and-set as the cluster has it.
+//! An in-memory store of records, with the same compare-and-set as the cluster.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -8,9 +8,9 @@ use symbolon_accounts::records::{Records, SecretVersion};
 use symbolon_crypto::secret::SecretBytes;
 
 #[derive(Default)]
-pub(crate) struct Memory(Mutex<HashMap<String, Vec<Vec<u8>>>>);
+pub(crate) struct MemoryRecords(Mutex<HashMap<String, Vec<Vec<u8>>>>);
 
-impl Memory {
+impl MemoryRecords {
     pub(crate) fn put(&self, path: &str, value: &str) {
         self.0
             .lock()
@@ -24,17 +24,17 @@ impl Memory {
         Self(Mutex::new(self.0.lock().unwrap().clone()))
     }
 
-    /// All versions.
+    /// Returns all versions of the record at `path`, oldest first.
     pub(crate) fn history(&self, path: &str) -> Vec<String> {
-        let all = self.0.lock().unwrap();
-        let versions = all.get(path).into_iter().flatten();
+        let records = self.0.lock().unwrap();
+        let versions = records.get(path).into_iter().flatten();
         versions
             .map(|value| String::from_utf8(value.clone()).unwrap())
             .collect()
     }
 }
 
-impl Records for Memory {
+impl Records for MemoryRecords {
     type Error = Infallible;
 
     async fn read(&self, path: &str) -> Result<Option<SecretVersion>, Infallible> {
@@ -47,8 +47,8 @@ impl Records for Memory {
     }
 
     async fn write(&self, path: &str, value: &SecretBytes, _: &str, after: Option<u64>) -> Result<bool, Infallible> {
-        let mut all = self.0.lock().unwrap();
-        let versions = all.entry(path.to_owned()).or_default();
+        let mut records = self.0.lock().unwrap();
+        let versions = records.entry(path.to_owned()).or_default();
         if after.is_some_and(|after| after != versions.len() as u64) {
             return Ok(false);
         }

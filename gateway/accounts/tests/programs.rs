@@ -1,4 +1,4 @@
-//! Programs of the user's own, which change what no server of ours knows.
+//! Tests rotation with a user's own program, for services that Symbolon has no built-in support for.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -6,28 +6,28 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use symbolon_accounts::program::Programs;
-use symbolon_accounts::records::Failed;
+use symbolon_accounts::records::OperationError;
 use symbolon_accounts::rotation::{Outcome, RotationRequest, Step, add_program, run};
 use tempfile::TempDir;
 
-use crate::memory::Memory;
+use crate::memory::MemoryRecords;
 use crate::turns::{NOW, WHEN_DUE};
 
-/// Takes the value that it gets.
-const TAKES: &str = r#"[ "$SYMBOLON_VALUE" = "$(cat "$0.now")" ] || read -r new <"$0.now"
+/// A rotation script that reads the new value from standard input and stores it.
+const READS_NEW_VALUE: &str = r#"[ "$SYMBOLON_VALUE" = "$(cat "$0.now")" ] || read -r new <"$0.now"
 read -r new; printf %s "$new" >"$0.now"; echo OK"#;
-/// Makes a key, and lets the one before it live.
-const MAKES: &str = r#"grep -qxF "$SYMBOLON_VALUE" "$0.keys" || exit 1
+/// A rotation script that generates and prints a new key, and keeps the previous key valid.
+const PRINTS_NEW_KEY: &str = r#"grep -qxF "$SYMBOLON_VALUE" "$0.keys" || exit 1
 made=key-$(od -An -N8 -tx8 /dev/urandom | tr -d ' ')
 printf '%s\n' "$SYMBOLON_VALUE" "$made" >"$0.keys"; echo "$made""#;
 
-struct World {
+struct ProgramFixture {
     folder: TempDir,
     programs: Arc<Programs>,
-    records: Arc<Memory>,
+    records: Arc<MemoryRecords>,
 }
 
-impl World {
+impl ProgramFixture {
     async fn new(script: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("mail");
@@ -37,14 +37,20 @@ impl World {
             fs::write(folder.path().join(state), "first\n").unwrap();
         }
         let programs = Programs {
-            folders: vec![folder.path().to_owned()],
-            within: Duration::from_secs(4),
+            directories: vec![folder.path().to_owned()],
+            timeout: Duration::from_secs(4),
         };
-        let records = Memory::default();
+        let records = MemoryRecords::default();
         records.put("mail", "first");
-        add_program(&records, "mail", ("mail", script == MAKES, Some(&programs)), 86_400, 0)
-            .await
-            .unwrap();
+        add_program(
+            &records,
+            "mail",
+            ("mail", script == PRINTS_NEW_KEY, Some(&programs)),
+            86_400,
+            0,
+        )
+        .await
+        .unwrap();
         Self {
             folder,
             programs: Arc::new(programs),
@@ -52,8 +58,8 @@ impl World {
         }
     }
 
-    async fn turn(&self, asked: RotationRequest) -> Result<Outcome, Failed<std::convert::Infallible>> {
-        run(&*self.records, &self.programs, "mail", asked, &|_| {}).await
+    async fn rotate(&self, request: RotationRequest) -> Result<Outcome, OperationError<std::convert::Infallible>> {
+        run(&*self.records, &self.programs, "mail", request, &|_| {}).await
     }
 
     fn value(&self) -> String {
@@ -67,94 +73,99 @@ impl World {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_takes_the_new_value() {
-    let world = World::new(TAKES).await;
-    assert!(matches!(world.turn(WHEN_DUE).await, Ok(Outcome::NotDue(_))));
+    let fixture = ProgramFixture::new(READS_NEW_VALUE).await;
+    assert!(matches!(fixture.rotate(WHEN_DUE).await, Ok(Outcome::NotDue(_))));
     for _ in 0..2 {
-        let before = world.value();
-        world.turn(NOW).await.unwrap();
-        assert_eq!(world.value(), world.state("mail.now"));
-        assert_ne!(world.value(), before);
+        let before = fixture.value();
+        fixture.rotate(NOW).await.unwrap();
+        assert_eq!(fixture.value(), fixture.state("mail.now"));
+        assert_ne!(fixture.value(), before);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_the_program_makes_is_published_and_the_one_before_it_works_until_the_next_turn() {
-    let world = World::new(MAKES).await;
-    let works = |key: &str| world.state("mail.keys").lines().any(|line| line == key);
+    let fixture = ProgramFixture::new(PRINTS_NEW_KEY).await;
+    let works = |key: &str| fixture.state("mail.keys").lines().any(|line| line == key);
     for last in [Step::Recorded, Step::Changed, Step::Published] {
-        let before = world.value();
-        let records = Arc::clone(&world.records);
-        let programs = Arc::clone(&world.programs);
-        let tell = move |done| assert!(done != last, "killed");
-        let killed = tokio::spawn(async move { run(&*records, &programs, "mail", NOW, &tell).await });
+        let before = fixture.value();
+        let records = Arc::clone(&fixture.records);
+        let programs = Arc::clone(&fixture.programs);
+        let on_step = move |step| assert!(step != last, "killed");
+        let killed = tokio::spawn(async move { run(&*records, &programs, "mail", NOW, &on_step).await });
         assert!(killed.await.unwrap_err().is_panic(), "{last:?}");
-        assert!(works(&world.value()), "{last:?}");
-        // Not due, but under way.
-        assert_eq!(world.turn(WHEN_DUE).await.unwrap(), Outcome::Replaced);
-        assert!(works(&world.value()) && works(&before), "{last:?}");
-        assert_ne!(world.value(), before);
+        assert!(works(&fixture.value()), "{last:?}");
+        // No rotation is due, but the interrupted one is still in progress.
+        assert_eq!(fixture.rotate(WHEN_DUE).await.unwrap(), Outcome::Replaced);
+        assert!(works(&fixture.value()) && works(&before), "{last:?}");
+        assert_ne!(fixture.value(), before);
     }
-    let leaked = world.value();
-    world.turn(RotationRequest { leaked: true, ..NOW }).await.unwrap();
-    assert!(works(&world.value()) && !works(&leaked));
+    let leaked = fixture.value();
+    fixture.rotate(RotationRequest { leaked: true, ..NOW }).await.unwrap();
+    assert!(works(&fixture.value()) && !works(&leaked));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_that_fails_changes_nothing_and_gets_the_same_value_again() {
-    let world = World::new(r#"read -r new; echo "$new" >>"$0.keys"; [ -e "$0.ready" ]"#).await;
-    let Err(Failed::Trouble(trouble)) = world.turn(NOW).await else {
+    let fixture = ProgramFixture::new(r#"read -r new; echo "$new" >>"$0.keys"; [ -e "$0.ready" ]"#).await;
+    let Err(OperationError::Account(error)) = fixture.rotate(NOW).await else {
         panic!("nobody notices");
     };
-    assert!(trouble.message.ends_with("mail failed (exit status: 1)"), "{trouble:?}");
-    assert_eq!(world.value(), "first");
-    fs::write(world.folder.path().join("mail.ready"), "").unwrap();
-    world.turn(WHEN_DUE).await.unwrap();
-    assert_eq!(world.state("mail.keys"), format!("first\n{0}\n{0}\n", world.value()));
+    assert!(error.message.ends_with("mail failed (exit status: 1)"), "{error:?}");
+    assert_eq!(fixture.value(), "first");
+    fs::write(fixture.folder.path().join("mail.ready"), "").unwrap();
+    fixture.rotate(WHEN_DUE).await.unwrap();
+    assert_eq!(
+        fixture.state("mail.keys"),
+        format!("first\n{0}\n{0}\n", fixture.value())
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_that_hangs_is_ended_with_all_that_it_started() {
-    let world = World::new(r#"sh -c 'sleep 6; echo late >"$0.now"' "$0" & wait"#).await;
-    let Err(Failed::Trouble(trouble)) = world.turn(NOW).await else {
+    let fixture = ProgramFixture::new(r#"sh -c 'sleep 6; echo late >"$0.now"' "$0" & wait"#).await;
+    let Err(OperationError::Account(error)) = fixture.rotate(NOW).await else {
         panic!("it waits");
     };
-    assert!(trouble.message.ends_with("takes longer than 4 s"), "{trouble:?}");
+    assert!(error.message.ends_with("takes longer than 4 s"), "{error:?}");
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(world.state("mail.now"), "first\n");
+    assert_eq!(fixture.state("mail.now"), "first\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_programs_of_this_machine_that_nobody_else_can_change_are_called() {
-    let world = World::new("true").await;
-    let path = world.folder.path().join("mail");
-    for (mode, told) in [(0o777, "others can change"), (0o644, "cannot be run")] {
+    let fixture = ProgramFixture::new("true").await;
+    let path = fixture.folder.path().join("mail");
+    for (mode, expected_message) in [(0o777, "others can change"), (0o644, "cannot be run")] {
         fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
-        let trouble = world.programs.find("mail").unwrap_err();
-        assert!(trouble.message.contains(told), "{trouble:?}");
+        let error = fixture.programs.find("mail").unwrap_err();
+        assert!(error.message.contains(expected_message), "{error:?}");
     }
     for name in ["", "..", "../mail", "/bin/true", "other"] {
-        let trouble = world.programs.find(name).unwrap_err();
-        assert!(trouble.message.contains("has no program"), "{trouble:?}");
+        let error = fixture.programs.find(name).unwrap_err();
+        assert!(error.message.contains("has no program"), "{error:?}");
     }
 }
 
-/// The service has taken the new password, and the answer was lost: it knows the present one no more.
+/// The service accepted the new password but its answer was lost, so it no longer accepts the published password.
 #[tokio::test]
 async fn a_value_that_the_service_has_already_is_published() {
     let script = r#"[ "$SYMBOLON_VALUE" = "$(cat "$0.now")" ] || exit 1
 read -r new; printf %s "$new" >"$0.now"; [ -e "$0.lost" ] || { touch "$0.lost"; exit 1; }"#;
-    let world = World::new(script).await;
-    assert!(world.turn(NOW).await.is_err());
-    world.turn(NOW).await.unwrap();
-    let now = fs::read_to_string(world.folder.path().join("mail.now")).unwrap();
-    assert_eq!(world.records.history("mail").pop().unwrap(), now);
+    let fixture = ProgramFixture::new(script).await;
+    assert!(fixture.rotate(NOW).await.is_err());
+    fixture.rotate(NOW).await.unwrap();
+    let service_value = fs::read_to_string(fixture.folder.path().join("mail.now")).unwrap();
+    assert_eq!(fixture.records.history("mail").pop().unwrap(), service_value);
 }
 
 #[tokio::test]
 async fn one_password_does_not_replace_a_whole_login() {
-    let world = World::new(TAKES).await;
-    world.records.put("login", r#"{"username":"shop","password":"s3cret"}"#);
-    let program = ("mail", false, Some(&*world.programs));
-    let refused = add_program(&*world.records, "login", program, 86_400, 0).await;
-    assert!(matches!(refused, Err(Failed::Trouble(trouble)) if trouble.next.contains("--prints-value")));
+    let fixture = ProgramFixture::new(READS_NEW_VALUE).await;
+    fixture
+        .records
+        .put("login", r#"{"username":"shop","password":"s3cret"}"#);
+    let program = ("mail", false, Some(&*fixture.programs));
+    let result = add_program(&*fixture.records, "login", program, 86_400, 0).await;
+    assert!(matches!(result, Err(OperationError::Account(error)) if error.next_step.contains("--prints-value")));
 }

@@ -1,4 +1,4 @@
-//! A PostgreSQL server for one test, on loopback, in a folder of its own.
+//! Starts a PostgreSQL server for one test, on loopback and in its own directory.
 
 use std::net::TcpListener;
 use std::os::unix::fs::chown;
@@ -12,7 +12,7 @@ use symbolon_accounts::password::Password;
 use symbolon_accounts::server::log_in;
 use tempfile::TempDir;
 
-/// Nobody's: PostgreSQL does not run as root.
+/// The user and group ID of `nobody`. The server uses it because PostgreSQL does not run as root.
 pub(crate) const NOBODY: u32 = 65_534;
 
 pub(crate) struct Server {
@@ -21,13 +21,13 @@ pub(crate) struct Server {
     _folder: TempDir,
 }
 
-/// The newest version that is installed.
+/// Returns the directory of the PostgreSQL programs: `SYMBOLON_POSTGRES`, or that of the newest installed version.
 pub(crate) fn programs() -> PathBuf {
     if let Some(folder) = std::env::var_os("SYMBOLON_POSTGRES") {
         return folder.into();
     }
-    let all = std::fs::read_dir("/usr/lib/postgresql").unwrap();
-    let newest = all.map(|entry| entry.unwrap().path()).max().unwrap();
+    let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap();
+    let newest = versions.map(|entry| entry.unwrap().path()).max().unwrap();
     newest.join("bin")
 }
 
@@ -45,13 +45,15 @@ pub(crate) fn command(program: &Path, folder: &Path, is_root: bool) -> Command {
 }
 
 impl Server {
-    /// Its superuser is `admin`, with the password `admin`; it has a database `shop` with a table of the account `shop`.
+    /// Starts a server whose superuser is `admin`, with the password `admin`. It has a database `shop` with a table
+    /// that the account `shop` owns.
     pub(crate) async fn start() -> Self {
         Self::that_keeps("scram-sha-256").await
     }
 
-    /// It keeps passwords in this form, and lets in whoever has one of the other form.
-    pub(crate) async fn that_keeps(form: &str) -> Self {
+    /// Starts a server that stores passwords with the hash `method`, and also accepts accounts whose password is stored
+    /// with the other method.
+    pub(crate) async fn that_keeps(method: &str) -> Self {
         let folder = tempfile::Builder::new().prefix("symbolon-postgres").tempdir().unwrap();
         let (path, programs) = (folder.path(), programs());
         std::fs::write(path.join("password"), "admin").unwrap();
@@ -59,32 +61,32 @@ impl Server {
         if is_root {
             chown(path.join("password"), Some(NOBODY), Some(NOBODY)).unwrap();
         }
-        let made = command(&programs.join("initdb"), path, is_root)
+        let status = command(&programs.join("initdb"), path, is_root)
             .args([
                 "-D",
                 "data",
                 "-U",
                 "admin",
                 "-A",
-                form,
+                method,
                 "--pwfile",
                 "password",
                 "--no-sync",
             ])
             .status();
-        assert!(made.unwrap().success(), "initdb");
-        let form = format!("password_encryption={form}");
-        let server = Self::run_in(folder, is_root, &["-c", "fsync=off", "-c", &form]).await;
+        assert!(status.unwrap().success(), "initdb");
+        let encryption_setting = format!("password_encryption={method}");
+        let server = Self::run_in(folder, is_root, &["-c", "fsync=off", "-c", &encryption_setting]).await;
         server.with_a_shop().await
     }
 
-    /// Starts a server with the data in this folder.
-    pub(crate) async fn run_in(folder: TempDir, is_root: bool, words: &[&str]) -> Self {
+    /// Starts a server on the data in `folder`, with `args` as extra arguments.
+    pub(crate) async fn run_in(folder: TempDir, is_root: bool, args: &[&str]) -> Self {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let child = command(&programs().join("postgres"), folder.path(), is_root)
             .args(["-D", "data", "-p", &port.to_string()])
             .args(["-c", "listen_addresses=127.0.0.1", "-c", "unix_socket_directories="])
-            .args(words)
+            .args(args)
             .spawn()
             .unwrap();
         let (address, _) = Address::parse(&format!("postgres://admin@127.0.0.1:{port}/postgres")).unwrap();
@@ -140,7 +142,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // SIGQUIT ends it at once, with all its processes.
+        // SIGQUIT stops the server and all its processes immediately.
         let stopped = Command::new("kill")
             .args(["-QUIT", &self.child.id().to_string()])
             .status();

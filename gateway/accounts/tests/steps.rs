@@ -1,4 +1,5 @@
-//! A process dies, or one answer is lost, at any step of a change: the published login works, and the same call again goes on.
+//! Tests that when a process dies or one answer is lost at any step of a change, the published credentials still work
+//! and repeating the call completes it.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use symbolon_accounts::address::Address;
 use symbolon_accounts::password::Password;
 use symbolon_accounts::program::Programs;
-use symbolon_accounts::records::{DATABASES, Database, Failed, Records, SecretVersion};
+use symbolon_accounts::records::{DATABASES_FOLDER, Database, OperationError, Records, SecretVersion};
 use symbolon_accounts::rotation::{RotationRequest, add, run};
 use symbolon_accounts::server::log_in;
 use symbolon_crypto::secret::SecretBytes;
@@ -19,91 +20,94 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::live::Live;
-use crate::memory::Memory;
-use crate::turns::{MONTH_S, NOW, PATH, World};
+use crate::memory::MemoryRecords;
+use crate::turns::{MONTH_S, NOW, PATH, RotationFixture};
 
-/// Whether each message and each access to the records arrives. What fails has been done: only the answer is lost.
+/// A fault injector that decides whether each message and each access to the records is answered. A failing step still
+/// takes effect, and only its answer is lost.
 #[derive(Default)]
-struct Fate {
+struct FaultInjector {
     steps: AtomicUsize,
-    /// The number of the step that fails, from 1; 0: none.
-    fails: AtomicUsize,
-    /// Whether all later ones fail as well, as in a process that has died.
-    for_good: bool,
+    /// The number of the step that fails, counted from 1, or 0 if none fails.
+    failing_step: AtomicUsize,
+    /// Whether all later steps fail as well, as in a process that has died.
+    permanent: bool,
 }
 
-impl Fate {
+impl FaultInjector {
     fn is_lost(&self) -> bool {
         let step = self.steps.fetch_add(1, Ordering::SeqCst) + 1;
-        let fails = self.fails.load(Ordering::SeqCst);
-        fails > 0 && (step == fails || self.for_good && step > fails)
+        let failing_step = self.failing_step.load(Ordering::SeqCst);
+        failing_step > 0 && (step == failing_step || self.permanent && step > failing_step)
     }
 
-    /// Counts from here, and returns how many steps there were.
-    fn set(&self, fails: usize) -> usize {
-        self.fails.store(fails, Ordering::SeqCst);
+    /// Selects the step that fails, and resets the step counter. Returns the number of steps since the last reset.
+    fn fail_at(&self, failing_step: usize) -> usize {
+        self.failing_step.store(failing_step, Ordering::SeqCst);
         self.steps.swap(0, Ordering::SeqCst)
     }
 }
 
-/// Leads to a server, and breaks when its fate says so.
-async fn line(to: SocketAddr, fate: Arc<Fate>) -> u16 {
+/// Starts a TCP relay to the server at `to`, and returns its port. The relay closes a connection when `faults` says
+/// that an answer is lost.
+async fn start_faulty_relay(to: SocketAddr, faults: Arc<FaultInjector>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let fate = Arc::clone(&fate);
+            let faults = Arc::clone(&faults);
             tokio::spawn(async move {
-                // Either side may end it at any time.
-                let _ = pass(client, to, &fate).await;
+                // Either side may close the connection at any time.
+                let _ = forward(client, to, &faults).await;
             });
         }
     });
     port
 }
 
-async fn pass(mut client: TcpStream, to: SocketAddr, fate: &Fate) -> std::io::Result<()> {
+async fn forward(mut client: TcpStream, to: SocketAddr, faults: &FaultInjector) -> std::io::Result<()> {
     let mut server = TcpStream::connect(to).await?;
-    let mut asked = vec![0; 65_536];
-    let mut told = vec![0; 65_536];
+    let mut request = vec![0; 65_536];
+    let mut response = vec![0; 65_536];
     loop {
         tokio::select! {
-            read = client.read(&mut asked) => {
+            read = client.read(&mut request) => {
                 let read = read?;
                 if read == 0 {
                     return Ok(());
                 }
-                let lost = fate.is_lost();
-                server.write_all(&asked[..read]).await?;
+                let lost = faults.is_lost();
+                server.write_all(&request[..read]).await?;
                 if lost {
-                    // It has done what it was asked.
-                    let _ = timeout(Duration::from_millis(100), server.read(&mut told)).await;
+                    // Give the server time to execute the request, and discard its answer.
+                    let _ = timeout(Duration::from_millis(100), server.read(&mut response)).await;
                     return Ok(());
                 }
             }
-            read = server.read(&mut told) => {
+            read = server.read(&mut response) => {
                 let read = read?;
                 if read == 0 {
                     return Ok(());
                 }
-                client.write_all(&told[..read]).await?;
+                client.write_all(&response[..read]).await?;
             }
         }
     }
 }
 
-struct Fragile<'a>(&'a Memory, &'a Fate);
+/// An in-memory record store that loses answers when the fault injector says so.
+struct FaultyRecords<'a>(&'a MemoryRecords, &'a FaultInjector);
 
-impl Fragile<'_> {
-    fn answer<T>(&self, done: Result<T, Infallible>) -> Result<T, String> {
-        match (done, self.1.is_lost()) {
+impl FaultyRecords<'_> {
+    fn answer<T>(&self, result: Result<T, Infallible>) -> Result<T, String> {
+        match (result, self.1.is_lost()) {
             (Ok(_), true) => Err("the answer is lost".to_owned()),
-            (Ok(done), false) => Ok(done),
+            (Ok(value), false) => Ok(value),
         }
     }
 }
 
-impl Records for Fragile<'_> {
+impl Records for FaultyRecords<'_> {
     type Error = String;
 
     async fn read(&self, path: &str) -> Result<Option<SecretVersion>, String> {
@@ -115,27 +119,33 @@ impl Records for Fragile<'_> {
     }
 }
 
-/// Lets a call fail at each step in turn, and looks each time whether programs can work. Ends when it has come through whole.
-/// Each time it begins where the last one broke off; or, with `anew`, after one that was whole, and only at each third step unless
-/// `SYMBOLON_CRASH_STRIDE` says otherwise.
-async fn at_each_step<T, F>(world: &World<impl Live>, fate: &Fate, anew: bool, call: impl Fn() -> F)
-where
-    F: Future<Output = Result<T, Failed<String>>>,
+/// Makes `call` fail at each step in turn, and checks each time that programs can still work. Returns once the call
+/// completes without a failure.
+///
+/// Each attempt starts where the previous one was interrupted. With `complete_between`, each attempt follows a
+/// completed call instead, and only every third step fails unless `SYMBOLON_CRASH_STRIDE` says otherwise.
+async fn fail_at_each_step<T, F>(
+    fixture: &RotationFixture<impl Live>,
+    faults: &FaultInjector,
+    complete_between: bool,
+    call: impl Fn() -> F,
+) where
+    F: Future<Output = Result<T, OperationError<String>>>,
 {
-    let every = std::env::var("SYMBOLON_CRASH_STRIDE").map_or(3, |every| every.parse().unwrap());
-    for step in (1..).step_by(if anew { every } else { 1 }) {
-        fate.set(step);
-        let done = call().await;
-        let steps = fate.set(0);
-        world.works().await;
+    let stride = std::env::var("SYMBOLON_CRASH_STRIDE").map_or(3, |stride| stride.parse().unwrap());
+    for step in (1..).step_by(if complete_between { stride } else { 1 }) {
+        faults.fail_at(step);
+        let result = call().await;
+        let steps = faults.fail_at(0);
+        fixture.assert_login_works().await;
         if steps < step {
-            assert!(done.is_ok(), "step {step}: {:?}", done.err());
+            assert!(result.is_ok(), "step {step}: {:?}", result.err());
             return;
         }
-        if anew && let Err(error) = call().await {
+        if complete_between && let Err(error) = call().await {
             panic!("step {step}: the same call does not go on: {error:?}");
         }
-        world.works().await;
+        fixture.assert_login_works().await;
     }
 }
 
@@ -162,42 +172,50 @@ on_each_server! {
     a_login_that_is_set_up_works_all_the_time
 }
 
-async fn a_change_that_breaks_anywhere_locks_nobody_out(server: impl Live, for_good: bool) {
-    let world = World::new(server).await;
-    let fate = Arc::new(Fate {
-        for_good,
-        ..Fate::default()
+async fn a_change_that_breaks_anywhere_locks_nobody_out(server: impl Live, permanent: bool) {
+    let fixture = RotationFixture::new(server).await;
+    let faults = Arc::new(FaultInjector {
+        permanent,
+        ..FaultInjector::default()
     });
-    let here = world.server.address().clone();
-    let port = line(([127, 0, 0, 1], here.port).into(), Arc::clone(&fate)).await;
-    let kept = world.records.history(&format!("{DATABASES}/main")).pop().unwrap();
-    let mut database: Database = serde_json::from_str(&kept).unwrap();
-    database.address.port = port;
-    world
+    let server_address = fixture.server.address().clone();
+    let port = start_faulty_relay(([127, 0, 0, 1], server_address.port).into(), Arc::clone(&faults)).await;
+    let record = fixture
         .records
-        .put(&format!("{DATABASES}/main"), &serde_json::to_string(&database).unwrap());
+        .history(&format!("{DATABASES_FOLDER}/main"))
+        .pop()
+        .unwrap();
+    let mut database: Database = serde_json::from_str(&record).unwrap();
+    database.address.port = port;
+    fixture.records.put(
+        &format!("{DATABASES_FOLDER}/main"),
+        &serde_json::to_string(&database).unwrap(),
+    );
     for leaked in [false, true] {
-        let before = world.published();
-        let asked = RotationRequest { leaked, ..NOW };
-        let records = Fragile(&world.records, &fate);
+        let before = fixture.published();
+        let request = RotationRequest { leaked, ..NOW };
+        let records = FaultyRecords(&fixture.records, &faults);
         let programs = Programs::default();
-        at_each_step(&world, &fate, true, || run(&records, &programs, PATH, asked, &|_| {})).await;
-        let old = world.server.session(&before.user, before.password.expose()).await;
+        fail_at_each_step(&fixture, &faults, true, || {
+            run(&records, &programs, PATH, request, &|_| {})
+        })
+        .await;
+        let old = fixture.server.session(&before.user, before.password.expose()).await;
         assert!(old.is_none(), "nobody keeps an old login");
     }
 }
 
-async fn a_login_that_is_set_up_works_all_the_time(server: impl Live, for_good: bool) {
-    let fate = Arc::new(Fate {
-        for_good,
-        ..Fate::default()
+async fn a_login_that_is_set_up_works_all_the_time(server: impl Live, permanent: bool) {
+    let faults = Arc::new(FaultInjector {
+        permanent,
+        ..FaultInjector::default()
     });
-    let here = server.address().clone();
-    let port = line(([127, 0, 0, 1], here.port).into(), Arc::clone(&fate)).await;
-    let address = Address { port, ..here };
-    let records = Arc::new(Memory::default());
+    let server_address = server.address().clone();
+    let port = start_faulty_relay(([127, 0, 0, 1], server_address.port).into(), Arc::clone(&faults)).await;
+    let address = Address { port, ..server_address };
+    let records = Arc::new(MemoryRecords::default());
     records.put(PATH, server.value());
-    let world = World { server, records };
+    let fixture = RotationFixture { server, records };
     let password = Password::random();
     let database = Database {
         address: address.clone(),
@@ -206,16 +224,17 @@ async fn a_login_that_is_set_up_works_all_the_time(server: impl Live, for_good: 
         next: None,
         replicas: Vec::new(),
     };
-    world
-        .records
-        .put(&format!("{DATABASES}/main"), &serde_json::to_string(&database).unwrap());
-    let fragile = Fragile(&world.records, &fate);
-    at_each_step(&world, &fate, false, || async {
+    fixture.records.put(
+        &format!("{DATABASES_FOLDER}/main"),
+        &serde_json::to_string(&database).unwrap(),
+    );
+    let faulty_records = FaultyRecords(&fixture.records, &faults);
+    fail_at_each_step(&fixture, &faults, false, || async {
         let mut admin = log_in(&address, "admin", &Password::new("admin")).await?;
-        admin.make_manager("symbolon_1", &password).await?;
-        add(&fragile, PATH, ("main", MONTH_S), &[], 0).await
+        admin.set_up_manager("symbolon_1", &password).await?;
+        add(&faulty_records, PATH, ("main", MONTH_S), &[], 0).await
     })
     .await;
-    world.turn(NOW).await.unwrap();
-    world.works().await;
+    fixture.run_rotation(NOW).await.unwrap();
+    fixture.assert_login_works().await;
 }

@@ -1,4 +1,4 @@
-//! Whatever happens during a turn, the published login works, on each kind of server.
+//! Tests on each kind of server that the published credentials keep working, whatever happens during a rotation.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,42 +7,42 @@ use std::time::{Duration, Instant};
 use symbolon_accounts::login::Login;
 use symbolon_accounts::password::Password;
 use symbolon_accounts::program::Programs;
-use symbolon_accounts::records::{By, DATABASES, Database, Failed};
+use symbolon_accounts::records::{DATABASES_FOLDER, Database, OperationError, RotationMethod};
 use symbolon_accounts::rotation::{Outcome, RotationRequest, Step, add, run};
 use symbolon_accounts::server::log_in;
 
 use crate::live::{Live, Session};
-use crate::memory::Memory;
+use crate::memory::MemoryRecords;
 
 pub(crate) const PATH: &str = "prod/shop/db";
 pub(crate) const MONTH_S: u64 = 30 * 86_400;
 pub(crate) const NOW: RotationRequest = RotationRequest {
-    now: true,
+    force: true,
     leaked: false,
     now_ms: 1_000,
 };
-pub(crate) const WHEN_DUE: RotationRequest = RotationRequest { now: false, ..NOW };
+pub(crate) const WHEN_DUE: RotationRequest = RotationRequest { force: false, ..NOW };
 
-/// A server, and records in which `shop` rotates there.
-pub(crate) struct World<L> {
+/// A test fixture with a database server, and records that configure the rotation of the account `shop` on it.
+pub(crate) struct RotationFixture<L> {
     pub(crate) server: L,
-    pub(crate) records: Arc<Memory>,
+    pub(crate) records: Arc<MemoryRecords>,
 }
 
-impl<L: Live> World<L> {
+impl<L: Live> RotationFixture<L> {
     pub(crate) async fn new(server: L) -> Self {
         let value = server.value();
-        Self::with(server, value, "shop").await
+        Self::with_secret(server, value, "shop").await
     }
 
-    /// With this first value, the login of `owner`.
-    pub(crate) async fn with(server: L, value: &str, owner: &str) -> Self {
-        let records = Memory::default();
+    /// Creates a fixture whose secret starts as `value`, which holds the credentials of the account `owner`.
+    pub(crate) async fn with_secret(server: L, value: &str, owner: &str) -> Self {
+        let records = MemoryRecords::default();
         let password = Password::random();
         let mut admin = log_in(server.address(), "admin", &Password::new("admin"))
             .await
             .unwrap();
-        let accounts = admin.make_manager("symbolon_1", &password).await.unwrap();
+        let accounts = admin.set_up_manager("symbolon_1", &password).await.unwrap();
         assert!(accounts.contains(&owner.to_owned()), "{accounts:?}");
         let database = Database {
             address: server.address().clone(),
@@ -51,11 +51,14 @@ impl<L: Live> World<L> {
             next: None,
             replicas: Vec::new(),
         };
-        records.put(&format!("{DATABASES}/main"), &serde_json::to_string(&database).unwrap());
+        records.put(
+            &format!("{DATABASES_FOLDER}/main"),
+            &serde_json::to_string(&database).unwrap(),
+        );
         records.put(PATH, value);
         let rotation = add(&records, PATH, ("main", MONTH_S), &[], 0).await.unwrap();
         let accounts = [owner.to_owned(), format!("{owner}_2")];
-        let by = By::Database {
+        let by = RotationMethod::Database {
             name: "main".to_owned(),
             accounts,
         };
@@ -71,52 +74,59 @@ impl<L: Live> World<L> {
         Login::find(&value, self.server.address().kind).unwrap()
     }
 
-    /// The password of the account that changes others.
-    pub(crate) fn manager(&self) -> Password {
-        let kept = self.records.history(&format!("{DATABASES}/main")).pop().unwrap();
-        serde_json::from_str::<Database>(&kept).unwrap().password
+    /// Returns the password of the managing account, which changes the other accounts.
+    pub(crate) fn manager_password(&self) -> Password {
+        let record = self.records.history(&format!("{DATABASES_FOLDER}/main")).pop().unwrap();
+        serde_json::from_str::<Database>(&record).unwrap().password
     }
 
     async fn session(&self, login: &Login) -> Option<Box<dyn Session>> {
         self.server.session(&login.user, login.password.expose()).await
     }
 
-    /// Programs do their work with the published login; returns its user.
-    pub(crate) async fn works(&self) -> String {
+    /// Checks that a program can do its work with the published credentials, and returns their user name.
+    pub(crate) async fn assert_login_works(&self) -> String {
         let login = self.published();
         assert!(self.session(&login).await.unwrap().works().await, "{}", login.user);
         login.user
     }
 
-    pub(crate) async fn turn(&self, asked: RotationRequest) -> Result<Outcome, Failed<std::convert::Infallible>> {
-        turn(&self.records, asked, |_| {}).await
+    pub(crate) async fn run_rotation(
+        &self,
+        request: RotationRequest,
+    ) -> Result<Outcome, OperationError<std::convert::Infallible>> {
+        rotate_with_retries(&self.records, request, |_| {}).await
     }
 
-    /// A process that dies after this step.
-    async fn dies_after(&self, last: Step) {
+    /// Runs a rotation that is killed after the step `last`.
+    async fn rotate_and_crash_after(&self, last: Step) {
         let records = Arc::clone(&self.records);
-        let turn = tokio::spawn(async move { turn(&records, NOW, |done| assert!(done != last, "killed")).await });
-        assert!(turn.await.unwrap_err().is_panic(), "{last:?}");
+        let rotation =
+            tokio::spawn(
+                async move { rotate_with_retries(&records, NOW, |step| assert!(step != last, "killed")).await },
+            );
+        assert!(rotation.await.unwrap_err().is_panic(), "{last:?}");
     }
 }
 
-/// Servers take a moment to notice that a session has ended.
-async fn turn(
-    records: &Memory,
-    asked: RotationRequest,
-    tell: impl Fn(Step) + Sync,
-) -> Result<Outcome, Failed<std::convert::Infallible>> {
-    let until = Instant::now() + Duration::from_secs(1);
+/// Runs a rotation, and retries for up to a second while it waits for sessions. Servers take a moment to notice that a
+/// session has closed.
+async fn rotate_with_retries(
+    records: &MemoryRecords,
+    request: RotationRequest,
+    on_step: impl Fn(Step) + Sync,
+) -> Result<Outcome, OperationError<std::convert::Infallible>> {
+    let deadline = Instant::now() + Duration::from_secs(1);
     loop {
-        let outcome = run(records, &Programs::default(), PATH, asked, &tell).await;
-        if Instant::now() > until || !matches!(outcome, Ok(Outcome::Waits { .. })) {
+        let outcome = run(records, &Programs::default(), PATH, request, &on_step).await;
+        if Instant::now() > deadline || !matches!(outcome, Ok(Outcome::Postponed { .. })) {
             return outcome;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// What must hold on each kind of server.
+/// Generates a test for each listed function and each kind of server.
 macro_rules! on_each_server {
     ($($name:ident)*) => {
         on_each_server!(postgres crate::server::Server, $($name)*);
@@ -127,7 +137,7 @@ macro_rules! on_each_server {
         mod $kind {
             $(#[tokio::test(flavor = "multi_thread")]
             async fn $name() {
-                super::$name(super::World::new(<$server>::start().await).await).await;
+                super::$name(super::RotationFixture::new(<$server>::start().await).await).await;
             })*
         }
     };
@@ -146,186 +156,211 @@ on_each_server! {
     a_program_that_connects_now_and_then_keeps_its_login
 }
 
-async fn killed_after_any_step_the_published_login_works_and_the_next_call_goes_on(world: World<impl Live>) {
+async fn killed_after_any_step_the_published_login_works_and_the_next_call_goes_on(
+    fixture: RotationFixture<impl Live>,
+) {
     for (number, step) in Step::ALL.into_iter().enumerate() {
-        let before = world.works().await;
-        world.dies_after(step).await;
-        world.works().await;
-        // It is not due, but under way.
-        let outcome = world.turn(WHEN_DUE).await.unwrap();
-        let after = world.works().await;
-        assert_eq!(outcome, Outcome::Turned(after.clone()));
+        let before = fixture.assert_login_works().await;
+        fixture.rotate_and_crash_after(step).await;
+        fixture.assert_login_works().await;
+        // No rotation is due, but the interrupted one is still in progress.
+        let outcome = fixture.run_rotation(WHEN_DUE).await.unwrap();
+        let after = fixture.assert_login_works().await;
+        assert_eq!(outcome, Outcome::Rotated(after.clone()));
         assert_ne!(before, after);
-        let versions = world.records.history(PATH).len();
+        let versions = fixture.records.history(PATH).len();
         assert_eq!(versions, number + 2, "one new password for each turn");
     }
-    assert!(matches!(world.turn(WHEN_DUE).await, Ok(Outcome::NotDue(_))));
+    assert!(matches!(fixture.run_rotation(WHEN_DUE).await, Ok(Outcome::NotDue(_))));
 }
 
-async fn of_many_at_once_one_makes_a_new_password(world: World<impl Live>) {
-    let turned = Arc::new(AtomicUsize::new(0));
-    let mut all = tokio::task::JoinSet::new();
+async fn of_many_at_once_one_makes_a_new_password(fixture: RotationFixture<impl Live>) {
+    let rotations = Arc::new(AtomicUsize::new(0));
+    let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..8 {
-        let records = Arc::clone(&world.records);
-        let turned = Arc::clone(&turned);
-        all.spawn(async move {
+        let records = Arc::clone(&fixture.records);
+        let rotations = Arc::clone(&rotations);
+        tasks.spawn(async move {
             let outcome = run(&*records, &Programs::default(), PATH, NOW, &|_| {}).await.unwrap();
-            turned.fetch_add(usize::from(matches!(outcome, Outcome::Turned(_))), Ordering::Relaxed);
+            rotations.fetch_add(usize::from(matches!(outcome, Outcome::Rotated(_))), Ordering::Relaxed);
         });
     }
-    while let Some(done) = all.join_next().await {
-        done.unwrap();
+    while let Some(result) = tasks.join_next().await {
+        result.unwrap();
     }
-    assert_eq!(turned.load(Ordering::Relaxed), 1);
-    let versions = world.records.history(PATH).len();
-    assert_eq!((world.works().await, versions), ("shop_2".to_owned(), 2));
+    assert_eq!(rotations.load(Ordering::Relaxed), 1);
+    let versions = fixture.records.history(PATH).len();
+    assert_eq!((fixture.assert_login_works().await, versions), ("shop_2".to_owned(), 2));
 }
 
-async fn a_turn_waits_for_programs_that_it_would_cut_off_unless_the_login_has_leaked(world: World<impl Live>) {
-    let mut old = world.session(&world.published()).await.unwrap();
-    world.turn(NOW).await.unwrap();
+async fn a_turn_waits_for_programs_that_it_would_cut_off_unless_the_login_has_leaked(
+    fixture: RotationFixture<impl Live>,
+) {
+    let mut old = fixture.session(&fixture.published()).await.unwrap();
+    fixture.run_rotation(NOW).await.unwrap();
     assert!(old.works().await);
-    let Ok(Outcome::Waits { account, sessions }) = world.turn(NOW).await else {
+    let Ok(Outcome::Postponed { account, sessions }) = fixture.run_rotation(NOW).await else {
         panic!("it does not wait");
     };
     assert_eq!((account.as_str(), sessions.len()), ("shop", 1));
     assert!(sessions[0].ends_with("(1 session)"), "{sessions:?}");
-    let kept = world
+    let record = fixture
         .records
         .history(&format!("rotation/secrets/{PATH}"))
         .pop()
         .unwrap();
-    assert!(kept.contains("shop is still used by"), "{kept}");
+    assert!(record.contains("shop is still used by"), "{record}");
 
-    let leaked = world.published();
-    let mut thief = world.session(&leaked).await.unwrap();
-    let outcome = world.turn(RotationRequest { leaked: true, ..NOW }).await.unwrap();
-    assert_eq!(outcome, Outcome::Turned("shop".to_owned()));
-    assert!(!thief.works().await, "its session has ended");
-    assert!(world.session(&leaked).await.is_none());
-    assert!(!old.works().await, "nobody keeps an old login");
-    world.works().await;
-}
-
-/// Killed after it was published, a turn would otherwise end another login than the one that leaked.
-async fn what_leaks_in_the_middle_of_a_turn_ends_as_well(world: World<impl Live>) {
-    for last in Step::ALL {
-        world.dies_after(last).await;
-        let leaked = world.published();
-        world.turn(RotationRequest { leaked: true, ..NOW }).await.unwrap();
-        assert!(world.session(&leaked).await.is_none(), "{last:?}");
-        world.works().await;
-    }
-}
-
-async fn an_account_of_somebody_else_is_not_taken_for_a_twin(world: World<impl Live>) {
-    for (account, password) in [("web", "w"), ("web_2", "w2")] {
-        world.server.make(account, password).await;
-    }
-    let mut admin = log_in(world.server.address(), "admin", &Password::new("admin"))
+    let leaked = fixture.published();
+    let mut thief = fixture.session(&leaked).await.unwrap();
+    let outcome = fixture
+        .run_rotation(RotationRequest { leaked: true, ..NOW })
         .await
         .unwrap();
-    // Again, for accounts that were made since.
-    let accounts = admin.make_manager("symbolon_1", &world.manager()).await.unwrap();
+    assert_eq!(outcome, Outcome::Rotated("shop".to_owned()));
+    assert!(!thief.works().await, "its session has ended");
+    assert!(fixture.session(&leaked).await.is_none());
+    assert!(!old.works().await, "nobody keeps an old login");
+    fixture.assert_login_works().await;
+}
+
+/// A rotation that was killed after publishing could otherwise revoke different credentials than the ones that leaked.
+async fn what_leaks_in_the_middle_of_a_turn_ends_as_well(fixture: RotationFixture<impl Live>) {
+    for last in Step::ALL {
+        fixture.rotate_and_crash_after(last).await;
+        let leaked = fixture.published();
+        fixture
+            .run_rotation(RotationRequest { leaked: true, ..NOW })
+            .await
+            .unwrap();
+        assert!(fixture.session(&leaked).await.is_none(), "{last:?}");
+        fixture.assert_login_works().await;
+    }
+}
+
+async fn an_account_of_somebody_else_is_not_taken_for_a_twin(fixture: RotationFixture<impl Live>) {
+    for (account, password) in [("web", "w"), ("web_2", "w2")] {
+        fixture.server.make(account, password).await;
+    }
+    let mut admin = log_in(fixture.server.address(), "admin", &Password::new("admin"))
+        .await
+        .unwrap();
+    // Set up the manager again, so that it covers the accounts that were created since.
+    let accounts = admin
+        .set_up_manager("symbolon_1", &fixture.manager_password())
+        .await
+        .unwrap();
     for account in ["shop", "shop_2", "web", "web_2"] {
         assert!(accounts.contains(&account.to_owned()), "{account} not in {accounts:?}");
     }
-    let value = world.server.value().replace("shop:s3cret", "web:w");
-    world.records.put("web", &value);
-    let Err(Failed::Trouble(trouble)) = add(&*world.records, "web", ("main", MONTH_S), &[], 0).await else {
+    let value = fixture.server.value().replace("shop:s3cret", "web:w");
+    fixture.records.put("web", &value);
+    let Err(OperationError::Account(error)) = add(&*fixture.records, "web", ("main", MONTH_S), &[], 0).await else {
         panic!("it is taken");
     };
-    let told = "has an account web_2 already, which others may use";
-    assert!(trouble.message.ends_with(told), "{trouble:?}");
-    let still = log_in(world.server.address(), "web_2", &Password::new("w2")).await;
-    assert!(still.is_ok() || world.server.session("web_2", "w2").await.is_some());
+    let expected_message = "has an account web_2 already, which others may use";
+    assert!(error.message.ends_with(expected_message), "{error:?}");
+    let login_result = log_in(fixture.server.address(), "web_2", &Password::new("w2")).await;
+    assert!(login_result.is_ok() || fixture.server.session("web_2", "w2").await.is_some());
 }
 
-/// Each run looks whether the login works, and a turn mends it.
-async fn what_somebody_changed_by_hand_is_told_and_mended(world: World<impl Live>) {
-    let mut admin = log_in(world.server.address(), "admin", &Password::new("admin"))
+/// Each run checks whether the credentials work, and a rotation repairs them.
+async fn what_somebody_changed_by_hand_is_told_and_mended(fixture: RotationFixture<impl Live>) {
+    let mut admin = log_in(fixture.server.address(), "admin", &Password::new("admin"))
         .await
         .unwrap();
     admin.set_password("shop", &Password::new("other")).await.unwrap();
-    let Err(Failed::Trouble(trouble)) = world.turn(WHEN_DUE).await else {
+    let Err(OperationError::Account(error)) = fixture.run_rotation(WHEN_DUE).await else {
         panic!("nobody notices");
     };
-    assert_eq!(trouble.message, "the login at prod/shop/db does not work");
-    let kept = world
+    assert_eq!(error.message, "the login at prod/shop/db does not work");
+    let record = fixture
         .records
         .history(&format!("rotation/secrets/{PATH}"))
         .pop()
         .unwrap();
-    assert!(kept.contains("refuses the password of shop"), "{kept}");
-    world.turn(NOW).await.unwrap();
-    assert_eq!(world.works().await, "shop_2");
+    assert!(record.contains("refuses the password of shop"), "{record}");
+    fixture.run_rotation(NOW).await.unwrap();
+    assert_eq!(fixture.assert_login_works().await, "shop_2");
 }
 
-/// The backup names the account that rests now, whose password still works.
-async fn a_cluster_restored_from_a_backup_goes_on(world: World<impl Live>) {
-    world.turn(NOW).await.unwrap();
-    let backup = world.records.copy();
-    world.turn(NOW).await.unwrap();
-    let restored = World {
+/// The backup names the account that is now inactive, whose password still works.
+async fn a_cluster_restored_from_a_backup_goes_on(fixture: RotationFixture<impl Live>) {
+    fixture.run_rotation(NOW).await.unwrap();
+    let backup = fixture.records.copy();
+    fixture.run_rotation(NOW).await.unwrap();
+    let restored = RotationFixture {
         records: Arc::new(backup),
-        ..world
+        ..fixture
     };
-    assert_eq!(restored.works().await, "shop_2");
-    restored.turn(NOW).await.unwrap();
-    assert_eq!(restored.works().await, "shop");
+    assert_eq!(restored.assert_login_works().await, "shop_2");
+    restored.run_rotation(NOW).await.unwrap();
+    assert_eq!(restored.assert_login_works().await, "shop");
 }
 
-async fn two_clusters_share_a_server(world: World<impl Live>) {
-    world.server.make("web", "w").await;
-    let other = Memory::default();
+async fn two_clusters_share_a_server(fixture: RotationFixture<impl Live>) {
+    fixture.server.make("web", "w").await;
+    let other = MemoryRecords::default();
     let password = Password::random();
-    let mut admin = log_in(world.server.address(), "admin", &Password::new("admin"))
+    let mut admin = log_in(fixture.server.address(), "admin", &Password::new("admin"))
         .await
         .unwrap();
-    admin.make_manager("symbolon_2", &password).await.unwrap();
+    admin.set_up_manager("symbolon_2", &password).await.unwrap();
     let database = Database {
-        address: world.server.address().clone(),
+        address: fixture.server.address().clone(),
         user: "symbolon_2".to_owned(),
         password,
         next: None,
         replicas: Vec::new(),
     };
-    other.put(&format!("{DATABASES}/main"), &serde_json::to_string(&database).unwrap());
+    other.put(
+        &format!("{DATABASES_FOLDER}/main"),
+        &serde_json::to_string(&database).unwrap(),
+    );
     for (path, login) in [("shop", "shop:s3cret"), ("web", "web:w")] {
-        other.put(path, &world.server.value().replace("shop:s3cret", login));
+        other.put(path, &fixture.server.value().replace("shop:s3cret", login));
     }
-    let Err(Failed::Trouble(trouble)) = add(&other, "shop", ("main", MONTH_S), &[], 0).await else {
+    let Err(OperationError::Account(error)) = add(&other, "shop", ("main", MONTH_S), &[], 0).await else {
         panic!("two change one login");
     };
-    assert!(trouble.message.contains("has an account shop_2 already"), "{trouble:?}");
+    assert!(error.message.contains("has an account shop_2 already"), "{error:?}");
     add(&other, "web", ("main", MONTH_S), &[], 0).await.unwrap();
     run(&other, &Programs::default(), "web", NOW, &|_| {}).await.unwrap();
-    world.turn(NOW).await.unwrap();
-    world.works().await;
+    fixture.run_rotation(NOW).await.unwrap();
+    fixture.assert_login_works().await;
 }
 
-async fn a_leaked_login_that_an_admin_has_locked_is_replaced(world: World<impl Live>) {
-    world.server.lock("shop").await;
-    let outcome = world.turn(RotationRequest { leaked: true, ..NOW }).await.unwrap();
-    assert_eq!(outcome, Outcome::Turned("shop_2".to_owned()));
-    assert_eq!(world.works().await, "shop_2");
+async fn a_leaked_login_that_an_admin_has_locked_is_replaced(fixture: RotationFixture<impl Live>) {
+    fixture.server.lock("shop").await;
+    let outcome = fixture
+        .run_rotation(RotationRequest { leaked: true, ..NOW })
+        .await
+        .unwrap();
+    assert_eq!(outcome, Outcome::Rotated("shop_2".to_owned()));
+    assert_eq!(fixture.assert_login_works().await, "shop_2");
 }
 
-/// It has read the secret at its start.
-async fn a_program_that_connects_now_and_then_keeps_its_login(world: World<impl Live>) {
-    let old = world.published();
-    world.turn(NOW).await.unwrap();
-    let at = |hours: i64| RotationRequest {
+/// The program read the secret only once, when it started.
+async fn a_program_that_connects_now_and_then_keeps_its_login(fixture: RotationFixture<impl Live>) {
+    let old = fixture.published();
+    fixture.run_rotation(NOW).await.unwrap();
+    let hours_after_due = |hours: i64| RotationRequest {
         now_ms: (NOW.now_ms + MONTH_S * 1000).saturating_add_signed(hours * 3_600_000),
         ..WHEN_DUE
     };
-    let request = world.session(&old).await.unwrap();
-    assert!(matches!(world.turn(at(-1)).await, Ok(Outcome::NotDue(_))));
+    let request = fixture.session(&old).await.unwrap();
+    assert!(matches!(
+        fixture.run_rotation(hours_after_due(-1)).await,
+        Ok(Outcome::NotDue(_))
+    ));
     drop(request);
-    let Ok(Outcome::Waits { account, sessions }) = world.turn(at(1)).await else {
+    let Ok(Outcome::Postponed { account, sessions }) = fixture.run_rotation(hours_after_due(1)).await else {
         panic!("the program is locked out");
     };
     assert_eq!((account.as_str(), sessions.len()), ("shop", 1));
-    assert!(world.session(&old).await.is_some());
-    assert_eq!(world.turn(at(48)).await.unwrap(), Outcome::Turned("shop".to_owned()));
+    assert!(fixture.session(&old).await.is_some());
+    assert_eq!(
+        fixture.run_rotation(hours_after_due(48)).await.unwrap(),
+        Outcome::Rotated("shop".to_owned())
+    );
 }

@@ -9,19 +9,19 @@ use symbolon_crypto::Hash;
 /// The number of log entries between two anchors. The chain values at anchors are kept forever.
 const ANCHOR_INTERVAL: u64 = 256;
 
-/// Finds and caches the log index and chain value that replies refer to.
-pub(crate) struct Anchor {
-    /// The chain value at index 0, which every node knows.
-    first: Hash,
+/// A cache of the current reply anchor: the log index and hash chain value that this node includes in its replies.
+pub(crate) struct ReplyAnchorCache {
+    /// The hash chain value at log index 0, which every node knows.
+    initial_chain: Hash,
     /// The last lookup: the applied index divided by [`ANCHOR_INTERVAL`], and the anchor found for it. Reads share it until the
     /// log reaches the next multiple.
     cached: ArcSwapOption<(u64, (u64, Hash))>,
 }
 
-impl Anchor {
-    pub(crate) fn new(first: Hash) -> Self {
+impl ReplyAnchorCache {
+    pub(crate) fn new(initial_chain: Hash) -> Self {
         Self {
-            first,
+            initial_chain,
             cached: ArcSwapOption::empty(),
         }
     }
@@ -41,7 +41,7 @@ impl Anchor {
         let at = |number: u64| Ok(chain_at(number * ANCHOR_INTERVAL)?.map(|chain| (number * ANCHOR_INTERVAL, chain)));
         let anchor = match at(number)? {
             Some(anchor) => anchor,
-            None => last_known_before(number, (0, self.first), at)?,
+            None => last_known_before(number, (0, self.initial_chain), at)?,
         };
         self.cached.store(Some(Arc::new((number, anchor))));
         Ok(anchor)
@@ -88,13 +88,13 @@ mod tests {
 
     #[test]
     fn a_node_that_began_with_a_snapshot_shows_the_first_anchor() {
-        let anchor = Anchor::new([7; 32]);
+        let anchor = ReplyAnchorCache::new([7; 32]);
         assert_eq!(anchor.at(1_000, |_| Ok(None)).unwrap(), (0, [7; 32]));
     }
 
     #[test]
     fn the_last_known_anchor_is_shown_and_looked_up_once() {
-        let anchor = Anchor::new([1; 32]);
+        let anchor = ReplyAnchorCache::new([1; 32]);
         let lookups = Cell::new(0);
         let chain = |index: u64| [u8::try_from(index / ANCHOR_INTERVAL).unwrap() + 1; 32];
         // A snapshot left a gap from 3 × 256 on.

@@ -3,9 +3,9 @@
 
 use crate::audit::Entries;
 use crate::machine::ViewAdapter;
-use crate::member::{Member, error, unknown_key};
+use crate::member::{Member, error, unknown_key_error};
 use crate::own_boots;
-use crate::release::{broken, catch_up};
+use crate::release::{catch_up, unreadable_state_error};
 use crate::requests::Client;
 use crate::status::status;
 use bytes::Bytes;
@@ -14,9 +14,9 @@ use std::sync::Arc;
 use symbolon_crypto::Hash;
 use symbolon_custody::caller::Caller;
 use symbolon_custody::freshness::Deadline;
-use symbolon_custody::gate::{self, Asker, Recorded, Ruling, Scene};
+use symbolon_custody::gate::{self, DecisionContext, Recorded, Requester, Ruling};
 use symbolon_custody::login::Login;
-use symbolon_custody::replies::refused;
+use symbolon_custody::replies::refusal_error;
 use symbolon_policy::Action;
 use symbolon_state::query::{self, Child};
 use symbolon_state::records::{PrincipalRecord, SecretRecord};
@@ -39,7 +39,7 @@ const WRITE_ACTIONS: [Action; 5] = [
 ];
 
 /// The context of one client request while it is answered.
-pub(crate) struct Answering<'a> {
+pub(crate) struct RequestContext<'a> {
     pub(crate) member: &'a Arc<Member>,
     /// The client that sent the request.
     pub(crate) client: &'a Client,
@@ -50,34 +50,37 @@ pub(crate) struct Answering<'a> {
     /// The purpose that the client states.
     pub(crate) purpose: &'a str,
     /// The value of `context.secrets` in policies: how many different secrets the client has requested in this hour.
-    pub(crate) secrets: u32,
+    pub(crate) secrets_requested: u32,
 }
 
 /// The result of a request: the response body, or the error for the client.
 pub(crate) type Answer = Result<response::Result, v1::Error>;
 
-impl Answering<'_> {
-    /// Describes the client and its request for the policy gate.
-    pub(crate) fn asker(&self) -> Asker<'_> {
-        Asker {
+impl RequestContext<'_> {
+    /// Returns the description of the client and its request that policy evaluation needs.
+    pub(crate) fn asker(&self) -> Requester<'_> {
+        Requester {
             client_key: &self.client.key,
             login: self.login.as_deref(),
             source: self.client.source,
             tls_group: tls::GROUP,
             request_hash: self.request_hash,
             purpose: self.purpose,
-            secrets: self.secrets,
+            secrets: self.secrets_requested,
         }
     }
 
     /// Runs `decide` on the newest state, and converts a state fault to an error for the client.
-    pub(crate) fn with_scene<T>(&self, decide: impl FnOnce(&Scene<'_>) -> Result<T, Fault>) -> Result<T, v1::Error> {
-        let decided = self.member.with_scene(|scene, _| decide(scene));
-        decided?.map_err(broken)
+    pub(crate) fn with_context<T>(
+        &self,
+        decide: impl FnOnce(&DecisionContext<'_>) -> Result<T, Fault>,
+    ) -> Result<T, v1::Error> {
+        let result = self.member.with_context(|context, _| decide(context));
+        result?.map_err(unreadable_state_error)
     }
 
     /// Waits until this node has applied all entries accepted so far, and at least `min_index`.
-    pub(crate) async fn fresh(&self, min_index: u64) -> Result<(), v1::Error> {
+    pub(crate) async fn wait_until_current(&self, min_index: u64) -> Result<(), v1::Error> {
         catch_up(
             self.member,
             min_index,
@@ -88,34 +91,35 @@ impl Answering<'_> {
     }
 
     /// Evaluates policy for `action` and records the decision. Fails if the action is denied.
-    async fn authorize(&self, action: Action, path: Option<&str>, folder: bool) -> Result<(), v1::Error> {
-        let ruling: Ruling = self.with_scene(|scene| gate::rule_answer(scene, &self.asker(), action, path, folder))?;
+    async fn authorize(&self, action: Action, path: Option<&str>, is_folder: bool) -> Result<(), v1::Error> {
+        let ruling: Ruling =
+            self.with_context(|context| gate::decide_answer(context, &self.asker(), action, path, is_folder))?;
         self.record(ruling).await
     }
 
     /// Writes a decision to the audit log. Fails if the decision is a denial.
     pub(crate) async fn record(&self, ruling: Ruling) -> Result<(), v1::Error> {
-        match self.member.releases.answer(ruling).await? {
+        match self.member.releases.record_decision(ruling).await? {
             Recorded::Answered(..) => Ok(()),
             Recorded::Refused(refusal, receipt) => {
                 crate::member::count(&self.member.counters.denials);
-                Err(refused(refusal, &receipt))
+                Err(refusal_error(refusal, &receipt))
             }
-            Recorded::Permitted(..) => Err(error(Code::Internal, "a release is no answer", "")),
+            Recorded::Permitted(..) => Err(error(Code::Internal, "unexpected decision to release a fragment", "")),
         }
     }
 
-    /// Computes an [authorized](Self::authorize) response from the newest state, if it is still allowed there.
-    /// Permissions may have been revoked while the audit record was written.
-    async fn if_still_allowed<T>(
+    /// Evaluates policy again on the newest state, and runs `answer` if the action is still allowed. Permissions may
+    /// have been revoked while [`Self::authorize`] wrote the audit record.
+    async fn answer_if_still_allowed<T>(
         &self,
-        (action, path, folder): (Action, Option<&str>, bool),
-        answer: impl FnOnce(&Scene<'_>, &Caller) -> Result<T, Fault>,
+        (action, path, is_folder): (Action, Option<&str>, bool),
+        answer: impl FnOnce(&DecisionContext<'_>, &Caller) -> Result<T, Fault>,
     ) -> Result<T, v1::Error> {
-        let result = self.with_scene(|scene| {
-            let ruling = gate::rule_answer(scene, &self.asker(), action, path, folder)?;
-            match ruling.answers() {
-                Some(caller) => answer(scene, caller).map(Ok),
+        let result = self.with_context(|context| {
+            let ruling = gate::decide_answer(context, &self.asker(), action, path, is_folder)?;
+            match ruling.allowed_caller() {
+                Some(caller) => answer(context, caller).map(Ok),
                 None => Ok(Err(ruling)),
             }
         })?;
@@ -123,14 +127,14 @@ impl Answering<'_> {
             Ok(answer) => Ok(answer),
             Err(denial) => {
                 self.record(denial).await?;
-                Err(error(Code::Internal, "a refusal is no answer", ""))
+                Err(error(Code::Internal, "a denial was recorded as allowed", ""))
             }
         }
     }
 
     /// Lists a folder's children. An entry appears only if `list` is permitted on it.
     pub(crate) async fn list(&self, request: v1::ListRequest) -> Answer {
-        self.fresh(request.min_index).await?;
+        self.wait_until_current(request.min_index).await?;
         self.authorize(Action::List, Some(&request.path), true).await?;
         let limit = if request.limit == 0 {
             LIST_MAX
@@ -138,15 +142,15 @@ impl Answering<'_> {
             request.limit.min(LIST_MAX)
         } as usize;
         let access = (Action::List, Some(request.path.as_str()), true);
-        let listing = self.if_still_allowed(access, |scene, caller| {
+        let listing = self.answer_if_still_allowed(access, |context, caller| {
             let mut after = request.after.clone();
             let mut entries = Vec::new();
             // Reads pages of existing children and filters them by permission, until the answer is full.
             loop {
-                let children = query::children(scene.view, caller.subject.tenant, &request.path, &after, limit + 1)?;
+                let children = query::children(context.view, caller.subject.tenant, &request.path, &after, limit + 1)?;
                 let last = children.page.last().map(|child| child.name.clone());
                 for child in children.page {
-                    if self.shown(scene, caller, &request.path, &child) {
+                    if self.is_visible(context, caller, &request.path, &child) {
                         entries.push(v1::ListEntry {
                             name: child.name,
                             folder: child.folder,
@@ -159,7 +163,7 @@ impl Answering<'_> {
                 }
             }
             let more = truncate_listing(&mut entries, limit);
-            Ok((entries, more, scene.state_index))
+            Ok((entries, more, context.state_index))
         });
         let (entries, more, state_index) = listing.await?;
         Ok(response::Result::List(v1::ListReply {
@@ -170,29 +174,29 @@ impl Answering<'_> {
     }
 
     /// Returns whether the caller may see `child` in a listing of `folder`.
-    fn shown(&self, scene: &Scene<'_>, caller: &Caller, folder: &str, child: &Child) -> bool {
+    fn is_visible(&self, context: &DecisionContext<'_>, caller: &Caller, folder: &str, child: &Child) -> bool {
         let path = if folder.is_empty() {
             child.name.clone()
         } else {
             format!("{folder}/{}", child.name)
         };
-        gate::shown(scene, &self.asker(), caller, Action::List, &path, child.folder)
+        gate::is_allowed_at(context, &self.asker(), caller, Action::List, &path, child.folder)
     }
 
     /// Returns a secret's versions and metadata.
     pub(crate) async fn metadata(&self, request: v1::MetadataRequest) -> Answer {
-        self.fresh(request.min_index).await?;
+        self.wait_until_current(request.min_index).await?;
         self.authorize(Action::ReadMetadata, Some(&request.path), false).await?;
-        let path = parse(&request.path)?;
-        let n = self.member.roster.n();
+        let path = parse_path(&request.path)?;
+        let node_count = self.member.roster.n();
         let access = (Action::ReadMetadata, Some(request.path.as_str()), false);
-        let reply = self.if_still_allowed(access, |scene, Caller { subject, .. }| {
-            let Some((id, secret)) = query::secret_at(scene.view, subject.tenant, &path)? else {
+        let reply = self.answer_if_still_allowed(access, |context, Caller { subject, .. }| {
+            let Some((id, secret)) = query::secret_at(context.view, subject.tenant, &path)? else {
                 return Ok(None);
             };
-            let knows_metadata = query::feature_level(scene.view)? >= levels::METADATA;
+            let supports_metadata = query::feature_level(context.view)? >= levels::METADATA;
             let mut versions = Vec::new();
-            for (version, state) in query::versions(scene.view, id, VERSIONS_MAX as usize)? {
+            for (version, state) in query::versions(context.view, id, VERSIONS_MAX as usize)? {
                 versions.push(v1::VersionInfo {
                     version,
                     created_ms: state.created_ms,
@@ -200,17 +204,17 @@ impl Answering<'_> {
                     deleted: state.deleted,
                     author: state.author.clone(),
                     ciphertext_bytes: state.ciphertext_bytes,
-                    fragments_ok: query::confirmed(scene.view, &state, n)?,
+                    fragments_ok: query::confirmed_holders(context.view, &state, node_count)?,
                     log_index: state.log_index,
                     destroyed: state.destroyed,
                     // Older builds leave it out, and clients compare the nodes' answers.
-                    author_name: match knows_metadata {
-                        true => query::principal_name(scene.view, &state.author)?,
+                    author_name: match supports_metadata {
+                        true => query::principal_name(context.view, &state.author)?,
                         false => String::new(),
                     },
                 });
             }
-            let metadata = query::metadata(scene.view, id)?;
+            let metadata = query::metadata(context.view, id)?;
             let custom = metadata.entries.into_iter().map(|entry| v1::MetadataEntry {
                 key: entry.key,
                 text: entry.text,
@@ -219,7 +223,7 @@ impl Answering<'_> {
                 secret: Bytes::copy_from_slice(id.bytes()),
                 latest: secret.latest,
                 versions,
-                state_index: scene.state_index,
+                state_index: context.state_index,
                 metadata_version: metadata.version,
                 custom: custom.collect(),
                 settings: settings(&secret),
@@ -232,11 +236,11 @@ impl Answering<'_> {
             .ok_or_else(|| error(Code::NotFound, message, "symbolon list"))
     }
 
-    /// Returns a write action that the client may perform at `path`: the one with this number on the wire or, for 0,
-    /// any of them.
+    /// Authorizes the write action whose wire number is `number` at `path`, and returns it. If `number` is 0, returns
+    /// the first write action that is allowed.
     async fn authorize_change(&self, number: u32, path: &str) -> Result<Action, v1::Error> {
         let position = usize::try_from(number).unwrap_or(usize::MAX);
-        let changes = match position.checked_sub(1) {
+        let actions = match position.checked_sub(1) {
             None => &WRITE_ACTIONS[..],
             Some(position) => WRITE_ACTIONS.get(position..=position).ok_or_else(|| {
                 let message = format!("there is no change number {number}");
@@ -244,11 +248,11 @@ impl Answering<'_> {
             })?,
         };
         let mut first_denial = None;
-        for change in changes {
-            match self.authorize(*change, Some(path), false).await {
-                Ok(()) => return Ok(*change),
-                Err(refused) if refused.code == Code::Denied as u32 => first_denial = first_denial.or(Some(refused)),
-                Err(refused) => return Err(refused),
+        for action in actions {
+            match self.authorize(*action, Some(path), false).await {
+                Ok(()) => return Ok(*action),
+                Err(denial) if denial.code == Code::Denied as u32 => first_denial = first_denial.or(Some(denial)),
+                Err(failure) => return Err(failure),
             }
         }
         Err(first_denial.unwrap_or_default())
@@ -256,19 +260,19 @@ impl Answering<'_> {
 
     /// Returns the information that a client needs to change a secret, if it is allowed to make that change.
     pub(crate) async fn resolve(&self, request: v1::ResolveRequest) -> Answer {
-        self.fresh(request.min_index).await?;
-        let path = parse(&request.path)?;
+        self.wait_until_current(request.min_index).await?;
+        let path = parse_path(&request.path)?;
         let action = self.authorize_change(request.action, &request.path).await?;
-        let reply = self.if_still_allowed(
+        let reply = self.answer_if_still_allowed(
             (action, Some(request.path.as_str()), false),
-            |scene, Caller { subject, .. }| {
-                let existing = query::secret_at(scene.view, subject.tenant, &path)?;
+            |context, Caller { subject, .. }| {
+                let existing = query::secret_at(context.view, subject.tenant, &path)?;
                 let empty_reply = v1::ResolveReply {
                     tenant: Bytes::copy_from_slice(subject.tenant.bytes()),
                     principal: Bytes::copy_from_slice(subject.id.bytes()),
-                    log_time_ms: scene.log_time_ms,
+                    log_time_ms: context.log_time_ms,
                     name: subject.record.name.clone(),
-                    state_index: scene.state_index,
+                    state_index: context.state_index,
                     ..v1::ResolveReply::default()
                 };
                 Ok(match existing {
@@ -276,7 +280,7 @@ impl Answering<'_> {
                     Some((id, secret)) => v1::ResolveReply {
                         secret: Bytes::copy_from_slice(id.bytes()),
                         latest: secret.latest,
-                        metadata_version: query::metadata(scene.view, id)?.version,
+                        metadata_version: query::metadata(context.view, id)?.version,
                         settings: settings(&secret),
                         ..empty_reply
                     },
@@ -288,18 +292,18 @@ impl Answering<'_> {
 
     /// Returns the current policies.
     pub(crate) async fn policies(&self, request: v1::PoliciesRequest) -> Answer {
-        self.fresh(request.min_index).await?;
-        let reply = self.as_operator_or(Action::ReadPolicy, |scene| {
-            let record = query::policies(scene.view)?;
-            let sources = record.sources.into_iter().map(|s| v1::PolicySource {
-                name: s.name,
-                text: s.text,
+        self.wait_until_current(request.min_index).await?;
+        let reply = self.as_operator_or(Action::ReadPolicy, |context| {
+            let record = query::policies(context.view)?;
+            let sources = record.sources.into_iter().map(|source| v1::PolicySource {
+                name: source.name,
+                text: source.text,
             });
             Ok(v1::PoliciesReply {
                 version: record.version,
-                hash: Bytes::copy_from_slice(&scene.policies.hash()),
+                hash: Bytes::copy_from_slice(&context.policies.hash()),
                 sources: sources.collect(),
-                state_index: scene.state_index,
+                state_index: context.state_index,
             })
         });
         Ok(response::Result::Policies(reply.await?))
@@ -307,14 +311,14 @@ impl Answering<'_> {
 
     /// Returns the registered principals.
     pub(crate) async fn principals(&self, request: v1::PrincipalsRequest) -> Answer {
-        self.fresh(request.min_index).await?;
-        let reply = self.as_operator_or(Action::ReadPolicy, |scene| {
-            let records = query::principals(scene.view, &request.after, PRINCIPALS_MAX)?;
+        self.wait_until_current(request.min_index).await?;
+        let reply = self.as_operator_or(Action::ReadPolicy, |context| {
+            let records = query::principals(context.view, &request.after, PRINCIPALS_MAX)?;
             let is_complete = records.len() < PRINCIPALS_MAX;
-            let level = query::feature_level(scene.view)?;
+            let level = query::feature_level(context.view)?;
             let mut principals: Vec<v1::Principal> = records
                 .into_iter()
-                .map(|record| principal(record, level, scene.log_time_ms))
+                .map(|record| principal_message(record, level, context.log_time_ms))
                 .collect::<Result<_, _>>()?;
             let mut bytes = 0;
             let fits = |entry: &&v1::Principal| {
@@ -329,7 +333,7 @@ impl Answering<'_> {
             }
             Ok(v1::PrincipalsReply {
                 principals,
-                state_index: scene.state_index,
+                state_index: context.state_index,
                 more: more || request.paged && !is_complete,
             })
         });
@@ -339,11 +343,11 @@ impl Answering<'_> {
     /// Returns all changes to the set of operators. Any client may ask, because clients verify them from the genesis
     /// roster.
     pub(crate) async fn operators(&self, request: v1::OperatorsRequest) -> Answer {
-        self.fresh(request.min_index).await?;
-        let reply = self.with_scene(|scene| {
+        self.wait_until_current(request.min_index).await?;
+        let reply = self.with_context(|context| {
             Ok(v1::OperatorsReply {
-                changes: symbolon_state::operators::changes(scene.view)?,
-                state_index: scene.state_index,
+                changes: symbolon_state::operators::changes(context.view)?,
+                state_index: context.state_index,
             })
         });
         Ok(response::Result::Operators(reply?))
@@ -354,32 +358,33 @@ impl Answering<'_> {
     pub(crate) async fn as_operator_or<T>(
         &self,
         action: Action,
-        answer: impl FnOnce(&Scene<'_>) -> Result<T, Fault>,
+        answer: impl FnOnce(&DecisionContext<'_>) -> Result<T, Fault>,
     ) -> Result<T, v1::Error> {
         if !self.is_operator() {
             self.authorize(action, None, false).await?;
         }
-        self.if_operator_or_still_allowed(action, answer).await
+        self.answer_if_operator_or_still_allowed(action, answer).await
     }
 
     fn is_operator(&self) -> bool {
-        let operators = self.member.shown.load().operators(&self.member.roster);
+        let operators = self.member.published.load().operators(&self.member.roster);
         operators
             .list
             .iter()
             .any(|operator| operator.key.fingerprint() == self.client.key)
     }
 
-    /// Computes an answer that [`Self::as_operator_or`] has allowed, if it is still allowed.
-    async fn if_operator_or_still_allowed<T>(
+    /// Runs `answer` if the client is an operator, or if policy still allows `action`. Call it after
+    /// [`Self::as_operator_or`] has authorized the request.
+    async fn answer_if_operator_or_still_allowed<T>(
         &self,
         action: Action,
-        answer: impl FnOnce(&Scene<'_>) -> Result<T, Fault>,
+        answer: impl FnOnce(&DecisionContext<'_>) -> Result<T, Fault>,
     ) -> Result<T, v1::Error> {
         match self.is_operator() {
-            true => self.with_scene(answer),
+            true => self.with_context(answer),
             false => {
-                self.if_still_allowed((action, None, false), |scene, _| answer(scene))
+                self.answer_if_still_allowed((action, None, false), |context, _| answer(context))
                     .await
             }
         }
@@ -387,17 +392,17 @@ impl Answering<'_> {
 
     /// Returns one page of this node's audit log.
     pub(crate) async fn audit(&self, request: v1::AuditRequest) -> Answer {
-        self.fresh(0).await?;
+        self.wait_until_current(0).await?;
         self.as_operator_or(Action::ReadAudit, |_| Ok(())).await?;
         let limit = u64::from(request.limit.clamp(1, AUDIT_PAGE_MAX));
-        let failed = |reason: String| error(Code::Internal, reason, "see the node's log");
+        let internal_error = |reason: String| error(Code::Internal, reason, "see the node's log");
         self.require_intact_audit_log()?;
         let audit = &self.member.audit;
         let checkpoint = audit
             .checkpoint(&self.member.boot)
             .await
-            .map_err(|refused| failed(refused.to_string()))?;
-        let size = audit.durable();
+            .map_err(|fault| internal_error(fault.to_string()))?;
+        let size = audit.durable_size();
         let from = if request.tail {
             size.saturating_sub(limit)
         } else {
@@ -405,18 +410,19 @@ impl Answering<'_> {
         };
         let entries = audit.entries(from, limit.min(size.saturating_sub(from)));
         let mut from = from;
-        let (leaves, archived) = match entries.map_err(|refused| failed(refused.to_string()))? {
+        let (leaves, archived) = match entries.map_err(|fault| internal_error(fault.to_string()))? {
             Entries::Leaves(leaves) => {
-                let (left_out, leaves) = page(leaves, request.tail);
-                from += left_out;
+                let (skipped, leaves) = fit_audit_page(leaves, request.tail);
+                from += skipped;
                 (leaves, Vec::new())
             }
             Entries::Archived(hashes) => (Vec::new(), hashes),
         };
-        self.if_operator_or_still_allowed(Action::ReadAudit, |_| Ok(())).await?;
+        self.answer_if_operator_or_still_allowed(Action::ReadAudit, |_| Ok(()))
+            .await?;
         let reader = self.member.store.reader();
         let boots = own_boots::all(&self.member.local, &ViewAdapter::new(&reader), self.member.node);
-        let boots = boots.map_err(broken)?;
+        let boots = boots.map_err(unreadable_state_error)?;
         Ok(response::Result::Audit(v1::AuditReply {
             from,
             leaves,
@@ -426,30 +432,35 @@ impl Answering<'_> {
         }))
     }
 
-    /// Returns the versions whose fragment this node has lost or, with `unproven`, holds without proof.
+    /// Returns the secret versions whose fragments this node has lost. With `unproven`, returns instead those whose
+    /// repaired fragments it could not verify against a commitment.
     pub(crate) async fn lost_fragments(&self, unproven: bool) -> Answer {
-        self.fresh(0).await?;
+        self.wait_until_current(0).await?;
         self.as_operator_or(Action::ReadAudit, |_| Ok(())).await?;
-        let reply = self.member.holdings.named(self.member, unproven);
-        Ok(response::Result::LostFragments(reply.map_err(broken)?))
+        let reply = self.member.inventory.lost_fragments(self.member, unproven);
+        Ok(response::Result::LostFragments(reply.map_err(unreadable_state_error)?))
     }
 
     /// Returns whether the cluster is new and the roster names the client as an operator. The state does not record the
     /// operators yet.
     fn is_first_operator(&self) -> bool {
-        let shown = self.member.shown.load();
+        let published = self.member.published.load();
         let mut operators = self.member.roster.operators.iter();
-        shown.operators.is_none() && operators.any(|operator| operator.key.fingerprint() == self.client.key)
+        published.operators.is_none() && operators.any(|operator| operator.key.fingerprint() == self.client.key)
     }
 
     /// Returns this node's status. Any registered principal may ask for it.
     pub(crate) fn status(&self) -> Answer {
         if self.member.caller(self.client)?.is_none() && !self.is_first_operator() {
-            return Err(unknown_key());
+            return Err(unknown_key_error());
         }
         let mut status = status(self.member);
         if self.is_operator() {
-            status.old_clients = self.member.old_clients.names(self.member).map_err(broken)?;
+            status.old_clients = self
+                .member
+                .old_clients
+                .names(self.member)
+                .map_err(unreadable_state_error)?;
         }
         Ok(response::Result::Status(status))
     }
@@ -477,11 +488,11 @@ fn settings(secret: &SecretRecord) -> Option<v1::SecretSettings> {
     (settings != v1::SecretSettings::default()).then_some(settings)
 }
 
-fn parse(path: &str) -> Result<Path, v1::Error> {
-    Path::parse(path).map_err(|refused| {
+fn parse_path(path: &str) -> Result<Path, v1::Error> {
+    Path::parse(path).map_err(|parse_error| {
         error(
             Code::BadPath,
-            refused.to_string(),
+            parse_error.to_string(),
             "see docs/contributing/architecture.md, Names",
         )
     })
@@ -490,7 +501,7 @@ fn parse(path: &str) -> Result<Path, v1::Error> {
 /// The maximum size of the principals in one response to a client that asks for pages.
 const PRINCIPALS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
-fn principal(record: PrincipalRecord, level: u32, now_ms: u64) -> Result<v1::Principal, Fault> {
+fn principal_message(record: PrincipalRecord, level: u32, now_ms: u64) -> Result<v1::Principal, Fault> {
     let mut suspensions = symbolon_state::approvals::grants(&record)?.suspensions;
     suspensions.retain(|suspension| suspension.lasts(now_ms));
     Ok(v1::Principal {
@@ -517,9 +528,9 @@ fn principal(record: PrincipalRecord, level: u32, now_ms: u64) -> Result<v1::Pri
 /// The maximum size of the audit entries in one response. The rest of the response is for boots and the checkpoint.
 const AUDIT_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
-/// Limits `leaves` to those that fit in one response: the first ones or, for a tail, the last ones. Also returns how
-/// many leaves before them are left out.
-fn page(mut leaves: Vec<Bytes>, tail: bool) -> (u64, Vec<Bytes>) {
+/// Truncates `leaves` to the audit entries that fit in one response: the first ones or, if `tail` is set, the last
+/// ones. Returns the number of entries skipped at the start, and the remaining entries.
+fn fit_audit_page(mut leaves: Vec<Bytes>, tail: bool) -> (u64, Vec<Bytes>) {
     let mut bytes = 0;
     let mut fits = |leaf: &Bytes| {
         bytes += leaf.len();
@@ -531,8 +542,8 @@ fn page(mut leaves: Vec<Bytes>, tail: bool) -> (u64, Vec<Bytes>) {
         return (0, leaves);
     }
     let count = leaves.iter().rev().take_while(|leaf| fits(leaf)).count().max(1);
-    let left_out = leaves.len().saturating_sub(count);
-    (left_out as u64, leaves.split_off(left_out))
+    let skipped = leaves.len().saturating_sub(count);
+    (skipped as u64, leaves.split_off(skipped))
 }
 
 #[cfg(test)]
@@ -549,7 +560,7 @@ mod tests {
 
     #[test]
     fn a_listing_is_not_cut_between_a_secret_and_the_folder_of_its_name() {
-        for (names, limit, left, more) in [
+        for (names, limit, expected_len, more) in [
             (&["a", "b", "c"][..], 2, 2, true),
             (&["a", "b", "b", "c"], 2, 3, true),
             (&["a", "b", "b"], 2, 3, false),
@@ -560,7 +571,7 @@ mod tests {
             let mut listed = entries(names);
             assert_eq!(
                 (truncate_listing(&mut listed, limit), listed.len()),
-                (more, left),
+                (more, expected_len),
                 "{names:?}"
             );
         }
@@ -571,12 +582,12 @@ mod tests {
         let leaves: Vec<Bytes> = (0..300_u16)
             .map(|number| vec![(number % 256) as u8; 8 * 1024].into())
             .collect();
-        let (left_out, first) = page(leaves.clone(), false);
-        assert_eq!((left_out, first.len()), (0, 128));
+        let (skipped, first) = fit_audit_page(leaves.clone(), false);
+        assert_eq!((skipped, first.len()), (0, 128));
         assert_eq!(first, leaves[..128]);
-        let (left_out, last) = page(leaves.clone(), true);
-        assert_eq!((left_out, last.len()), (172, 128));
+        let (skipped, last) = fit_audit_page(leaves.clone(), true);
+        assert_eq!((skipped, last.len()), (172, 128));
         assert_eq!(last, leaves[172..]);
-        assert_eq!(page(leaves[..3].to_vec(), true).1.len(), 3);
+        assert_eq!(fit_audit_page(leaves[..3].to_vec(), true).1.len(), 3);
     }
 }

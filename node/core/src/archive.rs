@@ -21,7 +21,7 @@ use symbolon_wire::framed::{read_framed, write_framed};
 
 /// The number of entries in one archive file, about two megabytes.
 const FILE_ENTRIES: u64 = 4_096;
-/// Shortest and longest pause between two searches for old entries.
+/// The shortest and longest interval between two scans for audit entries to archive.
 const SCAN_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
 
 /// An error while archiving audit entries. No entry is lost, because they are deleted from the database last.
@@ -35,8 +35,8 @@ pub enum ArchiveError {
         /// The underlying error.
         reason: io::Error,
     },
-    /// The file reads back differently than it was written.
-    #[error("{}: entry {index} reads back as another one", path.display())]
+    /// An archive file did not contain the expected entries when it was read back after writing.
+    #[error("{}: entry {index} differs when it is read back", path.display())]
     Changed {
         /// The path of the file.
         path: PathBuf,
@@ -46,7 +46,7 @@ pub enum ArchiveError {
     /// The audit log failed.
     #[error(transparent)]
     Log(#[from] AuditFault),
-    /// The state that says how far the log is anchored cannot be read.
+    /// The replicated state, which records how much of the audit log is anchored, cannot be read.
     #[error(transparent)]
     State(#[from] Fault),
 }
@@ -54,9 +54,9 @@ pub enum ArchiveError {
 /// The directory that old audit entries are moved to, and the age at which they are moved.
 #[derive(Debug, Clone)]
 pub struct Archive {
-    folder: PathBuf,
-    /// How long entries stay in the database.
-    keep: Duration,
+    directory: PathBuf,
+    /// How long audit entries stay in the database before they are archived.
+    retention: Duration,
 }
 
 impl Archive {
@@ -64,32 +64,32 @@ impl Archive {
     ///
     /// # Errors
     /// [`ArchiveError::File`].
-    pub fn open(folder: &Path, keep: Duration) -> Result<Self, ArchiveError> {
-        let failed = |reason| ArchiveError::File {
-            path: folder.to_owned(),
+    pub fn open(directory: &Path, retention: Duration) -> Result<Self, ArchiveError> {
+        let file_error = |reason| ArchiveError::File {
+            path: directory.to_owned(),
             reason,
         };
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(folder)
-            .map_err(failed)?;
+            .create(directory)
+            .map_err(file_error)?;
         Ok(Self {
-            folder: folder.to_owned(),
-            keep,
+            directory: directory.to_owned(),
+            retention,
         })
     }
 
-    /// Moves the entries before `until` out of the database, in whole tiles of the tree. Returns the index of the first
-    /// entry that stays.
-    async fn take(&self, audit: &NodeAudit, until: u64) -> Result<u64, ArchiveError> {
-        let mut first = audit.kept_from();
+    /// Moves the audit entries before index `until` from the database to archive files, in whole tiles of the Merkle
+    /// tree. Returns the index of the first entry that stays in the database.
+    async fn move_entries(&self, audit: &NodeAudit, until: u64) -> Result<u64, ArchiveError> {
+        let mut first = audit.first_database_index();
         while first < until {
             let end = (first + FILE_ENTRIES).min(until);
             let mut leaves = Vec::new();
             while first + (leaves.len() as u64) < end {
                 let next = first + leaves.len() as u64;
-                let page = audit.kept(next, end - next)?;
+                let page = audit.database_entries(next, end - next)?;
                 if page.is_empty() {
                     return Err(AuditFault::Gap { index: next }.into());
                 }
@@ -97,26 +97,26 @@ impl Archive {
             }
             let hashes = audit.hashes(first, end - first)?;
             let archive = self.clone();
-            let written = tokio::task::spawn_blocking(move || archive.write(first, &leaves, &hashes)).await;
-            written.map_err(|stopped| self.failed(&self.folder, io::Error::other(stopped)))??;
-            first = audit.forget(end).await?;
+            let write_result = tokio::task::spawn_blocking(move || archive.write(first, &leaves, &hashes)).await;
+            write_result.map_err(|join_error| self.file_error(&self.directory, io::Error::other(join_error)))??;
+            first = audit.delete_before(end).await?;
         }
         Ok(first)
     }
 
-    fn failed(&self, path: &Path, reason: io::Error) -> ArchiveError {
+    fn file_error(&self, path: &Path, reason: io::Error) -> ArchiveError {
         ArchiveError::File {
             path: path.to_owned(),
             reason,
         }
     }
 
-    /// Writes these entries to a file and syncs it. The file gets its name only after it has been read back and
-    /// compared.
+    /// Writes `leaves`, which start at index `first`, to an archive file and syncs it. The file gets its final name
+    /// only after it has been read back and compared with `hashes`.
     fn write(&self, first: u64, leaves: &[Bytes], hashes: &[Hash]) -> Result<(), ArchiveError> {
         let end = first + hashes.len() as u64;
-        let path = self.folder.join(format!("entries-{first:012}-{end:012}"));
-        let part = path.with_extension("part");
+        let path = self.directory.join(format!("entries-{first:012}-{end:012}"));
+        let partial_path = path.with_extension("part");
         let write_and_read_back = || {
             let mut options = OpenOptions::new();
             let file = options
@@ -124,32 +124,33 @@ impl Archive {
                 .create(true)
                 .truncate(true)
                 .mode(0o600)
-                .open(&part)?;
+                .open(&partial_path)?;
             let mut out = BufWriter::new(file);
             for leaf in leaves {
                 write_framed(&mut out, leaf)?;
             }
             out.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
-            read(&part)
+            read_archive_file(&partial_path)
         };
-        let read_back = write_and_read_back().map_err(|reason| self.failed(&part, reason))?;
+        let read_back = write_and_read_back().map_err(|reason| self.file_error(&partial_path, reason))?;
         let differs = |offset: usize, hash: &Hash| read_back.get(offset).is_none_or(|leaf| leaf_hash(leaf) != *hash);
         let mismatch = hashes.iter().enumerate().find(|(offset, hash)| differs(*offset, hash));
         if let Some((offset, _)) = mismatch {
             return Err(ArchiveError::Changed {
-                path: part,
+                path: partial_path,
                 index: first + offset as u64,
             });
         }
-        let renamed = fs::rename(&part, &path).and_then(|()| File::open(&self.folder)?.sync_all());
-        renamed.map_err(|reason| self.failed(&path, reason))
+        let renamed = fs::rename(&partial_path, &path).and_then(|()| File::open(&self.directory)?.sync_all());
+        renamed.map_err(|reason| self.file_error(&path, reason))
     }
 
-    /// Returns the entries from `first` on that match `hashes`, as far as a single file holds them unchanged.
+    /// Reads archived entries from the file that contains index `first`. Stops at the end of that file, or at the first
+    /// entry that does not match its hash in `hashes`.
     pub(crate) fn entries(&self, first: u64, hashes: &[Hash]) -> Vec<Bytes> {
         let contents = self
             .file_containing(first)
-            .and_then(|(path, begin)| Ok((read(&path)?, begin)));
+            .and_then(|(path, begin)| Ok((read_archive_file(&path)?, begin)));
         let (leaves, begin) = match contents {
             Ok(contents) => contents,
             Err(reason) => {
@@ -167,7 +168,7 @@ impl Archive {
 
     /// Returns the file that holds an entry, and the index of the file's first entry.
     fn file_containing(&self, index: u64) -> io::Result<(PathBuf, u64)> {
-        for file in self.folder.read_dir()? {
+        for file in self.directory.read_dir()? {
             let path = file?.path();
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let range = name.strip_prefix("entries-").and_then(|range| range.split_once('-'));
@@ -180,7 +181,7 @@ impl Archive {
     }
 }
 
-fn read(path: &Path) -> io::Result<Vec<Bytes>> {
+fn read_archive_file(path: &Path) -> io::Result<Vec<Bytes>> {
     let mut file = BufReader::new(File::open(path)?);
     let mut leaves = Vec::new();
     while let Some(leaf) = read_framed(&mut file, LEAF_BYTES_MAX)? {
@@ -195,10 +196,14 @@ fn read(path: &Path) -> io::Result<Vec<Bytes>> {
 /// Moves entries to the archive as they become old, for as long as the node runs.
 pub(crate) async fn work(member: Arc<Member>) {
     let Some(archive) = member.audit.archive() else { return };
-    let pause = (archive.keep / 4).clamp(SCAN_INTERVAL_RANGE.0, SCAN_INTERVAL_RANGE.1);
+    let pause = (archive.retention / 4).clamp(SCAN_INTERVAL_RANGE.0, SCAN_INTERVAL_RANGE.1);
     loop {
-        let moved = async { archive.take(&member.audit, archivable_until(&member, archive)?).await };
-        match moved.await {
+        let archiving = async {
+            archive
+                .move_entries(&member.audit, archivable_until(&member, archive)?)
+                .await
+        };
+        match archiving.await {
             Ok(kept_from) => tracing::debug!(kept_from, "old audit entries are in the archive"),
             Err(why) => tracing::error!(%why, "audit entries were not archived; they stay in the database"),
         }
@@ -206,23 +211,24 @@ pub(crate) async fn work(member: Arc<Member>) {
     }
 }
 
-/// Returns the end of the entries that are old enough and covered by an anchor, so that other nodes know of them.
+/// Returns the index up to which audit entries can be archived. They must be old enough, and covered by an anchor so
+/// that other nodes know of them.
 fn archivable_until(member: &Member, archive: &Archive) -> Result<u64, ArchiveError> {
-    let kept_from = member.audit.kept_from();
-    let keep_ms = u64::try_from(archive.keep.as_millis()).unwrap_or(u64::MAX);
-    let Some(before_ms) = member.shown.load().log_time_ms.checked_sub(keep_ms) else {
+    let kept_from = member.audit.first_database_index();
+    let retention_ms = u64::try_from(archive.retention.as_millis()).unwrap_or(u64::MAX);
+    let Some(cutoff_ms) = member.published.load().log_time_ms.checked_sub(retention_ms) else {
         return Ok(kept_from);
     };
-    let anchored = cosign::anchored(member, member.node)?.map_or(0, |anchor| anchor.head.size);
-    let anchored = anchored.min(member.audit.durable());
+    let anchored_size = cosign::newest_anchor(member, member.node)?.map_or(0, |anchor| anchor.head.size);
+    let anchored_size = anchored_size.min(member.audit.durable_size());
     let mut until = kept_from;
-    while until + TILE_WIDTH <= anchored {
-        let last = member.audit.kept(until + TILE_WIDTH - 1, 1)?.pop();
+    while until + TILE_WIDTH <= anchored_size {
+        let last = member.audit.database_entries(until + TILE_WIDTH - 1, 1)?.pop();
         let time_ms = last
             .and_then(|leaf| audit::decode(leaf).ok())
             .map(|leaf| leaf.log_time_ms);
         // An entry without a time was written before log time began.
-        if time_ms.is_none_or(|time_ms| time_ms > before_ms) {
+        if time_ms.is_none_or(|time_ms| time_ms > cutoff_ms) {
             break;
         }
         until += TILE_WIDTH;
@@ -273,8 +279,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (archive, (leaves, mut hashes)) = (archive(folder.path()), entries());
         hashes[7] = [0; 32];
-        let refused = archive.write(0, &leaves, &hashes).unwrap_err();
-        assert!(matches!(refused, ArchiveError::Changed { index: 7, .. }), "{refused}");
+        let error = archive.write(0, &leaves, &hashes).unwrap_err();
+        assert!(matches!(error, ArchiveError::Changed { index: 7, .. }), "{error}");
         let names = std::fs::read_dir(folder.path().join("archive")).unwrap();
         let names: Vec<_> = names.map(|file| file.unwrap().file_name()).collect();
         assert!(

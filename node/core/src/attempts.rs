@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use symbolon_wire::rights::APPROVED_MAX;
 use symbolon_wire::v1;
 
-/// The maximum number of attempts of all principals together. One principal has at most as many as one approval can
-/// name.
+/// The maximum number of attempts of all principals together. The limit for one principal is the number of items that
+/// one approval can cover.
 const ATTEMPTS_MAX: usize = 4_096;
 /// How long an attempt is listed after its last retry, in milliseconds.
 const LISTED_FOR_MS: u64 = 3_600_000;
@@ -20,9 +20,9 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Records a denied request, and returns whether it is new. A principal that floods the node displaces only its own
-    /// attempts.
-    pub(crate) fn note(&mut self, leaf: v1::AuditLeaf, missing: u32) -> bool {
+    /// Records a request that was denied because `missing` approvals are lacking, and returns whether it is new. A
+    /// principal that floods the node evicts only its own attempts.
+    pub(crate) fn record(&mut self, leaf: v1::AuditLeaf, missing: u32) -> bool {
         let holder_attempts = self.by_holder.entry(leaf.principal.clone()).or_default();
         self.count -= holder_attempts.len();
         holder_attempts.retain(|attempt| attempt.last_ms + LISTED_FOR_MS > leaf.log_time_ms);
@@ -52,9 +52,9 @@ impl Attempts {
         position.is_none()
     }
 
-    /// Drops a quarter of the attempts in one step, so that a flood rarely causes this work.
+    /// Evicts a quarter of the attempts in one step, so that evictions are rare even during a flood.
     fn make_room(&mut self, now_ms: u64) {
-        let ranked = self.shown(now_ms);
+        let ranked = self.list(now_ms);
         *self = Self::default();
         for attempt in ranked.into_iter().take(ATTEMPTS_MAX * 3 / 4).rev() {
             self.by_holder.entry(attempt.holder.clone()).or_default().push(attempt);
@@ -62,8 +62,9 @@ impl Attempts {
         }
     }
 
-    /// Forgets the attempts that an approver's decision has settled.
-    pub(crate) fn settle(&mut self, holder: &Bytes, items: &[v1::Approved], refused: bool) {
+    /// Applies an approver's decision on `items` to the attempts of `holder`, and removes the attempts that are denied
+    /// or need no further approval.
+    pub(crate) fn apply_decision(&mut self, holder: &Bytes, items: &[v1::Approved], is_denied: bool) {
         let Some(holder_attempts) = self.by_holder.get_mut(holder) else {
             return;
         };
@@ -73,7 +74,11 @@ impl Attempts {
                 .iter()
                 .any(|item| item.covers(&attempt.action, &attempt.path, false))
             {
-                attempt.missing = if refused { 0 } else { attempt.missing.saturating_sub(1) };
+                attempt.missing = if is_denied {
+                    0
+                } else {
+                    attempt.missing.saturating_sub(1)
+                };
             }
             attempt.missing > 0
         });
@@ -84,8 +89,11 @@ impl Attempts {
     }
 
     /// Returns the unexpired attempts: the newest of each principal first, then the second newest, and so on.
-    pub(crate) fn shown(&self, now_ms: u64) -> Vec<v1::Attempt> {
-        let ranked = self.by_holder.values().flat_map(|own| own.iter().rev().enumerate());
+    pub(crate) fn list(&self, now_ms: u64) -> Vec<v1::Attempt> {
+        let ranked = self
+            .by_holder
+            .values()
+            .flat_map(|attempts| attempts.iter().rev().enumerate());
         let mut ranked = Vec::from_iter(ranked.filter(|(_, attempt)| attempt.last_ms + LISTED_FOR_MS > now_ms));
         ranked.sort_by_key(|(rank, attempt)| (*rank, std::cmp::Reverse(attempt.last_ms)));
         ranked.into_iter().map(|(_, attempt)| attempt.clone()).collect()
@@ -101,7 +109,7 @@ mod tests {
         let mut attempts = Attempts::default();
         let mut note = |holder: u32, path: u32| {
             let principal = Bytes::copy_from_slice(&holder.to_be_bytes());
-            attempts.note(
+            attempts.record(
                 v1::AuditLeaf {
                     principal,
                     resource: format!("prod/{path}"),
@@ -112,16 +120,16 @@ mod tests {
         };
         assert!((0..1_000).all(|holder| note(holder, 0)) && !note(7, 0));
         assert!((1..=10_000).all(|path| note(5_000 + path % 100, path)));
-        let shown = attempts.shown(0);
-        assert!(shown.len() <= ATTEMPTS_MAX && shown.len() == attempts.count);
+        let listed = attempts.list(0);
+        assert!(listed.len() <= ATTEMPTS_MAX && listed.len() == attempts.count);
         assert_eq!(
-            shown
+            listed
                 .iter()
                 .take(1_100)
                 .filter(|attempt| attempt.path == "prod/0")
                 .count(),
             1_000
         );
-        assert_eq!(attempts.shown(LISTED_FOR_MS), []);
+        assert_eq!(attempts.list(LISTED_FOR_MS), []);
     }
 }

@@ -15,26 +15,26 @@ use symbolon_custody::gate::{AuditFailed, AuditLog};
 use symbolon_store::{AuditFault, SavedCheckpoint, StoreFault};
 use symbolon_wire::audit::origin;
 
-/// Records written without waiting for the disk are synced within this time; a power failure may lose them until then.
-const SYNC_WITHIN: Duration = Duration::from_millis(50);
+/// The maximum delay before buffered audit records are synced to disk. A power failure may lose them until then.
+const SYNC_DELAY: Duration = Duration::from_millis(50);
 
 /// The durability that an audit record must reach before a fragment is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AuditMode {
-    /// After its audit record is synced.
+    /// A fragment is released only after its audit record is synced to disk.
     #[default]
     Durable,
-    /// Once its audit record is written; a power failure may lose the last records.
+    /// A fragment is released once its audit record is written. A power failure may lose the last records.
     Buffered,
 }
 
 /// How soon appended leaves are synced to disk.
 #[derive(Clone, Copy)]
 pub(crate) enum Urgency {
-    /// Immediately.
+    /// The leaves are synced immediately.
     Now,
-    /// Within a few milliseconds, together with another write if one comes.
+    /// The leaves are synced within a few milliseconds, together with another write if one arrives.
     Soon,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct NodeAudit {
     tasks: Tasks,
 }
 
-/// Entries of the log, as far as they are available.
+/// The result of reading a range of the audit log: the entries or, if they are unavailable, their hashes.
 pub(crate) enum Entries {
     /// The entries as they were logged.
     Leaves(Vec<Bytes>),
@@ -56,7 +56,7 @@ pub(crate) enum Entries {
     Archived(Vec<Bytes>),
 }
 
-/// Why a checkpoint could not be made.
+/// An error while creating a checkpoint of the audit log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckpointError {
     #[error(transparent)]
@@ -83,59 +83,59 @@ impl NodeAudit {
         self.archive.as_ref()
     }
 
-    /// Returns the number of durable leaves.
-    pub(crate) fn durable(&self) -> u64 {
+    /// Returns the number of entries in the audit log that are durably stored.
+    pub(crate) fn durable_size(&self) -> u64 {
         let size = self.log.size();
         #[cfg(feature = "sabotage")]
-        let size = crate::sabotage::shown_size(size);
+        let size = crate::sabotage::reported_size(size);
         size
     }
 
     /// Returns at most `limit` entries, starting at `from`. Returns fewer if they are large, or spread over archive
     /// files and the database.
     pub(crate) fn entries(&self, from: u64, limit: u64) -> Result<Entries, AuditFault> {
-        match self.kept(from, limit) {
+        match self.database_entries(from, limit) {
             Err(AuditFault::Forgotten { kept_from }) => {
-                let hashes = self.log.hashes(from, count(limit.min(kept_from - from)))?;
+                let hashes = self.log.hashes(from, saturating_usize(limit.min(kept_from - from)))?;
                 let archive = self.archive.as_ref();
                 let leaves = archive.map_or_else(Vec::new, |archive| archive.entries(from, &hashes));
                 Ok(if leaves.is_empty() {
-                    Entries::Archived(self::hashes(&hashes))
+                    Entries::Archived(self::hashes_to_bytes(&hashes))
                 } else {
                     Entries::Leaves(leaves)
                 })
             }
-            kept => kept.map(Entries::Leaves),
+            result => result.map(Entries::Leaves),
         }
     }
 
     /// Returns at most `limit` entries, starting at `from`, from the database only.
-    pub(crate) fn kept(&self, from: u64, limit: u64) -> Result<Vec<Bytes>, AuditFault> {
+    pub(crate) fn database_entries(&self, from: u64, limit: u64) -> Result<Vec<Bytes>, AuditFault> {
         #[cfg(feature = "sabotage")]
-        let limit = limit.min(self.durable().saturating_sub(from));
-        let leaves = self.log.leaves(from, count(limit))?;
+        let limit = limit.min(self.durable_size().saturating_sub(from));
+        let leaves = self.log.leaves(from, saturating_usize(limit))?;
         Ok(leaves.into_iter().map(Bytes::from).collect())
     }
 
     /// Returns the index of the first entry that is still in the database.
-    pub(crate) fn kept_from(&self) -> u64 {
+    pub(crate) fn first_database_index(&self) -> u64 {
         self.log.kept_from()
     }
 
-    /// Returns the hashes of at most `limit` entries, starting at `from`, from full tiles only.
+    /// Returns the hashes of at most `limit` entries, starting at `from`. Only full tiles of the Merkle tree are read.
     pub(crate) fn hashes(&self, from: u64, limit: u64) -> Result<Vec<Hash>, AuditFault> {
-        self.log.hashes(from, count(limit))
+        self.log.hashes(from, saturating_usize(limit))
     }
 
     /// Deletes the entries before `until` from the database. Returns the index of the first entry that stays.
-    pub(crate) async fn forget(&self, until: u64) -> Result<u64, AuditFault> {
+    pub(crate) async fn delete_before(&self, until: u64) -> Result<u64, AuditFault> {
         self.log.forget(until).await
     }
 
     /// Returns a checkpoint over all durable leaves, signed by this boot. It is stored, because the log must still
     /// match it after a restart.
     pub(crate) async fn checkpoint(&self, boot: &Boot) -> Result<Bytes, CheckpointError> {
-        let size = self.durable();
+        let size = self.durable_size();
         if let Some(saved) = self.log.checkpoint()?
             && saved.size == size
             && size > 0
@@ -143,7 +143,7 @@ impl NodeAudit {
             return Ok(saved.note);
         }
         let root = self.log.root(size)?;
-        let note = note(boot, size, root)?;
+        let note = sign_note(boot, size, root)?;
         self.log
             .save_checkpoint(&SavedCheckpoint {
                 size,
@@ -157,7 +157,7 @@ impl NodeAudit {
     /// Signs a checkpoint over the first `size` leaves with this boot's key, without storing it.
     pub(crate) fn sign_checkpoint_at(&self, boot: &Boot, size: u64) -> Result<(Bytes, TreeHead), CheckpointError> {
         let root = self.log.root(size)?;
-        Ok((note(boot, size, root)?, TreeHead { size, root }))
+        Ok((sign_note(boot, size, root)?, TreeHead { size, root }))
     }
 
     /// Signs a checkpoint over an earlier tree of `size` leaves, as the starting point of a consistency proof.
@@ -165,31 +165,31 @@ impl NodeAudit {
         let root = self.log.root(size)?;
         #[cfg(feature = "sabotage")]
         let root = crate::sabotage::earlier_root(root);
-        note(boot, size, root)
+        sign_note(boot, size, root)
     }
 
     /// Returns whether the tree `head` is a prefix of this log.
-    pub(crate) fn has(&self, head: TreeHead) -> Result<bool, AuditFault> {
+    pub(crate) fn has_prefix(&self, head: TreeHead) -> Result<bool, AuditFault> {
         #[cfg(feature = "sabotage")]
-        if crate::sabotage::cuts_audit() {
+        if crate::sabotage::truncates_audit_log() {
             return Ok(true);
         }
-        Ok(head.size <= self.durable() && self.log.root(head.size)? == head.root)
+        Ok(head.size <= self.durable_size() && self.log.root(head.size)? == head.root)
     }
 
     /// Returns the proof that the tree of `new` leaves extends the tree of `old` leaves.
-    pub(crate) fn consistency(&self, old: u64, new: u64) -> Result<Vec<Bytes>, AuditFault> {
-        Ok(hashes(&self.log.consistency(old, new)?))
+    pub(crate) fn consistency_proof(&self, old: u64, new: u64) -> Result<Vec<Bytes>, AuditFault> {
+        Ok(hashes_to_bytes(&self.log.consistency_proof(old, new)?))
     }
 
     /// Returns the proof that leaf `index` is in the tree of `size` leaves.
-    pub(crate) fn inclusion(&self, index: u64, size: u64) -> Result<Vec<Bytes>, AuditFault> {
-        Ok(hashes(&self.log.inclusion(index, size)?))
+    pub(crate) fn inclusion_proof(&self, index: u64, size: u64) -> Result<Vec<Bytes>, AuditFault> {
+        Ok(hashes_to_bytes(&self.log.inclusion_proof(index, size)?))
     }
 
     /// Appends leaves, and returns the index of the first.
     pub(crate) async fn append_leaves(&self, leaves: &[Bytes], urgency: Urgency) -> Result<u64, AuditFailed> {
-        let failed = |fault: StoreFault| AuditFailed {
+        let audit_error = |fault: StoreFault| AuditFailed {
             reason: fault.to_string(),
         };
         #[cfg(feature = "sabotage")]
@@ -203,20 +203,21 @@ impl NodeAudit {
                     Urgency::Now => self.log.append(&leaves),
                     Urgency::Soon => self.log.append_soon(&leaves),
                 };
-                let appended = appended.map_err(failed)?;
+                let appended = appended.map_err(audit_error)?;
                 let first = appended.first;
-                appended.durable().await.map_err(failed)?;
+                appended.durable().await.map_err(audit_error)?;
                 Ok(first)
             }
             AuditMode::Buffered => {
-                let first = self.log.write(&leaves).map_err(failed)?;
+                let first = self.log.write(&leaves).map_err(audit_error)?;
                 self.sync_soon();
                 Ok(first)
             }
         }
     }
 
-    /// Schedules one sync for everything written until it begins.
+    /// Schedules a sync of the audit log, unless one is already scheduled. The sync covers everything written before it
+    /// begins.
     fn sync_soon(&self) {
         if self.sync_scheduled.swap(true, Ordering::AcqRel) {
             return;
@@ -224,8 +225,8 @@ impl NodeAudit {
         let log = self.log.clone();
         let scheduled = Arc::clone(&self.sync_scheduled);
         self.tasks.spawn(async move {
-            tokio::time::sleep(SYNC_WITHIN).await;
-            // Before the sync: records written from here on need another one.
+            tokio::time::sleep(SYNC_DELAY).await;
+            // Clear the flag before the sync, because records written from here on need another sync.
             scheduled.store(false, Ordering::Release);
             if let Err(fault) = log.sync().await {
                 tracing::error!(%fault, "the audit log takes no more records");
@@ -246,17 +247,17 @@ impl NodeAudit {
 }
 
 /// Signs a checkpoint note for this size and root with the boot's checkpoint key.
-fn note(boot: &Boot, size: u64, root: Hash) -> Result<Bytes, CheckpointError> {
+fn sign_note(boot: &Boot, size: u64, root: Hash) -> Result<Bytes, CheckpointError> {
     let name = origin(boot.signer.cluster, boot.signer.node);
     Ok(Checkpoint::new(&name, size, root)?.sign(&boot.checkpoint).into())
 }
 
 /// Converts a limit to `usize`, saturating.
-fn count(limit: u64) -> usize {
+fn saturating_usize(limit: u64) -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-fn hashes(proof: &[Hash]) -> Vec<Bytes> {
+fn hashes_to_bytes(proof: &[Hash]) -> Vec<Bytes> {
     proof.iter().map(|hash| Bytes::copy_from_slice(hash)).collect()
 }
 

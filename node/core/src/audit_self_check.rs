@@ -13,7 +13,7 @@ use symbolon_crypto::merkle::leaf_hash;
 use symbolon_store::AuditFault;
 use symbolon_wire::audit;
 
-/// The number of entries read in one batch, which is one tile of the tree.
+/// The number of audit entries read in one batch, which is one tile of the Merkle tree.
 const ENTRIES_PER_BATCH: u64 = 256;
 /// The pause between two batches, so that a long log does not slow down requests.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
@@ -31,26 +31,29 @@ async fn verify_log(member: &Member) -> Result<(), String> {
     let boots = own_boots::all(&member.local, &ViewAdapter::new(&view), member.node);
     let boots = boots.map_err(|fault| fault.to_string())?;
     let boots: BTreeSet<u64> = boots.iter().map(|boot| boot.boot_counter).collect();
-    let end = member.audit.durable();
-    let mut at = member.audit.kept_from();
+    let end = member.audit.durable_size();
+    let mut index = member.audit.first_database_index();
     let mut last_boot = 0;
-    while at < end {
+    while index < end {
         // While this runs, old entries may move to the archive, which compares them itself.
-        at = at.max(member.audit.kept_from());
-        let page = match member.audit.kept(at, ENTRIES_PER_BATCH.min(end.saturating_sub(at))) {
+        index = index.max(member.audit.first_database_index());
+        let page = match member
+            .audit
+            .database_entries(index, ENTRIES_PER_BATCH.min(end.saturating_sub(index)))
+        {
             Err(AuditFault::Forgotten { .. }) => continue,
             page => page,
         };
-        let hashes = member.audit.hashes(at, ENTRIES_PER_BATCH);
+        let hashes = member.audit.hashes(index, ENTRIES_PER_BATCH);
         let page = page.map_err(|fault| fault.to_string())?;
         let hashes = hashes.map_err(|fault| fault.to_string())?;
         for (offset, leaf) in page.iter().enumerate() {
             last_boot = verify_entry(member.node, leaf, hashes.get(offset), &boots, last_boot)
-                .map_err(|why| format!("entry {at} {why}"))?;
-            at += 1;
+                .map_err(|reason| format!("entry {index} {reason}"))?;
+            index += 1;
         }
-        if page.is_empty() && at < end {
-            return Err(format!("entry {at} is missing"));
+        if page.is_empty() && index < end {
+            return Err(format!("entry {index} is missing"));
         }
         tokio::time::sleep(BATCH_PAUSE).await;
     }
@@ -99,15 +102,15 @@ mod tests {
         let boots = BTreeSet::from([1, 2, 4]);
         let good = leaf(1, 2);
         assert_eq!(verify_entry(1, &good, Some(&leaf_hash(&good)), &boots, 2), Ok(2));
-        for (leaf, hash, last, why) in [
+        for (leaf, hash, last, expected) in [
             (leaf(1, 2), Some([0; 32]), 2, "changed"),
             (leaf(2, 2), None, 2, "another node's"),
             (leaf(1, 3), None, 2, "no statement"),
             (leaf(1, 2), None, 4, "earlier boot"),
             (Bytes::from_static(b"\xff"), None, 0, "damaged"),
         ] {
-            let refused = verify_entry(1, &leaf, hash.as_ref(), &boots, last).unwrap_err();
-            assert!(refused.contains(why), "{refused}");
+            let reason = verify_entry(1, &leaf, hash.as_ref(), &boots, last).unwrap_err();
+            assert!(reason.contains(expected), "{reason}");
         }
     }
 }

@@ -3,7 +3,7 @@
 //! (docs/contributing/design/boot-and-restore.md).
 
 use crate::duplicate_processes;
-use crate::member::{Member, Standing, error};
+use crate::member::{Member, ServingState, error};
 use crate::start::{StartError, store_boot_counter};
 use crate::succession::check_boot;
 use bytes::Bytes;
@@ -12,53 +12,54 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_consensus::TermAndLogEnd;
-use symbolon_custody::admission::{self, Admission, BootId, Stand};
+use symbolon_custody::admission::{self, Admission, BootId, LogReport};
 use symbolon_wire::Code;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::v1::{self, command_body::Payload, peer_request, peer_response, response};
 use tokio::sync::mpsc;
 
-/// How long one node may take to answer.
+/// How long to wait for another node's answer to an admission request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node that did not answer is asked again after this pause.
+/// The delay before asking a node again that did not answer.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// A node that answered but is not admitted yet is asked again after this pause.
+/// The delay before asking a node again that answered, but is not admitted to consensus yet.
 const NOT_ADMITTED_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Asks the other nodes until enough have answered, then joins consensus.
+/// Asks the other nodes for their log positions until enough have answered, then joins consensus.
 pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     let mut admission = Admission::new(&member.roster, member.boot.statement.clone());
-    let mut lost = member.lost.subscribe();
-    admission.give_up(&member.shown.load().lost);
+    let mut lost_nodes = member.lost.subscribe();
+    admission.mark_lost(&member.published.load().lost);
     // The nodes that reject this boot because an earlier boot still answers them.
-    let mut refusing = BTreeMap::new();
+    let mut rejections = BTreeMap::new();
     let (answers, mut answer_receiver) = mpsc::unbounded_channel();
     let mut queries = tokio::task::JoinSet::new();
     for node in member.peers.nodes() {
-        queries.spawn(ask(Arc::clone(member), node, answers.clone()));
+        queries.spawn(poll_log_position(Arc::clone(member), node, answers.clone()));
     }
-    let stand = loop {
-        if let Some(stand) = admission.verdict() {
-            break stand;
+
+    let position = loop {
+        if let Some(position) = admission.verdict() {
+            break position;
         }
-        // A single node may lie.
-        if refusing.len() >= usize::from(member.roster.threshold)
-            && let Some((_, told)) = refusing.pop_first()
+        // A single node may lie, so t rejections are needed.
+        if rejections.len() >= usize::from(member.roster.threshold)
+            && let Some((_, message)) = rejections.pop_first()
         {
-            return Err(StartError::Copy { told });
+            return Err(StartError::DuplicateProcess { message });
         }
-        let waiting = match member.peers.refusal() {
+        let wait_reason = match member.peers.rejection_reason() {
             Some(refusal) => refusal,
             None => waiting_for(&admission.missing()),
         };
-        member.set_standing(Standing::Booting(waiting));
+        member.set_serving_state(ServingState::Booting(wait_reason));
         // The channel never closes: this function holds a sender.
         let report = tokio::select! {
             biased;
             report = answer_receiver.recv() => report,
             () = tokio::time::sleep(ANSWER_TIMEOUT) => None,
-            Ok(()) = lost.changed() => {
-                admission.give_up(&lost.borrow_and_update());
+            Ok(()) = lost_nodes.changed() => {
+                admission.mark_lost(&lost_nodes.borrow_and_update());
                 None
             }
         };
@@ -67,11 +68,11 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         let answer = match answer {
             Ok(answer) => answer,
             Err(message) => {
-                refusing.insert(node, message);
+                rejections.insert(node, message);
                 continue;
             }
         };
-        refusing.remove(&node);
+        rejections.remove(&node);
         // A new node has seen no boots, and must not take part with an old one.
         for statement in &answer.fences {
             if let Some((fenced_node, _)) = check_boot(&member.rosters, member.provider.as_ref(), statement)
@@ -81,31 +82,35 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
             }
         }
         // If this node's term is far behind, frames from the other nodes raise it step by step.
-        let term_max = member.consensus.credible_term().await?;
-        let result = admission.take(node, &answer, term_max, &member.roster, member.provider.as_ref());
+        let term_max = member.consensus.max_plausible_term().await?;
+        let result = admission.record_answer(node, &answer, term_max, &member.roster, member.provider.as_ref());
         if let Err(refused) = result {
             tracing::warn!(node, %refused, "an answer to this boot does not count");
-            let retry = ask(Arc::clone(member), node, answers.clone());
+            let retry = poll_log_position(Arc::clone(member), node, answers.clone());
             queries.spawn(async {
                 tokio::time::sleep(RETRY_DELAY).await;
                 retry.await;
             });
         }
     };
+
     queries.abort_all();
     let report = TermAndLogEnd {
-        term: stand.term,
-        last: stand.last,
+        term: position.term,
+        last: position.last,
     };
     member.consensus.admit(report).await?;
-    tracing::info!(term = stand.term, last = ?stand.last, "admitted: all other nodes have answered");
-    member.set_standing(Standing::Booting(WAITING_FOR_BOOT_KEYS.to_owned()));
+    tracing::info!(term = position.term, last = ?position.last, "admitted: all other nodes have answered");
+    member.set_serving_state(ServingState::Booting(WAITING_FOR_BOOT_KEYS.to_owned()));
     Ok(())
 }
 
-/// Stops waiting for nodes that the operators have given up on: permanently, or for this boot if their command names
-/// it.
-pub(crate) async fn go_on(member: &Member, command: v1::Command) -> Result<response::Result, v1::Error> {
+/// Handles an operators' command to continue booting without lost nodes. The command declares a node lost either
+/// permanently, or only for the boots that it names.
+pub(crate) async fn continue_without_nodes(
+    member: &Member,
+    command: v1::Command,
+) -> Result<response::Result, v1::Error> {
     let malformed = |reason: String| error(Code::Malformed, reason, "symbolon operator override");
     let command = ParsedCommand::from_message(command).map_err(|cause| malformed(cause.to_string()))?;
     if command.cluster != member.roster.cluster {
@@ -115,25 +120,26 @@ pub(crate) async fn go_on(member: &Member, command: v1::Command) -> Result<respo
             "",
         ));
     }
-    let operators = member.shown.load().operators(&member.roster);
-    let signed = operators.check_signatures(&command, member.provider.as_ref());
-    signed.map_err(|cause| error(Code::TooFewSignatures, cause.to_string(), "symbolon command sign FILE"))?;
+    let operators = member.published.load().operators(&member.roster);
+    let signature_check = operators.check_signatures(&command, member.provider.as_ref());
+    signature_check.map_err(|cause| error(Code::TooFewSignatures, cause.to_string(), "symbolon command sign FILE"))?;
     // Expiry is checked against log time, as in the log. That time may have been stalled for hours, and earlier builds
     // of clients rely on it.
-    if command.expires_ms <= member.shown.load().log_time_ms {
+    if command.expires_ms <= member.published.load().log_time_ms {
         let message = "the command has expired";
         return Err(error(Code::Expired, message, "make it again"));
     }
+
     let own_boot = v1::BootRef {
         node: member.node.into(),
         boot_counter: member.boot.signer.boot_counter,
     };
-    let (names_this_boot, without) = match &command.payload {
+    let (names_this_boot, skipped_nodes) = match &command.payload {
         Payload::GoOn(go_on) => (go_on.boots.contains(&own_boot), go_on.without.as_slice()),
         Payload::LoseNode(lose) => (true, std::slice::from_ref(&lose.node)),
         _ => return Err(malformed("the command does not let nodes go on".to_owned())),
     };
-    if !names_this_boot || !matches!(member.standing(), Standing::Booting(_)) {
+    if !names_this_boot || !matches!(member.serving_state(), ServingState::Booting(_)) {
         let message = format!("node {} does not wait, or has booted since", member.node);
         return Err(error(
             Code::Conflict,
@@ -141,10 +147,14 @@ pub(crate) async fn go_on(member: &Member, command: v1::Command) -> Result<respo
             "symbolon status, then make the command again",
         ));
     }
-    let lost: BTreeSet<u16> = without.iter().filter_map(|node| u16::try_from(*node).ok()).collect();
+
+    let lost: BTreeSet<u16> = skipped_nodes
+        .iter()
+        .filter_map(|node| u16::try_from(*node).ok())
+        .collect();
     // The command may be older than the repair of that node.
     for node in &lost {
-        let question = peer_request::Kind::Admission(question(member).await);
+        let question = peer_request::Kind::Admission(admission_question(member).await);
         if let Ok(peer_response::Result::Admission(_)) = member.peers.ask(*node, question, ANSWER_TIMEOUT).await {
             let message = format!("node {node} answers node {}, and is not lost", member.node);
             return Err(error(Code::Conflict, message, "symbolon status"));
@@ -164,9 +174,9 @@ fn waiting_for(nodes: &[u16]) -> String {
 }
 
 /// Builds the admission question, which contains this boot's statement and the position of its last log entry.
-async fn question(member: &Member) -> v1::AdmissionQuestion {
-    let stand = member.consensus.standpoint().await.ok();
-    let last = stand.and_then(|stand| stand.last);
+async fn admission_question(member: &Member) -> v1::AdmissionQuestion {
+    let position = member.consensus.term_and_log_end().await.ok();
+    let last = position.and_then(|position| position.last);
     v1::AdmissionQuestion {
         boot: Some(member.boot.statement.clone()),
         last: last.map(|(term, index)| v1::LogPlace { term, index }),
@@ -176,10 +186,11 @@ async fn question(member: &Member) -> v1::AdmissionQuestion {
 /// A node's index with its reply: its log position, or the message that an earlier boot of this node still answers it.
 type AdmissionReport = (u16, Result<v1::AdmissionAnswer, String>);
 
-/// Polls one node for its log position until that node is admitted itself.
-async fn ask(member: Arc<Member>, node: u16, answers: mpsc::UnboundedSender<AdmissionReport>) {
+/// Polls `node` for its log position, and forwards each reply to `answers`, until `node` reports that it is admitted to
+/// consensus.
+async fn poll_log_position(member: Arc<Member>, node: u16, answers: mpsc::UnboundedSender<AdmissionReport>) {
     loop {
-        let request = peer_request::Kind::Admission(question(&member).await);
+        let request = peer_request::Kind::Admission(admission_question(&member).await);
         let pause = match member.peers.ask(node, request, ANSWER_TIMEOUT).await {
             Ok(peer_response::Result::Admission(answer)) => {
                 let done = answer.admitted;
@@ -190,10 +201,10 @@ async fn ask(member: Arc<Member>, node: u16, answers: mpsc::UnboundedSender<Admi
                 }
                 NOT_ADMITTED_RETRY_DELAY
             }
-            Ok(peer_response::Result::Error(refused)) => {
-                tracing::info!(node, why = refused.message, "no answer to this boot yet");
-                if refused.code == Code::Conflict as u32 {
-                    let _ = answers.send((node, Err(refused.message)));
+            Ok(peer_response::Result::Error(rejection)) => {
+                tracing::info!(node, why = rejection.message, "no answer to this boot yet");
+                if rejection.code == Code::Conflict as u32 {
+                    let _ = answers.send((node, Err(rejection.message)));
                 }
                 NOT_ADMITTED_RETRY_DELAY
             }
@@ -203,20 +214,20 @@ async fn ask(member: Arc<Member>, node: u16, answers: mpsc::UnboundedSender<Admi
     }
 }
 
-/// Reports this node's term and last log entry to boot `asker` of `node`, whose own log ends at `last`. From then on
-/// this node accepts nothing from earlier boots of `node`.
+/// Answers an admission request from `node` with this node's term and last log entry. `requester` is the requesting
+/// boot, and `last` is the end of its log. From then on this node accepts nothing from earlier boots of `node`.
 pub(crate) async fn answer(
     member: &Arc<Member>,
     node: u16,
-    asker: &v1::BootKeys,
+    requester: &v1::BootKeys,
     last: Option<v1::LogPlace>,
 ) -> peer_response::Result {
-    if let Some(code) = member.standing().ended() {
-        let message = format!("node {} {}", member.node, member.standing().reason());
+    if let Some(code) = member.serving_state().stopped_code() {
+        let message = format!("node {} {}", member.node, member.serving_state().reason());
         return peer_response::Result::Error(error(code, message, ""));
     }
-    if member.fences.newest(node).as_ref() != Some(asker)
-        && duplicate_processes::is_duplicate(member, node, asker).await
+    if member.fences.newest(node).as_ref() != Some(requester)
+        && duplicate_processes::is_duplicate(member, node, requester).await
     {
         let message = format!(
             "the process of node {node} that started first answers node {}",
@@ -224,30 +235,32 @@ pub(crate) async fn answer(
         );
         return peer_response::Result::Error(error(Code::Conflict, message, "end one of the two"));
     }
-    match member.fences.raise(node, asker).await {
+    match member.fences.raise(node, requester).await {
         Ok(None) => {}
         Ok(Some(newer)) => return peer_response::Result::Superseded(newer),
         Err(fault) => return peer_response::Result::Error(error(Code::DiskFull, fault.to_string(), "")),
     }
-    member.peers.leave_older(node).await;
-    let signed = async {
-        let stand = member
+    member.peers.disconnect_old_boot(node).await;
+    let signed_answer = async {
+        let position = member
             .consensus
-            .standpoint()
+            .term_and_log_end()
             .await
             .map_err(|stopped| stopped.to_string())?;
-        let stand = Stand {
-            term: stand.term,
-            last: stand.last,
-            admitted: member.consensus.vouches(last.map(|last| (last.term, last.index))),
+        let position = LogReport {
+            term: position.term,
+            last: position.last,
+            admitted: member
+                .consensus
+                .counts_for_admission(last.map(|last| (last.term, last.index))),
         };
-        let (boot, sign) = (&member.boot, &member.boot.signing);
-        admission::answer(&boot.signer, &boot.statement, asker, &stand, |message| {
-            sign.sign(message)
+        let (boot, signing_key) = (&member.boot, &member.boot.signing);
+        admission::answer(&boot.signer, &boot.statement, requester, &position, |message| {
+            signing_key.sign(message)
         })
         .map_err(|_| "an answer to a booted node cannot be signed".to_owned())
     };
-    match signed.await {
+    match signed_answer.await {
         Ok(answer) => {
             let fences = member.fences.all();
             #[cfg(feature = "sabotage")]
@@ -257,7 +270,7 @@ pub(crate) async fn answer(
             };
             peer_response::Result::Admission(v1::AdmissionAnswer { fences, ..answer })
         }
-        Err(why) => peer_response::Result::Error(error(Code::Internal, why, "")),
+        Err(reason) => peer_response::Result::Error(error(Code::Internal, reason, "")),
     }
 }
 
@@ -270,9 +283,9 @@ pub(crate) async fn watch(
 ) -> Result<(), StartError> {
     while let Some(statement) = superseding_boots.recv().await {
         let checked = check_boot(&member.rosters, member.provider.as_ref(), &statement);
-        let own = BootId::of(&member.boot.statement);
-        let newer = checked.is_some_and(|(node, _)| node == member.node) && BootId::of(&statement) > own;
-        if !newer || matches!(member.standing(), Standing::Superseded(_)) {
+        let own_boot = BootId::of(&member.boot.statement);
+        let is_newer = checked.is_some_and(|(node, _)| node == member.node) && BootId::of(&statement) > own_boot;
+        if !is_newer || matches!(member.serving_state(), ServingState::Superseded(_)) {
             continue;
         }
         let counter = statement.boot_counter;
@@ -289,8 +302,8 @@ pub(crate) async fn watch(
 /// Leaves consensus if the log holds another boot of this node with this one's counter or a later one. The log accepts
 /// each counter once, and a node whose disk was restored counts the same boot twice.
 pub(crate) fn retire_if_superseded(member: &Member) {
-    let logged = member.shown.load().boots.get(&member.node).map(|boot| boot.counter);
-    if let Some(counter) = logged.filter(|counter| *counter >= member.boot.signer.boot_counter)
+    let logged_counter = member.published.load().boots.get(&member.node).map(|boot| boot.counter);
+    if let Some(counter) = logged_counter.filter(|counter| *counter >= member.boot.signer.boot_counter)
         && !member.is_announced()
     {
         supersede(member, counter);
@@ -304,17 +317,17 @@ fn supersede(member: &Member, counter: u64) {
         "a newer boot of this node counts; this process takes no part any more"
     );
     member.consensus.retire();
-    member.set_standing(Standing::Superseded(counter));
+    member.set_serving_state(ServingState::Superseded(counter));
 }
 
 /// Encodes the response that tells a node why all of its boots are rejected.
-pub(crate) fn refusal(reason: String) -> Bytes {
+pub(crate) fn encode_rejection(reason: String) -> Bytes {
     let result = Some(peer_response::Result::Error(error(Code::Superseded, reason, "")));
     v1::PeerResponse { result }.encode_to_vec().into()
 }
 
 /// Encodes the response that tells an older boot that `newer` has replaced it.
-pub(crate) fn replaced(newer: v1::BootKeys) -> Bytes {
+pub(crate) fn encode_superseded(newer: v1::BootKeys) -> Bytes {
     let result = Some(peer_response::Result::Superseded(newer));
     v1::PeerResponse { result }.encode_to_vec().into()
 }

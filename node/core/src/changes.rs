@@ -12,17 +12,17 @@ use symbolon_wire::limits::{WATCH_PAGE_BYTES_MAX, WATCH_PAGE_MAX};
 use symbolon_wire::v1;
 use tokio::sync::watch;
 
-/// Size of the ring in bytes: some 100,000 changes with paths of 30 characters.
+/// The size of the ring buffer in bytes, enough for about 100,000 changes with paths of 30 characters.
 const RING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes of a change besides its path and versions: the struct, its reference counts, its place in the ring, the
-/// allocator's overhead.
-const CHANGE_BYTES: usize = 160;
+/// The memory that a change needs in addition to its path and versions, in bytes: the struct, its reference counts, its
+/// slot in the ring buffer, and allocator overhead.
+const CHANGE_OVERHEAD_BYTES: usize = 160;
 
 /// The recent changes to secrets, and the watches that wait for more.
 pub(crate) struct Changes {
     ring: Mutex<Ring>,
     notifiers: WatchNotifiers,
-    /// Signals that the ring has restarted.
+    /// The channel that signals when the ring buffer was emptied because a snapshot replaced the state.
     restarts: watch::Sender<()>,
 }
 
@@ -39,7 +39,7 @@ impl Default for Changes {
 /// The error for a watch position that is older than the first remembered change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooFarBehind {
-    /// All changes after this log index are remembered.
+    /// The oldest position that a watch can resume from. All changes after this log index are still buffered.
     pub(crate) floor: u64,
 }
 
@@ -48,29 +48,29 @@ pub(crate) struct TooFarBehind {
 pub(crate) struct Page {
     /// The changes, in ascending order of log index.
     pub(crate) changes: Vec<Arc<v1::Change>>,
-    /// The page is complete up to this log index.
+    /// The log index up to which the page is complete.
     pub(crate) upto: u64,
     /// Whether the page was truncated, so that there may be more changes after `upto`.
-    pub(crate) cut: bool,
+    pub(crate) is_truncated: bool,
 }
 
 impl Changes {
     /// Stores the changes of a batch. Pass the result to [`Self::notify`] once the state is published.
-    pub(crate) fn store_batch(&self, changed: impl Iterator<Item = v1::Change>) -> Vec<Arc<v1::Change>> {
-        let changed: Vec<Arc<v1::Change>> = changed.map(Arc::new).collect();
-        if !changed.is_empty() {
+    pub(crate) fn store_batch(&self, changes: impl Iterator<Item = v1::Change>) -> Vec<Arc<v1::Change>> {
+        let changes: Vec<Arc<v1::Change>> = changes.map(Arc::new).collect();
+        if !changes.is_empty() {
             let mut ring = self.ring.lock();
-            changed.iter().for_each(|change| ring.push(Arc::clone(change)));
+            changes.iter().for_each(|change| ring.push(Arc::clone(change)));
         }
-        changed
+        changes
     }
 
     /// Wakes the watches that wait for any of these changes.
-    pub(crate) fn notify(&self, changed: Vec<Arc<v1::Change>>) {
-        changed.iter().for_each(|change| self.notifiers.ring(&change.path));
+    pub(crate) fn notify(&self, changes: Vec<Arc<v1::Change>>) {
+        changes.iter().for_each(|change| self.notifiers.wake(&change.path));
     }
 
-    /// Forgets all changes, because the changes that led to the state at `index` are unknown.
+    /// Empties the buffer and restarts it at log index `index`, because the changes that led to that state are unknown.
     pub(crate) fn restart(&self, index: u64) {
         self.ring.lock().restart(index);
     }
@@ -103,7 +103,7 @@ struct Ring {
     changes: VecDeque<Arc<v1::Change>>,
     bytes: usize,
     bytes_max: usize,
-    /// All changes after this log index are in the queue.
+    /// The log index after which all changes are still in the queue.
     floor: u64,
 }
 
@@ -124,11 +124,11 @@ impl Ring {
 
     /// Adds a change, and drops the oldest ones beyond the limit.
     fn push(&mut self, change: Arc<v1::Change>) {
-        self.bytes += bytes(&change);
+        self.bytes += estimated_bytes(&change);
         self.changes.push_back(change);
         while self.bytes > self.bytes_max {
             let Some(oldest) = self.changes.pop_front() else { return };
-            self.bytes -= bytes(&oldest);
+            self.bytes -= estimated_bytes(&oldest);
             self.floor = oldest.log_index;
         }
     }
@@ -152,7 +152,7 @@ impl Ring {
                 return Ok(Page {
                     upto: changes.last().map_or(after, |last: &Arc<v1::Change>| last.log_index),
                     changes,
-                    cut: true,
+                    is_truncated: true,
                 });
             }
             changes.push(Arc::clone(change));
@@ -160,14 +160,14 @@ impl Ring {
         Ok(Page {
             changes,
             upto,
-            cut: false,
+            is_truncated: false,
         })
     }
 }
 
 /// Estimates the memory that a change occupies in the ring.
-fn bytes(change: &v1::Change) -> usize {
-    CHANGE_BYTES + change.path.capacity() + 8 * (change.versions.capacity() + change.destroyed.capacity())
+fn estimated_bytes(change: &v1::Change) -> usize {
+    CHANGE_OVERHEAD_BYTES + change.path.capacity() + 8 * (change.versions.capacity() + change.destroyed.capacity())
 }
 
 #[cfg(test)]
@@ -194,7 +194,7 @@ mod tests {
         page.changes.iter().map(|change| change.log_index).collect()
     }
 
-    fn all() -> Target {
+    fn root_folder() -> Target {
         Target::Folder(String::new())
     }
 
@@ -212,11 +212,11 @@ mod tests {
     #[test]
     fn changes_come_in_the_order_of_the_log_each_once() {
         let ring = ring(RING_BYTES_MAX, 5..=9);
-        let page = ring.page(&all(), 6, 8).unwrap();
+        let page = ring.page(&root_folder(), 6, 8).unwrap();
         assert_eq!((indices(&page), page.upto), (vec![7, 8], 8));
-        let rest = ring.page(&all(), page.upto, 20).unwrap();
+        let rest = ring.page(&root_folder(), page.upto, 20).unwrap();
         assert_eq!((indices(&rest), rest.upto), (vec![9], 20));
-        assert!(ring.page(&all(), 20, 20).unwrap().changes.is_empty());
+        assert!(ring.page(&root_folder(), 20, 20).unwrap().changes.is_empty());
     }
 
     #[test]
@@ -230,19 +230,19 @@ mod tests {
         ] {
             ring.push(Arc::new(change(index, path)));
         }
-        let of = |target| indices(&ring.page(&target, 0, 4).unwrap());
-        assert_eq!(of(Target::Folder("prod".to_owned())), [1, 3]);
-        assert_eq!(of(Target::Secret("prod/key".to_owned())), [1]);
-        assert_eq!(of(all()), [1, 2, 3, 4]);
+        let indices_of = |target| indices(&ring.page(&target, 0, 4).unwrap());
+        assert_eq!(indices_of(Target::Folder("prod".to_owned())), [1, 3]);
+        assert_eq!(indices_of(Target::Secret("prod/key".to_owned())), [1]);
+        assert_eq!(indices_of(root_folder()), [1, 2, 3, 4]);
     }
 
     #[test]
     fn the_ring_is_bounded_and_tells_of_a_position_that_it_does_not_reach_back_to() {
-        let change_bytes = bytes(&change(1, "prod/key"));
+        let change_bytes = estimated_bytes(&change(1, "prod/key"));
         let ring = ring(3 * change_bytes, 1..=10);
         assert_eq!((ring.changes.len(), ring.bytes), (3, 3 * change_bytes));
-        assert_eq!(indices(&ring.page(&all(), 7, 10).unwrap()), [8, 9, 10]);
-        assert_eq!(ring.page(&all(), 6, 10), Err(TooFarBehind { floor: 7 }));
+        assert_eq!(indices(&ring.page(&root_folder(), 7, 10).unwrap()), [8, 9, 10]);
+        assert_eq!(ring.page(&root_folder(), 6, 10), Err(TooFarBehind { floor: 7 }));
     }
 
     #[test]
@@ -262,20 +262,20 @@ mod tests {
     fn a_restart_forgets_all_and_tells_of_it() {
         let mut ring = ring(RING_BYTES_MAX, 1..=10);
         ring.restart(50);
-        assert_eq!(ring.page(&all(), 10, 60), Err(TooFarBehind { floor: 50 }));
+        assert_eq!(ring.page(&root_folder(), 10, 60), Err(TooFarBehind { floor: 50 }));
         ring.push(Arc::new(change(51, "prod/key")));
-        assert_eq!(indices(&ring.page(&all(), 50, 60).unwrap()), [51]);
+        assert_eq!(indices(&ring.page(&root_folder(), 50, 60).unwrap()), [51]);
     }
 
     #[test]
     fn a_long_page_is_cut_and_says_up_to_where_it_tells_all() {
         let ring = ring(RING_BYTES_MAX, 1..=WATCH_PAGE_MAX as u64 + 10);
-        let first = ring.page(&all(), 0, 1_000).unwrap();
+        let first = ring.page(&root_folder(), 0, 1_000).unwrap();
         assert_eq!(
             (first.changes.len(), first.upto),
             (WATCH_PAGE_MAX, WATCH_PAGE_MAX as u64)
         );
-        let rest = ring.page(&all(), first.upto, 1_000).unwrap();
+        let rest = ring.page(&root_folder(), first.upto, 1_000).unwrap();
         assert_eq!((rest.changes.len(), rest.upto), (10, 1_000));
     }
 
@@ -289,11 +289,11 @@ mod tests {
                 ..change(index, "prod/key")
             }));
         }
-        let page = ring.page(&all(), 0, 200).unwrap();
-        let told: usize = page.changes.iter().map(|change| change.encoded_len()).sum();
+        let page = ring.page(&root_folder(), 0, 200).unwrap();
+        let page_bytes: usize = page.changes.iter().map(|change| change.encoded_len()).sum();
         assert!(
-            told <= WATCH_PAGE_BYTES_MAX && page.upto < 200,
-            "{told} bytes, up to {}",
+            page_bytes <= WATCH_PAGE_BYTES_MAX && page.upto < 200,
+            "{page_bytes} bytes, up to {}",
             page.upto
         );
     }

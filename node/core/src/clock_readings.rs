@@ -15,25 +15,25 @@ use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
 /// The interval between two clock readings.
-const TICK_EVERY: Duration = Duration::from_secs(1);
+const READING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Signs a clock reading every second. The leader logs the readings of all nodes together.
 pub(crate) async fn work(member: Arc<Member>) {
-    let mut interval = tokio::time::interval(TICK_EVERY);
+    let mut interval = tokio::time::interval(READING_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut was_skewed = false;
     loop {
         interval.tick().await;
-        if member.standing().refusal().is_some() {
+        if member.serving_state().rejection_code().is_some() {
             continue;
         }
         let signer = &member.boot.signer;
         let time_ms = member.host.wall_ms();
-        let far = member.clock_apart();
-        if was_skewed != far.is_some() {
-            was_skewed = far.is_some();
-            match far {
-                Some(far) => tracing::error!("this node's clock {far}: it releases nothing until it is set (SY0510)"),
+        let skew = member.clock_skew();
+        if was_skewed != skew.is_some() {
+            was_skewed = skew.is_some();
+            match skew {
+                Some(skew) => tracing::error!("this node's clock {skew}: it releases nothing until it is set (SY0510)"),
                 None => tracing::warn!("this node's clock agrees with the others again"),
             }
         }
@@ -49,13 +49,13 @@ pub(crate) async fn work(member: Arc<Member>) {
             time_ms,
             signature: Bytes::copy_from_slice(&signature),
         };
-        member.readings.lock().take(tick.clone(), member.host.boot_ms());
-        let is_leader = member.leads();
+        member.readings.lock().record(tick.clone(), member.host.boot_ms());
+        let is_leader = member.is_leader();
         if is_leader {
-            let ticks = member.readings.lock().together(member.host.boot_ms());
+            let ticks = member.readings.lock().recent(member.host.boot_ms());
             let payload = v1::Ticks { ticks }.encode_to_vec().into();
-            if let Err(refused) = submit::propose_here(&member, Kind::Ticks.number(), payload).await {
-                tracing::warn!(why = refused.message, "clock readings were not logged");
+            if let Err(rejection) = submit::propose_here(&member, Kind::Ticks.number(), payload).await {
+                tracing::warn!(why = rejection.message, "clock readings were not logged");
             }
             feature_level::raise(&member).await;
         } else {
@@ -72,7 +72,7 @@ pub(crate) async fn work(member: Arc<Member>) {
 
 /// Returns whether a clock reading is signed by the node that sent it. The leader logs all readings in one entry, so an
 /// invalid or oversized reading would keep the others out.
-pub(crate) fn is_reading_of(member: &Member, from: u16, tick: &v1::Tick) -> bool {
+pub(crate) fn is_signed_by_sender(member: &Member, from: u16, tick: &v1::Tick) -> bool {
     let signer = Signer {
         cluster: member.roster.cluster,
         node: from,
@@ -83,6 +83,6 @@ pub(crate) fn is_reading_of(member: &Member, from: u16, tick: &v1::Tick) -> bool
     let signature = <&[u8; 64]>::try_from(tick.signature.as_ref());
     tick.node == u32::from(from)
         && key.zip(signature.ok()).is_some_and(|(key, signature)| {
-            member.checks.take(from.into()) && member.provider.p256(&key, &statement, signature).is_ok()
+            member.signature_check_limit.take(from.into()) && member.provider.p256(&key, &statement, signature).is_ok()
         })
 }

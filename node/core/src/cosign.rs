@@ -21,41 +21,45 @@ use symbolon_consensus::Durability;
 use symbolon_crypto::checkpoint::{BadCheckpoint, Checkpoint};
 use symbolon_crypto::sign::Ed25519VerifyingKey;
 use symbolon_crypto::witness::TreeHead;
-use symbolon_custody::witness::{Answer, CosignatureCollector, Cosigner, Memory, NoteNotStored, Refused, Witness};
+use symbolon_custody::witness::{
+    Answer, CosignError, CosignatureCollector, Cosigner, NoteNotStored, Witness, WitnessStorage,
+};
 use symbolon_state::entry::Kind;
 use symbolon_state::{Fault, levels, query};
-use symbolon_store::{AuditFault, Local, LocalOp, Store, StoreFault};
+use symbolon_store::{AuditFault, LocalOp, LocalRecords, Store, StoreFault};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 use symbolon_wire::{Code, audit};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-/// A log that has grown is cosigned and anchored this often. With the time that both take, every decision is under an
-/// anchor within 10 s.
+/// The interval at which the audit log is cosigned and anchored, if it has grown. Including the time that both take,
+/// every decision is covered by an anchor within 10 s.
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-/// If a client waits for a proof, the next round begins earlier, but never sooner than this after the last.
+/// The minimum pause between two cosigning rounds. It matters when a client waits for a proof, which starts the next
+/// round early.
 const ROUND_PAUSE_MIN: Duration = Duration::from_millis(500);
-/// How long another node may take to answer.
+/// How long to wait for another node's answer to a cosigning request.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The kind of the local record that holds, for each audit log, the newest note that this node cosigned.
-const COSIGNED: u8 = 0x08;
-/// The kind of the local records that hold the two contradicting notes of a forked audit log.
-const FORKED: u8 = 0x09;
+/// The kind byte of the local records that hold, for each audit log, the newest checkpoint note that this node
+/// cosigned.
+const COSIGNED_RECORD_KIND: u8 = 0x08;
+/// The kind byte of the local records that hold the two contradicting checkpoint notes of a forked audit log.
+const FORKED_RECORD_KIND: u8 = 0x09;
 
 /// This node's state as a witness of the other nodes' audit logs, and the status of its own log.
 pub(crate) struct AuditWitnessState {
     witness: tokio::sync::Mutex<Witness>,
     /// The nodes that signed two histories of their audit logs.
     forked: RwLock<BTreeSet<u16>>,
-    /// The evidence that contradicts this node's own log, if there is any.
-    fault: Mutex<Option<String>>,
+    /// A description of the evidence that contradicts this node's own audit log, if there is any.
+    contradiction: Mutex<Option<String>>,
     /// The reason why this node's own log does not verify, if it does not.
     defect: Mutex<Option<String>>,
     /// The number of leaves of this node's log that t other nodes have cosigned.
     cosigned: AtomicU64,
-    /// Starts the next round early.
+    /// The signal that starts the next cosigning round early.
     expedite: Notify,
 }
 
@@ -92,24 +96,31 @@ impl AuditWitnessState {
         let (mut notes, mut forked) = (Vec::new(), Vec::new());
         let reader = store.reader();
         let view = ViewAdapter::new(&reader);
-        let mut anchored = Vec::new();
+        let mut forked_in_log = Vec::new();
         for node in roster.indices() {
-            notes.extend(local.get(&key(COSIGNED, node, 0))?.map(|note| (node, note)));
-            let both = (local.get(&key(FORKED, node, 1))?, local.get(&key(FORKED, node, 2))?);
-            if let (Some(first), Some(second)) = both {
+            notes.extend(
+                local
+                    .get(&record_key(COSIGNED_RECORD_KIND, node, 0))?
+                    .map(|note| (node, note)),
+            );
+            let fork_notes = (
+                local.get(&record_key(FORKED_RECORD_KIND, node, 1))?,
+                local.get(&record_key(FORKED_RECORD_KIND, node, 2))?,
+            );
+            if let (Some(first), Some(second)) = fork_notes {
                 forked.push((node, (first, second)));
             }
-            let contradicted = |anchor: &symbolon_state::records::AnchorRecord| !anchor.forked.is_empty();
-            if query::audit_anchor(&view, node)?.is_some_and(|anchor| contradicted(&anchor)) {
-                anchored.push(node);
+            let is_forked = |anchor: &symbolon_state::records::AnchorRecord| !anchor.forked.is_empty();
+            if query::audit_anchor(&view, node)?.is_some_and(|anchor| is_forked(&anchor)) {
+                forked_in_log.push(node);
             }
         }
         let witness = Witness::restore(roster.cluster, notes, forked)?;
-        let forked = witness.forked().chain(anchored).collect();
+        let forked = witness.forked().chain(forked_in_log).collect();
         Ok(Self {
             witness: tokio::sync::Mutex::new(witness),
             forked: RwLock::new(forked),
-            fault: Mutex::new(None),
+            contradiction: Mutex::new(None),
             defect: Mutex::new(None),
             cosigned: AtomicU64::new(audit.cosigned()?.map_or(0, |saved| saved.size)),
             expedite: Notify::new(),
@@ -117,13 +128,13 @@ impl AuditWitnessState {
     }
 
     /// Returns the number of leaves of this node's log that t other nodes have cosigned.
-    pub(crate) fn cosigned(&self) -> u64 {
+    pub(crate) fn cosigned_size(&self) -> u64 {
         self.cosigned.load(Ordering::Relaxed)
     }
 
     /// Returns a description of the evidence that contradicts this node's own log, if there is any.
-    pub(crate) fn fault(&self) -> Option<String> {
-        self.fault.lock().clone()
+    pub(crate) fn contradiction(&self) -> Option<String> {
+        self.contradiction.lock().clone()
     }
 
     /// Records that this node's own log does not verify.
@@ -131,13 +142,14 @@ impl AuditWitnessState {
         *self.defect.lock() = Some(reason);
     }
 
-    /// Returns the problem of this node's own log, for status: the contradiction if there is one, or else the defect.
+    /// Returns the problem that status reports for this node's own audit log: evidence that contradicts it, or else the
+    /// reason why it does not verify.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.fault().or_else(|| self.defect.lock().clone())
+        self.contradiction().or_else(|| self.defect.lock().clone())
     }
 
     /// Returns the nodes whose audit logs are forked.
-    pub(crate) fn forked(&self) -> BTreeSet<u16> {
+    pub(crate) fn forked_nodes(&self) -> BTreeSet<u16> {
         self.forked.read().clone()
     }
 
@@ -146,66 +158,67 @@ impl AuditWitnessState {
         self.forked.read().contains(&node)
     }
 
-    /// Starts the next round early, because a client waits for a proof.
+    /// Starts the next cosigning round early, because a client waits for a proof.
     pub(crate) fn expedite(&self) {
         self.expedite.notify_one();
     }
 
     /// Records the first contradiction of this node's own log, after which the node signs no more checkpoints.
-    fn contradicted(&self, what: String) {
-        let mut fault = self.fault.lock();
-        if fault.is_none() {
+    fn record_contradiction(&self, what: String) {
+        let mut contradiction = self.contradiction.lock();
+        if contradiction.is_none() {
             tracing::error!(
                 what,
                 "this node's audit log is contradicted; nothing of it is signed any more"
             );
-            *fault = Some(what);
+            *contradiction = Some(what);
         }
     }
 }
 
-fn key(kind: u8, log: u16, which: u8) -> Vec<u8> {
+fn record_key(kind: u8, log: u16, note_number: u8) -> Vec<u8> {
     let mut key = vec![kind];
     key.extend_from_slice(&log.to_be_bytes());
-    if which > 0 {
-        key.push(which);
+    if note_number > 0 {
+        key.push(note_number);
     }
     key
 }
 
-/// The witness's persistent memory, stored as local records that are written durably.
-struct CosignMemory(Local);
+/// The durable storage for the checkpoint notes that this node has cosigned, and for evidence of forks.
+struct CosignMemory(LocalRecords);
 
 impl CosignMemory {
     async fn write(&self, batch: Vec<LocalOp>) -> Result<(), NoteNotStored> {
-        let written = self.0.write(batch, Durability::Synced).await;
-        written.map_err(|fault: StoreFault| NoteNotStored {
+        let result = self.0.write(batch, Durability::Synced).await;
+        result.map_err(|fault: StoreFault| NoteNotStored {
             reason: fault.to_string(),
         })
     }
 }
 
-impl Memory for CosignMemory {
-    async fn remember(&self, log: u16, note: Bytes) -> Result<(), NoteNotStored> {
-        self.write(vec![LocalOp::Put(key(COSIGNED, log, 0), note)]).await
+impl WitnessStorage for CosignMemory {
+    async fn store_note(&self, log: u16, note: Bytes) -> Result<(), NoteNotStored> {
+        self.write(vec![LocalOp::Put(record_key(COSIGNED_RECORD_KIND, log, 0), note)])
+            .await
     }
 
-    async fn keep_fork(&self, log: u16, first: Bytes, second: Bytes) -> Result<(), NoteNotStored> {
+    async fn store_fork(&self, log: u16, first: Bytes, second: Bytes) -> Result<(), NoteNotStored> {
         let batch = vec![
-            LocalOp::Put(key(FORKED, log, 1), first),
-            LocalOp::Put(key(FORKED, log, 2), second),
+            LocalOp::Put(record_key(FORKED_RECORD_KIND, log, 1), first),
+            LocalOp::Put(record_key(FORKED_RECORD_KIND, log, 2), second),
         ];
         self.write(batch).await
     }
 }
 
 /// Returns the newest anchor of the audit log of `node` that this node has applied.
-pub(crate) fn anchored(member: &Member, node: u16) -> Result<Option<Anchor>, Fault> {
+pub(crate) fn newest_anchor(member: &Member, node: u16) -> Result<Option<Anchor>, Fault> {
     let reader = member.store.reader();
     let Some(record) = query::audit_anchor(&ViewAdapter::new(&reader), node)? else {
         return Ok(None);
     };
-    let checkpoint = Checkpoint::read_unverified(&record.checkpoint).map_err(|_| Fault::Broken {
+    let checkpoint = Checkpoint::read_unverified(&record.checkpoint).map_err(|_| Fault::InvariantViolated {
         rule: "an anchor is a checkpoint",
     })?;
     Ok(Some(Anchor {
@@ -217,10 +230,10 @@ pub(crate) fn anchored(member: &Member, node: u16) -> Result<Option<Anchor>, Fau
 
 /// Answers a cosigning request from node `from`, whose connection proves its identity.
 pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) -> Result<v1::Cosigned, v1::Error> {
-    if let Some(code) = member.standing().refusal() {
+    if let Some(code) = member.serving_state().rejection_code() {
         return Err(error(
             code,
-            format!("node {} {}", member.node, member.standing().reason()),
+            format!("node {} {}", member.node, member.serving_state().reason()),
             "",
         ));
     }
@@ -236,7 +249,7 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
     let memory = CosignMemory(member.local.clone());
     let mut witness = member.audit_witness.witness.lock().await;
     let result = witness
-        .offered(from, &key, offer, cosigner, &memory, member.provider.as_ref())
+        .handle_offer(from, &key, offer, cosigner, &memory, member.provider.as_ref())
         .await;
     // A fork counts even if its evidence could not be stored.
     let is_new_fork = witness.forked().any(|log| log == from) && !member.audit_witness.is_forked(from);
@@ -250,7 +263,7 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
                 "a node signed two histories of its audit log"
             );
         }
-        forked(member, from).await;
+        handle_fork(member, from).await;
     }
     let mut reply = v1::Cosigned {
         boot_counter: member.boot.signer.boot_counter,
@@ -259,16 +272,16 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
     match result {
         Ok(Answer::Cosigned(line)) => reply.signature = line.into(),
         Ok(Answer::Known(note)) => reply.known = note,
-        Ok(Answer::Forked { .. }) | Err(Refused::Forked) => {
+        Ok(Answer::Forked { .. }) | Err(CosignError::Forked) => {
             return Err(error(Code::Diverged, "two histories of this audit log were shown", ""));
         }
-        Err(refused @ (Refused::Note(_) | Refused::Proof)) => {
-            return Err(error(Code::Malformed, refused.to_string(), ""));
+        Err(rejection @ (CosignError::Note(_) | CosignError::Proof)) => {
+            return Err(error(Code::Malformed, rejection.to_string(), ""));
         }
-        Err(refused @ Refused::Memory(_)) => {
+        Err(rejection @ CosignError::Memory(_)) => {
             return Err(error(
                 Code::DiskFull,
-                refused.to_string(),
+                rejection.to_string(),
                 "free space on the node's disk",
             ));
         }
@@ -276,11 +289,12 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
     Ok(reply)
 }
 
-/// Excludes `node` because its audit log is forked, as for two heads at one index.
-pub(crate) async fn forked(member: &Member, node: u16) {
+/// Excludes `node` because its audit log is forked, like a node that signed two log heads for one index. If `node` is
+/// this node, it stops signing checkpoints instead.
+pub(crate) async fn handle_fork(member: &Member, node: u16) {
     if node == member.node {
         let reason = "this node's keys signed two histories of it; another node may run with this node's keys";
-        member.audit_witness.contradicted(reason.to_owned());
+        member.audit_witness.record_contradiction(reason.to_owned());
         return;
     }
     let is_new = member.audit_witness.forked.write().insert(node);
@@ -290,10 +304,10 @@ pub(crate) async fn forked(member: &Member, node: u16) {
     member.peers.exclude(node).await;
 }
 
-/// Gets this node's log cosigned and anchored whenever it has grown.
+/// Runs the background task that gets this node's audit log cosigned and anchored whenever it has grown.
 pub(crate) async fn collect(member: Arc<Member>) {
-    for node in member.audit_witness.forked() {
-        forked(&member, node).await;
+    for node in member.audit_witness.forked_nodes() {
+        handle_fork(&member, node).await;
     }
     let mut interval = tokio::time::interval(ROUND_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -304,7 +318,10 @@ pub(crate) async fn collect(member: Arc<Member>) {
             () = member.audit_witness.expedite.notified() => {}
         }
         // Until this boot's keys are logged, no node could check its signatures.
-        if member.standing().refusal().is_some() || !member.is_announced() || member.audit_witness.fault().is_some() {
+        if member.serving_state().rejection_code().is_some()
+            || !member.is_announced()
+            || member.audit_witness.contradiction().is_some()
+        {
             continue;
         }
         if let Err(failed) = round(&member).await {
@@ -316,25 +333,25 @@ pub(crate) async fn collect(member: Arc<Member>) {
 
 /// Runs one round: collects cosignatures for the current checkpoint, and then anchors it.
 async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
-    let size = member.audit.durable();
+    let size = member.audit.durable_size();
     let anchor = compare_anchor(member)?;
-    if member.audit_witness.fault().is_some() {
+    if member.audit_witness.contradiction().is_some() {
         return Ok(());
     }
     let anchored_size = anchor.as_ref().map_or(0, |anchor| anchor.head.size);
-    let anchors_enabled = member.shown.load().feature_level >= levels::AUDIT_ANCHORS;
-    let cosigned = member.audit_witness.cosigned() >= size;
-    if size == 0 || (cosigned && (anchored_size >= size || !anchors_enabled)) {
+    let anchors_enabled = member.published.load().feature_level >= levels::AUDIT_ANCHORS;
+    let is_cosigned = member.audit_witness.cosigned_size() >= size;
+    if size == 0 || (is_cosigned && (anchored_size >= size || !anchors_enabled)) {
         return Ok(());
     }
-    // Stored first: after a restart the log must still match what it showed to others.
+    // Store the checkpoint first, because after a restart the log must still match what other nodes have seen.
     member.audit.checkpoint(&member.boot).await?;
     let (note, head) = member.audit.sign_checkpoint_at(&member.boot, size)?;
-    if !cosigned {
+    if !is_cosigned {
         cosign(member, &note, head).await?;
     }
-    if member.audit_witness.fault().is_none() && anchors_enabled && head.size > anchored_size {
-        propose(member, note, head, anchor.map(|anchor| anchor.head)).await?;
+    if member.audit_witness.contradiction().is_none() && anchors_enabled && head.size > anchored_size {
+        propose_anchor(member, note, head, anchor.map(|anchor| anchor.head)).await?;
     }
     Ok(())
 }
@@ -342,23 +359,24 @@ async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
 /// Compares this node's log with its newest anchor. This must run before any checkpoint is signed: a node whose disk
 /// was restored has a different log, and a checkpoint over that log would contradict the anchor.
 pub(crate) fn compare_anchor(member: &Member) -> Result<Option<Anchor>, RoundError> {
-    let anchor = anchored(member, member.node)?;
+    let anchor = newest_anchor(member, member.node)?;
     if let Some(anchor) = &anchor
-        && !member.audit.has(anchor.head)?
+        && !member.audit.has_prefix(anchor.head)?
     {
-        let size = member.audit.durable();
+        let size = member.audit.durable_size();
         contradicted_by(member, "the replicated log holds an anchor", anchor.head, size);
     }
     Ok(anchor)
 }
 
-fn contradicted_by(member: &Member, who: &str, head: TreeHead, size: u64) {
+/// Records that the tree `head`, which `source` describes, contradicts this node's audit log of `size` entries.
+fn contradicted_by(member: &Member, source: &str, head: TreeHead, size: u64) {
     let reason = if head.size > size {
-        format!("{who} over {} entries; this log has {size}", head.size)
+        format!("{source} over {} entries; this log has {size}", head.size)
     } else {
-        format!("{who} over {} entries that are not those of this log", head.size)
+        format!("{source} over {} entries that are not those of this log", head.size)
     };
-    member.audit_witness.contradicted(reason);
+    member.audit_witness.record_contradiction(reason);
 }
 
 /// Offers the checkpoint to all other nodes, and stores it once t have cosigned.
@@ -371,10 +389,10 @@ async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<()
         .filter(|node| !member.is_excluded(*node))
     {
         let (member, note) = (Arc::clone(member), note.clone());
-        offers.spawn(async move { (node, offer(&member, node, &note, head).await) });
+        offers.spawn(async move { (node, request_cosignature(&member, node, &note, head).await) });
     }
     let text = String::from_utf8_lossy(note).into_owned();
-    let mut collecting = CosignatureCollector::new(member.roster.cluster, text);
+    let mut collector = CosignatureCollector::new(member.roster.cluster, text);
     while let Some(joined) = offers.join_next().await {
         let Ok((node, cosignature)) = joined else { continue };
         let (key, line) = match cosignature {
@@ -385,23 +403,23 @@ async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<()
                 continue;
             }
         };
-        if let Err(bad) = collecting.add(node, &key, &line, member.provider.as_ref()) {
+        if let Err(bad) = collector.add(node, &key, &line, member.provider.as_ref()) {
             tracing::warn!(node, %bad, "a cosignature does not hold");
         }
     }
-    if collecting.count() >= usize::from(member.roster.threshold) {
-        let note = collecting.note().to_owned();
+    if collector.count() >= usize::from(member.roster.threshold) {
+        let note = collector.note().to_owned();
         member.audit.save_cosigned(head, note.into()).await?;
         member.audit_witness.cosigned.store(head.size, Ordering::Relaxed);
     } else {
-        tracing::debug!(size = head.size, by = collecting.count(), "too few have cosigned");
+        tracing::debug!(size = head.size, by = collector.count(), "too few have cosigned");
     }
     Ok(())
 }
 
-/// Asks one node for the checkpoint that it remembers of this log, then proves to it that the log extends that
-/// checkpoint. Returns the node's key and cosignature line, if it cosigned.
-async fn offer(
+/// Asks `node` to cosign the checkpoint `note`. First fetches the checkpoint that the node last cosigned for this audit
+/// log, then proves that `note` extends it. Returns the node's key and cosignature line, if it cosigned.
+async fn request_cosignature(
     member: &Arc<Member>,
     node: u16,
     note: &Bytes,
@@ -412,29 +430,34 @@ async fn offer(
         boot_counter,
         ..v1::Cosign::default()
     };
-    let Some(remembered) = ask(member, node, query).await else {
+    let Some(remembered) = send_cosign_request(member, node, query).await else {
         return Ok(None);
     };
     let mut start = Bytes::new();
     let mut consistency = Vec::new();
     if !remembered.known.is_empty() {
-        let Some(known) = verify_own_checkpoint(member, &remembered.known)? else {
+        let Some(known_head) = verify_own_checkpoint(member, &remembered.known)? else {
             tracing::warn!(
                 node,
                 "a node remembers a checkpoint of this log that this node has not signed"
             );
             return Ok(None);
         };
-        if !member.audit.has(known)? {
-            contradicted_by(member, &format!("node {node} cosigned a checkpoint"), known, head.size);
+        if !member.audit.has_prefix(known_head)? {
+            contradicted_by(
+                member,
+                &format!("node {node} cosigned a checkpoint"),
+                known_head,
+                head.size,
+            );
             return Ok(None);
         }
-        if known.size > head.size {
+        if known_head.size > head.size {
             // The log has grown meanwhile, in another round.
             return Ok(None);
         }
-        start = member.audit.sign_earlier_checkpoint(&member.boot, known.size)?;
-        consistency = member.audit.consistency(known.size, head.size)?;
+        start = member.audit.sign_earlier_checkpoint(&member.boot, known_head.size)?;
+        consistency = member.audit.consistency_proof(known_head.size, head.size)?;
     }
     let request = v1::Cosign {
         boot_counter,
@@ -442,26 +465,29 @@ async fn offer(
         start,
         consistency,
     };
-    let Some(reply) = ask(member, node, request).await else {
+    let Some(reply) = send_cosign_request(member, node, request).await else {
         return Ok(None);
     };
     // Only a logged boot counts: anyone who verifies the proof needs its statement.
-    let shown = member.shown.load();
-    let applied = shown.boots.get(&node).filter(|boot| boot.counter == reply.boot_counter);
-    let key = applied.and_then(|boot| boot.checkpoint_key.clone());
+    let published = member.published.load();
+    let logged_boot = published
+        .boots
+        .get(&node)
+        .filter(|boot| boot.counter == reply.boot_counter);
+    let key = logged_boot.and_then(|boot| boot.checkpoint_key.clone());
     let line = String::from_utf8(reply.signature.to_vec()).unwrap_or_default();
     Ok(key.filter(|_| !line.is_empty()).map(|key| (key, line)))
 }
 
-async fn ask(member: &Member, node: u16, offer: v1::Cosign) -> Option<v1::Cosigned> {
+async fn send_cosign_request(member: &Member, node: u16, offer: v1::Cosign) -> Option<v1::Cosigned> {
     let response = member
         .peers
         .ask(node, peer_request::Kind::Cosign(offer), OFFER_TIMEOUT)
         .await;
     match response {
         Ok(peer_response::Result::Cosigned(cosigned)) => Some(cosigned),
-        Ok(peer_response::Result::Error(refused)) => {
-            tracing::warn!(node, why = refused.message, "a node does not cosign");
+        Ok(peer_response::Result::Error(rejection)) => {
+            tracing::warn!(node, why = rejection.message, "a node does not cosign");
             None
         }
         // The node is down, or its build cannot cosign yet: the next round asks again.
@@ -486,7 +512,7 @@ fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<TreeHead
 }
 
 /// Proposes the checkpoint as an anchor in the replicated log.
-async fn propose(
+async fn propose_anchor(
     member: &Arc<Member>,
     checkpoint: Bytes,
     head: TreeHead,
@@ -495,7 +521,7 @@ async fn propose(
     let (start, consistency) = match last {
         Some(last) => (
             member.audit.sign_earlier_checkpoint(&member.boot, last.size)?,
-            member.audit.consistency(last.size, head.size)?,
+            member.audit.consistency_proof(last.size, head.size)?,
         ),
         None => (Bytes::new(), Vec::new()),
     };
@@ -506,8 +532,8 @@ async fn propose(
         start,
         consistency,
     };
-    let proposed = submit::propose(member, Kind::AuditAnchor, anchor.encode_to_vec().into()).await;
-    proposed
+    let result = submit::propose(member, Kind::AuditAnchor, anchor.encode_to_vec().into()).await;
+    result
         .map(|_| ())
-        .map_err(|refused| RoundError::Anchor(refused.message))
+        .map_err(|rejection| RoundError::Anchor(rejection.message))
 }

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use symbolon_wire::v1;
 
-/// How long the first process may take to answer. The second one waits for this node's answer for a second.
+/// How long to wait for the original process to answer a probe. The duplicate waits only one second for this node's
+/// answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(600);
 /// How long a rejected duplicate is reported in status, in milliseconds.
 const REPORTED_FOR_MS: u64 = 60 * 60 * 1000;
@@ -17,29 +18,29 @@ const REPORTED_FOR_MS: u64 = 60 * 60 * 1000;
 pub(crate) struct DuplicateProcesses(Mutex<BTreeMap<u16, u64>>);
 
 impl DuplicateProcesses {
-    /// Returns the nodes for which a duplicate process was rejected recently.
-    pub(crate) fn seen(&self, now_ms: u64) -> BTreeSet<u16> {
-        let mut seen = self.0.lock();
-        seen.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < REPORTED_FOR_MS);
-        seen.keys().copied().collect()
+    /// Returns the nodes for which a duplicate process was rejected within the last hour.
+    pub(crate) fn recent_nodes(&self, now_ms: u64) -> BTreeSet<u16> {
+        let mut rejections = self.0.lock();
+        rejections.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < REPORTED_FOR_MS);
+        rejections.keys().copied().collect()
     }
 }
 
-/// Returns whether boot `asker` of `node` is a duplicate process, which is the case if the boot that the cluster has
-/// logged still answers. If two processes start concurrently, neither is logged, and the newer one wins.
-pub(crate) async fn is_duplicate(member: &Member, node: u16, asker: &v1::BootKeys) -> bool {
-    let logged = member.shown.load().boots.get(&node).cloned();
-    let Some(logged) = logged.filter(|logged| logged.signing_key.spki() != asker.signing_key.as_ref()) else {
+/// Returns whether the boot `requester` of `node` is a duplicate process, which is the case if another boot of `node`
+/// is in the log and still answers. If two processes start concurrently, neither is in the log, and the newer one wins.
+pub(crate) async fn is_duplicate(member: &Member, node: u16, requester: &v1::BootKeys) -> bool {
+    let logged_boot = member.published.load().boots.get(&node).cloned();
+    let Some(logged) = logged_boot.filter(|logged| logged.signing_key.spki() != requester.signing_key.as_ref()) else {
         return false;
     };
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::CopyAnswered.on() {
         return false;
     }
-    let probe = member.peers.answers(node, &logged.tls_key);
+    let probe = member.peers.is_responding(node, &logged.tls_key);
     let original_answers = tokio::time::timeout(ANSWER_TIMEOUT, probe).await.unwrap_or(false);
     if original_answers {
-        member.copies.0.lock().insert(node, member.host.boot_ms());
+        member.duplicates.0.lock().insert(node, member.host.boot_ms());
         tracing::error!(
             node,
             "a second process with a node's keys is refused, because the first one answers: find out who copied them"

@@ -8,22 +8,22 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::v1;
 
 /// Proposes a log entry that raises the feature level to the highest one that all nodes support, ignoring lost nodes. A
-/// rolling upgrade therefore never makes honest nodes diverge. Apply repeats the check from the nodes' signed
-/// statements.
+/// rolling upgrade therefore never makes honest nodes diverge. Each node repeats the check from the signed boot
+/// statements when it applies the entry.
 pub(crate) async fn raise(member: &Arc<Member>) {
-    let shown = member.shown.load_full();
-    let supported = |node: u16| shown.boots.get(&node).map_or(0, |boot| boot.feature_level);
-    let present = member
+    let published = member.published.load_full();
+    let supported_level = |node: u16| published.boots.get(&node).map_or(0, |boot| boot.feature_level);
+    let active_nodes = member
         .roster
         .indices()
         .into_iter()
-        .filter(|node| !shown.lost.contains(node));
-    let level = present.map(supported).min();
-    let Some(level) = level.filter(|level| *level > shown.feature_level) else {
+        .filter(|node| !published.lost.contains(node));
+    let level = active_nodes.map(supported_level).min();
+    let Some(level) = level.filter(|level| *level > published.feature_level) else {
         return;
     };
     let payload = v1::FeatureLevel { level }.encode_to_vec().into();
-    if let Err(refused) = submit::propose_here(member, Kind::FeatureLevel.number(), payload).await {
-        tracing::warn!(why = refused.message, level, "the feature level was not raised");
+    if let Err(rejection) = submit::propose_here(member, Kind::FeatureLevel.number(), payload).await {
+        tracing::warn!(why = rejection.message, level, "the feature level was not raised");
     }
 }

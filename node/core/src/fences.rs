@@ -9,23 +9,23 @@ use prost::Message;
 use std::collections::BTreeMap;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_custody::admission::BootId;
-use symbolon_store::{Local, LocalOp};
+use symbolon_store::{LocalOp, LocalRecords};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// The kind of the local records that hold the statement of another node's newest boot, by node index.
-const FENCE: u8 = 0x0a;
+/// The kind byte of the local records that hold the statement of another node's newest boot, by node index.
+const FENCE_RECORD_KIND: u8 = 0x0a;
 
 fn key(node: u16) -> Vec<u8> {
-    [&[FENCE][..], &node.to_be_bytes()].concat()
+    [&[FENCE_RECORD_KIND][..], &node.to_be_bytes()].concat()
 }
 
 /// The newest known boot of each other node. Messages from older boots are rejected.
 pub struct Fences {
-    local: Local,
+    local: LocalRecords,
     newest: Mutex<BTreeMap<u16, v1::BootKeys>>,
-    /// Held for reading while a consensus frame is processed. Raising a fence waits for those frames, so that no older
-    /// boot changes this node's log after the node has reported its log position.
+    /// The lock that is held for reading while a consensus frame is processed. Raising a fence waits for those frames,
+    /// so that no older boot changes this node's log after the node has reported its log position.
     frame_lock: tokio::sync::RwLock<()>,
 }
 
@@ -34,13 +34,13 @@ impl Fences {
     ///
     /// # Errors
     /// [`StoreFault`].
-    pub fn open(local: Local, roster: &Roster) -> Result<Self, StoreFault> {
+    pub fn open(local: LocalRecords, roster: &Roster) -> Result<Self, StoreFault> {
         let mut newest = BTreeMap::new();
         for node in &roster.nodes {
             let stored = local.get(&key(node.index))?;
             let corrupt = StoreFault::Corrupt {
                 what: "fence",
-                kind: FENCE,
+                kind: FENCE_RECORD_KIND,
             };
             if let Some(bytes) = stored {
                 newest.insert(node.index, v1::BootKeys::decode(bytes).map_err(|_| corrupt)?);
@@ -72,7 +72,7 @@ impl Fences {
     ///
     /// # Errors
     /// The statement of a newer boot, which supersedes this one.
-    pub async fn pass(
+    pub async fn admit_frame(
         &self,
         node: u16,
         boot: &BootId,

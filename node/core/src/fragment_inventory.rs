@@ -3,10 +3,11 @@
 //! decrypted and stored if their sealing sessions still exist, and the other nodes repair the rest.
 
 use crate::fragments::{
-    CheckFault, Dealt, FragmentEvent, OWN, UNPROVEN, own_key_prefix, session_of, unproven_key_prefix, version_of,
+    AppliedDealing, CheckFault, FragmentEvent, OWN_RECORD_KIND, UNPROVEN_RECORD_KIND, own_key_prefix, session_of,
+    unproven_key_prefix, version_of,
 };
 use crate::machine::ViewAdapter;
-use crate::member::{Member, Standing};
+use crate::member::{Member, ServingState};
 use crate::repair::{MissingFragment, RepairRun};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -16,7 +17,7 @@ use std::time::Duration;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_state::records::VersionState;
 use symbolon_state::{Fault, query};
-use symbolon_store::{Local, LocalOp, Store};
+use symbolon_store::{LocalOp, LocalRecords, Store};
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, mpsc};
@@ -25,31 +26,34 @@ use tokio::sync::{Notify, mpsc};
 const VERSIONS_PER_BATCH: usize = 256;
 /// The pause after each batch, so that the scan does not slow down a node that is starting.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
-/// While fragments are missing or unproven, they are counted again this often: their versions may have been destroyed meanwhile.
+/// The interval at which missing or unproven fragments are counted again, because their versions may have been
+/// destroyed in the meantime.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(600);
 /// The initial delay before a failed repair is retried. It doubles with each retry.
 const REPAIR_RETRY_MIN: Duration = Duration::from_secs(5);
 /// The maximum delay before a failed repair is retried.
 const REPAIR_RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// The maximum number of fragments that are requested before all are counted again. This bounds the memory of the list.
+/// The maximum number of fragments whose repair is requested before all fragments are counted again. This bounds the
+/// memory of the list.
 const REPAIR_LIST_MAX: usize = 65_536;
 
-/// The maximum number of versions that are reported by name. They fit in one response, however long their paths are.
-const NAMED_MAX: usize = 3_000;
+/// The maximum number of secret versions that a report of lost fragments lists. They fit in one response, however long
+/// their paths are.
+const LISTED_MAX: usize = 3_000;
 
-/// The result of the last finished count of affected versions.
+/// The secret versions with a missing or an unproven fragment, as found by the last finished count.
 #[derive(Default)]
 struct LatestCount {
     count: AtomicU64,
-    /// The first [`NAMED_MAX`] of the counted versions.
-    named: Mutex<Vec<(SecretId, u64)>>,
+    /// The first [`LISTED_MAX`] of the counted versions.
+    listed: Mutex<Vec<(SecretId, u64)>>,
 }
 
 impl LatestCount {
-    fn set(&self, found: CountInProgress) {
-        self.count.store(found.count, Ordering::Relaxed);
-        *self.named.lock() = found.named;
+    fn set(&self, result: CountInProgress) {
+        self.count.store(result.count, Ordering::Relaxed);
+        *self.listed.lock() = result.listed;
     }
 
     fn get(&self) -> u64 {
@@ -57,60 +61,62 @@ impl LatestCount {
     }
 }
 
-/// The affected versions that a running count has found so far.
+/// The secret versions with a missing or an unproven fragment that a running count has found so far.
 #[derive(Default)]
 struct CountInProgress {
     count: u64,
-    named: Vec<(SecretId, u64)>,
+    listed: Vec<(SecretId, u64)>,
 }
 
 impl CountInProgress {
     fn add(&mut self, secret: SecretId, version: u64) {
         self.count += 1;
-        if self.named.len() < NAMED_MAX {
-            self.named.push((secret, version));
+        if self.listed.len() < LISTED_MAX {
+            self.listed.push((secret, version));
         }
     }
 }
 
 /// Counts of the fragments that this node holds and lacks.
 #[derive(Default)]
-pub(crate) struct Holdings {
-    /// The number of versions that can be read.
-    all: AtomicU64,
-    /// Versions whose fragment this node lacks.
+pub(crate) struct FragmentInventory {
+    /// The number of readable secret versions, for each of which this node should hold a fragment.
+    readable_versions: AtomicU64,
+    /// The secret versions whose fragment this node lacks.
     missing: LatestCount,
-    /// Versions for which this node has a fragment that no commitment proves.
+    /// The secret versions for which this node has only a repaired fragment that could not be verified against a
+    /// commitment.
     unproven: LatestCount,
-    /// Nodes that sent wrong parts during a repair. 0 stands for a node that could not be identified.
-    liars: Mutex<BTreeSet<u16>>,
-    /// Wakes the background task for a new count.
+    /// The nodes that sent wrong parts during a repair. 0 stands for a node that could not be identified.
+    faulty_helpers: Mutex<BTreeSet<u16>>,
+    /// The signal that wakes the background task to count the fragments again.
     recount: Notify,
-    /// How many times a new count was requested.
-    requested: AtomicU64,
-    /// One more than the value of `requested` when the last finished count began.
-    counted: AtomicU64,
+    /// The number of recounts that have been requested.
+    recounts_requested: AtomicU64,
+    /// The progress of counting: one more than the value that `recounts_requested` had when the last finished count
+    /// began.
+    counts_completed: AtomicU64,
 }
 
-impl Holdings {
+impl FragmentInventory {
     /// Returns how many fragments this node should have, how many it lacks, and how many are unproven.
     pub(crate) fn counts(&self) -> [u64; 3] {
         [
-            self.all.load(Ordering::Relaxed),
+            self.readable_versions.load(Ordering::Relaxed),
             self.missing.get(),
             self.unproven.get(),
         ]
     }
 
-    /// Returns the paths of the first versions whose fragment is missing (or, with `unproven`, unproven), and the total
-    /// number of such versions.
-    pub(crate) fn named(&self, member: &Member, unproven: bool) -> Result<v1::LostFragmentsReply, Fault> {
-        let counted = if unproven { &self.unproven } else { &self.missing };
+    /// Returns the paths of the first secret versions whose fragment is missing, and the total number of such versions.
+    /// With `unproven`, reports the versions whose fragment could not be verified instead.
+    pub(crate) fn lost_fragments(&self, member: &Member, unproven: bool) -> Result<v1::LostFragmentsReply, Fault> {
+        let latest = if unproven { &self.unproven } else { &self.missing };
         let reader = member.store.reader();
         let view = ViewAdapter::new(&reader);
-        let named = counted.named.lock().clone();
-        let mut versions = Vec::with_capacity(named.len());
-        for (id, version) in named {
+        let listed = latest.listed.lock().clone();
+        let mut versions = Vec::with_capacity(listed.len());
+        for (id, version) in listed {
             // A version that was destroyed since the count no longer needs a fragment.
             if let Some(secret) = query::secret(&view, member.roster.first_tenant, id)?
                 && query::version(&view, id, version)?.is_some_and(|(_, state)| !state.destroyed)
@@ -120,105 +126,108 @@ impl Holdings {
             }
         }
         Ok(v1::LostFragmentsReply {
-            count: counted.get(),
+            count: latest.get(),
             versions,
             unproven,
         })
     }
 
-    /// Updates the counts for a repaired fragment, which was missing before or, if `unproven`, unproven.
-    pub(crate) fn regained(&self, unproven: bool, proven: bool) {
-        let before = if unproven { &self.unproven } else { &self.missing };
+    /// Updates the counts after a fragment was repaired. `was_unproven` says whether the node had an unverified
+    /// fragment before or none at all, and `is_proven` whether the new one is verified.
+    pub(crate) fn record_repair(&self, was_unproven: bool, is_proven: bool) {
+        let before = if was_unproven { &self.unproven } else { &self.missing };
         before.count.fetch_sub(1, Ordering::Relaxed);
-        if !proven {
+        if !is_proven {
             self.unproven.count.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Records that a node sent wrong parts, and which node if that is known.
-    pub(crate) fn blame(&self, node: Option<u16>) {
-        self.liars.lock().insert(node.unwrap_or_default());
+    /// Records that a helper sent wrong parts during a repair. `node` is `None` if the helper could not be identified.
+    pub(crate) fn record_faulty_helper(&self, node: Option<u16>) {
+        self.faulty_helpers.lock().insert(node.unwrap_or_default());
     }
 
     /// Returns the nodes that sent wrong parts during a repair.
-    pub(crate) fn liars(&self) -> BTreeSet<u16> {
-        self.liars.lock().clone()
+    pub(crate) fn faulty_helpers(&self) -> BTreeSet<u16> {
+        self.faulty_helpers.lock().clone()
     }
 
     /// Requests a new count, because a fragment could not be decrypted.
     pub(crate) fn request_recount(&self) {
-        self.requested.fetch_add(1, Ordering::SeqCst);
+        self.recounts_requested.fetch_add(1, Ordering::SeqCst);
         self.recount.notify_one();
     }
 
     /// Returns whether a count is due or in progress.
     pub(crate) fn is_counting(&self) -> bool {
-        self.counted.load(Ordering::SeqCst) <= self.requested.load(Ordering::SeqCst)
+        self.counts_completed.load(Ordering::SeqCst) <= self.recounts_requested.load(Ordering::SeqCst)
     }
 }
 
 /// Checks this node's fragments at startup, after a snapshot was installed, and when a fragment could not be decrypted.
 /// Asks the other nodes to repair the missing ones.
-pub(crate) async fn compare(member: Arc<Member>, events: mpsc::UnboundedSender<FragmentEvent>) {
-    let mut standing = member.standing.subscribe();
+pub(crate) async fn check_and_repair(member: Arc<Member>, events: mpsc::UnboundedSender<FragmentEvent>) {
+    let mut serving_state = member.serving_state.subscribe();
     let mut pause = REPAIR_RETRY_MIN;
     // Unproven fragments may come from a helper that lied and no longer does: each start tries them once more.
-    let mut prove = true;
+    let mut retry_unproven = true;
     // The number of missing fragments when the other nodes last repaired some.
     let mut missing_before = u64::MAX;
     loop {
         if let Err(fault) = erase_orphans(&member.store, &member.local).await {
             tracing::error!(%fault, "own fragments of versions that are gone cannot be erased");
         }
-        let requested = member.holdings.requested.load(Ordering::SeqCst);
-        let to_repair = count(&member, &events, prove).await.unwrap_or_else(|fault| {
-            tracing::error!(%fault, "own fragments cannot be compared with the versions that there are");
-            Vec::new()
-        });
-        member.holdings.counted.store(requested + 1, Ordering::SeqCst);
-        let [_, missing, unproven] = member.holdings.counts();
-        let serves = *standing.borrow() == Standing::Serving;
+        let requested = member.inventory.recounts_requested.load(Ordering::SeqCst);
+        let to_repair = count_fragments(&member, &events, retry_unproven)
+            .await
+            .unwrap_or_else(|fault| {
+                tracing::error!(%fault, "own fragments cannot be compared with the versions that there are");
+                Vec::new()
+            });
+        member.inventory.counts_completed.store(requested + 1, Ordering::SeqCst);
+        let [_, missing, unproven] = member.inventory.counts();
+        let is_serving = *serving_state.borrow() == ServingState::Serving;
         // If the repaired fragments were not stored, the disk is full, and asking again immediately would not help.
-        if serves && !to_repair.is_empty() && missing < missing_before {
+        if is_serving && !to_repair.is_empty() && missing < missing_before {
             tracing::info!(missing, unproven, "asking the other nodes for lost fragments");
-            let mut search = RepairRun::new(&member);
+            let mut repair_run = RepairRun::new(&member);
             let mut regained = 0;
             for page in to_repair.chunks(VERSIONS_PER_BATCH) {
-                regained += search.regain(&member, page, &events).await;
+                regained += repair_run.repair_fragments(&member, page, &events).await;
             }
-            prove &= !search.answered;
+            retry_unproven &= !repair_run.any_set_answered;
             if regained > 0 {
                 (pause, missing_before) = (REPAIR_RETRY_MIN, missing);
                 tracing::info!(regained, "the other nodes gave fragments back");
-                // They are on the disk soon, and then the count is right.
+                // Wait until they are on disk, so that the next count is correct.
                 tokio::time::sleep(BATCH_PAUSE * 4).await;
                 continue;
             }
         }
         missing_before = u64::MAX;
         let mut delay = RECOUNT_INTERVAL;
-        if serves && missing > 0 {
+        if is_serving && missing > 0 {
             delay = pause;
             pause = (pause * 2).min(REPAIR_RETRY_MAX);
         }
         tokio::select! {
             biased;
-            () = member.holdings.recount.notified() => pause = REPAIR_RETRY_MIN,
-            _ = standing.wait_for(|standing| *standing == Standing::Serving), if !serves && missing + unproven > 0 => {}
+            () = member.inventory.recount.notified() => pause = REPAIR_RETRY_MIN,
+            _ = serving_state.wait_for(|state| *state == ServingState::Serving), if !is_serving && missing + unproven > 0 => {}
             () = tokio::time::sleep(delay), if missing + unproven > 0 => {}
         }
     }
 }
 
-/// Counts the fragments that this node holds and lacks. Fragments whose sealing sessions still exist are decrypted and
-/// stored. Returns the other missing ones, and with `prove` also the unproven ones.
-async fn count(
+/// Counts the fragments that this node holds and lacks. Missing fragments whose sealing sessions still exist are
+/// decrypted and stored. Returns the other missing ones, and with `include_unproven` also the unproven ones.
+async fn count_fragments(
     member: &Member,
     events: &mpsc::UnboundedSender<FragmentEvent>,
-    prove: bool,
+    include_unproven: bool,
 ) -> Result<Vec<MissingFragment>, CheckFault> {
     let mut after = None;
-    let mut all = 0;
+    let mut readable_versions = 0;
     let mut to_repair = Vec::new();
     let mut missing = CountInProgress::default();
     let mut unproven = CountInProgress::default();
@@ -228,18 +237,21 @@ async fn count(
             query::all_versions(&ViewAdapter::new(&reader), after, VERSIONS_PER_BATCH)?
         };
         let Some((last, ..)) = page.last() else {
-            member.holdings.all.store(all, Ordering::Relaxed);
-            member.holdings.missing.set(missing);
-            member.holdings.unproven.set(unproven);
+            member
+                .inventory
+                .readable_versions
+                .store(readable_versions, Ordering::Relaxed);
+            member.inventory.missing.set(missing);
+            member.inventory.unproven.set(unproven);
             return Ok(to_repair);
         };
         after = Some(*last);
-        let now_ms = member.shown.load().log_time_ms;
+        let now_ms = member.published.load().log_time_ms;
         for ((secret, version), state) in page {
             if !is_readable(&state, now_ms) {
                 continue;
             }
-            all += 1;
+            readable_versions += 1;
             if has_fragment(&member.local, secret, version)? {
                 continue;
             }
@@ -249,19 +261,19 @@ async fn count(
             };
             let Some((record, _)) = lookup else { continue };
             let epoch = member.epochs.get(record.epoch);
-            let sealed_to_it = epoch.is_some_and(|epoch| epoch.roster.node(member.node).is_some());
-            let opens = sealed_to_it && !state.unopenable.contains(&member.node.into());
-            if opens && session_of(member, &record)?.is_some() {
+            let is_sealed_to_node = epoch.is_some_and(|epoch| epoch.roster.node(member.node).is_some());
+            let can_decrypt = is_sealed_to_node && !state.unopenable.contains(&member.node.into());
+            if can_decrypt && session_of(member, &record)?.is_some() {
                 let index = record.log_index;
                 // The receiver is gone only while the node stops.
-                let _ = events.send(FragmentEvent::Dealt(Dealt { index, secret, version }));
+                let _ = events.send(FragmentEvent::Dealt(AppliedDealing { index, secret, version }));
                 continue;
             }
-            let unproved = !member
+            let is_unproven = !member
                 .local
                 .scan(&unproven_key_prefix(secret.bytes(), version), None, 1)?
                 .is_empty();
-            if unproved {
+            if is_unproven {
                 unproven.add(secret, version);
             } else if has_fragment(&member.local, secret, version)? {
                 // Checked again: a session ends once all nodes have confirmed, and this node stores its fragment before
@@ -270,8 +282,8 @@ async fn count(
             } else {
                 missing.add(secret, version);
             }
-            if to_repair.len() < REPAIR_LIST_MAX && (prove || !unproved) {
-                to_repair.extend(MissingFragment::of(secret, &record, unproved));
+            if to_repair.len() < REPAIR_LIST_MAX && (include_unproven || !is_unproven) {
+                to_repair.extend(MissingFragment::of(secret, &record, is_unproven));
             }
         }
         tokio::time::sleep(BATCH_PAUSE).await;
@@ -284,7 +296,7 @@ pub fn is_readable(state: &VersionState, now_ms: u64) -> bool {
     !(state.destroyed || state.author_at_fault || is_expired)
 }
 
-fn has_fragment(local: &Local, secret: SecretId, version: u64) -> Result<bool, StoreFault> {
+fn has_fragment(local: &LocalRecords, secret: SecretId, version: u64) -> Result<bool, StoreFault> {
     Ok(!local
         .scan(&own_key_prefix(secret.bytes(), version), None, 1)?
         .is_empty())
@@ -292,14 +304,14 @@ fn has_fragment(local: &Local, secret: SecretId, version: u64) -> Result<bool, S
 
 /// Erases fragments of versions that no longer exist. The node may have stopped before it erased them, or have
 /// installed a snapshot in place of the entries that removed the versions.
-async fn erase_orphans(store: &Store, local: &Local) -> Result<(), StoreFault> {
-    for kind in [OWN, UNPROVEN] {
+async fn erase_orphans(store: &Store, local: &LocalRecords) -> Result<(), StoreFault> {
+    for kind in [OWN_RECORD_KIND, UNPROVEN_RECORD_KIND] {
         erase_orphans_of_kind(kind, store, local).await?;
     }
     Ok(())
 }
 
-async fn erase_orphans_of_kind(kind: u8, store: &Store, local: &Local) -> Result<(), StoreFault> {
+async fn erase_orphans_of_kind(kind: u8, store: &Store, local: &LocalRecords) -> Result<(), StoreFault> {
     let mut after: Option<Vec<u8>> = None;
     loop {
         let page = local.scan(&[kind], after.as_deref(), VERSIONS_PER_BATCH)?;
@@ -350,16 +362,16 @@ mod tests {
         let options = Options::new(Secret::fill(|bytes: &mut [u8; 32]| bytes.fill(7)), Arc::new(AwsLc), rng);
         let store = Store::open_in_memory(&MemoryDisk::default(), options).unwrap();
         let local = store.local();
-        let (there, gone) = (record(2), record(3));
-        for kept in [&there, &gone] {
-            for key in [own_key(kept), unproven_key(kept)] {
+        let (existing, removed) = (record(2), record(3));
+        for record in [&existing, &removed] {
+            for key in [own_key(record), unproven_key(record)] {
                 let fragment = LocalOp::Put(key, Bytes::from_static(b"fragment"));
                 local.write_now(vec![fragment]).unwrap();
             }
         }
         let id = SecretId([1; 16]);
         let records = [
-            (keys::version(id, 2), there.encode_to_vec()),
+            (keys::version(id, 2), existing.encode_to_vec()),
             (keys::version_state(id, 2), VersionState::default().encode_to_vec()),
         ];
         let changes = Changes {
@@ -372,8 +384,8 @@ mod tests {
         store.commit(changes, &[], Bytes::from_static(b"applied")).unwrap();
         erase_orphans(&store, &local).await.unwrap();
         for key in [own_key, unproven_key] {
-            assert!(local.get(&key(&there)).unwrap().is_some());
-            assert!(local.get(&key(&gone)).unwrap().is_none());
+            assert!(local.get(&key(&existing)).unwrap().is_some());
+            assert!(local.get(&key(&removed)).unwrap().is_none());
         }
     }
 }

@@ -10,32 +10,33 @@ use std::sync::Arc;
 use std::time::Duration;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_crypto::Hash;
-use symbolon_custody::fragments::{Checked, Holder};
+use symbolon_custody::fragments::{FragmentCheck, Holder};
 use symbolon_custody::repair::RepairedFragment;
 use symbolon_state::entry::Kind;
 use symbolon_state::keys;
 use symbolon_state::query;
 use symbolon_state::records::{SessionRecord, VersionRecord};
-use symbolon_store::{Local, LocalOp};
+use symbolon_store::{LocalOp, LocalRecords};
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::limits::FRAGMENT_OK_MAX;
 use symbolon_wire::v1;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// The minimum interval between two confirmations from one node.
-const CONFIRM_EVERY: Duration = Duration::from_millis(100);
+/// The minimum interval between two log entries in which this node confirms its fragments.
+const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the log is searched for dealings that were missed because of a restart or a snapshot.
-const SWEEP_EVERY: Duration = Duration::from_secs(5);
-/// Local record kind of this node's fragments.
-pub(crate) const OWN: u8 = 0x01;
-/// Local record kind of repaired fragments that no commitment proves.
-pub(crate) const UNPROVEN: u8 = 0x0c;
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// The kind byte of the local records that hold this node's fragments.
+pub(crate) const OWN_RECORD_KIND: u8 = 0x01;
+/// The kind byte of the local records that hold unproven fragments: repaired fragments that could not be verified
+/// against a commitment.
+pub(crate) const UNPROVEN_RECORD_KIND: u8 = 0x0c;
 
 /// An event that affects this node's fragments.
 pub(crate) enum FragmentEvent {
     /// A dealing whose fragment must be checked and stored.
-    Dealt(Dealt),
+    Dealt(AppliedDealing),
     /// A missing fragment that the other nodes have repaired.
     RepairedFragment(MissingFragment, RepairedFragment),
     /// A version whose fragments must be erased.
@@ -48,7 +49,7 @@ pub(crate) enum FragmentEvent {
 }
 
 /// A newly applied dealing, whose fragment this node must check.
-pub(crate) struct Dealt {
+pub(crate) struct AppliedDealing {
     /// The log index of the dealing.
     pub(crate) index: u64,
     /// The ID of the secret.
@@ -59,29 +60,29 @@ pub(crate) struct Dealt {
 
 /// Returns the key prefix of this node's fragments of one version.
 pub(crate) fn own_key_prefix(secret: &[u8], version: u64) -> Vec<u8> {
-    [&[OWN][..], secret, &version.to_be_bytes()].concat()
+    [&[OWN_RECORD_KIND][..], secret, &version.to_be_bytes()].concat()
 }
 
 /// Returns the key of the local record that holds this node's fragment.
 pub fn own_key(record: &VersionRecord) -> Vec<u8> {
-    let of_version = own_key_prefix(&record.secret, record.version);
-    [&of_version[..], &record.epoch.to_be_bytes()].concat()
+    let prefix = own_key_prefix(&record.secret, record.version);
+    [&prefix[..], &record.epoch.to_be_bytes()].concat()
 }
 
 /// Returns the key prefix of this node's unproven fragments of one version.
 pub(crate) fn unproven_key_prefix(secret: &[u8], version: u64) -> Vec<u8> {
-    [&[UNPROVEN][..], secret, &version.to_be_bytes()].concat()
+    [&[UNPROVEN_RECORD_KIND][..], secret, &version.to_be_bytes()].concat()
 }
 
 /// Returns the key of the local record that holds this node's unproven fragment.
 pub(crate) fn unproven_key(record: &VersionRecord) -> Vec<u8> {
-    let of_version = unproven_key_prefix(&record.secret, record.version);
-    [&of_version[..], &record.epoch.to_be_bytes()].concat()
+    let prefix = unproven_key_prefix(&record.secret, record.version);
+    [&prefix[..], &record.epoch.to_be_bytes()].concat()
 }
 
 /// Returns the secret and version that the key of a stored fragment refers to.
 pub(crate) fn version_of(key: &[u8]) -> Option<(SecretId, u64)> {
-    let (OWN | UNPROVEN, rest) = key.split_first().map(|(kind, rest)| (*kind, rest))? else {
+    let (OWN_RECORD_KIND | UNPROVEN_RECORD_KIND, rest) = key.split_first().map(|(kind, rest)| (*kind, rest))? else {
         return None;
     };
     let (secret, rest) = rest.split_first_chunk::<16>()?;
@@ -101,12 +102,13 @@ pub(crate) fn own_fragment(
     }
     // Only the background task stores fragments: a read that races with a destruction must not bring the fragment back.
     match check(member, holder, record)? {
-        Some(Checked::Good { at_rest }) => Ok(Some(Bytes::copy_from_slice(&at_rest))),
-        Some(Checked::Complaint { .. }) | None => Ok(None),
+        Some(FragmentCheck::Good { at_rest }) => Ok(Some(Bytes::copy_from_slice(&at_rest))),
+        Some(FragmentCheck::Complaint { .. }) | None => Ok(None),
     }
 }
 
-/// Returns this node's fragment of a version, if it has one that no commitment proves.
+/// Returns this node's unproven fragment of a version, if it has one. That is a repaired fragment that could not be
+/// verified against a commitment.
 pub(crate) fn unproven_fragment(member: &Member, record: &VersionRecord) -> Result<Option<Bytes>, StoreFault> {
     member.local.get(&unproven_key(record))
 }
@@ -120,7 +122,7 @@ pub(crate) enum CheckFault {
     State(#[from] symbolon_state::Fault),
 }
 
-fn check(member: &Member, holder: &Holder, record: &VersionRecord) -> Result<Option<Checked>, CheckFault> {
+fn check(member: &Member, holder: &Holder, record: &VersionRecord) -> Result<Option<FragmentCheck>, CheckFault> {
     if let Some(checked) = holder.check(record, None)? {
         return Ok(Some(checked));
     }
@@ -143,8 +145,8 @@ pub(crate) fn session_of(member: &Member, record: &VersionRecord) -> Result<Opti
 
 /// Checks dealings as they are applied, and those that a restart left unchecked, and confirms them in the log.
 pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceiver<FragmentEvent>) {
-    let mut sweep = tokio::time::interval(SWEEP_EVERY);
-    let mut confirm = tokio::time::interval(CONFIRM_EVERY);
+    let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
+    let mut confirm = tokio::time::interval(CONFIRM_INTERVAL);
     confirm.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut work = PendingWork::default();
     // The task that proposes this node's confirmations and complaints. That takes a long time while there is no leader,
@@ -166,8 +168,8 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
             },
             _ = sweep.tick() => work.sweep(&member).await,
             received = events.recv() => match received {
-                Some(FragmentEvent::Dealt(dealt)) => work.take(&member, dealt.index, dealt.secret, dealt.version),
-                Some(FragmentEvent::RepairedFragment(missing, regained)) => work.regain(&member, &missing, regained),
+                Some(FragmentEvent::Dealt(dealing)) => work.check_dealing(&member, dealing.index, dealing.secret, dealing.version),
+                Some(FragmentEvent::RepairedFragment(missing, repaired)) => work.queue_repaired(&member, &missing, repaired),
                 Some(FragmentEvent::Destroyed { secret, version }) => work.erase(&member, secret, version),
                 None => return,
             },
@@ -180,15 +182,17 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
 struct PendingWork {
     /// The fragments to store, by key. `None` erases the record.
     writes: BTreeMap<Vec<u8>, Option<Bytes>>,
-    /// Good dealings by log index, each with the chain value there, which ties the confirmation to this history.
-    good: BTreeMap<u64, Hash>,
+    /// The dealings whose fragments are valid and await confirmation, by log index. Each has the log's hash chain value
+    /// at its index, which ties the confirmation to this history.
+    to_confirm: BTreeMap<u64, Hash>,
     /// The complaints to propose: log index, chain value and fragment key.
     complaints: Vec<(u64, Hash, [u8; 32])>,
-    /// Dealings that this boot has complained about, likewise with the chain value: one complaint is enough.
+    /// The log index and hash chain value of each dealing that this boot has reported as invalid, so that it complains
+    /// only once.
     complained: BTreeSet<(u64, Hash)>,
-    /// Two flags for each repaired fragment in `writes`: whether this node had an unproven one, and whether it is
-    /// proven now.
-    regained: Vec<(bool, bool)>,
+    /// Two flags for each repaired fragment in `writes`: whether this node had an unproven (unverified) fragment
+    /// before, and whether the repaired one is verified.
+    repair_flags: Vec<(bool, bool)>,
 }
 
 /// The result of proposing this node's confirmations and complaints.
@@ -202,7 +206,7 @@ struct StatementProgress {
 
 impl PendingWork {
     /// Checks this node's fragment of a dealing, and queues either its storage and confirmation or a complaint.
-    fn take(&mut self, member: &Member, index: u64, secret: SecretId, version: u64) {
+    fn check_dealing(&mut self, member: &Member, index: u64, secret: SecretId, version: u64) {
         let Some(holder) = member.holder.load_full() else {
             return;
         };
@@ -223,16 +227,16 @@ impl PendingWork {
             return;
         }
         match check(member, &holder, &record) {
-            Ok(Some(Checked::Good { at_rest })) => {
+            Ok(Some(FragmentCheck::Good { at_rest })) => {
                 // Stored even if no confirmation is due: a restored node finds dealings that it confirmed before it was
                 // restored.
                 self.writes
                     .insert(own_key(&record), Some(Bytes::copy_from_slice(&at_rest)));
                 if let Some(chain) = chain {
-                    self.good.insert(index, chain);
+                    self.to_confirm.insert(index, chain);
                 }
             }
-            Ok(Some(Checked::Complaint { fragment_key })) => {
+            Ok(Some(FragmentCheck::Complaint { fragment_key })) => {
                 let Some(chain) = chain else { return };
                 self.complained.insert((index, chain));
                 count(&member.counters.complaints);
@@ -241,14 +245,14 @@ impl PendingWork {
             }
             Ok(None) => {
                 tracing::debug!(index, "the sealing session of a dealing is gone");
-                member.holdings.request_recount();
+                member.inventory.request_recount();
             }
             Err(fault) => tracing::error!(%fault, index, "a dealing cannot be checked"),
         }
     }
 
     /// Queues a repaired fragment for storage, unless its version has been removed since.
-    fn regain(&mut self, member: &Member, missing: &MissingFragment, regained: RepairedFragment) {
+    fn queue_repaired(&mut self, member: &Member, missing: &MissingFragment, repaired: RepairedFragment) {
         let reader = member.store.reader();
         let view = crate::machine::ViewAdapter::new(&reader);
         let lookup = query::version(&view, missing.secret, missing.version);
@@ -260,22 +264,22 @@ impl PendingWork {
                 return tracing::error!(%fault, "a dealing cannot be read");
             }
         };
-        let proven = matches!(regained, RepairedFragment::Proven(_));
-        self.regained.push((missing.unproven, proven));
-        match regained {
+        let proven = matches!(repaired, RepairedFragment::Proven(_));
+        self.repair_flags.push((missing.unproven, proven));
+        match repaired {
             RepairedFragment::Proven(at_rest) => {
                 let at_rest = Bytes::copy_from_slice(&at_rest);
                 self.writes.insert(own_key(&record), Some(at_rest));
                 self.writes.insert(unproven_key(&record), None);
                 if let Some(chain) = chain {
-                    self.good.insert(missing.index, chain);
+                    self.to_confirm.insert(missing.index, chain);
                 }
             }
             RepairedFragment::Unproven(fragment) => drop(self.writes.insert(unproven_key(&record), Some(fragment))),
         }
     }
 
-    /// Erases this node's fragments of a version.
+    /// Queues the deletion of this node's fragments of a secret version.
     fn erase(&mut self, member: &Member, secret: SecretId, version: u64) {
         for prefix in [
             own_key_prefix(secret.bytes(), version),
@@ -306,8 +310,8 @@ impl PendingWork {
             return false;
         }
         self.writes.clear();
-        for (unproven, proven) in self.regained.drain(..) {
-            member.holdings.regained(unproven, proven);
+        for (unproven, proven) in self.repair_flags.drain(..) {
+            member.inventory.record_repair(unproven, proven);
         }
         true
     }
@@ -315,8 +319,8 @@ impl PendingWork {
     /// Returns a future that confirms stored fragments in the log and complains about bad ones, or `None` if there is
     /// nothing to propose.
     fn propose_statements(&mut self, member: &Arc<Member>) -> Option<impl Future<Output = StatementProgress> + use<>> {
-        let good = self.good.iter().map(|(index, chain)| (*index, *chain));
-        let dealings: Vec<(u64, Hash)> = good.take(FRAGMENT_OK_MAX).collect();
+        let to_confirm = self.to_confirm.iter().map(|(index, chain)| (*index, *chain));
+        let dealings: Vec<(u64, Hash)> = to_confirm.take(FRAGMENT_OK_MAX).collect();
         let complaints = std::mem::take(&mut self.complaints);
         let has_statements = !(dealings.is_empty() && complaints.is_empty());
         let member = Arc::clone(member);
@@ -338,8 +342,8 @@ impl PendingWork {
     fn record_progress(&mut self, progress: StatementProgress) {
         for (index, chain) in &progress.confirmed {
             // A snapshot may have put another dealing there meanwhile.
-            if self.good.get(index) == Some(chain) {
-                self.good.remove(index);
+            if self.to_confirm.get(index) == Some(chain) {
+                self.to_confirm.remove(index);
             }
         }
         for complaint in &progress.failed_complaints {
@@ -347,7 +351,7 @@ impl PendingWork {
         }
     }
 
-    /// Finds dealings that this node has neither confirmed nor learned of from an effect.
+    /// Finds and checks the dealings that this node has not confirmed, including those for which it received no event.
     async fn sweep(&mut self, member: &Arc<Member>) {
         let Some(holder) = member.holder.load_full() else {
             return;
@@ -357,15 +361,15 @@ impl PendingWork {
             let page = {
                 let reader = member.store.reader();
                 let view = crate::machine::ViewAdapter::new(&reader);
-                query::unconfirmed(&view, |epoch| holder.place(epoch), after, 256)
+                query::unconfirmed(&view, |epoch| holder.position(epoch), after, 256)
             };
             let (unconfirmed, next) = match page {
                 Ok(page) => page,
                 Err(fault) => return tracing::error!(%fault, "pending dealings cannot be read"),
             };
             for dealing in unconfirmed {
-                if !self.good.contains_key(&dealing.index) {
-                    self.take(member, dealing.index, dealing.secret, dealing.version);
+                if !self.to_confirm.contains_key(&dealing.index) {
+                    self.check_dealing(member, dealing.index, dealing.secret, dealing.version);
                 }
             }
             if next.is_none() {
@@ -377,6 +381,7 @@ impl PendingWork {
     }
 }
 
+/// Signs and proposes a confirmation that this node holds valid fragments of `dealings`. Returns `None` if that fails.
 async fn confirm(member: &Arc<Member>, dealings: &[(u64, Hash)]) -> Option<()> {
     let Ok(signature) = member.boot.signing.sign(&member.boot.signer.fragment_ok(dealings)) else {
         tracing::error!("a confirmation cannot be signed");
@@ -390,10 +395,11 @@ async fn confirm(member: &Arc<Member>, dealings: &[(u64, Hash)]) -> Option<()> {
         signature: Bytes::copy_from_slice(&signature),
         chains: chains.collect(),
     };
-    let proposed = submit::propose(member, Kind::FragmentOk, message.encode_to_vec().into()).await;
-    proposed.ok().map(drop)
+    let result = submit::propose(member, Kind::FragmentOk, message.encode_to_vec().into()).await;
+    result.ok().map(drop)
 }
 
+/// Signs and proposes a complaint that this node's fragment of a dealing is invalid. Returns `None` if that fails.
 async fn complain(member: &Arc<Member>, (index, chain): (u64, Hash), fragment_key: &[u8; 32]) -> Option<()> {
     let statement = member.boot.signer.complaint(index, &chain, fragment_key);
     let Ok(signature) = member.boot.signing.sign(&statement) else {
@@ -407,12 +413,12 @@ async fn complain(member: &Arc<Member>, (index, chain): (u64, Hash), fragment_ke
         fragment_key: Bytes::copy_from_slice(fragment_key),
         signature: Bytes::copy_from_slice(&signature),
     };
-    let proposed = submit::propose(member, Kind::Complaint, message.encode_to_vec().into()).await;
-    proposed.ok().map(drop)
+    let result = submit::propose(member, Kind::Complaint, message.encode_to_vec().into()).await;
+    result.ok().map(drop)
 }
 
 /// Returns the keys of this node's fragments under `prefix`, one for each epoch.
-fn keys_with_prefix(local: &Local, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StoreFault> {
+fn keys_with_prefix(local: &LocalRecords, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StoreFault> {
     let records = local.scan(prefix, None, usize::MAX)?;
     Ok(records.into_iter().map(|(key, _)| key).collect())
 }
@@ -444,29 +450,33 @@ mod tests {
     fn erasing_a_version_takes_its_fragments_of_every_epoch_and_no_other() {
         let store = store();
         let local = store.local();
-        let of_version = [record(1, 2, 0), record(1, 2, 1)];
+        let version_records = [record(1, 2, 0), record(1, 2, 1)];
         let others = [record(1, 1, 0), record(1, 3, 0), record(2, 2, 0), record(1, 0x0200, 0)];
-        for kept in of_version.iter().chain(&others) {
+        for record in version_records.iter().chain(&others) {
             local
-                .write_now(vec![LocalOp::Put(own_key(kept), Bytes::from_static(b"fragment"))])
+                .write_now(vec![LocalOp::Put(own_key(record), Bytes::from_static(b"fragment"))])
                 .unwrap();
         }
-        let erasing = keys_with_prefix(&local, &own_key_prefix(&[1; 16], 2)).unwrap();
-        assert_eq!(erasing.len(), 2);
-        let erasing = erasing.into_iter().map(LocalOp::Delete);
-        local.write_now(erasing.collect()).unwrap();
+        let keys = keys_with_prefix(&local, &own_key_prefix(&[1; 16], 2)).unwrap();
+        assert_eq!(keys.len(), 2);
+        let deletions = keys.into_iter().map(LocalOp::Delete);
+        local.write_now(deletions.collect()).unwrap();
         assert!(
-            of_version
+            version_records
                 .iter()
-                .all(|gone| local.get(&own_key(gone)).unwrap().is_none())
+                .all(|record| local.get(&own_key(record)).unwrap().is_none())
         );
-        assert!(others.iter().all(|kept| local.get(&own_key(kept)).unwrap().is_some()));
+        assert!(
+            others
+                .iter()
+                .all(|record| local.get(&own_key(record)).unwrap().is_some())
+        );
     }
 
     #[test]
     fn the_key_of_an_own_fragment_tells_its_version() {
         let (secret, version) = version_of(&own_key(&record(9, 0x0102, 3))).unwrap();
         assert_eq!((secret.bytes(), version), (&[9; 16], 0x0102));
-        assert_eq!(version_of(&[OWN; 10]), None);
+        assert_eq!(version_of(&[OWN_RECORD_KIND; 10]), None);
     }
 }

@@ -1,9 +1,9 @@
 //! Gossip, the messages that nodes exchange outside the log: heads, clock readings, boot statements and snapshot
-//! signatures.
+//! signatures. A *head* is a node's signed statement of its log's hash chain value at one index.
 
-use crate::clock_readings::is_reading_of;
-use crate::evidence::{BOOTS_MAX, HEADS_MAX, SNAPSHOTS_MAX, VerifiedBootStatement, pass_on};
-use crate::member::{Member, Standing};
+use crate::clock_readings::is_signed_by_sender;
+use crate::evidence::{BOOTS_MAX, HEADS_MAX, SNAPSHOTS_MAX, VerifiedBootStatement, heads_to_forward};
+use crate::member::{Member, ServingState};
 use crate::snapshot_signatures;
 use crate::submit;
 use crate::unseal_keys;
@@ -18,9 +18,9 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1::{self, peer_request};
 
-/// A head is sent at least this often while the applied index advances.
-const HEAD_EVERY: Duration = Duration::from_millis(250);
-/// An unchanged head is sent again after this many intervals.
+/// The interval at which this node sends its signed log head while the applied index advances.
+const HEAD_INTERVAL: Duration = Duration::from_millis(250);
+/// The number of [`HEAD_INTERVAL`] periods after which an unchanged log head is sent again.
 const RESEND_AFTER_INTERVALS: u32 = 2;
 /// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,10 +31,11 @@ const CHECKS_PER_BOOT: usize = 2;
 /// The maximum number of contested log indices that are answered in one message.
 const CONTESTED_MAX: usize = 16;
 
-/// Sends this node's head as the log moves, and passes on the others' heads, so that nodes notice if they are shown
-/// different logs. A contradicted node keeps asking for the others' heads at the contested index.
-pub(crate) async fn heads(member: Arc<Member>) {
-    let mut interval = tokio::time::interval(HEAD_EVERY);
+/// Sends this node's signed log head as the log advances, and forwards the other nodes' heads, so that nodes notice if
+/// they are shown different logs. A node whose log is contradicted keeps asking for the others' heads at the contested
+/// index.
+pub(crate) async fn exchange_heads(member: Arc<Member>) {
+    let mut interval = tokio::time::interval(HEAD_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let mut sent: Option<v1::Head> = None;
     let mut intervals_since_sent = 0;
@@ -43,18 +44,18 @@ pub(crate) async fn heads(member: Arc<Member>) {
         if !reports_heads(&member) {
             continue;
         }
-        let applied = member.shown.load().applied;
-        compare(&member, applied);
+        let applied = member.published.load().applied;
+        compare_pending_heads(&member, applied);
         let needs_heads = sign_head_before_snapshot(&member);
         intervals_since_sent += 1;
-        let moved = sent.as_ref().is_none_or(|head| head.index != applied);
-        if applied == 0 || !(moved || needs_heads || intervals_since_sent >= RESEND_AFTER_INTERVALS) {
+        let has_advanced = sent.as_ref().is_none_or(|head| head.index != applied);
+        if applied == 0 || !(has_advanced || needs_heads || intervals_since_sent >= RESEND_AFTER_INTERVALS) {
             continue;
         }
         // An unchanged head is sent again to nodes that missed it: a node whose log does not move may be the one that
         // differs.
-        let unchanged = sent.take().filter(|_| !moved);
-        if let Some(head) = unchanged.or_else(|| own_head(&member, applied)) {
+        let unchanged = sent.take().filter(|_| !has_advanced);
+        if let Some(head) = unchanged.or_else(|| sign_head(&member, applied)) {
             (sent, intervals_since_sent) = (Some(head.clone()), 0);
             broadcast_heads(&member, head);
         }
@@ -64,27 +65,30 @@ pub(crate) async fn heads(member: Arc<Member>) {
 /// Signs this node's head at the index where a snapshot is to replace its state. Returns whether it must ask the other
 /// nodes for their heads.
 fn sign_head_before_snapshot(member: &Member) -> bool {
-    let unsigned = member.heads.lock().unsigned();
-    let head = unsigned.and_then(|index| own_head(member, index));
+    let unsigned = member.heads.lock().index_to_sign();
+    let head = unsigned.and_then(|index| sign_head(member, index));
     let mut heads = member.heads.lock();
     if let Some(head) = head {
-        heads.leave(head);
+        heads.store_replaced_head(head);
     }
-    !heads.asks().is_empty()
+    !heads.indices_to_request().is_empty()
 }
 
-/// Returns whether this node reports its heads: it does if it serves, is frozen, or has booted and joined consensus.
-/// The last case matters in a cluster where no node can serve until another one has installed a snapshot.
+/// Returns whether this node sends its signed log heads, which it does if it is serving, is frozen, or has booted and
+/// joined consensus. The last case matters in a cluster where no node can serve until another one has installed a
+/// snapshot.
 fn reports_heads(member: &Member) -> bool {
-    match member.standing() {
-        Standing::Serving | Standing::Frozen(_) => true,
-        Standing::Booting(_) => member.consensus.is_admitted(),
-        Standing::Sealed(_) | Standing::Diverged(_) | Standing::Failed(_) | Standing::Superseded(_) => false,
+    match member.serving_state() {
+        ServingState::Serving | ServingState::Frozen(_) => true,
+        ServingState::Booting(_) => member.consensus.is_admitted(),
+        ServingState::Sealed(_) | ServingState::Diverged(_) | ServingState::Failed(_) | ServingState::Superseded(_) => {
+            false
+        }
     }
 }
 
-/// Signs this node's head at `index`, if it still has the chain value there.
-fn own_head(member: &Member, index: u64) -> Option<v1::Head> {
+/// Signs this node's log head at `index`. Returns `None` if the node no longer has the hash chain value for that index.
+fn sign_head(member: &Member, index: u64) -> Option<v1::Head> {
     #[cfg(feature = "sabotage")]
     if member.malice.hides_heads() {
         return None;
@@ -115,10 +119,19 @@ fn own_head(member: &Member, index: u64) -> Option<v1::Head> {
 
 /// Sends this node's head and the other nodes' heads to all nodes, along with the indices at which it needs theirs.
 fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
-    let (newest, mut contested, mut own) = {
+    let (newest, mut contested, mut own_heads) = {
         let heads = member.heads.lock();
-        let left = Vec::from_iter(heads.left().filter(|left| left.index != head.index).cloned());
-        (heads.newest(), Vec::from_iter(heads.asks()), left)
+        let replaced_heads = Vec::from_iter(
+            heads
+                .replaced_heads()
+                .filter(|replaced_heads| replaced_heads.index != head.index)
+                .cloned(),
+        );
+        (
+            heads.announcements(),
+            Vec::from_iter(heads.indices_to_request()),
+            replaced_heads,
+        )
     };
     if !contested.is_empty() {
         // A node that agrees at the end of this log agrees at every contested index, even if it no longer keeps a chain
@@ -127,15 +140,15 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     }
     let boot = Some(Arc::new(member.boot.statement.clone()));
     // Later heads do not cover the log that a snapshot has replaced, so the head at its end is sent too.
-    own.push(head);
-    let own = own.into_iter().map(|head| HeadAnnouncement {
+    own_heads.push(head);
+    let own_announcements = own_heads.into_iter().map(|head| HeadAnnouncement {
         head,
         boot: boot.clone(),
     });
-    let announcements = own.chain(newest).collect();
-    let (heads, mut boots) = pass_on(announcements);
+    let announcements = own_announcements.chain(newest).collect();
+    let (heads, mut boots) = heads_to_forward(announcements);
     let snapshots = member.snapshots.lock().all();
-    for signer in snapshot_signatures::signers(member, &snapshots) {
+    for signer in snapshot_signatures::signer_boots(member, &snapshots) {
         if boots.len() < BOOTS_MAX && !boots.contains(&signer) {
             boots.push(signer);
         }
@@ -152,37 +165,37 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     );
 }
 
-/// Answers a contradicted node with this node's heads at the contested indices.
+/// Answers node `from`, whose log is contradicted, with this node's signed log heads at the `contested` indices.
 fn answer_contested(member: &Arc<Member>, from: u16, contested: &[u64]) {
     #[cfg(feature = "sabotage")]
-    if let Some(agreeing) = member.malice.agree(from, contested) {
-        return send(member, from, agreeing);
+    if let Some(fake_answer) = member.malice.fake_contested_heads(from, contested) {
+        return send(member, from, fake_answer);
     }
-    let applied = member.shown.load().applied;
-    let (mut heads, mut unkept) = (Vec::new(), Vec::new());
+    let applied = member.published.load().applied;
+    let (mut heads, mut unavailable) = (Vec::new(), Vec::new());
     for index in contested.iter().copied().filter(|index| *index <= applied) {
         match member.consensus.chain_at(index) {
-            Ok(None) => unkept.push(index),
-            Ok(Some(_)) | Err(_) => heads.extend(own_head(member, index)),
+            Ok(None) => unavailable.push(index),
+            Ok(Some(_)) | Err(_) => heads.extend(sign_head(member, index)),
         }
     }
-    if !(heads.is_empty() && unkept.is_empty()) {
+    if !(heads.is_empty() && unavailable.is_empty()) {
         let gossip = v1::Gossip {
             heads,
-            unkept,
+            unkept: unavailable,
             ..v1::Gossip::default()
         };
         send(member, from, gossip);
     }
 }
 
-/// Compares heads that arrived before this node reached their index, or that must be judged again because a node was
-/// excluded.
-fn compare(member: &Arc<Member>, applied: u64) {
-    let waiting = member.heads.lock().waiting(applied);
-    for index in waiting {
-        if let Ok(Some(own)) = member.consensus.chain_at(index) {
-            let finding = member.heads.lock().compare(index, &own);
+/// Compares this node's log with the heads that arrived before it reached their index, or that must be evaluated again
+/// because a node was excluded.
+fn compare_pending_heads(member: &Arc<Member>, applied: u64) {
+    let pending_indices = member.heads.lock().take_indices_to_compare(applied);
+    for index in pending_indices {
+        if let Ok(Some(own_chain)) = member.consensus.chain_at(index) {
+            let finding = member.heads.lock().compare(index, &own_chain);
             handle_finding(member, finding);
         }
     }
@@ -198,63 +211,68 @@ pub(crate) fn broadcast(member: &Arc<Member>, gossip: v1::Gossip) {
 fn send(member: &Member, node: u16, gossip: v1::Gossip) {
     let peers = Arc::clone(&member.peers);
     member.tasks.spawn(async move {
-        // A node that is down learns it from the next message.
+        // A node that is down catches up with the next message.
         let _ = peers.ask(node, peer_request::Kind::Gossip(gossip), SEND_TIMEOUT).await;
     });
 }
 
-/// Handles a message from node `from`, whose connection proves its identity: statements of any node, but only its own
-/// clock reading.
-pub(crate) fn take(member: &Arc<Member>, from: u16, gossip: v1::Gossip) {
+/// Handles a gossip message from node `from`, whose connection proves its identity. The message may carry signed
+/// statements of any node, but only the sender's own clock reading.
+pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip) {
     // An honest node also sends its own statement on each of its connections.
     let statements = gossip.boot.iter().chain(gossip.boots.iter().take(BOOTS_MAX));
-    let affordable = statements.filter(|_| member.checks.take_many(from.into(), CHECKS_PER_BOOT));
-    let attached_boots: Vec<VerifiedBootStatement> = affordable
+    let within_rate_limit = statements.filter(|_| member.signature_check_limit.take_many(from.into(), CHECKS_PER_BOOT));
+    let attached_boots: Vec<VerifiedBootStatement> = within_rate_limit
         .filter_map(|statement| member.cache_boot(statement))
         .collect();
+
     for head in gossip.heads.into_iter().take(HEADS_MAX) {
-        take_head(member, from, head, &attached_boots);
+        handle_head(member, from, head, &attached_boots);
     }
+
     let contested = gossip.contested.get(..CONTESTED_MAX).unwrap_or(&gossip.contested);
-    member.heads.lock().unkept(from, &gossip.unkept);
+    member.heads.lock().record_missing_chain(from, &gossip.unkept);
     if !contested.is_empty()
         && reports_heads(member)
         // Signing an answer costs less than checking a signature.
-        && member.checks.take_many(from.into(), contested.len())
+        && member.signature_check_limit.take_many(from.into(), contested.len())
     {
         answer_contested(member, from, contested);
     }
-    for signed in gossip.snapshots.into_iter().take(SNAPSHOTS_MAX) {
-        let key = u16::try_from(signed.node)
+
+    for signature in gossip.snapshots.into_iter().take(SNAPSHOTS_MAX) {
+        let key = u16::try_from(signature.node)
             .ok()
-            .and_then(|node| member.signing_key(node, signed.boot_counter));
+            .and_then(|node| member.signing_key(node, signature.boot_counter));
         if let Some(key) = key
-            && member.checks.take(from.into())
+            && member.signature_check_limit.take(from.into())
         {
             member
                 .snapshots
                 .lock()
-                .take(signed, &member.roster, &key, member.provider.as_ref());
+                .record(signature, &member.roster, &key, member.provider.as_ref());
         }
     }
-    if let Some(tick) = gossip.tick.filter(|tick| is_reading_of(member, from, tick)) {
-        member.readings.lock().take(tick, member.host.boot_ms());
+
+    if let Some(tick) = gossip.tick.filter(|tick| is_signed_by_sender(member, from, tick)) {
+        member.readings.lock().record(tick, member.host.boot_ms());
     }
 }
 
-/// Verifies and handles a head. Its key comes from a boot statement in `attached_boots`, which were sent with it, or from a
-/// cached or logged one.
-fn take_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: &[VerifiedBootStatement]) {
+/// Verifies and handles a signed log head. The signing key comes from a boot statement in `attached_boots`, which were
+/// sent with the head, or from a cached or logged statement.
+fn handle_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: &[VerifiedBootStatement]) {
     let Ok(node) = u16::try_from(head.node) else { return };
     if node == member.node {
         return;
     }
-    let of_boot = |seen: &&VerifiedBootStatement| seen.node == node && seen.boot.counter == head.boot_counter;
-    let mut boots: Vec<VerifiedBootStatement> = attached_boots.iter().filter(of_boot).cloned().collect();
+    let is_signing_boot =
+        |statement: &&VerifiedBootStatement| statement.node == node && statement.boot.counter == head.boot_counter;
+    let mut boots: Vec<VerifiedBootStatement> = attached_boots.iter().filter(is_signing_boot).cloned().collect();
     boots.extend(member.boots_seen.of_boot(node, head.boot_counter));
-    let logged = member.logged_key(node, head.boot_counter);
-    let checks = boots.len() + usize::from(logged.is_some());
-    if !member.checks.take_many(from.into(), checks) {
+    let logged_key = member.logged_key(node, head.boot_counter);
+    let checks = boots.len() + usize::from(logged_key.is_some());
+    if !member.signature_check_limit.take_many(from.into(), checks) {
         return;
     }
     let signer = Signer {
@@ -262,19 +280,25 @@ fn take_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: &[
         node,
         boot_counter: head.boot_counter,
     };
-    let signed = |key: &VerifyingKey| divergence::check(&head, &signer, key, member.provider.as_ref());
-    let boot = match boots.into_iter().find(|seen| signed(&seen.boot.signing_key)) {
-        Some(seen) => Some(seen.statement),
-        None if logged.as_ref().is_some_and(signed) => member.logged_boot(node).map(Arc::new),
+    let is_signed_by = |key: &VerifyingKey| divergence::check(&head, &signer, key, member.provider.as_ref());
+    let boot = match boots
+        .into_iter()
+        .find(|statement| is_signed_by(&statement.boot.signing_key))
+    {
+        Some(statement) => Some(statement.statement),
+        None if logged_key.as_ref().is_some_and(is_signed_by) => member.logged_boot(node).map(Arc::new),
         None => return,
     };
-    let applied = member.shown.load().applied;
-    let own = |index: u64| {
+    let applied = member.published.load().applied;
+    let own_chain_at = |index: u64| {
         (index <= applied)
             .then(|| member.consensus.chain_at(index).ok().flatten())
             .flatten()
     };
-    let finding = member.heads.lock().take(HeadAnnouncement { head, boot }, own);
+    let finding = member
+        .heads
+        .lock()
+        .record(HeadAnnouncement { head, boot }, own_chain_at);
     handle_finding(member, finding);
 }
 
@@ -298,17 +322,19 @@ fn handle_finding(member: &Arc<Member>, finding: Finding) {
         }
         Finding::Freeze { index, against } => freeze(member, index, &against),
     }
-    // t heads agree with this node wherever it was contradicted, or no node contradicts it there any more.
-    let thawed = matches!(member.standing(), Standing::Frozen(_)) && member.heads.lock().contested().next().is_none();
-    if thawed {
+    // The node thaws once t heads agree with it wherever it was contradicted, or no node contradicts it there any more.
+    let can_thaw =
+        matches!(member.serving_state(), ServingState::Frozen(_)) && member.heads.lock().contested().next().is_none();
+    if can_thaw {
         tracing::warn!("this node's log is no longer contradicted; it goes on");
         member.thaw();
     }
 }
 
-/// Stops releases and consensus on this node, and asks the others for their heads at that index.
+/// Stops releases and consensus on this node, because the nodes in `against` contradict its log at `index`. Asks the
+/// other nodes for their heads at that index.
 fn freeze(member: &Arc<Member>, index: u64, against: &[u16]) {
-    if matches!(member.standing(), Standing::Frozen(_)) {
+    if matches!(member.serving_state(), ServingState::Frozen(_)) {
         return;
     }
     #[cfg(feature = "sabotage")]
@@ -316,36 +342,45 @@ fn freeze(member: &Arc<Member>, index: u64, against: &[u16]) {
         return;
     }
     tracing::error!(index, ?against, "this node's log is contradicted; it freezes");
-    member.set_standing(Standing::Frozen(index));
-    if let Some(head) = own_head(member, index) {
+    member.set_serving_state(ServingState::Frozen(index));
+    if let Some(head) = sign_head(member, index) {
         broadcast_heads(member, head);
     }
 }
 
-/// Gets this boot's keys into the log. Until then, none of the node's signatures count.
-pub(crate) async fn announce(member: Arc<Member>) {
+/// Proposes this boot's keys until they are in the log, then starts serving. Until then, none of the node's signatures
+/// are accepted.
+pub(crate) async fn announce_boot_keys(member: Arc<Member>) {
     let statement: Bytes = member.boot.statement.encode_to_vec().into();
     loop {
         if member.is_announced() {
             unseal_keys::catch_up(&member).await;
-            member.set_standing(Standing::Serving);
+            member.set_serving_state(ServingState::Serving);
             return;
         }
-        if let Err(refused) = submit::propose(&member, Kind::BootKeys, statement.clone()).await {
-            tracing::info!(why = refused.message, "the boot keys are not logged yet");
+        if let Err(rejection) = submit::propose(&member, Kind::BootKeys, statement.clone()).await {
+            tracing::info!(why = rejection.message, "the boot keys are not logged yet");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// Compares the chain values that a client saw with this node's own. One reply of each node is enough.
-pub(crate) fn report(member: &Member, report: &v1::HeadReport) {
+/// Compares the hash chain values in the replies that a client reports with this node's own, and logs a warning if one
+/// differs. Checks at most as many replies as there are nodes.
+pub(crate) fn report(member: &Member, check_client_report: &v1::HeadReport) {
     let differs = |reply: &&v1::ReadReply| {
-        let mine = member.consensus.chain_at(reply.record_index).ok().flatten();
-        let theirs = Hash::try_from(reply.record_chain.as_ref()).ok();
-        mine.zip(theirs).is_some_and(|(mine, theirs)| mine != theirs)
+        let own_chain = member.consensus.chain_at(reply.record_index).ok().flatten();
+        let reported_chain = Hash::try_from(reply.record_chain.as_ref()).ok();
+        own_chain
+            .zip(reported_chain)
+            .is_some_and(|(own_chain, reported_chain)| own_chain != reported_chain)
     };
-    if let Some(reply) = report.replies.iter().take(member.roster.nodes.len()).find(differs) {
+    if let Some(reply) = check_client_report
+        .replies
+        .iter()
+        .take(member.roster.nodes.len())
+        .find(differs)
+    {
         // The reply is signed over the client's request, so only the client can check it. Here it is a hint to look at
         // the heads.
         tracing::warn!(

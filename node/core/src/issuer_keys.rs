@@ -11,7 +11,7 @@ use prost::Message;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_logins::keys::{self, BadKeys};
+use symbolon_logins::keys::{self, KeySetError};
 use symbolon_state::entry::Kind;
 use symbolon_state::issuers::{self, Issuer};
 use symbolon_state::levels;
@@ -20,8 +20,8 @@ use tokio::sync::Notify;
 
 /// How often the keys are fetched. Issuers publish a new key hours before they use it.
 const FETCH_INTERVAL_MS: u64 = 5 * 60 * 1000;
-/// The minimum interval between fetches after a failure, or when tokens name unknown keys. A login waits longer than
-/// this.
+/// The minimum interval between fetches after a failure, or when OIDC tokens name unknown keys. It is shorter than the
+/// time that a login waits for a new key.
 const REFETCH_INTERVAL_MS: u64 = 5 * 1000;
 /// How long a key stays trusted after its issuer stops publishing it. The last tokens that it signed are still valid,
 /// and some issuers publish only part of their keys at a time.
@@ -29,26 +29,26 @@ const KEY_GRACE_PERIOD_MS: u64 = 10 * 60 * 1000;
 /// How often the task checks whether a fetch is due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Fetches the key sets that OIDC issuers publish. The process that does the fetching holds no fragments.
-pub trait Platforms: Send + Sync + 'static {
-    /// Fetches the key set of the issuer with this URL. `inner` allows its host to be on a private network.
-    fn keys<'a>(&'a self, url: &'a str, inner: bool) -> BoxFuture<'a, Result<Bytes, String>>;
+/// A source of the key sets that OIDC issuers publish. The process that does the fetching holds no fragments.
+pub trait IssuerKeySource: Send + Sync + 'static {
+    /// Fetches the key set of the issuer at `url`. If `allow_private` is set, its host may be on a private network.
+    fn fetch_keys<'a>(&'a self, url: &'a str, allow_private: bool) -> BoxFuture<'a, Result<Bytes, String>>;
 }
 
-/// A [`Platforms`] that fetches nothing, for members whose operators supply the keys.
+/// An [`IssuerKeySource`] that fetches nothing, for members whose operators supply the keys.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoIssuerKeySource;
 
-impl Platforms for NoIssuerKeySource {
-    fn keys<'a>(&'a self, _: &'a str, _: bool) -> BoxFuture<'a, Result<Bytes, String>> {
+impl IssuerKeySource for NoIssuerKeySource {
+    fn fetch_keys<'a>(&'a self, _: &'a str, _: bool) -> BoxFuture<'a, Result<Bytes, String>> {
         Box::pin(std::future::ready(Err("this node fetches no keys".to_owned())))
     }
 }
 
 /// The state of the task that fetches the keys of OIDC issuers.
 pub(crate) struct IssuerKeyFetcher {
-    platforms: Arc<dyn Platforms>,
-    seen: Mutex<HashMap<Bytes, IssuerState>>,
+    source: Arc<dyn IssuerKeySource>,
+    issuers: Mutex<HashMap<Bytes, IssuerState>>,
     fetch_requested: Notify,
 }
 
@@ -60,9 +60,9 @@ struct IssuerState {
     last_fetch_ms: Option<u64>,
     /// The error of the last fetch, if it failed.
     fault: Option<v1::PlatformFault>,
-    /// Whether a token named a key that is not trusted yet.
+    /// Whether an early fetch is pending, because an OIDC token named a key that is not trusted yet.
     fetch_requested: bool,
-    /// When such a token last caused a fetch.
+    /// The time of the last fetch that was caused by an OIDC token with an untrusted key.
     last_requested_fetch_ms: Option<u64>,
     /// The issuer's keys, each with the time at which it was last seen published.
     keys: Vec<(v1::IssuerKey, u64)>,
@@ -70,19 +70,19 @@ struct IssuerState {
 
 impl IssuerState {
     fn is_due(&self, now_ms: u64) -> bool {
-        let past = |then: Option<u64>, every| then.is_none_or(|then| now_ms.saturating_sub(then) >= every);
-        past(
+        let has_elapsed = |then: Option<u64>, every| then.is_none_or(|then| now_ms.saturating_sub(then) >= every);
+        has_elapsed(
             self.last_fetch_ms,
             if self.fault.is_some() {
                 REFETCH_INTERVAL_MS
             } else {
                 FETCH_INTERVAL_MS
             },
-        ) || self.fetch_requested && past(self.last_requested_fetch_ms, REFETCH_INTERVAL_MS)
+        ) || self.fetch_requested && has_elapsed(self.last_requested_fetch_ms, REFETCH_INTERVAL_MS)
     }
 
     /// Merges the currently published keys into the state, and returns the keys to report.
-    fn take(&mut self, published: Vec<v1::IssuerKey>, now_ms: u64) -> Vec<v1::IssuerKey> {
+    fn merge(&mut self, published: Vec<v1::IssuerKey>, now_ms: u64) -> Vec<v1::IssuerKey> {
         self.keys
             .retain(|(key, at_ms)| !published.contains(key) && now_ms.saturating_sub(*at_ms) < KEY_GRACE_PERIOD_MS);
         self.keys.extend(published.into_iter().map(|key| (key, now_ms)));
@@ -99,25 +99,25 @@ impl IssuerState {
 }
 
 impl IssuerKeyFetcher {
-    pub(crate) fn new(platforms: Arc<dyn Platforms>) -> Self {
+    pub(crate) fn new(source: Arc<dyn IssuerKeySource>) -> Self {
         Self {
-            platforms,
-            seen: Mutex::default(),
+            source,
+            issuers: Mutex::default(),
             fetch_requested: Notify::new(),
         }
     }
 
     /// Returns the errors of the issuers whose keys this node cannot fetch.
     pub(crate) fn faults(&self) -> Vec<v1::PlatformFault> {
-        let seen = self.seen.lock();
-        let mut faults: Vec<v1::PlatformFault> = seen.values().filter_map(|seen| seen.fault.clone()).collect();
+        let states = self.issuers.lock();
+        let mut faults: Vec<v1::PlatformFault> = states.values().filter_map(|state| state.fault.clone()).collect();
         faults.sort_unstable_by(|left, right| left.name.cmp(&right.name));
         faults
     }
 
     /// Requests an early fetch, because a token names a key of this issuer that is not trusted yet.
     pub(crate) fn request_fetch(&self, issuer: &Bytes) {
-        self.seen.lock().entry(issuer.clone()).or_default().fetch_requested = true;
+        self.issuers.lock().entry(issuer.clone()).or_default().fetch_requested = true;
         self.fetch_requested.notify_one();
     }
 }
@@ -127,7 +127,7 @@ pub(crate) async fn work(member: Arc<Member>) {
     loop {
         // Whatever wakes the task, keys are fetched only when they are due.
         let _ = tokio::time::timeout(POLL_INTERVAL, member.key_fetcher.fetch_requested.notified()).await;
-        if member.shown.load().feature_level < levels::LOGINS || member.standing().refusal().is_some() {
+        if member.published.load().feature_level < levels::LOGINS || member.serving_state().rejection_code().is_some() {
             continue;
         }
         let all_issuers = {
@@ -141,16 +141,16 @@ pub(crate) async fn work(member: Arc<Member>) {
                 continue;
             }
         };
-        let fetched: Vec<Issuer> = all_issuers
+        let fetched_issuers: Vec<Issuer> = all_issuers
             .into_iter()
-            .filter(|issuer| !issuer.removed && issuer.set.fetched)
+            .filter(|issuer| !issuer.removed && issuer.config.fetched)
             .collect();
         member
             .key_fetcher
-            .seen
+            .issuers
             .lock()
-            .retain(|id, _| fetched.iter().any(|issuer| issuer.set.id == *id));
-        for issuer in fetched {
+            .retain(|id, _| fetched_issuers.iter().any(|issuer| issuer.config.id == *id));
+        for issuer in fetched_issuers {
             // An issuer that does not answer must not delay the others.
             let member = Arc::clone(&member);
             member
@@ -164,48 +164,51 @@ pub(crate) async fn work(member: Arc<Member>) {
 /// Fetches the keys of one issuer if that is due, and reports them if they differ from this node's last report.
 async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
     let key_fetcher = &member.key_fetcher;
-    let id = &issuer.set.id;
+    let id = &issuer.config.id;
     {
-        let mut all = key_fetcher.seen.lock();
-        let seen = all.entry(id.clone()).or_insert_with(|| IssuerState {
+        let mut states = key_fetcher.issuers.lock();
+        let state = states.entry(id.clone()).or_insert_with(|| IssuerState {
             // The keys that an earlier boot reported stay trusted for the grace period.
             keys: issuer
-                .seen_by(member.node)
+                .keys_reported_by(member.node)
                 .into_iter()
                 .map(|key| (key, member.host.boot_ms()))
                 .collect(),
             ..IssuerState::default()
         });
-        if seen.is_fetching || !seen.is_due(member.host.boot_ms()) {
+        if state.is_fetching || !state.is_due(member.host.boot_ms()) {
             return;
         }
-        seen.is_fetching = true;
-        seen.last_fetch_ms = Some(member.host.boot_ms());
-        if std::mem::take(&mut seen.fetch_requested) {
-            seen.last_requested_fetch_ms = seen.last_fetch_ms;
+        state.is_fetching = true;
+        state.last_fetch_ms = Some(member.host.boot_ms());
+        if std::mem::take(&mut state.fetch_requested) {
+            state.last_requested_fetch_ms = state.last_fetch_ms;
         }
     }
-    let published = key_fetcher.platforms.keys(&issuer.set.url, issuer.set.inner).await;
-    let published = published.and_then(|set| match keys::read(&set) {
+    let published = key_fetcher
+        .source
+        .fetch_keys(&issuer.config.url, issuer.config.inner)
+        .await;
+    let published = published.and_then(|set| match keys::parse_key_set(&set) {
         // The issuer has withdrawn all of its keys.
-        Err(BadKeys::None(0)) => Ok(Vec::new()),
-        read => read.map_err(|bad| bad.to_string()),
+        Err(KeySetError::NoUsableKeys(0)) => Ok(Vec::new()),
+        result => result.map_err(|error| error.to_string()),
     });
-    let fault = published.as_ref().err().map(|why| fault(issuer, why));
+    let fault = published.as_ref().err().map(|reason| fetch_fault(issuer, reason));
     let keys = {
-        let mut all = key_fetcher.seen.lock();
-        let Some(seen) = all.get_mut(id) else { return };
-        seen.is_fetching = false;
-        let has_recovered = fault.is_none() && seen.fault.is_some();
-        seen.fault = fault;
+        let mut states = key_fetcher.issuers.lock();
+        let Some(state) = states.get_mut(id) else { return };
+        state.is_fetching = false;
+        let has_recovered = fault.is_none() && state.fault.is_some();
+        state.fault = fault;
         if has_recovered {
-            tracing::info!(platform = issuer.set.name, "its keys can be fetched again");
+            tracing::info!(platform = issuer.config.name, "its keys can be fetched again");
         }
         match published {
-            Ok(published) => seen.take(published, member.host.boot_ms()),
+            Ok(published) => state.merge(published, member.host.boot_ms()),
             Err(why) => {
                 tracing::warn!(
-                    platform = issuer.set.name,
+                    platform = issuer.config.name,
                     why,
                     "its keys cannot be fetched; those that are known count on"
                 );
@@ -213,44 +216,45 @@ async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
             }
         }
     };
-    if keys != issuer.seen_by(member.node) {
-        report(member, issuer, keys).await;
+    if keys != issuer.keys_reported_by(member.node) {
+        report_keys(member, issuer, keys).await;
     }
 }
 
-fn fault(issuer: &Issuer, why: &str) -> v1::PlatformFault {
+fn fetch_fault(issuer: &Issuer, reason: &str) -> v1::PlatformFault {
     v1::PlatformFault {
-        name: issuer.set.name.clone(),
-        why: why.to_owned(),
+        name: issuer.config.name.clone(),
+        why: reason.to_owned(),
     }
 }
 
-async fn report(member: &Arc<Member>, issuer: &Issuer, keys: Vec<v1::IssuerKey>) {
+/// Signs the issuer's current keys and proposes them for the log.
+async fn report_keys(member: &Arc<Member>, issuer: &Issuer, keys: Vec<v1::IssuerKey>) {
     let signer = &member.boot.signer;
     let Ok(signature) = member
         .boot
         .signing
-        .sign(&signer.issuer_keys(&issuer.set.id, issuer.revision, &keys))
+        .sign(&signer.issuer_keys(&issuer.config.id, issuer.revision, &keys))
     else {
         return tracing::error!("a platform's keys cannot be signed");
     };
     let message = v1::IssuerKeys {
         node: member.node.into(),
         boot_counter: signer.boot_counter,
-        issuer: issuer.set.id.clone(),
+        issuer: issuer.config.id.clone(),
         revision: issuer.revision,
         keys,
         signature: Bytes::copy_from_slice(&signature),
     };
-    if let Err(refused) = submit::propose(member, Kind::IssuerKeys, message.encode_to_vec().into()).await {
+    if let Err(rejection) = submit::propose(member, Kind::IssuerKeys, message.encode_to_vec().into()).await {
         tracing::warn!(
-            platform = issuer.set.name,
-            why = refused.message,
+            platform = issuer.config.name,
+            why = rejection.message,
             "its keys were not reported"
         );
         // The next fetch reports them.
-        if let Some(seen) = member.key_fetcher.seen.lock().get_mut(&issuer.set.id) {
-            seen.fault = Some(fault(issuer, &refused.message));
+        if let Some(state) = member.key_fetcher.issuers.lock().get_mut(&issuer.config.id) {
+            state.fault = Some(fetch_fault(issuer, &rejection.message));
         }
     }
 }
@@ -268,29 +272,35 @@ mod tests {
 
     #[test]
     fn a_key_that_a_platform_shows_no_more_counts_on_for_ten_minutes() {
-        let mut seen = IssuerState::default();
-        assert_eq!(seen.take(vec![key("a")], 0), [key("a")]);
-        assert_eq!(seen.take(vec![key("b")], 60_000), [key("a"), key("b")]);
-        assert_eq!(seen.take(vec![key("b")], KEY_GRACE_PERIOD_MS - 1), [key("a"), key("b")]);
-        assert_eq!(seen.take(vec![key("b")], KEY_GRACE_PERIOD_MS), [key("b")]);
-        // A platform that shows one key in turn keeps both.
-        assert_eq!(seen.take(vec![key("a")], KEY_GRACE_PERIOD_MS + 1), [key("a"), key("b")]);
+        let mut state = IssuerState::default();
+        assert_eq!(state.merge(vec![key("a")], 0), [key("a")]);
+        assert_eq!(state.merge(vec![key("b")], 60_000), [key("a"), key("b")]);
+        assert_eq!(
+            state.merge(vec![key("b")], KEY_GRACE_PERIOD_MS - 1),
+            [key("a"), key("b")]
+        );
+        assert_eq!(state.merge(vec![key("b")], KEY_GRACE_PERIOD_MS), [key("b")]);
+        // If an issuer publishes its keys alternately, both stay trusted.
+        assert_eq!(
+            state.merge(vec![key("a")], KEY_GRACE_PERIOD_MS + 1),
+            [key("a"), key("b")]
+        );
     }
 
     #[test]
     fn an_unknown_key_is_looked_for_soon_but_not_with_each_token() {
-        let mut seen = IssuerState {
+        let mut state = IssuerState {
             last_fetch_ms: Some(1_000),
             ..IssuerState::default()
         };
-        assert!(!seen.is_due(1_001));
-        seen.fetch_requested = true;
-        assert!(seen.is_due(1_001));
-        seen.last_requested_fetch_ms = Some(1_001);
-        assert!(!seen.is_due(1_000 + REFETCH_INTERVAL_MS));
-        assert!(seen.is_due(1_001 + REFETCH_INTERVAL_MS));
-        seen.fetch_requested = false;
-        assert!(!seen.is_due(999 + FETCH_INTERVAL_MS));
-        assert!(seen.is_due(1_000 + FETCH_INTERVAL_MS));
+        assert!(!state.is_due(1_001));
+        state.fetch_requested = true;
+        assert!(state.is_due(1_001));
+        state.last_requested_fetch_ms = Some(1_001);
+        assert!(!state.is_due(1_000 + REFETCH_INTERVAL_MS));
+        assert!(state.is_due(1_001 + REFETCH_INTERVAL_MS));
+        state.fetch_requested = false;
+        assert!(!state.is_due(999 + FETCH_INTERVAL_MS));
+        assert!(state.is_due(1_000 + FETCH_INTERVAL_MS));
     }
 }

@@ -2,7 +2,7 @@
 //! decision in its audit log, and releases fragments.
 //!
 //! The environment is passed in: clocks and randomness ([`Host`]), the connections to the other nodes ([`Peers`]), the
-//! store, and the signer of the HSM token ([`Parts`]). The daemon (`node/`) passes the real ones. The simulation
+//! store, and the signer of the HSM token ([`MemberParts`]). The daemon (`node/`) passes the real ones. The simulation
 //! (`testing/simulation/`) passes ones that are derived from a seed.
 #![forbid(unsafe_code)]
 
@@ -65,12 +65,12 @@ pub use audit::AuditMode;
 pub use fragment_inventory::is_readable;
 pub use fragments::own_key;
 pub use host::Host;
-pub use issuer_keys::{NoIssuerKeySource, Platforms};
-pub use member::{Boot, Counters, Member, Standing, count, error};
+pub use issuer_keys::{IssuerKeySource, NoIssuerKeySource};
+pub use member::{Boot, Counters, Member, ServingState, count, error};
 pub use operator_actions::PendingAuditEntries;
-pub use own_boots::keep as keep_own_boots;
+pub use own_boots::store_statements as keep_own_boots;
 pub use peers::{PeerError, Peers};
-pub use start::{Observe, Parts, StartError, count_boot};
+pub use start::{MemberParts, Observe, StartError, increment_boot_counter};
 pub use status::status;
 pub use tasks::Tasks;
 pub use unseal_keys::{NoUnsealKeys, UnsealKeys};

@@ -1,10 +1,10 @@
 //! Logins with an OIDC token, and the list of issuers that operators see.
 
-use crate::answers::{Answer, Answering};
+use crate::answers::{Answer, RequestContext};
 use crate::member::{count, error};
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_custody::gate::{self, Asker, Refusal};
+use symbolon_custody::gate::{self, Refusal, Requester};
 use symbolon_custody::login::{Login, LoginRefusal, log_in};
 use symbolon_policy::Action;
 use symbolon_state::issuers;
@@ -17,26 +17,26 @@ const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(8);
 /// How often a waiting login checks for the new key.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Answering<'_> {
-    /// Logs a job in until its token expires.
+impl RequestContext<'_> {
+    /// Verifies a job's OIDC token, and logs the connection in until the token expires.
     pub(crate) async fn log_in(&self, request: v1::LoginRequest) -> Answer {
-        self.fresh(0).await?;
+        self.wait_until_current(0).await?;
         let deadline = tokio::time::Instant::now() + NEW_KEY_TIMEOUT;
         loop {
             let result =
-                self.with_scene(|scene| log_in(scene, &self.member.roster, &self.client.key, &request.token))?;
+                self.with_context(|context| log_in(context, &self.member.roster, &self.client.key, &request.token))?;
             match result {
                 Ok(login) => {
                     let reply = v1::LoginReply {
                         name: login.name().to_owned(),
                         expires_ms: login.expires_ms(),
-                        claims: login.note().to_owned(),
+                        claims: login.claims_summary().to_owned(),
                     };
                     self.client.login.store(Some(Arc::new(login)));
                     return Ok(response::Result::Login(reply));
                 }
                 // The issuer may have just begun to use this key, so all nodes fetch its keys now.
-                Err(LoginRefusal::NewKey { issuer, refusal }) => {
+                Err(LoginRefusal::UnknownSigningKey { issuer, refusal }) => {
                     self.member.key_fetcher.request_fetch(&issuer);
                     if tokio::time::Instant::now() >= deadline {
                         return self.deny_login(None, refusal).await;
@@ -44,7 +44,7 @@ impl Answering<'_> {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
                 Err(LoginRefusal::Refused(refusal)) => return self.deny_login(None, refusal).await,
-                Err(LoginRefusal::Unnamed { login, refusal }) => return self.deny_login(Some(&login), refusal).await,
+                Err(LoginRefusal::NoPolicy { login, refusal }) => return self.deny_login(Some(&login), refusal).await,
             }
         }
     }
@@ -52,7 +52,7 @@ impl Answering<'_> {
     /// Denies a login. Anybody can cause such denials, so they share the rate limit on recording denials of
     /// unregistered keys.
     async fn deny_login(&self, login: Option<&Login>, refusal: Refusal) -> Answer {
-        if !self.member.strangers.take(0) {
+        if !self.member.unregistered_denial_limit.take(0) {
             count(&self.member.counters.denials);
             let base_error = error(refusal.code, refusal.message, refusal.next);
             return Err(v1::Error {
@@ -60,28 +60,28 @@ impl Answering<'_> {
                 ..base_error
             });
         }
-        let asker = Asker { login, ..self.asker() };
-        let ruling = self.with_scene(|scene| Ok(gate::refuse_login(scene, &asker, refusal)))?;
+        let asker = Requester { login, ..self.asker() };
+        let ruling = self.with_context(|context| Ok(gate::refuse_login(context, &asker, refusal)))?;
         self.record(ruling).await?;
-        Err(error(Code::Internal, "a refusal is no answer", ""))
+        Err(error(Code::Internal, "a denial was recorded as allowed", ""))
     }
 
     /// Returns the accepted OIDC issuers.
     pub(crate) async fn issuers(&self, request: v1::IssuersRequest) -> Answer {
-        self.fresh(request.min_index).await?;
+        self.wait_until_current(request.min_index).await?;
         let threshold = self.member.roster.threshold;
-        let reply = self.as_operator_or(Action::ReadPolicy, |scene| {
-            let all = issuers::all(scene.view)?;
-            let present = all.into_iter().filter(|issuer| !issuer.removed);
+        let reply = self.as_operator_or(Action::ReadPolicy, |context| {
+            let all_issuers = issuers::all(context.view)?;
+            let active_issuers = all_issuers.into_iter().filter(|issuer| !issuer.removed);
             Ok(v1::IssuersReply {
-                issuers: present
+                issuers: active_issuers
                     .map(|issuer| v1::Issuer {
-                        trusted: issuer.trusted(threshold),
+                        trusted: issuer.trusted_keys(threshold),
                         revision: issuer.revision,
-                        set: Some(issuer.set),
+                        set: Some(issuer.config),
                     })
                     .collect(),
-                state_index: scene.state_index,
+                state_index: context.state_index,
             })
         });
         Ok(response::Result::Issuers(reply.await?))

@@ -1,5 +1,5 @@
-//! The state machine that consensus drives: `state` on top of this node's store. The state is published to readers
-//! after each batch.
+//! The state machine that consensus drives: the `state` crate on top of this node's store. The state is published to
+//! readers after each batch.
 
 use crate::changes::Changes;
 use crate::host::Host;
@@ -26,10 +26,10 @@ use tokio::sync::mpsc;
 
 /// A consistent view of the state for readers, replaced with each batch.
 #[derive(Clone)]
-pub struct Published {
+pub struct PublishedState {
     /// The index of the last applied entry.
     pub applied: u64,
-    /// The log time at that index, or 0 before the first entry.
+    /// The log time at the last applied entry, or 0 before the first entry.
     pub log_time_ms: u64,
     /// The time that the clocks of t nodes agree on, according to the newest readings in the log. It equals log time
     /// until this process has applied some readings.
@@ -42,20 +42,20 @@ pub struct Published {
     pub policy_version: u64,
     /// The current feature level.
     pub feature_level: u32,
-    /// The number of applied entries that can affect a decision. If it has changed by the time a response is sent, the
-    /// request is decided again.
-    pub sensitive: u64,
-    /// The nodes' keys of their current boots.
+    /// The number of applied entries that can affect an access decision. If it has changed by the time a response is
+    /// sent, the request is decided again.
+    pub decision_revision: u64,
+    /// The counter and public keys of each node's current boot.
     pub boots: Arc<BTreeMap<u16, BootView>>,
     /// The nodes that operators declared lost.
     pub lost: Arc<BTreeSet<u16>>,
     /// The version of the current roster, or `None` before the first entry.
     pub roster_version: Option<u64>,
-    /// The next roster, which not all of its nodes have signed.
+    /// The proposed next roster, while it still lacks the signatures of some of its nodes.
     pub successor: Option<Arc<Successor>>,
 }
 
-impl Published {
+impl PublishedState {
     fn empty() -> Self {
         Self {
             applied: 0,
@@ -65,7 +65,7 @@ impl Published {
             policies: Arc::new(PolicySet::empty()),
             policy_version: 0,
             feature_level: 1,
-            sensitive: 0,
+            decision_revision: 0,
             boots: Arc::default(),
             lost: Arc::default(),
             roster_version: None,
@@ -74,7 +74,7 @@ impl Published {
     }
 }
 
-impl Published {
+impl PublishedState {
     /// Returns the current operators, which are those of `roster` before the first entry.
     pub fn operators(&self, roster: &Roster) -> Arc<Operators> {
         self.operators
@@ -83,12 +83,12 @@ impl Published {
     }
 }
 
-/// A shared handle to the newest [`Published`] state.
-pub type PublishedHandle = Arc<ArcSwap<Published>>;
+/// A shared handle to the newest [`PublishedState`].
+pub type PublishedHandle = Arc<ArcSwap<PublishedState>>;
 
 /// Returns a handle to an empty state, for use before anything is published.
 pub fn empty_published_state() -> PublishedHandle {
-    Arc::new(ArcSwap::from_pointee(Published::empty()))
+    Arc::new(ArcSwap::from_pointee(PublishedState::empty()))
 }
 
 /// The adapter through which consensus drives the state machine of the `state` crate.
@@ -97,19 +97,20 @@ pub struct NodeMachine {
     provider: Arc<dyn Provider>,
     machine: Option<Machine>,
     /// The state that is published at the end of the current batch.
-    next: Published,
+    next: PublishedState,
     /// The state that readers currently see.
-    shown: PublishedHandle,
+    published: PublishedHandle,
     effects: mpsc::UnboundedSender<Effect>,
     /// The channel for audit entries about applied changes, and the host whose clock timestamps them.
     audit_sender: Option<(mpsc::UnboundedSender<v1::AuditLeaf>, Arc<dyn Host>)>,
     /// The effects of the current batch, which are sent once it is published.
-    pending: Vec<Effect>,
+    pending_effects: Vec<Effect>,
     changes: Arc<Changes>,
-    /// The log index up to which `changes` is complete, if it was inherited from an earlier member of this boot.
+    /// The log index up to which `changes` is complete, if that buffer was taken over from an earlier `Member` of this
+    /// process.
     changes_until: Option<u64>,
     /// The changes to secrets in the current batch.
-    changed: Vec<v1::Change>,
+    batch_changes: Vec<v1::Change>,
 }
 
 impl NodeMachine {
@@ -117,25 +118,26 @@ impl NodeMachine {
     pub fn new(
         epochs: Arc<Epochs>,
         provider: Arc<dyn Provider>,
-        shown: PublishedHandle,
+        published: PublishedHandle,
         effects: mpsc::UnboundedSender<Effect>,
     ) -> Self {
         Self {
             epochs,
             provider,
             machine: None,
-            next: Published::empty(),
-            shown,
+            next: PublishedState::empty(),
+            published,
             effects,
             audit_sender: None,
-            pending: Vec::new(),
+            pending_effects: Vec::new(),
             changes: Arc::default(),
             changes_until: None,
-            changed: Vec::new(),
+            batch_changes: Vec::new(),
         }
     }
 
-    /// Continues with the recent changes that an earlier member of this boot has kept.
+    /// Takes over the buffer of recent changes from an earlier `Member` of this process. The buffer is complete up to
+    /// log index `until`.
     pub(crate) fn with_changes(mut self, (changes, until): (Arc<Changes>, u64)) -> Self {
         (self.changes, self.changes_until) = (changes, Some(until));
         self
@@ -151,26 +153,26 @@ impl NodeMachine {
         self
     }
 
-    /// Records the change that this entry made, if operators signed it.
-    fn record(&self, view: &impl View, entry: &Entry, machine: &Machine) -> Result<(), Fault> {
+    /// Queues an audit entry for the change that `entry` made, if operators signed it.
+    fn queue_audit_entry(&self, view: &impl View, entry: &Entry, machine: &Machine) -> Result<(), Fault> {
         let Some(((audit_sender, host), operators)) = self.audit_sender.as_ref().zip(self.next.operators.as_ref())
         else {
             return Ok(());
         };
-        let at = operator_actions::ChangeStamp {
+        let stamp = operator_actions::ChangeStamp {
             index: entry.index,
             log_time_ms: self.next.log_time_ms,
             local_time_ms: host.wall_ms(),
         };
         let leaf = if entry.kind == Kind::Successor.number() {
             let next = machine.successor();
-            next.map(|next| operator_actions::next_roster(next, operators, at))
+            next.map(|next| operator_actions::next_roster_entry(next, operators, stamp))
         } else {
-            let broken = Fault::Broken {
+            let fault = Fault::InvariantViolated {
                 rule: "a command that was applied parses",
             };
-            let command = ParsedCommand::parse(entry.payload.clone()).map_err(|_| broken)?;
-            operator_actions::change(&command, (operators, &self.next.policies), view, at)?
+            let command = ParsedCommand::parse(entry.payload.clone()).map_err(|_| fault)?;
+            operator_actions::change_entry(&command, (operators, &self.next.policies), view, stamp)?
         };
         if let Some(leaf) = leaf {
             // The recorder runs until the node stops.
@@ -179,7 +181,7 @@ impl NodeMachine {
         Ok(())
     }
 
-    /// Returns the recent changes, for watches.
+    /// Returns the buffer of recent changes to secrets, which watches read.
     pub(crate) fn changes(&self) -> Arc<Changes> {
         Arc::clone(&self.changes)
     }
@@ -200,7 +202,7 @@ impl NodeMachine {
         self.next.applied = entry.index;
         // A new version never invalidates a decision on an older one, nor does a confirmation or metadata. Time and
         // everything else may.
-        let harmless = |effect: &Effect| {
+        let is_harmless = |effect: &Effect| {
             matches!(
                 effect,
                 Effect::Dealt { .. }
@@ -213,8 +215,8 @@ impl NodeMachine {
                     | Effect::AuditAnchored { .. }
             )
         };
-        if entry.kind == Kind::Ticks.number() || !effects.iter().all(harmless) {
-            self.next.sensitive += 1;
+        if entry.kind == Kind::Ticks.number() || !effects.iter().all(is_harmless) {
+            self.next.decision_revision += 1;
         }
     }
 }
@@ -243,6 +245,7 @@ impl StateMachine for NodeMachine {
                 machine
             }
         };
+
         let applied = machine
             .apply(&mut adapter, &entry)
             .map_err(|fault| adapter.fatal(fault))?;
@@ -252,8 +255,9 @@ impl StateMachine for NodeMachine {
                 .log_time_ms();
             self.next.clocks_ms = machine.clocks_ms().unwrap_or(self.next.log_time_ms);
         }
-        // Done before a change of operators takes effect, so that the signers' names are found.
-        let by_operators = |effect: &Effect| {
+
+        // The audit entry is built before a change of operators takes effect, so that the signers' names are found.
+        let is_operator_effect = |effect: &Effect| {
             matches!(
                 effect,
                 Effect::Policies
@@ -264,16 +268,17 @@ impl StateMachine for NodeMachine {
                     | Effect::Lost { .. }
             )
         };
-        let by_operators = match Kind::from_number(entry.kind) {
+        let is_operator_change = match Kind::from_number(entry.kind) {
             Some(Kind::Successor) => !applied.effects.is_empty(),
             // The nodes sign these entries. The roster that the operators signed was recorded when it was applied.
             Some(Kind::SuccessorSigned) => false,
-            _ => applied.effects.iter().any(by_operators),
+            _ => applied.effects.iter().any(is_operator_effect),
         };
-        if by_operators {
-            self.record(&adapter, &entry, &machine)
+        if is_operator_change {
+            self.queue_audit_entry(&adapter, &entry, &machine)
                 .map_err(|fault| adapter.fatal(fault))?;
         }
+
         for effect in &applied.effects {
             match effect {
                 Effect::Operators
@@ -290,10 +295,11 @@ impl StateMachine for NodeMachine {
         }
         self.machine = Some(machine);
         self.track_entry(&entry, &applied.effects);
+
         let mark_snapshot = applied.effects.contains(&Effect::SnapshotMark);
         for effect in applied.effects {
             match effect {
-                Effect::Changed(change) => self.changed.push(change),
+                Effect::Changed(change) => self.batch_changes.push(change),
                 Effect::Audited(leaf) => {
                     if let Some((audit_sender, host)) = &self.audit_sender {
                         // The recorder runs until the node stops.
@@ -303,7 +309,7 @@ impl StateMachine for NodeMachine {
                         });
                     }
                 }
-                other => self.pending.push(other),
+                other => self.pending_effects.push(other),
             }
         }
         Ok(Outcome {
@@ -313,12 +319,12 @@ impl StateMachine for NodeMachine {
     }
 
     fn published(&mut self, _applied: u64) {
-        // Stored before the state is published, so that a reader of the state finds all changes up to it; reported
-        // after that.
-        let new_changes = self.changes.store_batch(self.changed.drain(..));
-        self.shown.store(Arc::new(self.next.clone()));
+        // Changes are stored before the state is published, so that a reader of the state finds all changes up to it.
+        // Watches are notified afterwards.
+        let new_changes = self.changes.store_batch(self.batch_changes.drain(..));
+        self.published.store(Arc::new(self.next.clone()));
         self.changes.notify(new_changes);
-        for effect in self.pending.drain(..) {
+        for effect in self.pending_effects.drain(..) {
             // The receiver is gone only while the node stops.
             let _ = self.effects.send(effect);
         }
@@ -329,10 +335,10 @@ impl StateMachine for NodeMachine {
             view: records,
             fault: RefCell::new(None),
         };
-        self.next = Published::empty();
+        self.next = PublishedState::empty();
         self.machine = None;
-        let started = symbolon_state::View::get(&view, &symbolon_state::keys::clock());
-        if started.map_err(|fault| view.fatal(fault))?.is_some() {
+        let clock_record = symbolon_state::View::get(&view, &symbolon_state::keys::clock());
+        if clock_record.map_err(|fault| view.fatal(fault))?.is_some() {
             let load = || -> Result<(Machine, u64, u32), Fault> {
                 let machine = Machine::load(&view, Arc::clone(&self.epochs), Arc::clone(&self.provider))?;
                 Ok((machine, Clock::read(&view)?.log_time_ms(), query::feature_level(&view)?))
@@ -344,13 +350,13 @@ impl StateMachine for NodeMachine {
             self.machine = Some(machine);
         }
         self.next.applied = index;
-        self.next.sensitive = self.shown.load().sensitive + 1;
-        self.changed.clear();
+        self.next.decision_revision = self.published.load().decision_revision + 1;
+        self.batch_changes.clear();
         // The entries that led to this state, and what each of them changed, are not known.
         if self.changes_until.take() != Some(index) {
             self.changes.restart(index);
         }
-        self.shown.store(Arc::new(self.next.clone()));
+        self.published.store(Arc::new(self.next.clone()));
         self.changes.notify_all();
         Ok(())
     }
@@ -365,13 +371,13 @@ impl StateMachine for NodeMachine {
     }
 }
 
-/// Holds the store fault behind a failed read, because the `state` crate's error carries only its text.
+/// A slot for the store fault behind a failed read, because the `state` crate's error carries only its text.
 type FaultSlot = RefCell<Option<StoreFault>>;
 
 fn fatal(slot: &FaultSlot, fault: Fault) -> Fatal {
     match (slot.borrow_mut().take(), fault) {
         (Some(store), _) => Fatal::Store(store),
-        (None, Fault::Broken { rule }) => Fatal::Inconsistent { what: rule },
+        (None, Fault::InvariantViolated { rule }) => Fatal::Inconsistent { what: rule },
         (None, fault @ Fault::NewerLevel { .. }) => Fatal::TooOld {
             what: fault.to_string(),
         },
@@ -390,7 +396,7 @@ fn stash_fault<T>(slot: &FaultSlot, result: Result<T, StoreFault>) -> Result<T, 
     })
 }
 
-/// Lets `state` read a view of the store.
+/// An adapter through which the `state` crate reads a view of the store.
 pub struct ViewAdapter<'a> {
     view: &'a dyn consensus::View,
     fault: FaultSlot,
@@ -410,7 +416,7 @@ impl<'a> ViewAdapter<'a> {
     }
 }
 
-/// Lets `state` read and write the records of the batch that is being applied.
+/// An adapter through which the `state` crate reads and writes the records of the batch that is being applied.
 struct RecordsAdapter<'a> {
     records: &'a mut dyn consensus::RecordsMut,
     fault: FaultSlot,

@@ -1,6 +1,6 @@
 //! The state that all tasks of a running node share: the roster, this boot's keys, the store, and the serving state.
 
-use crate::anchor::Anchor;
+use crate::anchor::ReplyAnchorCache;
 use crate::audit::NodeAudit;
 use crate::boot_admission::WAITING_FOR_BOOT_KEYS;
 use crate::changes::Changes;
@@ -8,15 +8,15 @@ use crate::cosign::AuditWitnessState;
 use crate::duplicate_processes::DuplicateProcesses;
 use crate::evidence::{Boots, VerifiedBootStatement};
 use crate::fences::Fences;
-use crate::fragment_inventory::Holdings;
+use crate::fragment_inventory::FragmentInventory;
 use crate::host::Host;
 use crate::issuer_keys::IssuerKeyFetcher;
 use crate::machine::{PublishedHandle, ViewAdapter};
 use crate::message_memory::MemoryBudgets;
 use crate::newest_state;
 use crate::old_clients::OldClients;
-use crate::peers::{Peers, SilenceFlag, holder, number};
-use crate::release::{Releases, broken};
+use crate::peers::{Peers, SilenceFlag, node_at_seat, raft_id};
+use crate::release::{DecisionSender, unreadable_state_error};
 use crate::requests::Client;
 use crate::tasks::Tasks;
 use crate::unseal_keys::UnsealKeys;
@@ -35,11 +35,11 @@ use symbolon_crypto::sign::{Ed25519SigningKey, Ed25519VerifyingKey, Sign, Verify
 use symbolon_custody::caller::Caller;
 use symbolon_custody::divergence::Heads;
 use symbolon_custody::fragments::Holder;
-use symbolon_custody::gate::{Scene, clock_apart};
+use symbolon_custody::gate::{DecisionContext, describe_clock_skew};
 use symbolon_custody::readings::Readings;
-use symbolon_custody::snapshots::Collected;
+use symbolon_custody::snapshots::SnapshotSignatures;
 use symbolon_state::query;
-use symbolon_store::{Local, Store};
+use symbolon_store::{LocalRecords, Store};
 use symbolon_wire::Code;
 use symbolon_wire::epochs::Epochs;
 use symbolon_wire::roster::Roster;
@@ -48,12 +48,12 @@ use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, watch};
 
-/// The log counts as stalled if it has not advanced for this many milliseconds.
+/// The time without a new log entry after which the log counts as stalled, in milliseconds.
 const LOG_STALLED_AFTER_MS: u64 = 5_000;
 
 /// The serving state of a node: either it serves requests, or the variant says why it does not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub enum ServingState {
     /// The node has booted and is waiting: first for the other nodes to report their log positions, then for its own
     /// boot keys to appear in the log.
     Booting(String),
@@ -61,19 +61,20 @@ pub enum Standing {
     Serving,
     /// The node's HSM token is unavailable. The node has dropped its keys, releases nothing and has left consensus.
     Sealed(String),
-    /// Other nodes contradict this node's log at this index.
+    /// The node has stopped serving, because other nodes contradict its log at the given index.
     Frozen(u64),
-    /// At the snapshot mark with this index, t other nodes signed a state that differs from this node's.
+    /// The node has stopped serving, because t other nodes signed a different state for the snapshot at the given log
+    /// index.
     Diverged(u64),
     /// The node's store has failed.
     Failed(String),
-    /// Another boot of this node, with this counter, has replaced this one.
+    /// Another boot of this node, with the given boot counter, has replaced this one.
     Superseded(u64),
 }
 
-impl Standing {
+impl ServingState {
     /// Returns the state as one word, for status displays.
-    pub fn word(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         match self {
             Self::Booting(_) => "booting",
             Self::Serving => "serving",
@@ -104,15 +105,16 @@ impl Standing {
     }
 
     /// Returns the error code for requests that depend on the log, or `None` if the node serves them.
-    pub fn refusal(&self) -> Option<Code> {
+    pub fn rejection_code(&self) -> Option<Code> {
         match self {
             Self::Booting(_) => Some(Code::Booting),
-            other => other.ended(),
+            other => other.stopped_code(),
         }
     }
 
-    /// Returns the error code for all requests if this process has stopped serving, permanently or until it thaws.
-    pub fn ended(&self) -> Option<Code> {
+    /// Returns the error code for all requests if this process has stopped serving, either permanently or while it is
+    /// frozen.
+    pub fn stopped_code(&self) -> Option<Code> {
         match self {
             Self::Serving | Self::Booting(_) => None,
             Self::Sealed(_) => Some(Code::Sealed),
@@ -123,11 +125,11 @@ impl Standing {
     }
 }
 
-/// This boot's keys and their statement.
+/// The keys of this boot (one run of the node's process), and the signed statement that certifies them.
 pub struct Boot {
-    /// Builds the statements that this boot signs.
+    /// The builder of the statements that this boot signs.
     pub signer: Signer,
-    /// The public half of `signing`.
+    /// The public key that belongs to the private key `signing`.
     pub own_key: VerifyingKey,
     /// The private key that signs heads, clock readings, confirmations and reply roots.
     pub signing: Arc<dyn Sign + Send + Sync>,
@@ -140,23 +142,23 @@ pub struct Boot {
 /// Counters for metrics and status.
 #[derive(Default)]
 pub struct Counters {
-    /// Open connections.
+    /// The number of open connections.
     pub connections: AtomicU64,
-    /// Requests of clients.
+    /// The number of client requests.
     pub requests: AtomicU64,
-    /// Fragments released.
+    /// The number of released fragments.
     pub releases: AtomicU64,
-    /// Requests refused by policy.
+    /// The number of requests that policy denied.
     pub denials: AtomicU64,
-    /// Commands submitted here.
+    /// The number of commands submitted to this node.
     pub commands: AtomicU64,
-    /// Messages that did not parse.
+    /// The number of messages that could not be parsed.
     pub malformed: AtomicU64,
-    /// Groups of decisions that shared one sync and one signature.
+    /// The number of groups of access decisions. The decisions in a group share one audit log sync and one signature.
     pub groups: AtomicU64,
-    /// Reads that failed because this node was too far behind.
+    /// The number of reads that failed because this node was too far behind the log.
     pub not_fresh: AtomicU64,
-    /// Dealings that this node complained about.
+    /// The number of dealings in which this node reported its fragment as invalid.
     pub complaints: AtomicU64,
 }
 
@@ -175,88 +177,88 @@ pub struct Member {
     pub(crate) epochs: Arc<Epochs>,
     /// This node's index.
     pub node: u16,
-    /// Signs with the node's identity key, which is in the HSM token.
+    /// The signer for the node's identity key, which is in the HSM token.
     pub(crate) identity: Arc<dyn Sign + Send + Sync>,
-    /// The log position that the other nodes reported when this boot was admitted, if an earlier member of the same
-    /// boot was already admitted.
-    pub(crate) bars: Option<TermAndLogEnd>,
+    /// The term and log position that the other nodes reported when they admitted this boot to consensus. It is set
+    /// only if an earlier `Member` of this process was already admitted.
+    pub(crate) admission_position: Option<TermAndLogEnd>,
     /// The cryptographic provider for signatures and encryption.
     pub provider: Arc<Remembering<AwsLc>>,
     /// The rate limit, per node, on signature checks that messages from other nodes cause.
-    pub(crate) checks: RateLimit,
+    pub(crate) signature_check_limit: RateLimit,
     /// The rate limit on recording denials of unregistered clients.
-    pub(crate) strangers: RateLimit,
-    /// Nodes that operators have given up on. This boot does not wait for them.
+    pub(crate) unregistered_denial_limit: RateLimit,
+    /// The nodes that operators have declared lost. This boot does not wait for them.
     pub(crate) lost: watch::Sender<BTreeSet<u16>>,
     /// The keys and the statement of this boot.
     pub boot: Boot,
     /// The node's database.
     pub store: Arc<Store>,
-    /// The node's local records.
-    pub(crate) local: Local,
+    /// The node's local records, which are not replicated.
+    pub(crate) local: LocalRecords,
     /// This node's Raft instance.
     pub consensus: Consensus,
-    /// Memory budgets for requests and large replies.
-    pub intake: MemoryBudgets,
+    /// The memory budgets for requests and large replies.
+    pub memory_budgets: MemoryBudgets,
     /// The newest known boot of each other node. Messages from older boots are rejected.
     pub fences: Arc<Fences>,
     /// The connections to the other nodes.
     pub(crate) peers: Arc<dyn Peers>,
-    /// Recently rejected duplicate processes that use another node's keys.
-    pub(crate) copies: DuplicateProcesses,
-    /// Access to the operators' keys that unseal this node.
+    /// The recently rejected duplicate processes that use another node's keys.
+    pub(crate) duplicates: DuplicateProcesses,
+    /// The interface to the operators' keys that unseal this node.
     pub(crate) unseal: Arc<dyn UnsealKeys>,
     /// When this node's data was restored from a backup, in Unix milliseconds, or 0 if it never was.
     pub(crate) restored_ms: u64,
     /// The address at which others reach this node, according to its configuration.
     pub(crate) address: String,
-    /// While this flag is set, the node sends no consensus messages.
+    /// The flag that stops the node from sending consensus messages while it is set.
     pub(crate) silent: SilenceFlag,
     /// The clocks and randomness of the machine.
     pub(crate) host: Arc<dyn Host>,
     /// The member's background tasks.
     pub tasks: Tasks,
     /// The queue of decisions that wait for their audit records.
-    pub(crate) releases: Releases,
+    pub(crate) releases: DecisionSender,
     /// The misbehavior that this node simulates in tests.
     #[cfg(feature = "sabotage")]
-    pub(crate) malice: crate::sabotage::Malice,
+    pub(crate) malice: crate::sabotage::Misbehavior,
     /// This node's audit log.
     pub(crate) audit: Arc<NodeAudit>,
     /// The newest state that is published to readers.
-    pub shown: PublishedHandle,
+    pub published: PublishedHandle,
     /// The most recent changes to secrets, for watches.
     pub(crate) changes: Arc<Changes>,
     /// The number of waiting watches, by client key.
     pub(crate) watchers: Arc<Watchers>,
     /// The clients that wait for permission changes or for approvals.
-    pub(crate) rights: crate::permission_events::Rights,
-    /// Fetches the signing keys of OIDC issuers.
+    pub(crate) permission_events: crate::permission_events::PermissionEvents,
+    /// The fetcher of the signing keys of OIDC issuers.
     pub(crate) key_fetcher: IssuerKeyFetcher,
-    /// Clients that recently connected with an outdated build.
+    /// The clients that recently connected with an outdated build.
     pub(crate) old_clients: OldClients,
-    /// Decrypts this node's fragments. It is empty while the node is sealed.
+    /// The holder of the keys that decrypt this node's fragments. It is empty while the node is sealed.
     pub(crate) holder: ArcSwapOption<Holder>,
     /// The serving state, which tasks can subscribe to.
-    pub standing: watch::Sender<Standing>,
-    /// Signals each applied fragment confirmation, in the order in which writers began to wait.
+    pub serving_state: watch::Sender<ServingState>,
+    /// The signal that a fragment confirmation was applied. It wakes writers in the order in which they began to wait.
     pub(crate) confirmed: Notify,
     /// The signed log heads of all nodes, shared with the snapshot guard.
     pub(crate) heads: Arc<Mutex<Heads>>,
     /// The collected snapshot signatures, shared with the snapshot guard.
-    pub(crate) snapshots: Arc<Mutex<Collected>>,
-    /// Whether a member needs a snapshot that too few nodes have signed. Shared with the snapshot guard.
-    pub(crate) mark_wanted: Arc<AtomicBool>,
-    /// Boot statements seen, including those that are not applied yet.
+    pub(crate) snapshots: Arc<Mutex<SnapshotSignatures>>,
+    /// Whether a node needs a snapshot that too few nodes have signed. The flag is shared with the snapshot guard.
+    pub(crate) snapshot_wanted: Arc<AtomicBool>,
+    /// The verified boot statements seen so far, including those that are not applied from the log yet.
     pub(crate) boots_seen: Arc<Boots>,
     /// This node's state as a witness of all audit logs, including its own.
     pub(crate) audit_witness: AuditWitnessState,
-    /// Newest clock readings of all nodes.
+    /// The newest clock readings of all nodes.
     pub(crate) readings: Mutex<Readings>,
     /// The number of this boot's last clock reading. The log ignores a reading whose number is not higher.
     pub(crate) reading_sequence: AtomicU64,
-    /// Counts of the fragments that this node holds and lacks.
-    pub(crate) holdings: Holdings,
+    /// The counts of the fragments that this node holds and lacks.
+    pub(crate) inventory: FragmentInventory,
     /// The seed of the masks that hide this node's parts when it helps another node repair fragments.
     pub(crate) masks: MaskSeed,
     /// Counters for metrics and status.
@@ -264,83 +266,89 @@ pub struct Member {
     /// A description of the HSM token, for status.
     pub token: String,
     /// When the log last advanced, in milliseconds on the boot-time clock.
-    pub moved_ms: AtomicU64,
-    /// The log index and chain value that this node's replies refer to.
-    pub(crate) anchor: Anchor,
-    /// The first message on every connection, encoded.
+    pub log_advanced_ms: AtomicU64,
+    /// The cache of the log index and hash chain value that this node includes in its replies.
+    pub(crate) anchor: ReplyAnchorCache,
+    /// The encoded `Hello` message, which is sent first on every connection.
     pub hello: Bytes,
 }
 
 impl Member {
     /// Returns the current leader, as far as this node knows.
     pub fn leader(&self) -> Option<u16> {
-        holder(&self.epochs, self.consensus.leader()?)
+        node_at_seat(&self.epochs, self.consensus.leader()?)
     }
 
     /// Returns whether this node is the leader, as far as it knows.
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.leader() == Some(self.node)
     }
 
     /// Returns the Raft ID of `node`, which is its seat.
     pub(crate) fn seat(&self, node: u16) -> u64 {
-        number(&self.epochs, node)
+        raft_id(&self.epochs, node)
     }
 
     /// Drops the keys that decrypt fragments and leaves consensus, because the HSM token is unavailable.
     pub async fn seal(&self, reason: String) {
-        self.set_standing(Standing::Sealed(reason));
+        self.set_serving_state(ServingState::Sealed(reason));
         self.holder.store(None);
         self.consensus.shutdown().await;
     }
 
     /// Returns the index of the first audit entry that is still in the database.
     pub fn audit_kept_from(&self) -> u64 {
-        self.audit.kept_from()
+        self.audit.first_database_index()
     }
 
     /// Returns the node's serving state.
-    pub fn standing(&self) -> Standing {
-        self.standing.borrow().clone()
+    pub fn serving_state(&self) -> ServingState {
+        self.serving_state.borrow().clone()
     }
 
     /// Changes the serving state. Sealed, failed, diverged and superseded are final for this process, and frozen ends
     /// only with [`Self::thaw`].
-    pub(crate) fn set_standing(&self, standing: Standing) {
-        self.standing.send_if_modified(|current| {
+    pub(crate) fn set_serving_state(&self, state: ServingState) {
+        self.serving_state.send_if_modified(|current| {
             let is_final = match current {
-                Standing::Sealed(_) | Standing::Failed(_) | Standing::Diverged(_) | Standing::Superseded(_) => true,
-                Standing::Frozen(_) => {
-                    matches!(standing, Standing::Serving | Standing::Booting(_) | Standing::Frozen(_))
+                ServingState::Sealed(_)
+                | ServingState::Failed(_)
+                | ServingState::Diverged(_)
+                | ServingState::Superseded(_) => true,
+                ServingState::Frozen(_) => {
+                    matches!(
+                        state,
+                        ServingState::Serving | ServingState::Booting(_) | ServingState::Frozen(_)
+                    )
                 }
-                Standing::Serving | Standing::Booting(_) => false,
+                ServingState::Serving | ServingState::Booting(_) => false,
             };
-            if is_final || *current == standing {
+            if is_final || *current == state {
                 return false;
             }
             self.silent.set(matches!(
-                standing,
-                Standing::Frozen(_) | Standing::Diverged(_) | Standing::Superseded(_)
+                state,
+                ServingState::Frozen(_) | ServingState::Diverged(_) | ServingState::Superseded(_)
             ));
-            *current = standing;
+            *current = state;
             true
         });
     }
 
     /// Leaves the frozen state, because the node's log is no longer contradicted.
     pub(crate) fn thaw(&self) {
-        let standing = if self.is_announced() {
-            Standing::Serving
+        let state = if self.is_announced() {
+            ServingState::Serving
         } else {
-            Standing::Booting(WAITING_FOR_BOOT_KEYS.to_owned())
+            ServingState::Booting(WAITING_FOR_BOOT_KEYS.to_owned())
         };
-        self.standing.send_if_modified(|current| {
-            let frozen = matches!(current, Standing::Frozen(_));
-            if frozen {
+        self.serving_state.send_if_modified(|current| {
+            let is_frozen = matches!(current, ServingState::Frozen(_));
+            if is_frozen {
                 self.silent.set(false);
-                *current = standing;
+                *current = state;
             }
-            frozen
+            is_frozen
         });
     }
 
@@ -349,28 +357,29 @@ impl Member {
     pub fn is_log_advancing(&self) -> bool {
         self.host
             .boot_ms()
-            .saturating_sub(self.moved_ms.load(Ordering::Relaxed))
+            .saturating_sub(self.log_advanced_ms.load(Ordering::Relaxed))
             < LOG_STALLED_AFTER_MS
     }
 
     /// Describes how this node's clock differs from the majority's, if the skew is so large that the node releases
     /// nothing. Returns `None` while the log is stalled, because the skew is then unknown.
-    pub(crate) fn clock_apart(&self) -> Option<String> {
-        let clocks_ms = self.shown.load().clocks_ms;
-        clock_apart(self.host.wall_ms(), clocks_ms).filter(|_| self.is_log_advancing())
+    pub(crate) fn clock_skew(&self) -> Option<String> {
+        let majority_ms = self.published.load().clocks_ms;
+        describe_clock_skew(self.host.wall_ms(), majority_ms).filter(|_| self.is_log_advancing())
     }
 
     /// Returns whether this boot's keys are in the log. Compares the key as well as the counter, because a node whose
     /// disk was restored uses the same boot counter twice.
     pub(crate) fn is_announced(&self) -> bool {
-        let shown = self.shown.load();
-        let boot = shown.boots.get(&self.node);
+        let published = self.published.load();
+        let boot = published.boots.get(&self.node);
         boot.is_some_and(|boot| boot.signing_key == self.boot.own_key)
     }
 
     /// Verifies and caches a boot statement. Returns `None` if it is invalid.
     pub(crate) fn cache_boot(&self, statement: &v1::BootKeys) -> Option<VerifiedBootStatement> {
-        self.boots_seen.keep(&self.roster, self.provider.as_ref(), statement)
+        self.boots_seen
+            .verify_and_cache(&self.roster, self.provider.as_ref(), statement)
     }
 
     /// Caches the statement of a node's newest logged boot. The node may not have sent it here, and it is needed to
@@ -398,27 +407,31 @@ impl Member {
 
     /// Returns the signing key of a node's newest logged boot, if that boot has this counter.
     pub(crate) fn logged_key(&self, node: u16, counter: u64) -> Option<VerifyingKey> {
-        let applied = self.shown.load();
-        let boot = applied.boots.get(&node).filter(|boot| boot.counter == counter);
+        let published = self.published.load();
+        let boot = published.boots.get(&node).filter(|boot| boot.counter == counter);
         boot.map(|boot| boot.signing_key.clone())
     }
 
     /// Returns the checkpoint key of a node's boot, as known from the log, a connection or gossip.
     pub(crate) fn checkpoint_key(&self, node: u16, counter: u64) -> Option<Ed25519VerifyingKey> {
-        let applied = self.shown.load();
-        let applied = applied.boots.get(&node).filter(|boot| boot.counter == counter);
-        applied
+        let published = self.published.load();
+        let logged_boot = published.boots.get(&node).filter(|boot| boot.counter == counter);
+        logged_boot
             .map(|boot| boot.checkpoint_key.clone())
             .unwrap_or_else(|| self.boots_seen.checkpoint_key(node, counter))
     }
 
     /// Returns the nodes that signed two conflicting histories, of the replicated log or of their audit logs.
     pub(crate) fn excluded(&self) -> BTreeSet<u16> {
-        let heads: BTreeSet<u16> = self.heads.lock().excluded().collect();
-        heads.into_iter().chain(self.audit_witness.forked()).collect()
+        let equivocators: BTreeSet<u16> = self.heads.lock().excluded().collect();
+        equivocators
+            .into_iter()
+            .chain(self.audit_witness.forked_nodes())
+            .collect()
     }
 
-    /// Returns whether this node has applied the entry that declares it lost, or replaces it.
+    /// Returns whether this node has been removed from the cluster: it has applied the entry that declares it lost or
+    /// replaces it.
     pub fn is_removed(&self) -> bool {
         self.is_lost(self.node)
     }
@@ -430,7 +443,7 @@ impl Member {
 
     /// Returns whether operators declared `node` lost.
     pub(crate) fn is_lost(&self, node: u16) -> bool {
-        self.shown.load().lost.contains(&node)
+        self.published.load().lost.contains(&node)
     }
 
     /// Returns the log index and chain value that replies refer to when the applied index is `applied`.
@@ -441,36 +454,37 @@ impl Member {
     /// Looks up the principal behind `client` in the newest state.
     pub(crate) fn caller(&self, client: &Client) -> Result<Option<Caller>, v1::Error> {
         let login = client.login.load();
-        let lookup = self.with_scene(|scene, _| Caller::find(scene, &client.key, login.as_deref()));
-        lookup?.map_err(broken)
+        let lookup = self.with_context(|context, _| Caller::find(context, &client.key, login.as_deref()));
+        lookup?.map_err(unreadable_state_error)
     }
 
-    /// Runs `decide` on the newest state. Its second argument is [`crate::machine::Published::sensitive`].
-    pub(crate) fn with_scene<T>(&self, decide: impl FnOnce(&Scene<'_>, u64) -> T) -> Result<T, v1::Error> {
+    /// Runs `decide` with a consistent view of the newest state. The second argument of `decide` is that state's
+    /// [`crate::machine::PublishedState::decision_revision`].
+    pub(crate) fn with_context<T>(&self, decide: impl FnOnce(&DecisionContext<'_>, u64) -> T) -> Result<T, v1::Error> {
         let mut salt = [0; 16];
         self.host.random(&mut salt).map_err(|reason| {
             let message = format!("the operating system gives no randomness: {reason}");
             error(Code::Internal, message, "")
         })?;
-        let (shown, reader) = newest_state::newest(&self.shown, &self.store)?;
+        let (published, reader) = newest_state::newest(&self.published, &self.store)?;
         let view = ViewAdapter::new(&reader);
-        let scene = Scene {
+        let context = DecisionContext {
             node: self.node,
             boot_counter: self.boot.signer.boot_counter,
             salt,
             local_time_ms: self.host.wall_ms(),
-            log_time_ms: shown.log_time_ms,
-            clocks_ms: shown.clocks_ms,
-            state_index: shown.applied,
+            log_time_ms: published.log_time_ms,
+            clocks_ms: published.clocks_ms,
+            state_index: published.applied,
             view: &view,
-            policies: &shown.policies,
+            policies: &published.policies,
         };
-        Ok(decide(&scene, shown.sensitive))
+        Ok(decide(&context, published.decision_revision))
     }
 }
 
-/// Returns the error for a key that belongs to no live principal.
-pub(crate) fn unknown_key() -> v1::Error {
+/// Returns the error for a client key that belongs to no active principal.
+pub(crate) fn unknown_key_error() -> v1::Error {
     error(
         Code::UnknownKey,
         "the connection's key belongs to no live principal",

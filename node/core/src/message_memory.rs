@@ -9,29 +9,29 @@ use symbolon_wire::roster::Roster;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The budget for requests from all unregistered keys together.
-const STRANGERS_BYTES: usize = 8 * 1024 * 1024;
+const UNREGISTERED_REQUEST_BYTES: usize = 8 * 1024 * 1024;
 /// The budget for requests from all registered keys together.
-const CLIENTS_BYTES: usize = 64 * 1024 * 1024;
+const ALL_CLIENTS_REQUEST_BYTES: usize = 64 * 1024 * 1024;
 /// The budget for requests on one connection of a registered key: 14 writes of the largest value, so that one client
 /// cannot use up the shared budget.
-const CLIENT_BYTES: usize = 16 * 1024 * 1024;
-/// Replies with longer ciphertexts count as large.
+const CONNECTION_REQUEST_BYTES: usize = 16 * 1024 * 1024;
+/// The ciphertext size in bytes above which a reply counts as large.
 const LARGE_REPLY_THRESHOLD: usize = 128 * 1024;
 /// The budget for large replies on one connection, from the decision until the client has read them.
-const LARGE_CLIENT_BYTES: usize = 8 * 1024 * 1024;
+const CONNECTION_LARGE_REPLY_BYTES: usize = 8 * 1024 * 1024;
 /// The budget for large replies on all connections together.
-const LARGE_BYTES: usize = 64 * 1024 * 1024;
-/// The longest time that a read of a large value waits for budget.
-const LARGE_WAIT: Duration = Duration::from_secs(5);
+const ALL_LARGE_REPLY_BYTES: usize = 64 * 1024 * 1024;
+/// The longest time that a read of a large value waits for memory to become available.
+const LARGE_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The budget for messages from one other node.
 const PEER_BYTES: usize = 8 * PEER_FRAME_BYTES_MAX;
 
 /// The node's memory budgets for incoming messages and large replies.
 pub struct MemoryBudgets {
-    strangers: Arc<Semaphore>,
+    unregistered: Arc<Semaphore>,
     clients: Arc<Semaphore>,
     peers: BTreeMap<u16, Arc<Semaphore>>,
-    large: Arc<Semaphore>,
+    large_replies: Arc<Semaphore>,
 }
 
 /// The reason why a message was not received, or memory was not reserved for it.
@@ -41,7 +41,7 @@ pub enum ReceiveError {
     TooLarge,
     /// The message did not arrive completely in time.
     Late,
-    /// The budget is used up.
+    /// The memory budget is exhausted.
     Full,
     /// The sender disconnected.
     Gone,
@@ -52,25 +52,25 @@ impl MemoryBudgets {
     pub fn new(roster: &Roster) -> Self {
         let budget = |bytes| Arc::new(Semaphore::new(bytes));
         Self {
-            strangers: budget(STRANGERS_BYTES),
-            clients: budget(CLIENTS_BYTES),
+            unregistered: budget(UNREGISTERED_REQUEST_BYTES),
+            clients: budget(ALL_CLIENTS_REQUEST_BYTES),
             peers: roster
                 .nodes
                 .iter()
                 .map(|node| (node.index, budget(PEER_BYTES)))
                 .collect(),
-            large: budget(LARGE_BYTES),
+            large_replies: budget(ALL_LARGE_REPLY_BYTES),
         }
     }
 
-    /// Returns the budgets of a registered client's connection.
-    pub fn of_client(&self, room: &Room) -> Budgets {
-        Budgets(vec![Arc::clone(&room.requests), Arc::clone(&self.clients)])
+    /// Returns the budgets that requests on a registered client's connection count against.
+    pub fn of_client(&self, connection: &ConnectionBudgets) -> Budgets {
+        Budgets(vec![Arc::clone(&connection.requests), Arc::clone(&self.clients)])
     }
 
     /// Returns the budget that all unregistered clients share.
-    pub fn of_strangers(&self) -> Budgets {
-        Budgets(vec![Arc::clone(&self.strangers)])
+    pub fn of_unregistered(&self) -> Budgets {
+        Budgets(vec![Arc::clone(&self.unregistered)])
     }
 
     /// Returns the budget of another node.
@@ -80,19 +80,23 @@ impl MemoryBudgets {
 
     /// Reserves memory for a reply with a ciphertext of `bytes` bytes. Waits until clients have read enough other
     /// replies, both on this connection and overall.
-    pub async fn room_for_reply(&self, room: &Room, bytes: usize) -> Result<LargeReply, ReceiveError> {
+    pub async fn reserve_for_reply(
+        &self,
+        connection: &ConnectionBudgets,
+        bytes: usize,
+    ) -> Result<ReplyReservation, ReceiveError> {
         let permits = u32::try_from(bytes).map_err(|_| ReceiveError::TooLarge)?;
-        // The connection's budget first: a reply that waits for it holds nothing of the shared one.
-        let waiting = async {
-            let connection_permit = Arc::clone(&room.replies).acquire_many_owned(permits).await.ok()?;
-            let shared_permit = Arc::clone(&self.large).acquire_many_owned(permits).await.ok()?;
-            Some(LargeReply {
+        // Acquire the connection's budget first, so that a reply that waits for it holds none of the shared budget.
+        let acquire = async {
+            let connection_permit = Arc::clone(&connection.replies).acquire_many_owned(permits).await.ok()?;
+            let shared_permit = Arc::clone(&self.large_replies).acquire_many_owned(permits).await.ok()?;
+            Some(ReplyReservation {
                 bytes,
                 _held: [connection_permit, shared_permit],
             })
         };
-        match tokio::time::timeout(LARGE_WAIT, waiting).await {
-            Ok(held) => held.ok_or(ReceiveError::Gone),
+        match tokio::time::timeout(LARGE_REPLY_TIMEOUT, acquire).await {
+            Ok(reservation) => reservation.ok_or(ReceiveError::Gone),
             Err(_) => Err(ReceiveError::Full),
         }
     }
@@ -100,16 +104,16 @@ impl MemoryBudgets {
 
 /// The memory budgets of one client connection.
 #[derive(Debug)]
-pub struct Room {
+pub struct ConnectionBudgets {
     requests: Arc<Semaphore>,
     replies: Arc<Semaphore>,
 }
 
-impl Default for Room {
+impl Default for ConnectionBudgets {
     fn default() -> Self {
         Self {
-            requests: Arc::new(Semaphore::new(CLIENT_BYTES)),
-            replies: Arc::new(Semaphore::new(LARGE_CLIENT_BYTES)),
+            requests: Arc::new(Semaphore::new(CONNECTION_REQUEST_BYTES)),
+            replies: Arc::new(Semaphore::new(CONNECTION_LARGE_REPLY_BYTES)),
         }
     }
 }
@@ -122,29 +126,29 @@ pub fn is_large(bytes: usize) -> bool {
 
 /// The memory reservation of one large reply, which is released on drop.
 #[derive(Debug)]
-pub struct LargeReply {
-    /// Size of the ciphertext.
+pub struct ReplyReservation {
+    /// The size of the reply's ciphertext in bytes.
     pub bytes: usize,
     _held: [OwnedSemaphorePermit; 2],
 }
 
-/// The budgets that the bytes of a message count against, each in full.
+/// The memory budgets that an incoming message counts against. Its full size is charged to each of them.
 #[derive(Debug, Clone)]
 pub struct Budgets(Vec<Arc<Semaphore>>);
 
 impl Budgets {
-    /// Reserves `bytes` more from each budget, and adds the permits to `held`.
+    /// Reserves `bytes` more from each budget, and adds the permits to `permits_held`.
     ///
     /// # Errors
     /// [`ReceiveError::Full`].
-    pub fn take(&self, bytes: usize, held: &mut Vec<OwnedSemaphorePermit>) -> Result<(), ReceiveError> {
+    pub fn reserve(&self, bytes: usize, permits_held: &mut Vec<OwnedSemaphorePermit>) -> Result<(), ReceiveError> {
         let permits = u32::try_from(bytes).map_err(|_| ReceiveError::TooLarge)?;
         for (position, budget) in self.0.iter().enumerate() {
             let permit = Arc::clone(budget).try_acquire_many_owned(permits);
             let permit = permit.map_err(|_| ReceiveError::Full)?;
-            match held.get_mut(position) {
+            match permits_held.get_mut(position) {
                 Some(held) => held.merge(permit),
-                None => held.push(permit),
+                None => permits_held.push(permit),
             }
         }
         Ok(())
@@ -158,95 +162,105 @@ mod tests {
     use symbolon_wire::limits::REQUEST_BYTES_MAX;
 
     // A reply of the largest value fits, on one connection and on all.
-    const _: () = assert!(CIPHERTEXT_BYTES_MAX < LARGE_CLIENT_BYTES && LARGE_CLIENT_BYTES < LARGE_BYTES);
-    // So does a request. The strangers' budget does not grow with the largest value.
-    const _: () = assert!(REQUEST_BYTES_MAX < CLIENT_BYTES && STRANGERS_BYTES == 8 * 1024 * 1024);
+    const _: () = assert!(
+        CIPHERTEXT_BYTES_MAX < CONNECTION_LARGE_REPLY_BYTES && CONNECTION_LARGE_REPLY_BYTES < ALL_LARGE_REPLY_BYTES
+    );
+    // So does a request. The budget of unregistered clients does not grow with the largest value.
+    const _: () =
+        assert!(REQUEST_BYTES_MAX < CONNECTION_REQUEST_BYTES && UNREGISTERED_REQUEST_BYTES == 8 * 1024 * 1024);
 
-    fn intake() -> MemoryBudgets {
+    fn memory_budgets() -> MemoryBudgets {
         MemoryBudgets {
-            strangers: Arc::new(Semaphore::new(1)),
-            clients: Arc::new(Semaphore::new(CLIENTS_BYTES)),
+            unregistered: Arc::new(Semaphore::new(1)),
+            clients: Arc::new(Semaphore::new(ALL_CLIENTS_REQUEST_BYTES)),
             peers: BTreeMap::new(),
-            large: Arc::new(Semaphore::new(LARGE_BYTES)),
+            large_replies: Arc::new(Semaphore::new(ALL_LARGE_REPLY_BYTES)),
         }
     }
 
-    /// Returns how many bytes of never-ending requests a connection may send, in chunks as they come from the network.
-    fn endless(budgets: &Budgets, held: &mut Vec<OwnedSemaphorePermit>) -> usize {
+    /// Sends a never-ending request in network-sized chunks, and returns how many bytes the budgets accept.
+    fn send_until_full(budgets: &Budgets, held: &mut Vec<OwnedSemaphorePermit>) -> usize {
         const CHUNK: usize = 1024;
         let mut sent = 0;
-        while budgets.take(CHUNK, held).is_ok() {
+        while budgets.reserve(CHUNK, held).is_ok() {
             sent += CHUNK;
-            assert!(sent <= 2 * CLIENTS_BYTES, "a connection may send any number of bytes");
+            assert!(
+                sent <= 2 * ALL_CLIENTS_REQUEST_BYTES,
+                "a connection may send any number of bytes"
+            );
         }
         sent
     }
 
     #[test]
     fn requests_that_never_end_bound_their_connection_alone() {
-        let intake = intake();
-        let slow = Room::default();
-        let other = Room::default();
+        let memory = memory_budgets();
+        let slow = ConnectionBudgets::default();
+        let other = ConnectionBudgets::default();
         let (mut first, mut second) = (Vec::new(), Vec::new());
-        let budgets = intake.of_client(&slow);
-        assert_eq!(endless(&budgets, &mut first), CLIENT_BYTES);
+        let budgets = memory.of_client(&slow);
+        assert_eq!(send_until_full(&budgets, &mut first), CONNECTION_REQUEST_BYTES);
         assert_eq!(
-            budgets.take(1, &mut second),
+            budgets.reserve(1, &mut second),
             Err(ReceiveError::Full),
             "in another request"
         );
         assert_eq!(
-            intake.of_client(&other).take(REQUEST_BYTES_MAX, &mut Vec::new()),
+            memory.of_client(&other).reserve(REQUEST_BYTES_MAX, &mut Vec::new()),
             Ok(())
         );
         drop(first);
-        assert_eq!(budgets.take(REQUEST_BYTES_MAX, &mut second), Ok(()), "room comes back");
+        assert_eq!(
+            budgets.reserve(REQUEST_BYTES_MAX, &mut second),
+            Ok(()),
+            "room comes back"
+        );
     }
 
     #[test]
     fn requests_that_never_end_are_bounded_for_all_connections_together() {
-        let intake = intake();
-        let rooms: Vec<Room> = (0..100).map(|_| Room::default()).collect();
-        let mut held: Vec<_> = rooms.iter().map(|_| Vec::new()).collect();
-        let sent = rooms
+        let memory = memory_budgets();
+        let connections: Vec<ConnectionBudgets> = (0..100).map(|_| ConnectionBudgets::default()).collect();
+        let mut held: Vec<_> = connections.iter().map(|_| Vec::new()).collect();
+        let sent = connections
             .iter()
             .zip(&mut held)
-            .map(|(room, held)| endless(&intake.of_client(room), held));
-        assert_eq!(sent.sum::<usize>(), CLIENTS_BYTES);
+            .map(|(connection, held)| send_until_full(&memory.of_client(connection), held));
+        assert_eq!(sent.sum::<usize>(), ALL_CLIENTS_REQUEST_BYTES);
     }
 
     #[tokio::test(start_paused = true)]
     async fn large_replies_that_nobody_takes_bound_their_connection_alone() {
-        let intake = intake();
-        let slow = Room::default();
-        let other = Room::default();
+        let memory = memory_budgets();
+        let slow = ConnectionBudgets::default();
+        let other = ConnectionBudgets::default();
         let mut held = Vec::new();
-        let refused = loop {
-            match intake.room_for_reply(&slow, CIPHERTEXT_BYTES_MAX).await {
+        let error = loop {
+            match memory.reserve_for_reply(&slow, CIPHERTEXT_BYTES_MAX).await {
                 Ok(reply) => held.push(reply),
-                Err(refused) => break refused,
+                Err(error) => break error,
             }
             assert!(held.len() < 100, "a connection may hold any number of large replies");
         };
-        assert_eq!(refused, ReceiveError::Full);
-        assert_eq!(held.len(), LARGE_CLIENT_BYTES / CIPHERTEXT_BYTES_MAX);
-        assert!(intake.room_for_reply(&other, CIPHERTEXT_BYTES_MAX).await.is_ok());
+        assert_eq!(error, ReceiveError::Full);
+        assert_eq!(held.len(), CONNECTION_LARGE_REPLY_BYTES / CIPHERTEXT_BYTES_MAX);
+        assert!(memory.reserve_for_reply(&other, CIPHERTEXT_BYTES_MAX).await.is_ok());
         assert!(!is_large(LARGE_REPLY_THRESHOLD) && is_large(CIPHERTEXT_BYTES_MAX));
         held.pop();
-        assert!(intake.room_for_reply(&slow, CIPHERTEXT_BYTES_MAX).await.is_ok());
+        assert!(memory.reserve_for_reply(&slow, CIPHERTEXT_BYTES_MAX).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn large_replies_of_all_connections_together_are_bounded() {
-        let intake = intake();
-        let rooms: Vec<Room> = (0..100).map(|_| Room::default()).collect();
+        let memory = memory_budgets();
+        let connections: Vec<ConnectionBudgets> = (0..100).map(|_| ConnectionBudgets::default()).collect();
         let mut held = Vec::new();
-        for room in &rooms {
-            match intake.room_for_reply(room, CIPHERTEXT_BYTES_MAX).await {
+        for connection in &connections {
+            match memory.reserve_for_reply(connection, CIPHERTEXT_BYTES_MAX).await {
                 Ok(reply) => held.push(reply),
-                Err(refused) => assert_eq!(refused, ReceiveError::Full),
+                Err(error) => assert_eq!(error, ReceiveError::Full),
             }
         }
-        assert_eq!(held.len(), LARGE_BYTES / CIPHERTEXT_BYTES_MAX);
+        assert_eq!(held.len(), ALL_LARGE_REPLY_BYTES / CIPHERTEXT_BYTES_MAX);
     }
 }

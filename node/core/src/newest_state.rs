@@ -1,6 +1,6 @@
 //! A consistent view of the newest state, on which a node decides requests.
 
-use crate::machine::{Published, PublishedHandle};
+use crate::machine::{PublishedHandle, PublishedState};
 use crate::member::error;
 use arc_swap::Guard;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use symbolon_wire::{Code, v1};
 /// thread waits to be scheduled, and longer only while a snapshot replaces the state.
 const PUBLISH_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Returns the newest published state and a view of the records at the same index. Otherwise older policies would
-/// decide about newer records.
+/// Returns the newest published state together with a view of the store at the same log index. The indices must match,
+/// or else older policies would be applied to newer records.
 pub(crate) fn newest<'a>(
-    shown: &PublishedHandle,
+    handle: &PublishedHandle,
     store: &'a Store,
-) -> Result<(Guard<Arc<Published>>, StoreView<'a>), v1::Error> {
+) -> Result<(Guard<Arc<PublishedState>>, StoreView<'a>), v1::Error> {
     let start = Instant::now();
     loop {
-        let (published, reader) = (shown.load(), store.reader());
+        let (published, reader) = (handle.load(), store.reader());
         let applied = reader.applied_index().map_err(|fault| {
             tracing::error!(%fault, "state cannot be read");
             error(Code::Internal, "the node cannot read its state", "ask another node")
@@ -31,7 +31,7 @@ pub(crate) fn newest<'a>(
         if start.elapsed() > PUBLISH_TIMEOUT {
             return Err(error(
                 Code::NotFresh,
-                "the node is taking over another state",
+                "the node is switching to a newer state",
                 "try again, or ask another node",
             ));
         }
@@ -49,15 +49,16 @@ mod tests {
     use symbolon_crypto::secret::Secret;
     use symbolon_store::{MemoryDisk, Options};
 
-    fn publish(shown: &PublishedHandle, applied: u64) {
-        let published = Published {
+    fn publish(handle: &PublishedHandle, applied: u64) {
+        let published = PublishedState {
             applied,
-            ..(**shown.load()).clone()
+            ..(**handle.load()).clone()
         };
-        shown.store(Arc::new(published));
+        handle.store(Arc::new(published));
     }
 
-    /// The applied position as consensus stores it: version, term, index; nothing here reads the rest.
+    /// Commits `index` as the applied position, encoded as consensus stores it: version, term, index. Nothing here
+    /// reads the rest.
     fn commit(store: &Store, index: u64) {
         let applied = [&[1][..], &1_u64.to_be_bytes(), &index.to_be_bytes()].concat();
         store.commit(Changes::default(), &[], applied.into()).unwrap();
@@ -72,23 +73,23 @@ mod tests {
             Box::new(rand_chacha::ChaCha20Rng::seed_from_u64(7)),
         );
         let store = Store::open_in_memory(&MemoryDisk::new(), options).unwrap();
-        let shown = empty_published_state();
-        assert_eq!(newest(&shown, &store).unwrap().0.applied, 0);
+        let handle = empty_published_state();
+        assert_eq!(newest(&handle, &store).unwrap().0.applied, 0);
         commit(&store, 5);
-        let refused = newest(&shown, &store).map(|_| ()).unwrap_err();
-        assert_eq!(refused.code, Code::NotFresh as u32);
-        publish(&shown, 5);
-        let (published, reader) = newest(&shown, &store).unwrap();
+        let error = newest(&handle, &store).map(|_| ()).unwrap_err();
+        assert_eq!(error.code, Code::NotFresh as u32);
+        publish(&handle, 5);
+        let (published, reader) = newest(&handle, &store).unwrap();
         assert_eq!((published.applied, reader.applied_index().unwrap()), (5, 5));
         // A decision that waits is made on the state that is published meanwhile.
         commit(&store, 6);
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 std::thread::sleep(PUBLISH_TIMEOUT / 4);
-                publish(&shown, 6);
+                publish(&handle, 6);
             });
             // On a busy machine the other thread may come too late for the first decisions.
-            let published = std::iter::repeat_with(|| newest(&shown, &store)).find_map(Result::ok);
+            let published = std::iter::repeat_with(|| newest(&handle, &store)).find_map(Result::ok);
             assert_eq!(published.unwrap().0.applied, 6);
         });
     }

@@ -11,8 +11,8 @@ use symbolon_state::{Fault, query};
 use symbolon_wire::CLIENT_FORMATS;
 use tokio::time::Instant;
 
-/// A client is forgotten if it has not connected with an old build for this long.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// How long a client is remembered after it last connected with an old build.
+const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// The maximum number of keys that are remembered, which is more than anybody would review.
 const KEYS_MAX: usize = 4_096;
 
@@ -21,8 +21,9 @@ const KEYS_MAX: usize = 4_096;
 pub(crate) struct OldClients(Mutex<BTreeMap<Hash, Instant>>);
 
 impl OldClients {
-    /// Records a request of this key from a build that knows `formats`, if that build is outdated.
-    pub(crate) fn note(&self, client_key: &Hash, formats: u32) {
+    /// Records a request from `client_key` if its build is outdated. `formats` is the newest format version that the
+    /// build supports.
+    pub(crate) fn record(&self, client_key: &Hash, formats: u32) {
         if formats >= CLIENT_FORMATS {
             return;
         }
@@ -34,7 +35,7 @@ impl OldClients {
 
     fn keys(&self) -> Vec<Hash> {
         let mut keys = self.0.lock();
-        keys.retain(|_, last| last.elapsed() < FORGOTTEN_AFTER);
+        keys.retain(|_, last| last.elapsed() < RETENTION);
         keys.keys().copied().collect()
     }
 
@@ -42,11 +43,11 @@ impl OldClients {
         self.keys().len()
     }
 
-    /// Returns the names of the principals that currently own these keys.
+    /// Returns the names of the principals whose keys recently connected with an old build.
     pub(crate) fn names(&self, member: &Member) -> Result<Vec<String>, Fault> {
         let reader = member.store.reader();
         let view = ViewAdapter::new(&reader);
-        let now_ms = member.shown.load().log_time_ms;
+        let now_ms = member.published.load().log_time_ms;
         let mut names = BTreeSet::new();
         for key in self.keys() {
             let subject = query::principal_by_key(&view, &key, now_ms)?;
@@ -62,14 +63,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn old_builds_count_for_a_week_and_new_ones_never() {
-        let old = OldClients::default();
-        old.note(&[1; 32], CLIENT_FORMATS);
-        old.note(&[2; 32], CLIENT_FORMATS - 1);
-        old.note(&[3; 32], 0);
-        assert_eq!(old.keys(), [[2; 32], [3; 32]]);
-        tokio::time::advance(FORGOTTEN_AFTER / 2).await;
-        old.note(&[3; 32], 0);
-        tokio::time::advance(FORGOTTEN_AFTER / 2).await;
-        assert_eq!(old.keys(), [[3; 32]]);
+        let old_clients = OldClients::default();
+        old_clients.record(&[1; 32], CLIENT_FORMATS);
+        old_clients.record(&[2; 32], CLIENT_FORMATS - 1);
+        old_clients.record(&[3; 32], 0);
+        assert_eq!(old_clients.keys(), [[2; 32], [3; 32]]);
+        tokio::time::advance(RETENTION / 2).await;
+        old_clients.record(&[3; 32], 0);
+        tokio::time::advance(RETENTION / 2).await;
+        assert_eq!(old_clients.keys(), [[3; 32]]);
     }
 }

@@ -23,18 +23,18 @@ const TEXT_BYTES_MAX: usize = 1024;
 /// The maximum size of all signers' names in an audit entry.
 const SIGNERS_BYTES_MAX: usize = 3 * 1024;
 
-/// Pause before an entry that the audit log refused is tried again.
+/// The delay before retrying an append that the audit log rejected.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum number of entries that share one sync.
 const BATCH_MAX: usize = 1_024;
-/// Pause after a batch that was not full, so that a stream of writes causes few appends.
+/// The pause after a batch that was not full, so that a stream of writes causes few appends.
 const BATCH_PAUSE: Duration = Duration::from_millis(30);
-/// Random bytes in each entry, which keep others from guessing it from its hash.
+/// The number of random bytes in each audit entry. They keep others from guessing the entry from its hash.
 const SALT_BYTES: usize = 16;
 
-/// The queue of entries that wait to be written to the audit log. A member that stops leaves it to the next member of
-/// the same boot.
+/// The queue of entries that wait to be written to the audit log. When a `Member` stops, the next one in the same
+/// process takes the queue over.
 #[derive(Clone)]
 pub struct PendingAuditEntries(Arc<tokio::sync::Mutex<Queue>>);
 
@@ -66,10 +66,10 @@ pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): Pendin
         let was_full = batch.len() == BATCH_MAX;
         // Several plain writes suggest that more will follow, whose sync these entries can share.
         let can_wait = batch.len() > 1 && !has_notable && !was_full;
-        record(&member, batch, if can_wait { Urgency::Soon } else { Urgency::Now }).await;
+        append_with_retry(&member, batch, if can_wait { Urgency::Soon } else { Urgency::Now }).await;
         batch.clear();
         if has_notable {
-            member.rights.announce();
+            member.permission_events.notify_audit_event();
         }
         if !was_full {
             tokio::time::sleep(BATCH_PAUSE).await;
@@ -79,7 +79,7 @@ pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): Pendin
 
 /// Appends the entries, and tries again until it succeeds. For example, a node whose disk is nearly full still applies
 /// changes, and records them once there is room.
-async fn record(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
+async fn append_with_retry(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
     let mut is_reported = false;
     while let Err(reason) = append(member, batch, urgency).await {
         if !std::mem::replace(&mut is_reported, true) {
@@ -89,15 +89,15 @@ async fn record(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
     }
 }
 
-/// Completes the entries with what only the running node knows, and appends them.
+/// Adds the salt, node, boot counter and log position to the entries, and appends them to the audit log.
 ///
 /// This reads no records. Entries arrive while their changes are still being applied, and a reader of records would have
 /// to wait for that, or fail.
 async fn append(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) -> Result<(), String> {
     let mut salts = vec![0; batch.len() * SALT_BYTES];
-    let filled = member.host.random(&mut salts);
-    filled.map_err(|reason| format!("the operating system gives no randomness: {reason}"))?;
-    let published = member.shown.load_full();
+    let result = member.host.random(&mut salts);
+    result.map_err(|reason| format!("the operating system gives no randomness: {reason}"))?;
+    let published = member.published.load_full();
     let encode = |(entry, salt): (&v1::AuditLeaf, &[u8])| {
         let (log_time_ms, state_index) = match entry.state_index {
             0 => (published.log_time_ms, published.applied),
@@ -114,7 +114,7 @@ async fn append(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) -> R
     };
     let leaves: Vec<Bytes> = batch.iter().zip(salts.chunks(SALT_BYTES)).map(encode).collect();
     let appended = member.audit.append_leaves(&leaves, urgency).await;
-    appended.map(|_| ()).map_err(|failed| failed.reason)
+    appended.map(|_| ()).map_err(|failure| failure.reason)
 }
 
 /// The log index and the times at which a change was applied.
@@ -128,11 +128,11 @@ pub(crate) struct ChangeStamp {
 
 /// Builds the audit entry for a change that `operators` or an approver signed and the cluster accepted. Returns `None`
 /// for commands of other principals.
-pub(crate) fn change(
+pub(crate) fn change_entry(
     command: &ParsedCommand,
     (operators, policies): (&Operators, &PolicySet),
     view: &impl View,
-    at: ChangeStamp,
+    stamp: ChangeStamp,
 ) -> Result<Option<v1::AuditLeaf>, Fault> {
     let name = |id: &Bytes| query::principal_name(view, id);
     let (action, resource, purpose) = match &command.payload {
@@ -146,15 +146,15 @@ pub(crate) fn change(
             let details = format!(
                 "owner {}; groups {groups}; until {}",
                 registration.owner,
-                date(registration.expires_ms)
+                format_timestamp(registration.expires_ms)
             );
             ("registerAgent", registration.name.clone(), details)
         }
         Payload::Invite(invite) => {
             let registration = invite.register.clone().unwrap_or_default();
             let groups = registration.groups.join(", ");
-            let until = date(invite.until_ms);
-            let expires = date(registration.expires_ms);
+            let until = format_timestamp(invite.until_ms);
+            let expires = format_timestamp(registration.expires_ms);
             let details = format!(
                 "owner {}; groups {groups}; until {expires}; joins until {until}",
                 registration.owner
@@ -169,7 +169,7 @@ pub(crate) fn change(
             let until = if limit.until_ms == 0 {
                 "it is resumed".to_owned()
             } else {
-                date(limit.until_ms)
+                format_timestamp(limit.until_ms)
             };
             (
                 "suspendAgent",
@@ -177,7 +177,14 @@ pub(crate) fn change(
                 format!("from {}, until {until}", limit.scope()),
             )
         }
-        Payload::Approve(decision) => return Ok(Some(approval(command, decision, name(&id(command.principal))?, at))),
+        Payload::Approve(decision) => {
+            return Ok(Some(approval_entry(
+                command,
+                decision,
+                name(&id(command.principal))?,
+                stamp,
+            )));
+        }
         Payload::Change(update) => ("changeAgent", name(&update.id)?, describe_changes(update)),
         Payload::SetOperators(set) => {
             let names = set.operators.iter().map(|operator| operator.name.as_str());
@@ -186,8 +193,8 @@ pub(crate) fn change(
             ("setOperators", "operators".to_owned(), details)
         }
         Payload::GoOn(go_on) => {
-            let lost = format!("without nodes {:?}", go_on.without);
-            ("override", "nodes".to_owned(), lost)
+            let details = format!("without nodes {:?}", go_on.without);
+            ("override", "nodes".to_owned(), details)
         }
         Payload::SetIssuer(set) => {
             let details = format!("{}; jobs are told apart by {}", set.url, set.who.join(", "));
@@ -195,7 +202,7 @@ pub(crate) fn change(
         }
         Payload::RemoveIssuer(removal) => {
             let issuer = issuers::issuer(view, &removal.id)?;
-            let name = issuer.map(|issuer| issuer.set.name).unwrap_or_default();
+            let name = issuer.map(|issuer| issuer.config.name).unwrap_or_default();
             ("removeIssuer", format!("issuers/{name}"), String::new())
         }
         Payload::LoseNode(lose) => ("loseNode", format!("nodes/{}", lose.node), String::new()),
@@ -208,21 +215,26 @@ pub(crate) fn change(
         | Payload::Session(_) => return Ok(None),
     };
     let author = operators.list.iter().find(|operator| operator.id == command.principal);
-    let signed = command.signatures.iter().filter_map(|signature| {
-        let mut all = operators.list.iter();
-        all.find(|operator| operator.key.fingerprint() == signature.key)
+    let signers = command.signatures.iter().filter_map(|signature| {
+        let mut candidates = operators.list.iter();
+        candidates.find(|operator| operator.key.fingerprint() == signature.key)
     });
     Ok(Some(v1::AuditLeaf {
         principal: id(command.principal),
         resource: sanitize_text(resource),
         purpose: sanitize_text(purpose),
         request_hash: hash(&command.body_hash()),
-        ..base_entry(author, action, &Vec::from_iter(signed), at)
+        ..base_entry(author, action, &Vec::from_iter(signers), stamp)
     }))
 }
 
 /// Builds the audit entry for an approver's decision.
-fn approval(command: &ParsedCommand, decision: &v1::ApproveAccess, approver: String, at: ChangeStamp) -> v1::AuditLeaf {
+fn approval_entry(
+    command: &ParsedCommand,
+    decision: &v1::ApproveAccess,
+    approver: String,
+    stamp: ChangeStamp,
+) -> v1::AuditLeaf {
     let action = match (decision.until_ms, decision.refused) {
         (0, _) => "withdraw",
         (_, true) => "refuse",
@@ -231,7 +243,7 @@ fn approval(command: &ParsedCommand, decision: &v1::ApproveAccess, approver: Str
     let until = if decision.until_ms == 0 {
         String::new()
     } else {
-        format!("until {}", date(decision.until_ms))
+        format!("until {}", format_timestamp(decision.until_ms))
     };
     let parts = [
         sanitize_text(v1::Approved::in_words(&decision.what)),
@@ -254,65 +266,65 @@ fn approval(command: &ParsedCommand, decision: &v1::ApproveAccess, approver: Str
             .collect::<Vec<_>>()
             .join("; "),
         request_hash: hash(&command.body_hash()),
-        ..base_entry(None, action, &[], at)
+        ..base_entry(None, action, &[], stamp)
     }
 }
 
 /// Builds the audit entry for the next roster, which `operators` signed.
-pub(crate) fn next_roster(next: &Successor, operators: &Operators, at: ChangeStamp) -> v1::AuditLeaf {
+pub(crate) fn next_roster_entry(next: &Successor, operators: &Operators, stamp: ChangeStamp) -> v1::AuditLeaf {
     let signatures = next.step.roster.iter().flat_map(|roster| &roster.operators);
-    let signed = signatures.filter_map(|signature| {
-        let mut all = operators.list.iter();
-        all.find(|operator| operator.id.bytes().as_slice() == signature.operator)
+    let signers = signatures.filter_map(|signature| {
+        let mut candidates = operators.list.iter();
+        candidates.find(|operator| operator.id.bytes().as_slice() == signature.operator)
     });
-    let signed = Vec::from_iter(signed);
+    let signers = Vec::from_iter(signers);
     let nodes: Vec<String> = next.roster.indices().iter().map(u16::to_string).collect();
-    let first = signed.first().copied();
+    let first = signers.first().copied();
     v1::AuditLeaf {
         principal: first.map(|first| id(first.id)).unwrap_or_default(),
         resource: format!("rosters/{}", next.roster.version),
         purpose: format!("nodes {}", nodes.join(", ")),
         request_hash: hash(&next.roster.hash),
-        ..base_entry(first, "changeNodes", &signed, at)
+        ..base_entry(first, "changeNodes", &signers, stamp)
     }
 }
 
-/// Builds an audit entry with the fields that all of these entries share.
-fn base_entry(author: Option<&Operator>, action: &str, signed: &[&Operator], at: ChangeStamp) -> v1::AuditLeaf {
+/// Builds an audit entry with the fields that all entries about signed changes share.
+fn base_entry(author: Option<&Operator>, action: &str, signers: &[&Operator], stamp: ChangeStamp) -> v1::AuditLeaf {
     v1::AuditLeaf {
-        local_time_ms: at.local_time_ms,
-        log_time_ms: at.log_time_ms,
+        local_time_ms: stamp.local_time_ms,
+        log_time_ms: stamp.log_time_ms,
         principal_name: author.map_or_else(String::new, |author| author.name.clone()),
         client_key: author.map_or_else(Bytes::new, |author| hash(&author.key.fingerprint())),
         action: action.to_owned(),
         allowed: true,
         outcome: "allowed".to_owned(),
-        policies: signer_names(signed),
-        state_index: at.index,
+        policies: signer_names(signers),
+        state_index: stamp.index,
         ..v1::AuditLeaf::default()
     }
 }
 
 fn describe_changes(update: &v1::ChangePrincipal) -> String {
-    let text = |what, text: &String| (!text.is_empty()).then(|| format!("{what} {text}"));
-    let changed = [
+    let text = |label, text: &String| (!text.is_empty()).then(|| format!("{label} {text}"));
+    let changes = [
         update.resume.then(|| "resumed".to_owned()),
         update
             .groups
             .as_ref()
             .map(|groups| format!("groups {}", groups.names.join(", "))),
-        (update.expires_ms != 0).then(|| format!("until {}", date(update.expires_ms))),
+        (update.expires_ms != 0).then(|| format!("until {}", format_timestamp(update.expires_ms))),
         text("owner", &update.owner),
         text("purpose", &update.purpose),
         (!update.keys.is_empty()).then(|| "new keys".to_owned()),
     ];
-    changed.into_iter().flatten().collect::<Vec<_>>().join("; ")
+    changes.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
 /// Returns the names of the signers, as many as fit in an entry.
-fn signer_names(signed: &[&Operator]) -> Vec<String> {
+fn signer_names(signers: &[&Operator]) -> Vec<String> {
     let mut bytes = 0;
-    let mut signer_names: Vec<String> = signed
+    let mut signer_names: Vec<String> = signers
         .iter()
         .map(|signer| format!("{SIGNED_BY}{}", signer.name))
         .collect();
@@ -327,7 +339,7 @@ fn signer_names(signed: &[&Operator]) -> Vec<String> {
     signer_names
 }
 
-fn date(ms: u64) -> String {
+fn format_timestamp(ms: u64) -> String {
     // RFC 3339 has no form for years after 9999.
     let seconds = (ms / 1000).min(253_402_300_799);
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(seconds)).to_string()
@@ -335,7 +347,7 @@ fn date(ms: u64) -> String {
 
 /// Removes control characters, and truncates the text to [`TEXT_BYTES_MAX`].
 fn sanitize_text(mut text: String) -> String {
-    text.retain(|letter| !letter.is_control());
+    text.retain(|character| !character.is_control());
     if text.len() > TEXT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
         text.push('…');

@@ -4,10 +4,10 @@
 use crate::answers::Answer;
 use crate::machine::ViewAdapter;
 use crate::member::{Member, error};
-use crate::release::broken;
+use crate::release::unreadable_state_error;
 use crate::requests::Client;
-use crate::submit::{known, unknown};
-use crate::unlogged::judge;
+use crate::submit::{outcome_unknown_error, require_registered};
+use crate::unlogged::evaluate_locally;
 use bytes::Bytes;
 use std::time::Duration;
 use symbolon_state::query;
@@ -18,22 +18,22 @@ use symbolon_wire::{Code, limits};
 
 const _: () = assert!(OUTCOMES_MAX * 16 * 1024 <= limits::RESPONSE_BYTES_MAX);
 
-/// How long to wait for an index that another node or a client names: it was applied elsewhere, so it should arrive
-/// soon.
+/// How long to wait for this node to apply a log index that another node or a client names. The index was applied
+/// elsewhere, so it should arrive soon.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long to wait before this node judges a command that leaves no record. On an older state it might judge
-/// differently, and an author with a wrong clock would hear that the outcome is unknown. Shorter than the clients'
-/// timeout for a request.
-const JUDGE_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long to wait for the log to catch up before this node re-evaluates a command whose rejection leaves no record.
+/// On an older state the result might differ, and an author with a wrong clock would be told that the outcome is
+/// unknown. This is shorter than the clients' request timeout.
+const REEVALUATION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Returns the recorded outcomes of commands. A client that knows a command's nonce has made the command, or was given
 /// it to submit.
 pub(crate) async fn outcomes(member: &Member, client: &Client, request: v1::OutcomesRequest) -> Answer {
-    if known(member, client).is_err() {
-        // Another node may have let it join a moment ago.
+    if require_registered(member, client).is_err() {
+        // Another node may have accepted the client's join a moment ago.
         wait_for_index(member, request.min_index, APPLY_TIMEOUT).await?;
-        known(member, client)?;
+        require_registered(member, client)?;
     }
     if request.commands.len() > OUTCOMES_MAX {
         let message = format!(
@@ -43,12 +43,13 @@ pub(crate) async fn outcomes(member: &Member, client: &Client, request: v1::Outc
         return Err(error(Code::TooLarge, message, "ask for fewer at once"));
     }
     let commands: Result<Vec<_>, _> = request.commands.iter().map(CommandId::from_message).collect();
-    let commands = commands.map_err(|refused| error(Code::Malformed, refused.to_string(), "update the client"))?;
+    let commands =
+        commands.map_err(|parse_error| error(Code::Malformed, parse_error.to_string(), "update the client"))?;
     wait_for_index(member, request.min_index, APPLY_TIMEOUT).await?;
     // Read before the records, so that a missing outcome was not applied up to this index.
     let state_index = member.consensus.progress().applied();
     let outcomes = commands.iter().map(|command| {
-        let outcome = recorded(member, command)?;
+        let outcome = recorded_outcome(member, command)?;
         let chain = outcome.as_ref().and_then(|outcome| chain_at(member, outcome.index));
         Ok(v1::RecordedOutcome {
             outcome,
@@ -61,7 +62,8 @@ pub(crate) async fn outcomes(member: &Member, client: &Client, request: v1::Outc
     }))
 }
 
-/// Replaces another node's answer about a command with what this node itself has recorded or decides.
+/// Verifies the outcome of a command that another node `reported`, and returns the outcome that this node itself has
+/// recorded or computes.
 pub(crate) async fn verify_outcome(
     member: &Member,
     command: &CommandId,
@@ -69,24 +71,29 @@ pub(crate) async fn verify_outcome(
     reported: v1::Submitted,
 ) -> Result<v1::Submitted, v1::Error> {
     let code = reported.outcome.as_ref().map_or(0, |outcome| outcome.code);
-    let unrecorded = Code::from_number(code).is_some_and(may_leave_no_record);
-    let timeout = if unrecorded { JUDGE_TIMEOUT } else { APPLY_TIMEOUT };
+    let is_unrecorded = Code::from_number(code).is_some_and(may_leave_no_record);
+    let timeout = if is_unrecorded {
+        REEVALUATION_TIMEOUT
+    } else {
+        APPLY_TIMEOUT
+    };
     // The other node may have logged the command, even if this node cannot confirm that.
     wait_for_index(member, reported.index, timeout)
         .await
-        .map_err(|_| unknown())?;
-    if unrecorded {
+        .map_err(|_| outcome_unknown_error())?;
+    if is_unrecorded {
         // No node records such a refusal. If the other node has invented it, it could still log the command later.
-        let own = judge(member, payload).map_err(broken)?;
-        let has_same_code = |own: &v1::Submitted| own.outcome.as_ref().is_some_and(|outcome| outcome.code == code);
-        let own = own.filter(|own| own.repeated || has_same_code(own));
-        return own.ok_or_else(unknown);
+        let own_outcome = evaluate_locally(member, payload).map_err(unreadable_state_error)?;
+        let has_same_code =
+            |submitted: &v1::Submitted| submitted.outcome.as_ref().is_some_and(|outcome| outcome.code == code);
+        let own = own_outcome.filter(|own| own.repeated || has_same_code(own));
+        return own.ok_or_else(outcome_unknown_error);
     }
-    let outcome = recorded(member, command)?.ok_or_else(unknown)?;
+    let outcome = recorded_outcome(member, command)?.ok_or_else(outcome_unknown_error)?;
     let (index, chain) = match (chain_at(member, outcome.index), chain_at(member, reported.index)) {
         (Some(chain), _) => (outcome.index, chain),
         (None, Some(chain)) => (reported.index, chain),
-        (None, None) => return Err(unknown()),
+        (None, None) => return Err(outcome_unknown_error()),
     };
     Ok(v1::Submitted {
         index,
@@ -101,8 +108,8 @@ pub(crate) async fn verify_outcome(
 
 /// Waits at most `timeout` until this node has applied `index`, which the node that named it may have invented.
 async fn wait_for_index(member: &Member, index: u64, timeout: Duration) -> Result<(), v1::Error> {
-    if let Some(code) = member.standing().refusal() {
-        let message = format!("node {} {}", member.node, member.standing().reason());
+    if let Some(code) = member.serving_state().rejection_code() {
+        let message = format!("node {} {}", member.node, member.serving_state().reason());
         return Err(error(code, message, ""));
     }
     // If the index was not reached, the missing record shows it.
@@ -110,8 +117,8 @@ async fn wait_for_index(member: &Member, index: u64, timeout: Duration) -> Resul
     Ok(())
 }
 
-fn recorded(member: &Member, command: &CommandId) -> Result<Option<v1::Outcome>, v1::Error> {
-    query::outcome(&ViewAdapter::new(&member.store.reader()), command).map_err(broken)
+fn recorded_outcome(member: &Member, command: &CommandId) -> Result<Option<v1::Outcome>, v1::Error> {
+    query::outcome(&ViewAdapter::new(&member.store.reader()), command).map_err(unreadable_state_error)
 }
 
 fn chain_at(member: &Member, index: u64) -> Option<Bytes> {

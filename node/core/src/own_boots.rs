@@ -8,30 +8,30 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_state::{Fault, View, query};
-use symbolon_store::{Local, LocalOp, Store};
+use symbolon_store::{LocalOp, LocalRecords, Store};
 use symbolon_wire::v1;
 
-/// The kind of the local records that hold boot statements. The boot counter follows it in the key.
-const STATEMENT: u8 = 0x0b;
+/// The kind byte of the local records that hold boot statements. The boot counter follows it in the key.
+const STATEMENT_RECORD_KIND: u8 = 0x0b;
 
 fn key(counter: u64) -> Vec<u8> {
-    [&[STATEMENT][..], &counter.to_be_bytes()].concat()
+    [&[STATEMENT_RECORD_KIND][..], &counter.to_be_bytes()].concat()
 }
 
 /// Stores the statement of this boot, before the boot writes to the audit log. For each earlier boot that left no
-/// statement, `state` creates one, so that the node's identity key vouches for its entries.
+/// statement, `create_statement` creates one, so that the node's identity key vouches for its entries.
 ///
 /// # Errors
-/// Returns the errors of `state` and of the store.
-pub async fn keep<E: From<Fault> + From<StoreFault>>(
+/// Returns the errors of `create_statement` and of the store.
+pub async fn store_statements<E: From<Fault> + From<StoreFault>>(
     store: &Store,
     boot: &v1::BootKeys,
-    state: impl Fn(u64) -> Result<v1::BootKeys, E>,
+    create_statement: impl Fn(u64) -> Result<v1::BootKeys, E>,
 ) -> Result<(), E> {
     let node = u16::try_from(boot.node).unwrap_or_default();
     let logged = counters(&query::boots(&ViewAdapter::new(&store.reader()), node)?);
     let local = store.local();
-    let stored = counters(&stored(&local)?);
+    let stored = counters(&local_statements(&local)?);
     let put = |statement: &v1::BootKeys| {
         let bytes = Bytes::from(statement.encode_to_vec());
         LocalOp::Put(key(statement.boot_counter), bytes)
@@ -42,7 +42,7 @@ pub async fn keep<E: From<Fault> + From<StoreFault>>(
         .map(|counter| LocalOp::Delete(key(*counter)))
         .collect();
     for counter in (1..boot.boot_counter).filter(|counter| !logged.contains(counter) && !stored.contains(counter)) {
-        batch.push(put(&state(counter)?));
+        batch.push(put(&create_statement(counter)?));
     }
     batch.push(put(boot));
     Ok(local.write_from_reserve(batch, Durability::Synced).await?)
@@ -50,21 +50,23 @@ pub async fn keep<E: From<Fault> + From<StoreFault>>(
 
 /// Returns the statements of all boots of this node, oldest first: those that the cluster has logged, and those that
 /// only this node has.
-pub(crate) fn all(local: &Local, view: &(impl View + ?Sized), node: u16) -> Result<Vec<v1::BootKeys>, Fault> {
-    let all: BTreeMap<u64, v1::BootKeys> = stored(local)?
+pub(crate) fn all(local: &LocalRecords, view: &(impl View + ?Sized), node: u16) -> Result<Vec<v1::BootKeys>, Fault> {
+    let statements: BTreeMap<u64, v1::BootKeys> = local_statements(local)?
         .into_iter()
         .chain(query::boots(view, node)?)
         .map(|statement| (statement.boot_counter, statement))
         .collect();
-    Ok(all.into_values().collect())
+    Ok(statements.into_values().collect())
 }
 
 /// Returns the boot statements in this node's local records.
-fn stored(local: &Local) -> Result<Vec<v1::BootKeys>, Fault> {
-    const BROKEN: Fault = Fault::Broken {
+fn local_statements(local: &LocalRecords) -> Result<Vec<v1::BootKeys>, Fault> {
+    const BROKEN: Fault = Fault::InvariantViolated {
         rule: "a node reads the statements of its own boots",
     };
-    let stored = local.scan(&[STATEMENT], None, usize::MAX).map_err(|_| BROKEN)?;
+    let stored = local
+        .scan(&[STATEMENT_RECORD_KIND], None, usize::MAX)
+        .map_err(|_| BROKEN)?;
     stored
         .into_iter()
         .map(|(_, bytes)| v1::BootKeys::decode(bytes).map_err(|_| BROKEN))

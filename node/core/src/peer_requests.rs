@@ -27,9 +27,9 @@ use symbolon_wire::v1::{self, peer_request, peer_response};
 #[derive(Debug)]
 pub enum IntroductionError {
     /// The peer is not the node that it claims to be, or this node no longer talks to it.
-    Stranger,
-    /// The peer is rejected with this encoded response, which tells it why.
-    Told(Bytes),
+    Untrusted,
+    /// The peer is rejected, and is sent the enclosed encoded response with the reason.
+    Rejected(Bytes),
 }
 
 /// Encodes the first message on a connection to another node.
@@ -45,19 +45,20 @@ pub fn introduction(boot: &v1::BootKeys) -> Bytes {
 }
 
 /// Encodes the response to [`introduction`] that accepts the connection.
-pub fn welcome() -> Bytes {
+pub fn introduction_ack() -> Bytes {
     let ack = peer_response::Result::Gossip(v1::GossipAck {});
     v1::PeerResponse { result: Some(ack) }.encode_to_vec().into()
 }
 
-/// Identifies the boot of node `certified`, whose identity key issued the certificate of the connection, from its first
-/// message. `tls_key` is the key of that certificate.
+/// Verifies the first message on a connection from another node, and returns that node's boot statement.
+/// `certified_node` is the node whose identity key issued the connection's certificate, and `tls_key` is the key of
+/// that certificate.
 ///
 /// # Errors
 /// [`IntroductionError`].
-pub fn introduced(
+pub fn verify_introduction(
     member: &Member,
-    certified: u16,
+    certified_node: u16,
     tls_key: &VerifyingKey,
     message: &v1::PeerRequest,
 ) -> Result<v1::BootKeys, IntroductionError> {
@@ -65,46 +66,47 @@ pub fn introduced(
         boot: Some(statement), ..
     })) = &message.kind
     else {
-        return Err(IntroductionError::Stranger);
+        return Err(IntroductionError::Untrusted);
     };
     let Some(VerifiedBootStatement { node, boot, .. }) = member.cache_boot(statement) else {
         return Err(reject_outdated_roster(member, statement));
     };
-    if node != certified {
-        return Err(IntroductionError::Stranger);
+    if node != certified_node {
+        return Err(IntroductionError::Untrusted);
     }
     let newer = member.fences.superseding(node, &BootId::of(statement));
     // An earlier build would skip the entry that declared a node lost, and continue from a different state.
-    let too_old = boot.feature_level < levels::LOST_NODES && !member.shown.load().lost.is_empty();
+    let too_old = boot.feature_level < levels::LOST_NODES && !member.published.load().lost.is_empty();
     let refusal = if member.is_lost(node) {
-        Some(boot_admission::refusal(format!(
+        Some(boot_admission::encode_rejection(format!(
             "operators declared node {node} lost: it takes no part any more"
         )))
     } else if too_old {
         tracing::warn!(node, "a node's build is too old for this cluster: upgrade it");
-        Some(boot_admission::refusal(format!(
+        Some(boot_admission::encode_rejection(format!(
             "the build of node {node} is too old: upgrade it"
         )))
     } else {
-        newer.map(boot_admission::replaced)
+        newer.map(boot_admission::encode_superseded)
     };
     if let Some(refusal) = refusal {
-        return Err(IntroductionError::Told(refusal));
+        return Err(IntroductionError::Rejected(refusal));
     }
-    let applied = member.shown.load().boots.get(&node).map_or(0, |boot| boot.counter);
-    if boot.tls_key != *tls_key || boot.counter < applied || node == member.node || member.is_excluded(node) {
-        return Err(IntroductionError::Stranger);
+    let logged_counter = member.published.load().boots.get(&node).map_or(0, |boot| boot.counter);
+    if boot.tls_key != *tls_key || boot.counter < logged_counter || node == member.node || member.is_excluded(node) {
+        return Err(IntroductionError::Untrusted);
     }
     Ok(statement.clone())
 }
 
-/// Answers a message from the boot that made `statement`. `None` means that the connection must be closed. All locks
-/// are released before the response is sent, because a node that does not read its response would block the others.
+/// Answers a request from the boot of `node` that signed `statement`. Returns `None` if the connection must be closed.
+/// All locks are released before the response is sent, because a node that does not read its response would block the
+/// others.
 pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys), bytes: Bytes) -> Option<Bytes> {
     // While this guard is held, this node does not report its log position to a newer boot of that node.
-    let fence_guard = match member.fences.pass(node, &BootId::of(statement)).await {
+    let fence_guard = match member.fences.admit_frame(node, &BootId::of(statement)).await {
         Ok(fence_guard) => fence_guard,
-        Err(newer) => return Some(boot_admission::replaced(*newer)),
+        Err(newer) => return Some(boot_admission::encode_superseded(*newer)),
     };
     let request = decode::<v1::PeerRequest>(bytes, PEER_FRAME_BYTES_MAX).map(|request| request.kind);
     let result = match request {
@@ -113,11 +115,11 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
             boot_admission::answer(member, node, statement, question.last).await
         }
         Ok(Some(peer_request::Kind::Raft(frame))) => {
-            if member.standing().ended().is_some() || member.heads.lock().is_outvoted(node) {
+            if member.serving_state().stopped_code().is_some() || member.heads.lock().is_outvoted(node) {
                 return None;
             }
             #[cfg(feature = "sabotage")]
-            let answered = member.malice.answer(&frame);
+            let answered = member.malice.fake_response(&frame);
             #[cfg(not(feature = "sabotage"))]
             let answered = None;
             peer_response::Result::Raft(match answered {
@@ -129,27 +131,29 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
             drop(fence_guard);
             match submit::propose_forwarded(member, propose).await {
                 Ok(submitted) => peer_response::Result::Submitted(submitted),
-                Err(refused) => peer_response::Result::Error(refused),
+                Err(rejection) => peer_response::Result::Error(rejection),
             }
         }
         Ok(Some(peer_request::Kind::Gossip(gossip))) => {
-            gossip::take(member, node, gossip);
+            gossip::handle_message(member, node, gossip);
             peer_response::Result::Gossip(v1::GossipAck {})
         }
         Ok(Some(peer_request::Kind::Cosign(offer))) => match cosign::answer(member, node, &offer).await {
             Ok(cosigned) => peer_response::Result::Cosigned(cosigned),
-            Err(refused) => peer_response::Result::Error(refused),
+            Err(rejection) => peer_response::Result::Error(rejection),
         },
         Ok(Some(peer_request::Kind::Repair(repair))) => {
             drop(fence_guard);
             match repair_helper::repair(member, node, repair).await {
-                Ok((repaired, parts)) => return Some(with_secret(peer_response::Result::Repaired(repaired), &parts)),
-                Err(refused) => peer_response::Result::Error(refused),
+                Ok((repaired, parts)) => {
+                    return Some(encode_with_secret(peer_response::Result::Repaired(repaired), &parts));
+                }
+                Err(rejection) => peer_response::Result::Error(rejection),
             }
         }
         Ok(Some(peer_request::Kind::MaskKey(question))) => match repair_helper::mask_key(member, node, &question) {
-            Ok(key) => return Some(with_secret(peer_response::Result::MaskKey(v1::MaskKey {}), &key)),
-            Err(refused) => peer_response::Result::Error(refused),
+            Ok(key) => return Some(encode_with_secret(peer_response::Result::MaskKey(v1::MaskKey {}), &key)),
+            Err(rejection) => peer_response::Result::Error(rejection),
         },
         Ok(Some(peer_request::Kind::UnsealKeys(question))) => {
             peer_response::Result::UnsealKeys(unseal_keys::answer(member, question))
@@ -162,24 +166,24 @@ pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys
     Some(v1::PeerResponse { result: Some(result) }.encode_to_vec().into())
 }
 
-fn with_secret(result: peer_response::Result, secret: &SecretBytes) -> Bytes {
+fn encode_with_secret(result: peer_response::Result, secret: &SecretBytes) -> Bytes {
     peer_secrets::encode(&v1::PeerResponse { result: Some(result) }, secret)
 }
 
 /// Builds the rejection for a node that was offline while others were replaced. It contains the steps from that node's
 /// roster to the newest one.
 fn reject_outdated_roster(member: &Member, statement: &v1::BootKeys) -> IntroductionError {
-    let known = check_boot(&member.rosters, member.provider.as_ref(), statement);
-    let earlier = member.rosters.of_hash(&statement.roster_hash);
-    match (known, earlier) {
+    let verified_boot = check_boot(&member.rosters, member.provider.as_ref(), statement);
+    let earlier_roster = member.rosters.of_hash(&statement.roster_hash);
+    match (verified_boot, earlier_roster) {
         (Some((node, _)), Some(earlier)) if member.roster.node(node).is_some() => {
             let steps = member.rosters.steps_after(earlier.version).to_vec();
             let result = Some(peer_response::Result::Rosters(v1::RostersReply {
                 steps,
                 successor: None,
             }));
-            IntroductionError::Told(v1::PeerResponse { result }.encode_to_vec().into())
+            IntroductionError::Rejected(v1::PeerResponse { result }.encode_to_vec().into())
         }
-        _ => IntroductionError::Stranger,
+        _ => IntroductionError::Untrusted,
     }
 }

@@ -12,7 +12,7 @@ use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::epochs::Epochs;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 
-/// Why a node did not answer.
+/// The reason why a request to another node got no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// There is no connection, or it broke before the request was sent completely.
@@ -36,7 +36,7 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<peer_response::Result, PeerError>>;
 
-    /// Works like [`Self::ask`], for a response that is followed by key material.
+    /// Sends one request like [`Self::ask`], and returns the response together with the key material that follows it.
     fn ask_for_secret(
         &self,
         node: u16,
@@ -45,25 +45,26 @@ pub trait Peers: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<(peer_response::Result, SecretBytes), PeerError>>;
 
     /// Returns whether the boot of `node` with this TLS key is responding now.
-    fn answers<'a>(&'a self, node: u16, tls_key: &'a VerifyingKey) -> BoxFuture<'a, bool>;
+    fn is_responding<'a>(&'a self, node: u16, tls_key: &'a VerifyingKey) -> BoxFuture<'a, bool>;
 
     /// Closes the connection to `node` if it leads to a boot that is not its newest.
-    fn leave_older(&self, node: u16) -> BoxFuture<'_, ()>;
+    fn disconnect_old_boot(&self, node: u16) -> BoxFuture<'_, ()>;
 
-    /// Closes the connection to `node` permanently, because it equivocated or was declared lost.
+    /// Closes the connection to `node` permanently, because it signed conflicting histories or was declared lost.
     fn exclude(&self, node: u16) -> BoxFuture<'_, ()>;
 
     /// Returns the reason why another node rejects every boot of this node, if one does.
-    fn refusal(&self) -> Option<String>;
+    fn rejection_reason(&self) -> Option<String>;
 
-    /// Takes the steps to a later roster that other nodes have sent. Usually there are none.
-    fn rosters_shown(&self) -> Vec<v1::RosterStep>;
+    /// Removes and returns the roster changes that other nodes have sent because this node's roster is outdated.
+    /// Usually there are none.
+    fn take_roster_steps(&self) -> Vec<v1::RosterStep>;
 
     /// Returns the nodes that respond at a different address than the one in the roster.
-    fn moved(&self) -> BTreeMap<u16, SocketAddr>;
+    fn moved_nodes(&self) -> BTreeMap<u16, SocketAddr>;
 }
 
-/// Sends Raft frames over the peer connections, unless the member is silent.
+/// The transport that sends Raft frames over the peer connections, unless the member's [`SilenceFlag`] is set.
 pub(crate) struct RaftTransport {
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) epochs: Arc<Epochs>,
@@ -88,7 +89,7 @@ impl SilenceFlag {
 impl Transport for RaftTransport {
     fn call(&self, to: u64, frame: Bytes, timeout: Duration) -> Call<'_> {
         let call: BoxFuture<'_, Result<Bytes, TransportError>> = Box::pin(async move {
-            let node = holder(&self.epochs, to).ok_or(TransportError::Unreachable { to })?;
+            let node = node_at_seat(&self.epochs, to).ok_or(TransportError::Unreachable { to })?;
             if self.silent.is_set() {
                 return Err(TransportError::Unreachable { to });
             }
@@ -107,13 +108,13 @@ impl Transport for RaftTransport {
 }
 
 /// Returns the node that occupies `seat`, which is its Raft ID.
-pub(crate) fn holder(epochs: &Epochs, seat: u64) -> Option<u16> {
+pub(crate) fn node_at_seat(epochs: &Epochs, seat: u64) -> Option<u16> {
     epochs
         .seats()
         .holder(&epochs.newest().roster, u16::try_from(seat).ok()?)
 }
 
 /// Returns the Raft ID of a node, which is its seat.
-pub(crate) fn number(epochs: &Epochs, node: u16) -> u64 {
+pub(crate) fn raft_id(epochs: &Epochs, node: u16) -> u64 {
     epochs.seats().seat(node).unwrap_or(node).into()
 }

@@ -2,11 +2,11 @@
 //! (docs/contributing/design/approvals.md). These requests leave no audit entry, because attempts and approvals have
 //! their own.
 
-use crate::answers::{Answer, Answering};
+use crate::answers::{Answer, RequestContext};
 use crate::attempts::Attempts;
-use crate::member::{Member, error, unknown_key};
+use crate::member::{Member, error, unknown_key_error};
 use crate::requests::Client;
-use crate::secrets_per_hour::Volume;
+use crate::secrets_per_hour::SecretsPerHour;
 use crate::watchers::Watchers;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::enc::sha256;
 use symbolon_custody::caller::Caller;
-use symbolon_custody::gate::{self, Scene, expiry_time_ms};
+use symbolon_custody::gate::{self, DecisionContext, expiry_time_ms};
 use symbolon_policy::Action;
 use symbolon_state::approvals::{ActiveApproval, grants};
 use symbolon_state::records::PrincipalRecord;
@@ -34,51 +34,56 @@ use tokio::time::{Instant, sleep, sleep_until};
 const WAITING_PER_KEY_MAX: usize = 2_048;
 /// The minimum time between two permission checks for one request.
 const RECHECK_DELAY: Duration = Duration::from_millis(50);
-/// Requests that wake together check their permissions one after the other, this far apart, so that reads are not
-/// starved.
+/// The time between the permission checks of requests that wake together. Spreading them out keeps them from starving
+/// reads.
 const WAKE_SPACING: Duration = Duration::from_micros(100);
 /// The number of principals that are read in one batch.
 const PRINCIPALS_PER_BATCH: usize = 1_000;
 
 /// A member's state for permission notifications and pending approvals.
 #[derive(Default)]
-pub(crate) struct Rights {
-    /// Signals when any principal's permissions may have changed.
+pub(crate) struct PermissionEvents {
+    /// The channel that signals when any principal's permissions may have changed.
     changed: Sender<()>,
-    /// Counts the events that approvers and auditors are notified of.
-    news: Sender<u64>,
+    /// The number of audit events so far that approvers and auditors are notified of.
+    event_count: Sender<u64>,
     /// The number of waiting requests, by client key.
     waiting: Arc<Watchers>,
     pub(crate) attempts: Mutex<Attempts>,
-    volume: Mutex<Volume>,
+    volume: Mutex<SecretsPerHour>,
 }
 
-impl Rights {
+impl PermissionEvents {
     /// Wakes all requests that wait for a permission change.
     pub(crate) fn notify_changed(&self) {
         self.changed.send_replace(());
     }
 
     /// Notifies approvers and auditors that the audit log has an entry of interest.
-    pub(crate) fn announce(&self) {
-        self.news.send_modify(|count| *count += 1);
+    pub(crate) fn notify_audit_event(&self) {
+        self.event_count.send_modify(|count| *count += 1);
     }
 
-    /// Handles a recorded decision that is flagged, or that lacked `missing` approvals.
-    pub(crate) fn recorded(&self, leaf: v1::AuditLeaf, missing: u32) {
-        if missing == 0 || self.attempts.lock().note(leaf, missing) {
-            self.announce();
+    /// Notifies approvers and auditors of a recorded decision that is flagged or that lacked `missing` approvals. A
+    /// repeated attempt causes no new notification.
+    pub(crate) fn handle_notable_decision(&self, leaf: v1::AuditLeaf, missing: u32) {
+        if missing == 0 || self.attempts.lock().record(leaf, missing) {
+            self.notify_audit_event();
         }
     }
 }
 
 impl Member {
-    /// Counts a client's request for the secret at `path`, if any, and returns the value of `context.secrets`. Nothing
-    /// is counted unless a policy uses that value.
+    /// Counts a client's request for the secret at `path`, if any, and returns how many different secrets it has
+    /// requested in this hour (`context.secrets` in policies). Nothing is counted unless a policy uses that value.
     pub(crate) fn count_requested_secrets(&self, client: &Client, path: Option<&str>) -> u32 {
-        let shown = self.shown.load();
-        match shown.policies.counts_secrets() && crate::requests::is_registered(self, client) {
-            true => self.rights.volume.lock().count(&client.key, path, shown.log_time_ms),
+        let published = self.published.load();
+        match published.policies.counts_secrets() && crate::requests::is_registered(self, client) {
+            true => self
+                .permission_events
+                .volume
+                .lock()
+                .count(&client.key, path, published.log_time_ms),
             false => 0,
         }
     }
@@ -87,43 +92,47 @@ impl Member {
 /// A caller's permissions at one moment.
 struct PermissionSnapshot {
     /// A hash of everything that determines the permissions, which the client sends back to detect changes.
-    known: Bytes,
+    digest: Bytes,
     /// The time until the permissions change because something expires.
     expires_in: Option<Duration>,
     /// Whether the caller is notified of events for approvers and auditors.
     receives_events: bool,
 }
 
-impl Answering<'_> {
-    fn with_caller<T>(&self, answer: impl FnOnce(&Scene<'_>, &Caller) -> Result<T, Fault>) -> Result<T, v1::Error> {
-        let result = self.with_scene(|scene| {
-            let caller = Caller::find(scene, &self.client.key, self.login.as_deref())?;
-            caller.map(|caller| answer(scene, &caller)).transpose()
+impl RequestContext<'_> {
+    fn with_caller<T>(
+        &self,
+        answer: impl FnOnce(&DecisionContext<'_>, &Caller) -> Result<T, Fault>,
+    ) -> Result<T, v1::Error> {
+        let result = self.with_context(|context| {
+            let caller = Caller::find(context, &self.client.key, self.login.as_deref())?;
+            caller.map(|caller| answer(context, &caller)).transpose()
         });
-        result?.ok_or_else(unknown_key)
+        result?.ok_or_else(unknown_key_error)
     }
 
-    /// Responds once the caller's permissions differ from those that it knows, or after a bounded wait.
-    pub(crate) async fn rights(&self, request: v1::RightsRequest) -> Answer {
-        let rights = &self.member.rights;
+    /// Waits until the caller's permissions differ from the digest in the request, or until the wait times out, and
+    /// returns the current digest.
+    pub(crate) async fn wait_for_permission_change(&self, request: v1::RightsRequest) -> Answer {
+        let events = &self.member.permission_events;
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms.min(WATCH_WAIT_MS_MAX).into());
-        let mut changed = rights.changed.subscribe();
-        let mut news = rights.news.subscribe();
-        let wake_window = WAKE_SPACING * u32::try_from(rights.changed.receiver_count()).unwrap_or(u32::MAX);
-        self.fresh(0).await?;
-        let slot = rights.waiting.enter_up_to(&self.client.key, WAITING_PER_KEY_MAX);
+        let mut changed = events.changed.subscribe();
+        let mut event_count = events.event_count.subscribe();
+        let wake_window = WAKE_SPACING * u32::try_from(events.changed.receiver_count()).unwrap_or(u32::MAX);
+        self.wait_until_current(0).await?;
+        let slot = events.waiting.acquire_with_limit(&self.client.key, WAITING_PER_KEY_MAX);
         let _slot = slot.map_err(|_| {
             error(
                 Code::Overloaded,
-                "too many programs wait for their rights",
+                "too many programs are waiting for permission changes",
                 "ask again later",
             )
         })?;
         loop {
-            let count = request.news.then(|| *news.borrow_and_update());
-            let snapshot = self.with_caller(|scene, caller| Ok(self.snapshot_permissions(scene, caller, count)))?;
-            if snapshot.known != request.known || Instant::now() >= deadline {
-                return Ok(response::Result::Rights(v1::RightsReply { known: snapshot.known }));
+            let count = request.news.then(|| *event_count.borrow_and_update());
+            let snapshot = self.with_caller(|context, caller| Ok(self.snapshot_permissions(context, caller, count)))?;
+            if snapshot.digest != request.known || Instant::now() >= deadline {
+                return Ok(response::Result::Rights(v1::RightsReply { known: snapshot.digest }));
             }
             let expiry = snapshot
                 .expires_in
@@ -135,15 +144,20 @@ impl Answering<'_> {
                     sleep(RECHECK_DELAY + wake_window.mul_f64(share)).await;
                     changed.mark_unchanged();
                 }
-                _ = news.changed(), if snapshot.receives_events => sleep(RECHECK_DELAY).await,
+                _ = event_count.changed(), if snapshot.receives_events => sleep(RECHECK_DELAY).await,
                 () = sleep_until(expiry.map_or(deadline, |expiry| expiry.min(deadline))) => {}
             }
         }
     }
 
-    fn snapshot_permissions(&self, scene: &Scene<'_>, caller: &Caller, news: Option<u64>) -> PermissionSnapshot {
+    fn snapshot_permissions(
+        &self,
+        context: &DecisionContext<'_>,
+        caller: &Caller,
+        event_count: Option<u64>,
+    ) -> PermissionSnapshot {
         let subject = &caller.subject;
-        let mut parts = scene.policies.hash().to_vec();
+        let mut parts = context.policies.hash().to_vec();
         let mut expiries = vec![subject.record.expires_ms];
         for principal in std::iter::once(subject).chain(subject.approvals.iter().map(|active| &active.approver)) {
             // A job's expiry is that of its token, which may be another at each node.
@@ -157,41 +171,43 @@ impl Answering<'_> {
             for suspension in principal
                 .suspensions
                 .iter()
-                .filter(|suspension| suspension.lasts(scene.log_time_ms))
+                .filter(|suspension| suspension.lasts(context.log_time_ms))
             {
                 parts.extend(suspension.until_ms.to_be_bytes());
                 expiries.push(suspension.until_ms);
             }
         }
         expiries.extend(subject.approvals.iter().map(|active| active.approval.until_ms));
-        let news = news.filter(|_| subject.is_approver() || gate::may(scene, &self.asker(), caller, Action::ReadAudit));
-        parts.extend(news.into_iter().flat_map(u64::to_be_bytes));
+        let event_count = event_count.filter(|_| {
+            subject.is_approver() || gate::is_allowed_on_cluster(context, &self.asker(), caller, Action::ReadAudit)
+        });
+        parts.extend(event_count.into_iter().flat_map(u64::to_be_bytes));
         let earliest = expiries.into_iter().filter(|end| *end != 0).min();
         PermissionSnapshot {
-            known: Bytes::copy_from_slice(&sha256(&parts)),
-            expires_in: earliest.map(|end| Duration::from_millis(end.saturating_sub(expiry_time_ms(scene)))),
-            receives_events: news.is_some(),
+            digest: Bytes::copy_from_slice(&sha256(&parts)),
+            expires_in: earliest.map(|end| Duration::from_millis(end.saturating_sub(expiry_time_ms(context)))),
+            receives_events: event_count.is_some(),
         }
     }
 
-    /// Returns the attempts that the caller may approve and has not approved yet.
+    /// Returns the denied access attempts that the caller may approve and has not approved yet.
     pub(crate) async fn attempts(&self) -> Answer {
-        self.fresh(0).await?;
-        let attempts = self.with_caller(|scene, Caller { subject, .. }| {
+        self.wait_until_current(0).await?;
+        let attempts = self.with_caller(|context, Caller { subject, .. }| {
             if !subject.is_approver() {
                 return Ok(None);
             }
-            let all = self.member.rights.attempts.lock().shown(scene.log_time_ms);
-            let level = query::feature_level(scene.view)?;
+            let all_attempts = self.member.permission_events.attempts.lock().list(context.log_time_ms);
+            let level = query::feature_level(context.view)?;
             let mut holders = BTreeMap::new();
             let mut visible = Vec::new();
-            for attempt in all {
+            for attempt in all_attempts {
                 let Ok(id) = PrincipalId::parse(&attempt.holder) else {
                     continue;
                 };
                 let holder = match holders.entry(id) {
-                    Entry::Occupied(known) => known.into_mut(),
-                    Entry::Vacant(new) => new.insert(query::principal(scene.view, id, expiry_time_ms(scene))?),
+                    Entry::Occupied(entry) => entry.into_mut(),
+                    Entry::Vacant(entry) => entry.insert(query::principal(context.view, id, expiry_time_ms(context))?),
                 };
                 let Some(Subject { record, approvals, .. }) = holder else {
                     continue;
@@ -201,9 +217,9 @@ impl Answering<'_> {
                     path: attempt.path.clone(),
                     folder: false,
                 };
-                if awaits_answer(scene, subject, &attempt, approvals)
+                if awaits_decision(context, subject, &attempt, approvals)
                     && !subject.is_related_to(record, level)
-                    && could_approve(scene, subject, record, &item)
+                    && could_approve(context, subject, record, &item)
                 {
                     visible.push(v1::Attempt {
                         owner: record.owner.clone(),
@@ -217,34 +233,35 @@ impl Answering<'_> {
         Ok(response::Result::Attempts(v1::AttemptsReply { attempts }))
     }
 
-    /// Returns the information that an approver needs in order to sign, and the active approvals.
+    /// Returns the principals that hold active approvals, or the one named in the request, with the information that an
+    /// approver needs to sign an approval.
     pub(crate) async fn holders(&self, request: v1::HoldersRequest) -> Answer {
-        self.fresh(request.min_index).await?;
-        let reply = self.with_caller(|scene, Caller { subject, .. }| {
+        self.wait_until_current(request.min_index).await?;
+        let reply = self.with_caller(|context, Caller { subject, .. }| {
             let is_named = |record: &PrincipalRecord| {
                 record.name == request.name || record.name.rsplit('/').next() == Some(&request.name)
             };
             let mut holders = Vec::new();
             let mut page = vec![subject.record.clone()];
             if subject.is_approver() {
-                page = query::principals(scene.view, &[], PRINCIPALS_PER_BATCH)?;
+                page = query::principals(context.view, &[], PRINCIPALS_PER_BATCH)?;
             } else if !request.name.is_empty() && !is_named(&subject.record) {
                 return Ok(None);
             }
             loop {
                 for record in page.iter().filter(|record| request.name.is_empty() || is_named(record)) {
-                    let mut holder = holder(scene, subject, record)?;
+                    let mut holder = holder_message(context, subject, record)?;
                     if request.name.is_empty() {
-                        keep_active(scene, record, &mut holder.approvals)?;
+                        keep_active(context, record, &mut holder.approvals)?;
                     }
                     holders.extend(Some(holder).filter(|holder| is_named(record) || !holder.approvals.is_empty()));
                 }
                 match page.last().filter(|_| page.len() == PRINCIPALS_PER_BATCH) {
-                    Some(last) => page = query::principals(scene.view, &last.id, PRINCIPALS_PER_BATCH)?,
+                    Some(last) => page = query::principals(context.view, &last.id, PRINCIPALS_PER_BATCH)?,
                     None => {
                         return Ok(Some(v1::HoldersReply {
                             holders: limit_to_response_size(holders),
-                            state_index: scene.state_index,
+                            state_index: context.state_index,
                         }));
                     }
                 }
@@ -258,13 +275,19 @@ fn not_a_person_error() -> v1::Error {
     let next = "an operator registers a person: symbolon agent register --kind person";
     error(
         Code::Denied,
-        "this identity is a program's, and only people approve",
+        "this identity belongs to a program, and only people approve",
         next,
     )
 }
 
-/// Returns whether an approver's answer to this attempt would make a difference. `approvals` are those of its holder.
-fn awaits_answer(scene: &Scene<'_>, approver: &Subject, attempt: &v1::Attempt, approvals: &[ActiveApproval]) -> bool {
+/// Returns whether `attempt` still needs a decision from `approver`. `approvals` are the active approvals of the
+/// principal that made the attempt.
+fn awaits_decision(
+    context: &DecisionContext<'_>,
+    approver: &Subject,
+    attempt: &v1::Attempt,
+    approvals: &[ActiveApproval],
+) -> bool {
     let covers = |active: &&ActiveApproval| {
         let mut items = active.approval.what.iter();
         items.any(|item| item.covers(&attempt.action, &attempt.path, false))
@@ -275,20 +298,24 @@ fn awaits_answer(scene: &Scene<'_>, approver: &Subject, attempt: &v1::Attempt, a
         return !covering.any(is_own);
     }
     // Once the approval has expired, it is too late to extend it.
-    let expires_soon = |active: &ActiveApproval| active.approval.expires_soon(expiry_time_ms(scene));
+    let expires_soon = |active: &ActiveApproval| active.approval.expires_soon(expiry_time_ms(context));
     covering.clone().any(expires_soon) && !covering.any(|active| is_own(active) && !expires_soon(active))
 }
 
 /// Removes the approvals that do not count now, such as those of a suspended approver.
-fn keep_active(scene: &Scene<'_>, holder: &PrincipalRecord, approvals: &mut Vec<v1::Approval>) -> Result<(), Fault> {
+fn keep_active(
+    context: &DecisionContext<'_>,
+    holder: &PrincipalRecord,
+    approvals: &mut Vec<v1::Approval>,
+) -> Result<(), Fault> {
     if approvals.is_empty() {
         return Ok(());
     }
-    let id = PrincipalId::parse(&holder.id).map_err(|_| Fault::Broken {
+    let id = PrincipalId::parse(&holder.id).map_err(|_| Fault::InvariantViolated {
         rule: "a principal's record has a valid id",
     })?;
-    let live = query::principal(scene.view, id, scene.log_time_ms)?;
-    let all_active = live.map(|holder| holder.approvals).unwrap_or_default();
+    let principal = query::principal(context.view, id, context.log_time_ms)?;
+    let all_active = principal.map(|holder| holder.approvals).unwrap_or_default();
     approvals.retain_mut(|approval| {
         let key = |approval: &v1::Approval| (approval.approver.clone(), approval.since_ms, approval.refused);
         let Some(active) = all_active.iter().find(|active| key(&active.approval) == key(approval)) else {
@@ -296,21 +323,30 @@ fn keep_active(scene: &Scene<'_>, holder: &PrincipalRecord, approvals: &mut Vec<
         };
         approval
             .what
-            .retain(|item| active.counts(scene.policies, holder, item, scene.log_time_ms));
+            .retain(|item| active.counts(context.policies, holder, item, context.log_time_ms));
         !approval.what.is_empty()
     });
     Ok(())
 }
 
-fn could_approve(scene: &Scene<'_>, caller: &Subject, holder: &PrincipalRecord, item: &v1::Approved) -> bool {
-    let now_ms = scene.log_time_ms;
+fn could_approve(
+    context: &DecisionContext<'_>,
+    caller: &Subject,
+    holder: &PrincipalRecord,
+    item: &v1::Approved,
+) -> bool {
+    let now_ms = context.log_time_ms;
     caller.suspension(&item.path, now_ms).is_none()
         && caller
-            .may_approve(scene.policies, &holder.name, item, (now_ms, 1))
+            .may_approve(context.policies, &holder.name, item, (now_ms, 1))
             .allowed()
 }
 
-fn holder(scene: &Scene<'_>, caller: &Subject, record: &PrincipalRecord) -> Result<v1::Holder, Fault> {
+fn holder_message(
+    context: &DecisionContext<'_>,
+    caller: &Subject,
+    record: &PrincipalRecord,
+) -> Result<v1::Holder, Fault> {
     let v1::Grants {
         revision,
         mut approvals,
@@ -318,9 +354,11 @@ fn holder(scene: &Scene<'_>, caller: &Subject, record: &PrincipalRecord) -> Resu
     } = grants(record)?;
     approvals.retain_mut(|approval| {
         if ![&record.id, &approval.approver].contains(&&caller.record.id) {
-            approval.what.retain(|item| could_approve(scene, caller, record, item));
+            approval
+                .what
+                .retain(|item| could_approve(context, caller, record, item));
         }
-        approval.until_ms > scene.log_time_ms && !approval.what.is_empty()
+        approval.until_ms > context.log_time_ms && !approval.what.is_empty()
     });
     Ok(v1::Holder {
         id: record.id.clone(),

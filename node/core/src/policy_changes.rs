@@ -3,7 +3,7 @@
 use symbolon_policy::PolicySet;
 use symbolon_wire::v1::PolicySource;
 
-/// Names the files that were added, changed and removed.
+/// Returns a summary that names the policy files that were added, changed and removed between `before` and `after`.
 pub(crate) fn describe(before: &PolicySet, after: &[PolicySource]) -> String {
     let (mut added, mut changed) = (Vec::new(), Vec::new());
     for PolicySource { name, text } in after {

@@ -1,13 +1,13 @@
 //! Proofs of single decisions: the newest anchor of an audit log, and the Merkle path from a leaf to a checkpoint that
 //! other nodes have signed.
 
-use crate::answers::{Answer, Answering};
+use crate::answers::{Answer, RequestContext};
 use crate::audit::Entries;
 use crate::cosign;
 use crate::machine::ViewAdapter;
-use crate::member::{error, unknown_key};
+use crate::member::{error, unknown_key_error};
 use crate::own_boots;
-use crate::release::broken;
+use crate::release::unreadable_state_error;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use symbolon_crypto::checkpoint::{KeyId, key_id};
@@ -19,21 +19,22 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::v1::{self, response};
 use symbolon_wire::{Code, audit};
 
-/// How many boots of another node are searched for the signers of a note, the newest first. Notes are renewed every few
-/// seconds, so their signers are among the newest, and a malicious node logs as many boots as it likes.
+/// The maximum number of another node's boots that are searched, newest first, for the signers of a checkpoint note.
+/// Notes are renewed every few seconds, so their signers are among the newest boots, and a malicious node can log any
+/// number of boots.
 const BOOTS_SEARCHED_MAX: usize = 1024;
 
-impl Answering<'_> {
-    /// Fails if this node's audit log is contradicted, because it is then not the log that the decisions were recorded
-    /// in.
+impl RequestContext<'_> {
+    /// Returns an error if evidence contradicts this node's audit log, because it is then not the log that the
+    /// decisions were recorded in.
     pub(crate) fn require_intact_audit_log(&self) -> Result<(), v1::Error> {
-        let compared = cosign::compare_anchor(self.member);
-        compared.map_err(|failed| error(Code::Internal, failed.to_string(), "see the node's log"))?;
-        match self.member.audit_witness.fault() {
+        let comparison = cosign::compare_anchor(self.member);
+        comparison.map_err(|failure| error(Code::Internal, failure.to_string(), "see the node's log"))?;
+        match self.member.audit_witness.contradiction() {
             None => Ok(()),
-            Some(what) => {
-                let message = format!("the audit log of node {} is contradicted: {what}", self.member.node);
-                let next = "keep its disk: what is missing was there; see: symbolon status";
+            Some(evidence) => {
+                let message = format!("the audit log of node {} is contradicted: {evidence}", self.member.node);
+                let next = "keep its disk, because the missing entries were stored there; see: symbolon status";
                 Err(error(Code::AuditBroken, message, next))
             }
         }
@@ -41,7 +42,7 @@ impl Answering<'_> {
 
     /// Returns the newest anchor of a node's audit log that this node has applied. Any registered principal may ask.
     pub(crate) async fn anchor(&self, request: v1::AnchorRequest) -> Answer {
-        self.fresh(request.min_index).await?;
+        self.wait_until_current(request.min_index).await?;
         self.require_registered()?;
         let log = u16::try_from(request.node)
             .ok()
@@ -54,11 +55,11 @@ impl Answering<'_> {
         let mut reply = v1::AnchorReply {
             node: self.member.node.into(),
             boot_counter: boot.signer.boot_counter,
-            state_index: self.member.shown.load().applied,
+            state_index: self.member.published.load().applied,
             boots: vec![boot.statement.clone()],
             ..v1::AnchorReply::default()
         };
-        if let Some(anchor) = cosign::anchored(self.member, log).map_err(broken)? {
+        if let Some(anchor) = cosign::newest_anchor(self.member, log).map_err(unreadable_state_error)? {
             let head = anchor.head;
             let statement = boot.signer.anchored(log, head.size, &head.root, anchor.log_index);
             let signature = boot.signing.sign(&statement);
@@ -72,26 +73,29 @@ impl Answering<'_> {
     }
 
     fn require_registered(&self) -> Result<(), v1::Error> {
-        self.member.caller(self.client)?.map(|_| ()).ok_or_else(unknown_key)
+        self.member
+            .caller(self.client)?
+            .map(|_| ())
+            .ok_or_else(unknown_key_error)
     }
 
-    /// Returns the proof of one decision. Any registered principal may learn that there is no proof yet, or that the
-    /// log is broken, because that reveals nothing about others.
+    /// Returns the proof that one decision is included in the audit log. Any registered principal may learn that there
+    /// is no proof yet, or that the log is broken, because that reveals nothing about others.
     pub(crate) async fn proof(&self, request: v1::ProofRequest) -> Answer {
-        let failed = |reason: String| error(Code::Internal, reason, "see the node's log");
-        self.fresh(0).await?;
+        let internal_error = |reason: String| error(Code::Internal, reason, "see the node's log");
+        self.wait_until_current(0).await?;
         let log = &self.member.audit;
         let mut reply = v1::ProofReply {
-            size: log.durable(),
+            size: log.durable_size(),
             ..v1::ProofReply::default()
         };
-        if request.index < log.kept_from() {
+        if request.index < log.first_database_index() {
             // Registered principals only: this reads a whole archive file.
             self.require_registered()?;
         }
         let leaf = match log
             .entries(request.index, 1)
-            .map_err(|refused| failed(refused.to_string()))?
+            .map_err(|fault| internal_error(fault.to_string()))?
         {
             Entries::Leaves(mut leaves) => leaves.pop(),
             Entries::Archived(mut hashes) => {
@@ -100,15 +104,16 @@ impl Answering<'_> {
                 return Ok(response::Result::Proof(reply));
             }
         };
+
         let decoded = leaf.clone().and_then(|leaf| audit::decode(leaf).ok());
         let (Some(leaf), Some(decoded)) = (leaf, decoded) else {
             self.require_registered()?;
             self.require_intact_audit_log()?;
             return Ok(response::Result::Proof(reply));
         };
-        if let Err(contradicted) = self.require_intact_audit_log() {
+        if let Err(contradiction) = self.require_intact_audit_log() {
             self.require_registered()?;
-            return Err(contradicted);
+            return Err(contradiction);
         }
         if decoded.client_key != self.client.key.as_slice() {
             self.as_operator_or(Action::ReadAudit, |_| Ok(())).await?;
@@ -118,26 +123,27 @@ impl Answering<'_> {
         if request.anchored == 0 {
             return Ok(response::Result::Proof(reply));
         }
-        let cosigned = log.cosigned().map_err(|refused| failed(refused.to_string()))?;
+
+        let cosigned = log.cosigned().map_err(|fault| internal_error(fault.to_string()))?;
         let cosigned = cosigned.filter(|saved| saved.size > request.index);
-        let anchored = (request.index + 1..=reply.size).contains(&request.anchored);
-        let (Some(cosigned), true) = (cosigned, anchored) else {
+        let is_anchored = (request.index + 1..=reply.size).contains(&request.anchored);
+        let (Some(cosigned), true) = (cosigned, is_anchored) else {
             self.member.audit_witness.expedite();
             return Ok(response::Result::Proof(reply));
         };
         let smaller = cosigned.size.min(request.anchored);
         let larger = cosigned.size.max(request.anchored);
         let paths = log
-            .inclusion(request.index, smaller)
-            .and_then(|inclusion| Ok((inclusion, log.consistency(smaller, larger)?)));
-        (reply.inclusion, reply.consistency) = paths.map_err(|refused| failed(refused.to_string()))?;
+            .inclusion_proof(request.index, smaller)
+            .and_then(|inclusion| Ok((inclusion, log.consistency_proof(smaller, larger)?)));
+        (reply.inclusion, reply.consistency) = paths.map_err(|fault| internal_error(fault.to_string()))?;
         reply.boots = self.signing_boots(&cosigned.note, Some(decoded.boot_counter))?;
         reply.cosigned = cosigned.note;
         Ok(response::Result::Proof(reply))
     }
 
-    /// Returns the statements of the boots whose keys signed a note, and of this node's boot `leaf_boot`, which wrote
-    /// the leaf.
+    /// Returns the statements of the boots whose keys signed the checkpoint `note`. Also includes this node's boot with
+    /// the counter `leaf_boot`, which wrote the audit entry that is being proven.
     fn signing_boots(&self, note: &[u8], leaf_boot: Option<u64>) -> Result<Vec<v1::BootKeys>, v1::Error> {
         let member = self.member;
         let cluster = member.roster.cluster;
@@ -150,12 +156,12 @@ impl Answering<'_> {
         for node in nodes {
             let origin = audit::origin(cluster, node);
             let witness = audit::witness(cluster, node);
-            let of_node = |(name, _): &&(String, KeyId)| *name == origin || *name == witness;
-            let mut signers: Vec<&(String, KeyId)> = signed_by.iter().filter(of_node).collect();
+            let belongs_to_node = |(name, _): &&(String, KeyId)| *name == origin || *name == witness;
+            let mut signers: Vec<&(String, KeyId)> = signed_by.iter().filter(belongs_to_node).collect();
             let mut leaf_boot = leaf_boot.filter(|_| node == member.node);
             let statements: Box<dyn Iterator<Item = Result<v1::BootKeys, Fault>>> = if node == member.node {
-                let own = own_boots::all(&member.local, &view, node).map_err(broken)?;
-                Box::new(own.into_iter().rev().map(Ok))
+                let own_statements = own_boots::all(&member.local, &view, node).map_err(unreadable_state_error)?;
+                Box::new(own_statements.into_iter().rev().map(Ok))
             } else {
                 Box::new(query::boots_newest_first(&view, node).take(BOOTS_SEARCHED_MAX))
             };
@@ -163,19 +169,19 @@ impl Answering<'_> {
                 if signers.is_empty() && leaf_boot.is_none() {
                     break;
                 }
-                let statement = statement.map_err(broken)?;
+                let statement = statement.map_err(unreadable_state_error)?;
                 let key = <[u8; 32]>::try_from(statement.checkpoint_key.as_ref()).ok();
                 let key = key.and_then(|key| Ed25519VerifyingKey::from_bytes(&key).ok());
                 let unmatched_before = signers.len();
                 if let Some(key) = key {
-                    let as_log = key_id(&origin, &key);
-                    let as_witness = cosigner_id(&witness, &key);
+                    let log_key_id = key_id(&origin, &key);
+                    let witness_key_id = cosigner_id(&witness, &key);
                     signers.retain(|(name, id)| {
-                        !(*name == origin && *id == as_log || *name == witness && *id == as_witness)
+                        !(*name == origin && *id == log_key_id || *name == witness && *id == witness_key_id)
                     });
                 }
-                let of_leaf = leaf_boot.take_if(|counter| *counter == statement.boot_counter);
-                if of_leaf.is_some() || signers.len() < unmatched_before {
+                let matched_leaf_boot = leaf_boot.take_if(|counter| *counter == statement.boot_counter);
+                if matched_leaf_boot.is_some() || signers.len() < unmatched_before {
                     boots.push(statement);
                 }
             }

@@ -3,7 +3,7 @@
 
 use crate::fragments::{CheckFault, own_fragment, unproven_fragment};
 use crate::member::{Member, count, error};
-use crate::message_memory::{LargeReply, is_large};
+use crate::message_memory::{ReplyReservation, is_large};
 use crate::requests::Client;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use std::time::Duration;
 use symbolon_consensus::{Sample, UnappliedEntry};
 use symbolon_crypto::Hash;
 use symbolon_custody::caller::Caller;
-use symbolon_custody::freshness::{Deadline, Interest, harmless};
-use symbolon_custody::gate::{self, Asker, GrantError, Receipt, Recorded, ReleaseGrant, Ruling, Scene};
+use symbolon_custody::freshness::{Deadline, RequestDependencies, is_harmless};
+use symbolon_custody::gate::{self, DecisionContext, GrantError, Receipt, Recorded, ReleaseGrant, Requester, Ruling};
 use symbolon_custody::login::Login;
-use symbolon_custody::replies::{Group, body, leaf_of, receipt_leaf, refused};
+use symbolon_custody::replies::{ReplyTree, body, leaf_of, receipt_leaf, refusal_error};
 use symbolon_state::Fault;
 use symbolon_state::query;
 use symbolon_state::records::VersionRecord;
@@ -24,9 +24,9 @@ use symbolon_wire::v1::{self, response};
 use symbolon_wire::{Code, tls};
 use tokio::sync::{mpsc, oneshot};
 
-/// At most this many decisions share one sync and one signature.
+/// The maximum number of decisions that share one audit log sync and one signature.
 const GROUP_MAX: usize = 256;
-/// The first client format version that knows that a node may have taken over another node's seat.
+/// The first client format version that supports a node that has taken over another node's seat.
 const FORMAT_WITH_SEATS: u32 = 3;
 /// The maximum number of queued decisions. Beyond it the node answers `Overloaded`.
 const WAITING_MAX: usize = 4_096;
@@ -39,7 +39,7 @@ pub(crate) struct Read {
     /// The newest format version that the client knows.
     formats: u32,
     /// The value of `context.secrets` in policies: how many different secrets the client has requested in this hour.
-    secrets: u32,
+    secrets_requested: u32,
     request: v1::ReadRequest,
     deadline: Deadline,
 }
@@ -49,51 +49,51 @@ enum PendingRequest {
     /// A read, which releases a fragment.
     Release {
         read: Box<Read>,
-        sensitive: u64,
+        decision_revision: u64,
         respond: oneshot::Sender<ResponseFrame>,
     },
-    /// A request whose response has no key material.
+    /// A request whose response contains no key material.
     Answer(oneshot::Sender<Result<Recorded, v1::Error>>),
 }
 
-/// A decision, and the request that waits for it.
+/// An access decision that is queued for the audit log, and the request that waits for it to be recorded.
 struct Job {
     ruling: Ruling,
-    waiting: PendingRequest,
+    request: PendingRequest,
 }
 
 /// The sending side of the decision queue. One task records the decisions in groups.
-pub(crate) struct Releases {
+pub(crate) struct DecisionSender {
     jobs: mpsc::Sender<Job>,
 }
 
 impl Read {
-    fn asker(&self) -> Asker<'_> {
-        Asker {
+    fn asker(&self) -> Requester<'_> {
+        Requester {
             client_key: &self.client.key,
             login: self.login.as_deref(),
             source: self.client.source,
             tls_group: tls::GROUP,
             request_hash: &self.request_hash,
             purpose: &self.request.purpose,
-            secrets: self.secrets,
+            secrets: self.secrets_requested,
         }
     }
 
     /// Evaluates policy for this read.
-    fn rule(&self, scene: &Scene<'_>) -> Result<Ruling, Fault> {
-        gate::rule_read(scene, &self.asker(), &self.request.path, self.request.version)
+    fn evaluate(&self, context: &DecisionContext<'_>) -> Result<Ruling, Fault> {
+        gate::decide_read(context, &self.asker(), &self.request.path, self.request.version)
     }
 }
 
 /// The receiving side of the decision queue.
-pub(crate) struct Queue(mpsc::Receiver<Job>);
+pub(crate) struct DecisionReceiver(mpsc::Receiver<Job>);
 
-impl Releases {
+impl DecisionSender {
     /// Creates the decision queue, whose receiving side is for [`work`].
-    pub(crate) fn new() -> (Self, Queue) {
+    pub(crate) fn new() -> (Self, DecisionReceiver) {
         let (jobs, queue) = mpsc::channel(WAITING_MAX);
-        (Self { jobs }, Queue(queue))
+        (Self { jobs }, DecisionReceiver(queue))
     }
 
     /// Answers one read. A response with a large value holds its memory reservation until the client has read it.
@@ -103,79 +103,93 @@ impl Releases {
         client: Client,
         (request_hash, formats): (Hash, u32),
         request: v1::ReadRequest,
-    ) -> (ResponseFrame, Option<LargeReply>) {
+    ) -> (ResponseFrame, Option<ReplyReservation>) {
         let mut read = Box::new(Read {
             login: client.login.load_full(),
-            secrets: member.count_requested_secrets(&client, Some(&request.path)),
+            secrets_requested: member.count_requested_secrets(&client, Some(&request.path)),
             client,
             request_hash,
             formats,
             request,
             deadline: Deadline::start(member.host.boot_ms()),
         });
-        let (ruling, sensitive, large) = match self.decide(member, &mut read).await {
-            Ok(decided) => decided,
-            Err(error) => return (failed(error), None),
+        let (ruling, decision_revision, reservation) = match self.decide(member, &mut read).await {
+            Ok(decision) => decision,
+            Err(error) => return (error_frame(error), None),
         };
         let (respond, response) = oneshot::channel();
-        let queued = self.queue(Job {
+        let queued = self.enqueue(Job {
             ruling,
-            waiting: PendingRequest::Release {
+            request: PendingRequest::Release {
                 read,
-                sensitive,
+                decision_revision,
                 respond,
             },
         });
         if let Err(error) = queued {
-            return (failed(error), None);
+            return (error_frame(error), None);
         }
-        (response.await.unwrap_or_else(|_| failed(stopping())), large)
+        (
+            response.await.unwrap_or_else(|_| error_frame(stopping_error())),
+            reservation,
+        )
     }
 
-    /// Catches up with the log and decides the read. A ruling holds the record with its ciphertext. If that is large
-    /// and no memory is reserved yet, the ruling is dropped and made again once memory is reserved.
-    async fn decide(&self, member: &Member, read: &mut Read) -> Result<(Ruling, u64, Option<LargeReply>), v1::Error> {
-        let mut large: Option<LargeReply> = None;
+    /// Catches up with the log and evaluates policy for the read. The decision holds the version's record with its
+    /// ciphertext. If the ciphertext is large and no memory is reserved yet, the decision is dropped, and made again
+    /// once memory is reserved.
+    async fn decide(
+        &self,
+        member: &Member,
+        read: &mut Read,
+    ) -> Result<(Ruling, u64, Option<ReplyReservation>), v1::Error> {
+        let mut reservation: Option<ReplyReservation> = None;
         loop {
             read.deadline = Deadline::start(member.host.boot_ms());
-            let interest = ReadDependencies::new(member, &read.client, &read.request.path);
-            catch_up(member, read.request.min_index, read.deadline, interest.as_ref()).await?;
-            let ruled = member.with_scene(|scene, sensitive| read.rule(scene).map(|ruling| (ruling, sensitive)));
-            let (ruling, sensitive) = ruled?.map_err(broken)?;
+            let dependencies = ReadDependencies::new(member, &read.client, &read.request.path);
+            catch_up(member, read.request.min_index, read.deadline, dependencies.as_ref()).await?;
+            let result = member.with_context(|context, decision_revision| {
+                read.evaluate(context).map(|ruling| (ruling, decision_revision))
+            });
+            let (ruling, decision_revision) = result?.map_err(unreadable_state_error)?;
             let bytes = ruling.ciphertext_bytes();
-            if !is_large(bytes) || large.as_ref().is_some_and(|room| room.bytes >= bytes) {
-                return Ok((ruling, sensitive, large));
+            if !is_large(bytes) || reservation.as_ref().is_some_and(|reserved| reserved.bytes >= bytes) {
+                return Ok((ruling, decision_revision, reservation));
             }
-            drop((ruling, large.take()));
-            let room = member.intake.room_for_reply(&read.client.room, bytes).await;
-            large = Some(room.map_err(|_| {
+            drop((ruling, reservation.take()));
+            let reserved = member
+                .memory_budgets
+                .reserve_for_reply(&read.client.budgets, bytes)
+                .await;
+            reservation = Some(reserved.map_err(|_| {
                 error(
                     Code::Overloaded,
-                    "too many large values are on their way to clients that have not taken them",
+                    "too many large responses are waiting for clients to read them",
                     "try again after a pause, with fewer at once",
                 )
             })?);
         }
     }
 
-    /// Records a decision about an answer without key material.
-    pub(crate) async fn answer(&self, ruling: Ruling) -> Result<Recorded, v1::Error> {
+    /// Records the decision on a request whose response contains no key material, and waits until it is in the audit
+    /// log.
+    pub(crate) async fn record_decision(&self, ruling: Ruling) -> Result<Recorded, v1::Error> {
         let (respond, response) = oneshot::channel();
-        self.queue(Job {
+        self.enqueue(Job {
             ruling,
-            waiting: PendingRequest::Answer(respond),
+            request: PendingRequest::Answer(respond),
         })?;
-        response.await.unwrap_or_else(|_| Err(stopping()))
+        response.await.unwrap_or_else(|_| Err(stopping_error()))
     }
 
-    fn queue(&self, job: Job) -> Result<(), v1::Error> {
-        self.jobs.try_send(job).map_err(|refused| match refused {
+    fn enqueue(&self, job: Job) -> Result<(), v1::Error> {
+        self.jobs.try_send(job).map_err(|send_error| match send_error {
             mpsc::error::TrySendError::Full(_) => error(
                 Code::Overloaded,
                 format!("{WAITING_MAX} decisions wait already"),
                 "try again after a pause",
             ),
-            mpsc::error::TrySendError::Closed(_) => stopping(),
+            mpsc::error::TrySendError::Closed(_) => stopping_error(),
         })
     }
 }
@@ -190,24 +204,24 @@ pub(crate) struct ReadDependencies<'a> {
 
 impl<'a> ReadDependencies<'a> {
     fn new(member: &Member, client: &Client, path: &'a str) -> Option<Self> {
-        // It matters only while accepted entries are not applied yet.
+        // The dependencies matter only while some accepted entries are not applied yet.
         let progress = member.consensus.progress();
-        if progress.reached(progress.sample()) {
+        if progress.has_reached(progress.sample()) {
             return None;
         }
-        let lookup = member.with_scene(|scene, _| {
-            let caller = Caller::find(scene, &client.key, client.login.load().as_deref()).ok()??;
+        let lookup = member.with_context(|context, _| {
+            let caller = Caller::find(context, &client.key, client.login.load().as_deref()).ok()??;
             let parsed = Path::parse(path).ok()?;
-            let lookup = query::secret_at(scene.view, caller.subject.tenant, &parsed).ok()?;
+            let lookup = query::secret_at(context.view, caller.subject.tenant, &parsed).ok()?;
             Some((caller, lookup.map(|(id, _)| id)))
         });
         let (caller, secret) = lookup.ok().flatten()?;
         Some(Self { caller, path, secret })
     }
 
-    fn interest(&self) -> Interest<'_> {
-        Interest {
-            client_key: &self.caller.through,
+    fn interest(&self) -> RequestDependencies<'_> {
+        RequestDependencies {
+            client_key: &self.caller.client_key,
             principal: Some(self.caller.subject.id),
             path: self.path,
             secret: self.secret,
@@ -215,64 +229,64 @@ impl<'a> ReadDependencies<'a> {
     }
 }
 
-/// Runs before each decision (docs/specs/release.md): waits until all entries accepted so far are applied, unless none
-/// of the unapplied ones matters.
+/// Waits until all log entries accepted so far are applied, unless none of the unapplied ones affects `dependencies`,
+/// and until `min_index` is applied. This runs before each decision (docs/specs/release.md).
 pub(crate) async fn catch_up(
     member: &Member,
     min_index: u64,
     deadline: Deadline,
     dependencies: Option<&ReadDependencies<'_>>,
 ) -> Result<(), v1::Error> {
-    if let Some(code) = member.standing().refusal() {
+    if let Some(code) = member.serving_state().rejection_code() {
         return Err(error(
             code,
-            format!("node {} {}", member.node, member.standing().reason()),
+            format!("node {} {}", member.node, member.serving_state().reason()),
             "",
         ));
     }
     let progress = member.consensus.progress();
     let sample: Sample = progress.sample();
-    let skip = dependencies.is_some_and(|dependencies| {
+    let can_skip_wait = dependencies.is_some_and(|dependencies| {
         let interest = dependencies.interest();
-        let check = |entry: &UnappliedEntry| harmless(entry.kind, &entry.payload, &interest);
-        member.consensus.all_unapplied(sample, check)
+        let check = |entry: &UnappliedEntry| is_harmless(entry.kind, &entry.payload, &interest);
+        member.consensus.all_unapplied_satisfy(sample, check)
     });
-    let time_left = || Duration::from_millis(deadline.left_ms(member.host.boot_ms()));
-    if !skip {
+    let time_left = || Duration::from_millis(deadline.remaining_ms(member.host.boot_ms()));
+    if !can_skip_wait {
         progress
             .wait_applied(sample, time_left())
             .await
-            .map_err(|late| not_fresh(member, late.target, late.applied))?;
+            .map_err(|timeout| not_fresh_error(member, timeout.target, timeout.applied))?;
     }
     if progress.applied() < min_index {
         let reached = progress.wait_index(min_index, time_left()).await;
-        reached.map_err(|late| not_fresh(member, late.target, late.applied))?;
+        reached.map_err(|timeout| not_fresh_error(member, timeout.target, timeout.applied))?;
     }
     Ok(())
 }
 
-fn not_fresh(member: &Member, target: u64, applied: u64) -> v1::Error {
+fn not_fresh_error(member: &Member, target: u64, applied: u64) -> v1::Error {
     count(&member.counters.not_fresh);
     let message = format!(
-        "node {} has applied {applied} and not {target} of its log in time",
+        "node {} did not reach log index {target} in time: it has applied {applied}",
         member.node
     );
     error(Code::NotFresh, message, "try again; if it stays, see: symbolon status")
 }
 
-fn stopping() -> v1::Error {
+fn stopping_error() -> v1::Error {
     error(Code::Overloaded, "the node is stopping", "ask another node")
 }
 
 /// Returns the error for unreadable state. The details go to the node's log, and the client learns only that the node
 /// is at fault.
-pub(crate) fn broken(fault: Fault) -> v1::Error {
+pub(crate) fn unreadable_state_error(fault: Fault) -> v1::Error {
     tracing::error!(%fault, "state cannot be read");
     error(Code::Internal, "the node cannot read its state", "ask another node")
 }
 
 /// Encodes an error as a response frame.
-pub fn failed(error: v1::Error) -> ResponseFrame {
+pub fn error_frame(error: v1::Error) -> ResponseFrame {
     encode_response(
         &v1::Response {
             result: Some(response::Result::Error(error)),
@@ -282,25 +296,25 @@ pub fn failed(error: v1::Error) -> ResponseFrame {
 }
 
 /// Records decisions in groups, and then releases their fragments.
-pub(crate) async fn work(member: Arc<Member>, Queue(mut queue): Queue) {
+pub(crate) async fn work(member: Arc<Member>, DecisionReceiver(mut queue): DecisionReceiver) {
     let mut jobs = Vec::with_capacity(GROUP_MAX);
     while queue.recv_many(&mut jobs, GROUP_MAX).await > 0 {
-        let (rulings, waiting): (Vec<Ruling>, Vec<PendingRequest>) =
-            jobs.drain(..).map(|job| (job.ruling, job.waiting)).unzip();
+        let (rulings, requests): (Vec<Ruling>, Vec<PendingRequest>) =
+            jobs.drain(..).map(|job| (job.ruling, job.request)).unzip();
         count(&member.counters.groups);
-        let notable: Vec<_> = rulings.iter().filter_map(Ruling::news).collect();
+        let notable: Vec<_> = rulings.iter().filter_map(Ruling::notification).collect();
         match gate::record(member.audit.as_ref(), rulings).await {
             Ok(recorded) => {
                 notable
                     .into_iter()
-                    .for_each(|(leaf, missing)| member.rights.recorded(leaf, missing));
-                finish_group(&member, recorded.into_iter().zip(waiting)).await;
+                    .for_each(|(leaf, missing)| member.permission_events.handle_notable_decision(leaf, missing));
+                finish_group(&member, recorded.into_iter().zip(requests)).await;
             }
             Err(refused) => {
                 tracing::error!(%refused, "nothing is released without an audit record");
                 let error = error(Code::DiskFull, refused.to_string(), "free space on the node's disk");
-                for waiting in waiting {
-                    waiting.fail(error.clone());
+                for request in requests {
+                    request.fail(error.clone());
                 }
             }
         }
@@ -311,7 +325,7 @@ impl PendingRequest {
     fn fail(self, error: v1::Error) {
         // The client may have gone.
         match self {
-            Self::Release { respond, .. } => drop(respond.send(failed(error))),
+            Self::Release { respond, .. } => drop(respond.send(error_frame(error))),
             Self::Answer(respond) => drop(respond.send(Err(error))),
         }
     }
@@ -329,50 +343,50 @@ struct UnsignedReply {
 /// Responds to each request of a group whose decisions have been recorded.
 async fn finish_group(member: &Arc<Member>, recorded: impl Iterator<Item = (Recorded, PendingRequest)>) {
     let mut group = Vec::new();
-    for (recorded, waiting) in recorded {
-        match waiting {
+    for (recorded, request) in recorded {
+        match request {
             PendingRequest::Answer(respond) => drop(respond.send(Ok(recorded))),
             PendingRequest::Release {
                 read,
-                sensitive,
+                decision_revision: sensitive,
                 respond,
             } => {
                 let (permit, receipt) = match recorded {
                     Recorded::Permitted(permit, receipt) => (permit, receipt),
                     Recorded::Refused(refusal, receipt) => {
                         count(&member.counters.denials);
-                        drop(respond.send(failed(refused(refusal, &receipt))));
+                        drop(respond.send(error_frame(refusal_error(refusal, &receipt))));
                         continue;
                     }
                     // A read is never answered without key material.
                     Recorded::Answered(..) => continue,
                 };
-                // Step 5: something that the decision may depend on was applied since; decide again.
-                let shown = member.shown.load();
-                if shown.sensitive != sensitive && !still_allowed(member, &read, &permit) {
+                // Step 5: if an entry that the decision may depend on was applied since, decide again.
+                let published = member.published.load();
+                if published.decision_revision != sensitive && !still_allowed(member, &read, &permit) {
                     if let Err((error, respond)) = member.releases.decide_again(member, read, respond).await {
-                        drop(respond.send(failed(error)));
+                        drop(respond.send(error_frame(error)));
                     }
                     continue;
                 }
-                match release(member, &read, permit, &receipt, shown.applied) {
+                match release(member, &read, permit, &receipt, published.applied) {
                     Ok((reply, fragment, leaves)) => group.push(UnsignedReply {
                         reply,
                         fragment,
                         leaves,
                         respond,
                     }),
-                    Err(error) => drop(respond.send(failed(error))),
+                    Err(error) => drop(respond.send(error_frame(error))),
                 }
             }
         }
     }
     if !group.is_empty() {
-        send(member, group);
+        sign_and_send(member, group);
     }
 }
 
-impl Releases {
+impl DecisionSender {
     /// Decides a read again after the state has changed; the new decision is recorded like the first.
     async fn decide_again(
         &self,
@@ -380,17 +394,19 @@ impl Releases {
         read: Box<Read>,
         respond: oneshot::Sender<ResponseFrame>,
     ) -> Result<(), (v1::Error, oneshot::Sender<ResponseFrame>)> {
-        let ruled = member.with_scene(|scene, sensitive| read.rule(scene).map(|ruling| (ruling, sensitive)));
-        let (ruling, sensitive) = match ruled {
-            Ok(Ok(ruled)) => ruled,
-            Ok(Err(fault)) => return Err((broken(fault), respond)),
+        let result = member.with_context(|context, decision_revision| {
+            read.evaluate(context).map(|ruling| (ruling, decision_revision))
+        });
+        let (ruling, decision_revision) = match result {
+            Ok(Ok(decision)) => decision,
+            Ok(Err(fault)) => return Err((unreadable_state_error(fault), respond)),
             Err(error) => return Err((error, respond)),
         };
         let job = Job {
             ruling,
-            waiting: PendingRequest::Release {
+            request: PendingRequest::Release {
                 read,
-                sensitive,
+                decision_revision,
                 respond,
             },
         };
@@ -398,7 +414,7 @@ impl Releases {
         match self.jobs.try_send(job) {
             Ok(()) => Ok(()),
             Err(mpsc::error::TrySendError::Full(job) | mpsc::error::TrySendError::Closed(job)) => {
-                job.waiting.fail(error(
+                job.request.fail(error(
                     Code::Overloaded,
                     "too many decisions wait",
                     "try again after a pause",
@@ -410,8 +426,8 @@ impl Releases {
 }
 
 fn still_allowed(member: &Member, read: &Read, permit: &gate::Permit) -> bool {
-    let ruled = member.with_scene(|scene, _| read.rule(scene));
-    matches!(ruled, Ok(Ok(ruling)) if permit.is_confirmed_by(&ruling))
+    let result = member.with_context(|context, _| read.evaluate(context));
+    matches!(result, Ok(Ok(ruling)) if permit.is_confirmed_by(&ruling))
 }
 
 /// Decrypts the fragment for a permitted read. Returns the unsigned reply, the fragment, and the leaf hashes of the
@@ -423,8 +439,8 @@ fn release(
     receipt: &Receipt,
     applied: u64,
 ) -> Result<(v1::ReadReply, ReleasedFragment, (Hash, Hash)), v1::Error> {
-    let grant =
-        ReleaseGrant::new(permit, receipt, read.deadline, member.host.boot_ms()).map_err(|refused| match refused {
+    let grant = ReleaseGrant::new(permit, receipt, read.deadline, member.host.boot_ms()).map_err(|grant_error| {
+        match grant_error {
             GrantError::TooLate => {
                 count(&member.counters.not_fresh);
                 error(
@@ -433,8 +449,10 @@ fn release(
                     "try again",
                 )
             }
-            GrantError::Mismatch => error(Code::Internal, refused.to_string(), ""),
-        })?;
+            GrantError::Mismatch => error(Code::Internal, grant_error.to_string(), ""),
+        }
+    })?;
+
     let no_fragment = |reason: String| error(Code::NoValidFragment, reason, "another node may hold one");
     let holder = member.holder.load_full();
     let holder = holder.ok_or_else(|| error(Code::Sealed, format!("node {} is sealed", member.node), ""))?;
@@ -446,26 +464,28 @@ fn release(
     let epoch = member.epochs.get(record.epoch);
     let point = epoch.and_then(|epoch| member.epochs.point(epoch, member.node));
     if read.formats < FORMAT_WITH_SEATS && point != Some(member.node) {
-        let told = "has it at the point of a node that it replaced, where this client's build does not look for it";
-        return Err(no_fragment(format!("node {} {told}", member.node)));
+        let reason =
+            "holds the fragment in the seat of a node that it replaced, which this client's build does not support";
+        return Err(no_fragment(format!("node {} {reason}", member.node)));
     }
-    let own = own_fragment(member, &holder, &record).map_err(unreadable)?;
+
+    let stored_fragment = own_fragment(member, &holder, &record).map_err(unreadable)?;
     let unproven = read.request.unproven;
     #[cfg(feature = "sabotage")]
     let unproven = unproven || symbolon_sabotage::Bug::UnprovenServed.on();
-    let released = if let Some(at_rest) = own {
+    let released = if let Some(at_rest) = stored_fragment {
         holder.release(grant, &at_rest)
     } else {
         let stored = unproven_fragment(member, &record).map_err(|fault| unreadable(fault.into()))?;
         match stored {
             Some(stored) if unproven => holder.release_unproven(grant, &stored),
             Some(_) => {
-                let why = format!("the fragment of node {} is repaired, and cannot be proven", member.node);
-                return Err(no_fragment(why));
+                let reason = format!("the fragment of node {} is repaired, and cannot be proven", member.node);
+                return Err(no_fragment(reason));
             }
             None => {
                 return Err(no_fragment(format!(
-                    "node {} holds no fragment that checks",
+                    "node {} holds no fragment that passes verification",
                     member.node
                 )));
             }
@@ -473,21 +493,22 @@ fn release(
     };
     let released = released.map_err(|error| no_fragment(error.to_string()))?;
     count(&member.counters.releases);
-    let reply = reply(member, read, &record, &released.hash, receipt, applied)?;
+
+    let reply = build_reply(member, read, &record, &released.hash, receipt, applied)?;
     #[cfg(feature = "sabotage")]
-    let (reply, released) = member.malice.served(&read.request.path, reply, released);
+    let (reply, released) = member.malice.falsify_read(&read.request.path, reply, released);
     let leaf = leaf_of(&member.boot.signer, &read.client.key, &read.request_hash, &reply);
     let leaf = leaf.ok_or_else(|| error(Code::Internal, "a reply has no leaf", ""))?;
-    let recorded = receipt_leaf(
+    let receipt_hash = receipt_leaf(
         &member.boot.signer,
         &read.request_hash,
         receipt.index(),
         receipt.leaf_hash(),
     );
-    Ok((reply, released.fragment, (leaf, recorded)))
+    Ok((reply, released.fragment, (leaf, receipt_hash)))
 }
 
-fn reply(
+fn build_reply(
     member: &Member,
     read: &Read,
     record: &VersionRecord,
@@ -520,11 +541,11 @@ fn reply(
     })
 }
 
-/// Signs the group once, and sends each reply with its Merkle path.
-fn send(member: &Member, group: Vec<UnsignedReply>) {
+/// Signs a group of read replies with one signature, and sends each reply with its Merkle path.
+fn sign_and_send(member: &Member, group: Vec<UnsignedReply>) {
     let leaves: Vec<(Hash, Hash)> = group.iter().map(|unsigned| unsigned.leaves).collect();
-    let tree = Group::with_receipts(&leaves);
-    let signed = member.boot.signing.sign(&tree.statement(&member.boot.signer));
+    let tree = ReplyTree::with_receipts(&leaves);
+    let signing_result = member.boot.signing.sign(&tree.statement(&member.boot.signer));
     let size = 2 * leaves.len() as u64;
     for (index, unsigned) in (0_u64..).step_by(2).zip(group) {
         let UnsignedReply {
@@ -533,7 +554,7 @@ fn send(member: &Member, group: Vec<UnsignedReply>) {
             respond,
             ..
         } = unsigned;
-        let frame = match (&signed, tree.path(index)) {
+        let frame = match (&signing_result, tree.path(index)) {
             (Ok(signature), Some(path)) => {
                 reply.group_size = size;
                 reply.group_index = index;
@@ -546,9 +567,9 @@ fn send(member: &Member, group: Vec<UnsignedReply>) {
                     Some(&fragment),
                 )
             }
-            _ => failed(error(Code::Internal, "the node cannot sign", "ask another node")),
+            _ => error_frame(error(Code::Internal, "the node cannot sign", "ask another node")),
         };
-        // The client may have gone; the audit log still says that it could read.
+        // The client may have disconnected. The audit log still says that it could read the secret.
         drop(respond.send(frame));
     }
 }

@@ -3,7 +3,7 @@
 use crate::fragments::FragmentEvent;
 use crate::machine::ViewAdapter;
 use crate::member::Member;
-use crate::repair_helper::named;
+use crate::repair_helper::helper_messages;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use symbolon_wire::ids::SecretId;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 use tokio::sync::mpsc;
 
-/// How long a helper may take for all dealings of one request.
+/// How long to wait for a helper node to answer one repair request, with all of its dealings.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A version whose fragment this node lacks.
@@ -29,7 +29,8 @@ pub(crate) struct MissingFragment {
     pub(crate) index: u64,
     /// The digest of the dealing.
     pub(crate) digest: Hash,
-    /// Whether this node has an unproven fragment of this version.
+    /// Whether this node already has a repaired fragment of this version that could not be verified against a
+    /// commitment.
     pub(crate) unproven: bool,
 }
 
@@ -52,7 +53,7 @@ impl MissingFragment {
     }
 }
 
-/// The fragment that one set of helpers produced.
+/// The fragment that one set of helper nodes produced during a repair.
 struct HelperSetResult {
     set: Vec<u16>,
     fragment: Fragment,
@@ -62,64 +63,65 @@ struct HelperSetResult {
 /// The progress of the repair of one fragment.
 #[derive(Default)]
 struct FragmentRepair {
-    tried: Vec<HelperSetResult>,
+    results: Vec<HelperSetResult>,
     /// The helpers that cannot help with this fragment.
-    refused: BTreeSet<u16>,
-    regained: Option<RepairedFragment>,
+    refusing_helpers: BTreeSet<u16>,
+    repaired: Option<RepairedFragment>,
 }
 
 impl FragmentRepair {
     fn is_proven(&self) -> bool {
-        matches!(self.regained, Some(RepairedFragment::Proven(_)))
+        matches!(self.repaired, Some(RepairedFragment::Proven(_)))
     }
 
-    /// Returns each set of helpers that was tried, and whether it produced the right s_r, or `None` until a fragment is
-    /// proven. Blinding numbers are ignored, because an author who deals badly can spoil them for some sets.
+    /// Returns each set of helpers that was tried, with whether it produced the correct Shamir share (s_r). Returns
+    /// `None` until some set has produced a proven fragment. Blinding values are ignored, because a writer who deals
+    /// incorrectly can corrupt them for some sets.
     fn verdicts(&self) -> Option<Vec<(&[u16], bool)>> {
-        let right = self.tried.iter().find(|tried| tried.proven)?;
-        let verdict = |tried| {
-            let HelperSetResult { set, fragment, .. }: &HelperSetResult = tried;
-            (set.as_slice(), fragment.has_scalar_of(&right.fragment))
+        let correct = self.results.iter().find(|result| result.proven)?;
+        let verdict = |result| {
+            let HelperSetResult { set, fragment, .. }: &HelperSetResult = result;
+            (set.as_slice(), fragment.has_scalar_of(&correct.fragment))
         };
-        Some(self.tried.iter().map(verdict).collect())
+        Some(self.results.iter().map(verdict).collect())
     }
 }
 
-/// One run of fragment repair, with its knowledge about the helpers.
+/// One run of fragment repair: the nodes that may help, and what is known about their availability.
 pub(crate) struct RepairRun {
     helpers: BTreeMap<u16, Helper>,
     /// All sets of t helpers. Sets with a node that sent wrong parts come last.
     sets: Vec<Vec<u16>>,
     unreachable_helpers: BTreeSet<u16>,
-    /// Whether any set has answered.
-    pub(crate) answered: bool,
+    /// Whether all helpers of at least one set have answered.
+    pub(crate) any_set_answered: bool,
 }
 
 impl RepairRun {
-    /// Starts a run with all nodes that may help, each with its boot from the log.
+    /// Starts a repair run. Every other node that is not excluded and has a boot in the log is a possible helper.
     pub(crate) fn new(member: &Member) -> Self {
-        let shown = member.shown.load();
+        let published = member.published.load();
         let others = member.peers.nodes().into_iter();
         let booted = others.filter(|node| !member.is_excluded(*node)).filter_map(|node| {
-            let boot = shown.boots.get(&node)?.counter;
+            let boot = published.boots.get(&node)?.counter;
             Some((node, Helper { node, boot }))
         });
         let helpers: BTreeMap<u16, Helper> = booted.collect();
         let candidates: Vec<u16> = helpers.keys().copied().collect();
         let mut sets = helper_sets(&candidates, member.roster.threshold);
-        let liars = member.holdings.liars();
-        sets.sort_by_key(|set| set.iter().any(|node| liars.contains(node)));
+        let faulty_helpers = member.inventory.faulty_helpers();
+        sets.sort_by_key(|set| set.iter().any(|node| faulty_helpers.contains(node)));
         Self {
             helpers,
             sets,
             unreachable_helpers: BTreeSet::new(),
-            answered: false,
+            any_set_answered: false,
         }
     }
 
-    /// Asks the other nodes to compute these fragments, and passes the results on to be stored. Returns how many were
-    /// repaired.
-    pub(crate) async fn regain(
+    /// Repairs the `missing` fragments with the help of the other nodes, and sends the results to `events` to be
+    /// stored. Returns the number of repaired fragments.
+    pub(crate) async fn repair_fragments(
         &mut self,
         member: &Member,
         missing: &[MissingFragment],
@@ -128,58 +130,61 @@ impl RepairRun {
         let mut attempts: Vec<FragmentRepair> = missing.iter().map(|_| FragmentRepair::default()).collect();
         // The first pass uses only proven fragments. The second uses any fragments, for the dealings that remain.
         for unproven in [false, true] {
-            let open = |attempt: &FragmentRepair| match unproven {
+            let is_pending = |attempt: &FragmentRepair| match unproven {
                 false => !attempt.is_proven(),
-                true => attempt.regained.is_none(),
+                true => attempt.repaired.is_none(),
             };
             for set in self.sets.clone() {
-                self.round(member, missing, &mut attempts, (&set, unproven), open).await;
+                self.try_helper_set(member, missing, &mut attempts, (&set, unproven), is_pending)
+                    .await;
             }
-            attempts.iter_mut().for_each(|attempt| attempt.refused.clear());
+            attempts.iter_mut().for_each(|attempt| attempt.refusing_helpers.clear());
         }
         self.identify_faulty_helper(member, missing, &mut attempts).await;
-        let mut regained = 0;
+        let mut repaired_count = 0;
         for (missing, attempt) in missing.iter().zip(attempts) {
             let proven = attempt.is_proven();
-            if let Some(fragment) = attempt.regained.filter(|_| proven || !missing.unproven) {
-                regained += 1;
+            if let Some(fragment) = attempt.repaired.filter(|_| proven || !missing.unproven) {
+                repaired_count += 1;
                 // The receiver is gone only while the node stops.
                 let _ = events.send(FragmentEvent::RepairedFragment(missing.clone(), fragment));
             }
         }
-        regained
+        repaired_count
     }
 
-    /// Asks one set of helpers for all fragments that are still `open`.
-    async fn round(
+    /// Asks the helpers in `set` to repair all fragments for which `is_pending` returns true, and records the results
+    /// in `attempts`.
+    async fn try_helper_set(
         &mut self,
         member: &Member,
         missing: &[MissingFragment],
         attempts: &mut [FragmentRepair],
         (set, unproven): (&[u16], bool),
-        open: impl Fn(&FragmentRepair) -> bool,
+        is_pending: impl Fn(&FragmentRepair) -> bool,
     ) {
-        let can_help = |attempt: &FragmentRepair| set.iter().all(|node| !attempt.refused.contains(node));
-        let wanted: Vec<usize> = (0..attempts.len())
-            .filter(|place| {
+        let can_help = |attempt: &FragmentRepair| set.iter().all(|node| !attempt.refusing_helpers.contains(node));
+        let positions: Vec<usize> = (0..attempts.len())
+            .filter(|position| {
                 attempts
-                    .get(*place)
-                    .is_some_and(|attempt| open(attempt) && can_help(attempt))
+                    .get(*position)
+                    .is_some_and(|attempt| is_pending(attempt) && can_help(attempt))
             })
             .collect();
         let mut session = [0; 32];
-        if wanted.is_empty()
+        if positions.is_empty()
             || set.iter().any(|node| self.unreachable_helpers.contains(node))
             || member.host.random(&mut session).is_err()
         {
             return;
         }
+
         let helpers = set.iter().filter_map(|node| self.helpers.get(node).copied());
         let Ok(repair) = Repair::new(session, member.node, helpers.collect()) else {
             return;
         };
-        let dealing = |place: &usize| {
-            let missing = missing.get(*place)?;
+        let dealing = |position: &usize| {
+            let missing = missing.get(*position)?;
             Some(v1::Dealing {
                 secret: missing.secret.bytes().to_vec().into(),
                 version: missing.version,
@@ -188,10 +193,12 @@ impl RepairRun {
         };
         let request = v1::Repair {
             session: session.to_vec().into(),
-            helpers: named(&repair),
-            dealings: wanted.iter().filter_map(dealing).collect(),
+            helpers: helper_messages(&repair),
+            dealings: positions.iter().filter_map(dealing).collect(),
             unproven,
         };
+
+        // Ask all helpers concurrently.
         let requests = set.iter().map(async |node| {
             let kind = peer_request::Kind::Repair(request.clone());
             member.peers.ask_for_secret(*node, kind, HELPER_TIMEOUT).await
@@ -200,18 +207,22 @@ impl RepairRun {
         for (node, answer) in set.iter().zip(join_all(requests).await) {
             match answer {
                 Ok((peer_response::Result::Repaired(answer), parts)) => {
-                    let parts = HelperParts::of(&answer, &parts, wanted.len());
-                    let refused = wanted.iter().zip(parts.iter().flat_map(|parts| &parts.0));
-                    for (position, _) in refused.filter(|(_, part)| part.is_none()) {
+                    let parts = HelperParts::of(&answer, &parts, positions.len());
+                    let parts_by_position = positions.iter().zip(parts.iter().flat_map(|parts| &parts.0));
+                    for (position, _) in parts_by_position.filter(|(_, part)| part.is_none()) {
                         if let Some(attempt) = attempts.get_mut(*position) {
-                            attempt.refused.insert(*node);
+                            attempt.refusing_helpers.insert(*node);
                         }
                     }
                     answers.extend(parts);
                 }
                 // This helper may need the mask key of another helper that did not respond.
-                Ok((peer_response::Result::Error(refused), _)) => {
-                    tracing::debug!(node, why = refused.message, "a node does not help to repair fragments");
+                Ok((peer_response::Result::Error(rejection), _)) => {
+                    tracing::debug!(
+                        node,
+                        why = rejection.message,
+                        "a node does not help to repair fragments"
+                    );
                 }
                 Ok(_) => {}
                 Err(_) => drop(self.unreachable_helpers.insert(*node)),
@@ -220,8 +231,10 @@ impl RepairRun {
         if answers.len() < set.len() {
             return;
         }
-        self.answered = true;
-        for (nth, position) in wanted.iter().enumerate() {
+
+        // Combine the helpers' parts into fragments, and verify each one.
+        self.any_set_answered = true;
+        for (nth, position) in positions.iter().enumerate() {
             let parts = answers.iter().map(|parts| parts.0.get(nth)?.as_ref());
             let (Some(parts), Some(attempt)) = (parts.collect::<Option<Vec<_>>>(), attempts.get_mut(*position)) else {
                 continue;
@@ -231,13 +244,13 @@ impl RepairRun {
             let (Some(record), Some(holder)) = (record, member.holder.load_full()) else {
                 continue;
             };
-            match holder.take_back(&record, &session, &fragment) {
-                Ok(regained) => {
-                    let proven = matches!(regained, RepairedFragment::Proven(_));
-                    if attempt.regained.is_none() || proven {
-                        attempt.regained = Some(regained);
+            match holder.seal_repaired(&record, &session, &fragment) {
+                Ok(repaired) => {
+                    let proven = matches!(repaired, RepairedFragment::Proven(_));
+                    if attempt.repaired.is_none() || proven {
+                        attempt.repaired = Some(repaired);
                     }
-                    attempt.tried.push(HelperSetResult {
+                    attempt.results.push(HelperSetResult {
                         set: set.to_vec(),
                         fragment,
                         proven,
@@ -258,11 +271,11 @@ impl RepairRun {
         missing: &[MissingFragment],
         attempts: &mut [FragmentRepair],
     ) {
-        let contradicts = |attempt: &FragmentRepair| {
+        let has_wrong_result = |attempt: &FragmentRepair| {
             let verdicts = attempt.verdicts().unwrap_or_default();
-            verdicts.iter().any(|(_, right)| !right)
+            verdicts.iter().any(|(_, is_correct)| !is_correct)
         };
-        let Some(position) = attempts.iter().position(contradicts) else {
+        let Some(position) = attempts.iter().position(has_wrong_result) else {
             return;
         };
         let (Some(missing), Some(attempt)) = (missing.get(position), attempts.get_mut(position)) else {
@@ -271,20 +284,24 @@ impl RepairRun {
         let single_missing = std::slice::from_ref(missing);
         let single_attempt = std::slice::from_mut(attempt);
         for set in self.sets.clone() {
-            let untried = |attempt: &FragmentRepair| attempt.tried.iter().all(|tried| tried.set != set);
-            self.round(member, single_missing, single_attempt, (&set, false), untried)
+            let untried = |attempt: &FragmentRepair| attempt.results.iter().all(|result| result.set != set);
+            self.try_helper_set(member, single_missing, single_attempt, (&set, false), untried)
                 .await;
         }
         let verdicts = attempt.verdicts().unwrap_or_default();
         let tried_all_sets = verdicts.len() == self.sets.len();
         let mut helpers = self.helpers.keys();
-        let liar =
-            helpers.find(|node| tried_all_sets && verdicts.iter().all(|(set, right)| set.contains(node) != *right));
-        match liar {
+        let faulty_helper = helpers.find(|node| {
+            tried_all_sets
+                && verdicts
+                    .iter()
+                    .all(|(set, is_correct)| set.contains(node) != *is_correct)
+        });
+        match faulty_helper {
             Some(node) => tracing::error!(node, "a node gives wrong parts of fragments"),
             None => tracing::error!("one of the other nodes gave a wrong part of a fragment"),
         }
-        member.holdings.blame(liar.copied());
+        member.inventory.record_faulty_helper(faulty_helper.copied());
     }
 }
 
@@ -292,17 +309,17 @@ impl RepairRun {
 struct HelperParts(Vec<Option<RepairPart>>);
 
 impl HelperParts {
-    fn of(answer: &v1::Repaired, parts: &SecretBytes, wanted: usize) -> Option<Self> {
+    fn of(answer: &v1::Repaired, parts: &SecretBytes, dealing_count: usize) -> Option<Self> {
         let mut chunks = parts.expose().chunks_exact(64);
         let refused: BTreeSet<usize> = answer
             .refused
             .iter()
-            .filter_map(|place| usize::try_from(*place).ok())
+            .filter_map(|position| usize::try_from(*position).ok())
             .collect();
-        let part = |place: usize| match refused.contains(&place) {
+        let part = |position: usize| match refused.contains(&position) {
             true => Some(None),
             false => RepairPart::from_slice(chunks.next()?).map(Some),
         };
-        (0..wanted).map(part).collect::<Option<_>>().map(Self)
+        (0..dealing_count).map(part).collect::<Option<_>>().map(Self)
     }
 }

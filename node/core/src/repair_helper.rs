@@ -21,7 +21,7 @@ pub(crate) const DEALINGS_MAX: usize = 256;
 const MASK_KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Parses and validates the participants of a repair from the fields of a message.
-fn parse(member: &Member, session: &[u8], receiver: u16, helpers: &[v1::Helper]) -> Result<Repair, v1::Error> {
+fn parse_repair(member: &Member, session: &[u8], receiver: u16, helpers: &[v1::Helper]) -> Result<Repair, v1::Error> {
     let malformed = |reason: String| error(Code::Malformed, reason, "");
     let needed = usize::from(member.roster.threshold);
     if helpers.len() != needed {
@@ -39,22 +39,27 @@ fn parse(member: &Member, session: &[u8], receiver: u16, helpers: &[v1::Helper])
     Repair::new(session, receiver, helpers).map_err(|cause| malformed(cause.to_string()))
 }
 
-/// Answers another helper, which asks for the key of the masks that both use.
-pub(crate) fn mask_key(member: &Member, asker: u16, question: &v1::MaskKeyQuestion) -> Result<SecretBytes, v1::Error> {
+/// Returns the mask key that this node shares with the helper `requester` for one repair. Only a helper with a higher
+/// node index may ask for it.
+pub(crate) fn mask_key(
+    member: &Member,
+    requester: u16,
+    question: &v1::MaskKeyQuestion,
+) -> Result<SecretBytes, v1::Error> {
     let receiver = u16::try_from(question.receiver).unwrap_or_default();
-    let repair = parse(member, &question.session, receiver, &question.helpers)?;
+    let repair = parse_repair(member, &question.session, receiver, &question.helpers)?;
     check_boot(member, &repair)?;
-    let is_higher_helper = repair.boot_of(asker).is_some() && asker > member.node;
+    let is_higher_helper = repair.boot_of(requester).is_some() && requester > member.node;
     #[cfg(feature = "sabotage")]
     let is_higher_helper = is_higher_helper || symbolon_sabotage::Bug::MaskKeyForAnybody.on();
     if !is_higher_helper {
-        let message = format!("node {asker} has no mask key in common with node {}", member.node);
+        let message = format!("node {requester} has no mask key in common with node {}", member.node);
         return Err(error(Code::Malformed, message, ""));
     }
-    Ok(SecretBytes::copy_from(member.masks.key(&repair, asker).expose()))
+    Ok(SecretBytes::copy_from(member.masks.key(&repair, requester).expose()))
 }
 
-/// Fails unless the repair names this boot of the node, because an earlier boot used different masks.
+/// Checks that the repair names this node's current boot, because an earlier boot used different masks.
 fn check_boot(member: &Member, repair: &Repair) -> Result<(), v1::Error> {
     let is_this_boot = repair.boot_of(member.node) == Some(member.boot.signer.boot_counter);
     #[cfg(feature = "sabotage")]
@@ -73,22 +78,22 @@ pub(crate) async fn repair(
     receiver: u16,
     request: v1::Repair,
 ) -> Result<(v1::Repaired, SecretBytes), v1::Error> {
-    if let Some(code) = member.standing().refusal() {
-        let message = format!("node {} {}", member.node, member.standing().reason());
+    if let Some(code) = member.serving_state().rejection_code() {
+        let message = format!("node {} {}", member.node, member.serving_state().reason());
         return Err(error(code, message, ""));
     }
     if request.dealings.len() > DEALINGS_MAX {
         return Err(error(Code::TooLarge, format!("at most {DEALINGS_MAX} dealings"), ""));
     }
-    let repair = parse(member, &request.session, receiver, &request.helpers)?;
+    let repair = parse_repair(member, &request.session, receiver, &request.helpers)?;
     check_boot(member, &repair)?;
     let holder = member.holder.load_full();
     let holder = holder.ok_or_else(|| error(Code::Sealed, format!("node {} is sealed", member.node), ""))?;
     let keys = mask_keys(member, &repair).await?;
     let mut epochs = BTreeMap::new();
-    let (mut refused, mut parts) = (Vec::new(), Vec::new());
+    let (mut refused_positions, mut parts) = (Vec::new(), Vec::new());
     for (position, dealing) in (0_u32..).zip(&request.dealings) {
-        match part(
+        match compute_part(
             member,
             &holder,
             (&repair, &keys, &mut epochs),
@@ -96,27 +101,32 @@ pub(crate) async fn repair(
             request.unproven,
         ) {
             Ok(Some(part)) => parts.push(part),
-            Ok(None) => refused.push(position),
+            Ok(None) => refused_positions.push(position),
             Err(fault) => {
                 tracing::error!(%fault, "an own fragment cannot be read");
-                refused.push(position);
+                refused_positions.push(position);
             }
         }
         tokio::task::yield_now().await;
     }
     let secret = SecretBytes::fill(parts.len() * 64, |bytes| {
-        for (to, part) in bytes.chunks_exact_mut(64).zip(&parts) {
-            to.copy_from_slice(part.expose());
+        for (chunk, part) in bytes.chunks_exact_mut(64).zip(&parts) {
+            chunk.copy_from_slice(part.expose());
         }
     });
     #[cfg(feature = "sabotage")]
     let secret = SecretBytes::from_vec(member.malice.parts(secret.expose().to_vec()));
-    Ok((v1::Repaired { refused }, secret))
+    Ok((
+        v1::Repaired {
+            refused: refused_positions,
+        },
+        secret,
+    ))
 }
 
-/// Computes this node's part for one dealing. Returns `None` unless the version is readable, its digest matches the
-/// request, and this node has its own fragment.
-fn part(
+/// Computes this node's masked contribution to the repair of one fragment. Returns `None` unless the version is
+/// readable, its digest matches the request, and this node has its own fragment.
+fn compute_part(
     member: &Member,
     holder: &Holder,
     (repair, keys, epochs): (&Repair, &BTreeMap<u16, Secret<32>>, &mut BTreeMap<u64, Option<Helping>>),
@@ -130,7 +140,7 @@ fn part(
         let reader = member.store.reader();
         query::version(&ViewAdapter::new(&reader), secret, dealing.version)?
     };
-    let now_ms = member.shown.load().log_time_ms;
+    let now_ms = member.published.load().log_time_ms;
     let Some((record, state)) = lookup else { return Ok(None) };
     let is_requested_dealing = is_readable(&state, now_ms) && record.dd == dealing.digest;
     #[cfg(feature = "sabotage")]
@@ -138,11 +148,13 @@ fn part(
     if !is_requested_dealing {
         return Ok(None);
     }
-    let helping = epochs.entry(record.epoch);
-    let helping = helping.or_insert_with(|| holder.helping(repair, record.epoch, keys).ok());
-    let Some(helping) = helping else { return Ok(None) };
+    let epoch_entry = epochs.entry(record.epoch);
+    let helper_state = epoch_entry.or_insert_with(|| holder.prepare_helper(repair, record.epoch, keys).ok());
+    let Some(helper_state) = helper_state else {
+        return Ok(None);
+    };
     if let Some(at_rest) = own_fragment(member, holder, &record)? {
-        return Ok(holder.part(helping, &record, &at_rest).ok());
+        return Ok(holder.repair_part(helper_state, &record, &at_rest).ok());
     }
     #[cfg(feature = "sabotage")]
     let unproven = unproven || symbolon_sabotage::Bug::UnprovenParts.on();
@@ -151,7 +163,7 @@ fn part(
     } else {
         None
     };
-    Ok(fragment.and_then(|fragment| holder.unproven_part(helping, &record, &fragment).ok()))
+    Ok(fragment.and_then(|fragment| holder.unproven_part(helper_state, &record, &fragment).ok()))
 }
 
 /// Returns the mask keys that this node shares with the other helpers. It derives the keys for helpers with a higher
@@ -162,17 +174,17 @@ async fn mask_keys(member: &Member, repair: &Repair) -> Result<BTreeMap<u16, Sec
         if helper.node > member.node {
             keys.insert(helper.node, member.masks.key(repair, helper.node));
         } else if helper.node < member.node {
-            keys.insert(helper.node, ask_for_key(member, repair, helper.node).await?);
+            keys.insert(helper.node, request_mask_key(member, repair, helper.node).await?);
         }
     }
     Ok(keys)
 }
 
-async fn ask_for_key(member: &Member, repair: &Repair, node: u16) -> Result<Secret<32>, v1::Error> {
+async fn request_mask_key(member: &Member, repair: &Repair, node: u16) -> Result<Secret<32>, v1::Error> {
     let question = v1::MaskKeyQuestion {
         session: repair.session().to_vec().into(),
         receiver: repair.receiver().into(),
-        helpers: named(repair),
+        helpers: helper_messages(repair),
     };
     let response = member
         .peers
@@ -185,7 +197,7 @@ async fn ask_for_key(member: &Member, repair: &Repair, node: u16) -> Result<Secr
 }
 
 /// Converts the helpers of a repair to their message form.
-pub(crate) fn named(repair: &Repair) -> Vec<v1::Helper> {
+pub(crate) fn helper_messages(repair: &Repair) -> Vec<v1::Helper> {
     let to_message = |helper: &Helper| v1::Helper {
         node: helper.node.into(),
         boot_counter: helper.boot,

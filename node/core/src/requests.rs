@@ -1,13 +1,13 @@
 //! Client requests: each is parsed and dispatched to the module that answers it.
 
-use crate::answers::Answering;
+use crate::answers::RequestContext;
 use crate::boot_admission;
 use crate::gossip;
-use crate::member::{Member, count, error, unknown_key};
-use crate::message_memory::{LargeReply, Room};
+use crate::member::{Member, count, error, unknown_key_error};
+use crate::message_memory::{ConnectionBudgets, ReplyReservation};
 use crate::outcomes;
-pub use crate::release::failed;
-use crate::submit::{self, known};
+pub use crate::release::error_frame;
+use crate::submit::{self, require_registered};
 use crate::succession;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use symbolon_wire::limits::REQUEST_BYTES_MAX;
 use symbolon_wire::reply::{ResponseFrame, encode_response};
 use symbolon_wire::v1::{self, request, response};
 
-/// The client that sent a request. The request owns this value for as long as it lives.
+/// The client that sent a request. Each request holds its own copy.
 #[derive(Debug, Clone)]
 pub struct Client {
     /// The hash of the key that the client authenticated with.
@@ -32,7 +32,7 @@ pub struct Client {
     /// The client's IP address.
     pub source: IpAddr,
     /// The memory budgets of the client's connection.
-    pub room: Arc<Room>,
+    pub budgets: Arc<ConnectionBudgets>,
 }
 
 impl Client {
@@ -43,15 +43,15 @@ impl Client {
             key,
             login: Arc::default(),
             source,
-            room: Arc::default(),
+            budgets: Arc::default(),
         }
     }
 }
 
 /// A response, and the memory that is reserved for it until the client has read it.
-pub type ReservedResponse = (ResponseFrame, Option<LargeReply>);
+pub type ReservedResponse = (ResponseFrame, Option<ReplyReservation>);
 
-/// Returns whether the client's key belongs to a live principal.
+/// Returns whether the client's key belongs to an active principal.
 pub fn is_registered(member: &Member, client: &Client) -> bool {
     matches!(member.caller(client), Ok(Some(_)))
 }
@@ -70,29 +70,29 @@ pub async fn answer(
     if let Ok((_, formats)) = parsed
         && !is_unregistered
     {
-        member.old_clients.note(&client.key, formats);
+        member.old_clients.record(&client.key, formats);
     }
     let formats = parsed.as_ref().map_or(0, |(_, formats)| *formats);
     let kind = match parsed.map(|(kind, _)| kind) {
-        Ok(kind) if is_unregistered && is_recorded(&kind) && !member.strangers.take(0) => {
+        Ok(kind) if is_unregistered && is_recorded(&kind) && !member.unregistered_denial_limit.take(0) => {
             count(&member.counters.denials);
-            return Some((failed(unknown_key()), None));
+            return Some((error_frame(unknown_key_error()), None));
         }
         Ok(request::Kind::Read(read)) => {
             let request_info = (request_hash, formats);
             return Some(member.releases.read(member, client, request_info, read).await);
         }
         Ok(kind) => kind,
-        Err(refused) => return Some((failed(refused), None)),
+        Err(parse_error) => return Some((error_frame(parse_error), None)),
     };
     let purpose = if let request::Kind::Resolve(resolve) = &kind {
         resolve.purpose.clone()
     } else {
         String::new()
     };
-    let answering = Answering {
+    let context = RequestContext {
         purpose: &purpose,
-        secrets: member.count_requested_secrets(&client, None),
+        secrets_requested: member.count_requested_secrets(&client, None),
         member,
         client: &client,
         login: client.login.load_full(),
@@ -101,19 +101,19 @@ pub async fn answer(
     let outcome = match kind {
         request::Kind::Watch(watch) => tokio::select! {
             biased;
-            outcome = answering.watch(watch) => outcome,
+            outcome = context.watch(watch) => outcome,
             _ = client_gone => return None,
         },
         request::Kind::Rights(rights) => tokio::select! {
             biased;
-            outcome = answering.rights(rights) => outcome,
+            outcome = context.wait_for_permission_change(rights) => outcome,
             _ = client_gone => return None,
         },
-        kind => dispatch(&answering, kind).await,
+        kind => dispatch(&context, kind).await,
     };
     let frame = match outcome {
         Ok(result) => encode_response(&v1::Response { result: Some(result) }, None),
-        Err(refused) => failed(refused),
+        Err(failure) => error_frame(failure),
     };
     Some((frame, None))
 }
@@ -143,13 +143,14 @@ fn is_recorded(kind: &request::Kind) -> bool {
     )
 }
 
-/// Parses a request; also returns the formats that its client knows.
+/// Parses a request. Also returns the newest format version that the client supports.
 fn parse(member: &Member, bytes: Bytes) -> Result<(request::Kind, u32), v1::Error> {
     let malformed = |message: String| {
         count(&member.counters.malformed);
         error(Code::Malformed, message, "update the client")
     };
-    let request: v1::Request = decode(bytes, REQUEST_BYTES_MAX).map_err(|refused| malformed(refused.to_string()))?;
+    let request: v1::Request =
+        decode(bytes, REQUEST_BYTES_MAX).map_err(|decode_error| malformed(decode_error.to_string()))?;
     match request.kind {
         Some(request::Kind::Read(read)) if read.nonce.len() != 32 => {
             Err(malformed("a read needs a nonce of 32 bytes".to_owned()))
@@ -164,11 +165,11 @@ fn parse(member: &Member, bytes: Bytes) -> Result<(request::Kind, u32), v1::Erro
 }
 
 /// Dispatches every request other than reads, watches and waits for permission changes.
-async fn dispatch(answering: &Answering<'_>, kind: request::Kind) -> Result<response::Result, v1::Error> {
-    let Answering { member, client, .. } = answering;
-    let standing = member.standing();
-    if let (Some(code), false) = (standing.ended(), matches!(kind, request::Kind::Status(_))) {
-        let message = format!("node {}: {}", member.node, standing.reason());
+async fn dispatch(context: &RequestContext<'_>, kind: request::Kind) -> Result<response::Result, v1::Error> {
+    let RequestContext { member, client, .. } = context;
+    let state = member.serving_state();
+    if let (Some(code), false) = (state.stopped_code(), matches!(kind, request::Kind::Status(_))) {
+        let message = format!("node {}: {}", member.node, state.reason());
         return Err(error(code, message, "see: symbolon status"));
     }
     match kind {
@@ -176,40 +177,40 @@ async fn dispatch(answering: &Answering<'_>, kind: request::Kind) -> Result<resp
             .await
             .map(response::Result::Submitted),
         request::Kind::Outcomes(request) => outcomes::outcomes(member, client, request).await,
-        request::Kind::List(list) => answering.list(list).await,
-        request::Kind::Metadata(metadata) => answering.metadata(metadata).await,
-        request::Kind::Operators(operators) => answering.operators(operators).await,
+        request::Kind::List(list) => context.list(list).await,
+        request::Kind::Metadata(metadata) => context.metadata(metadata).await,
+        request::Kind::Operators(operators) => context.operators(operators).await,
         request::Kind::Rosters(request) => Ok(response::Result::Rosters(v1::RostersReply {
             steps: member.rosters.steps_after(request.after).to_vec(),
-            successor: member.shown.load().successor.as_ref().map(|next| next.step.clone()),
+            successor: member.published.load().successor.as_ref().map(|next| next.step.clone()),
         })),
         request::Kind::Successor(step) => succession::propose(member, client, step)
             .await
             .map(response::Result::Submitted),
-        request::Kind::SuccessorSigned(signed) => succession::sign_for(member, signed)
+        request::Kind::SuccessorSigned(signed) => succession::submit_signature(member, signed)
             .await
             .map(response::Result::Reported),
-        request::Kind::GoOn(command) => boot_admission::go_on(member, command).await,
-        request::Kind::Resolve(resolve) => answering.resolve(resolve).await,
-        request::Kind::Status(_) => answering.status(),
-        request::Kind::Audit(audit) => answering.audit(audit).await,
-        request::Kind::Anchor(anchor) => answering.anchor(anchor).await,
-        request::Kind::Proof(proof) => answering.proof(proof).await,
-        request::Kind::LostFragments(request) => answering.lost_fragments(request.unproven).await,
-        request::Kind::Policies(policies) => answering.policies(policies).await,
-        request::Kind::Principals(principals) => answering.principals(principals).await,
-        request::Kind::Login(login) => answering.log_in(login).await,
-        request::Kind::Attempts(_) => answering.attempts().await,
-        request::Kind::Holders(request) => answering.holders(request).await,
-        request::Kind::Issuers(request) => answering.issuers(request).await,
+        request::Kind::GoOn(command) => boot_admission::continue_without_nodes(member, command).await,
+        request::Kind::Resolve(resolve) => context.resolve(resolve).await,
+        request::Kind::Status(_) => context.status(),
+        request::Kind::Audit(audit) => context.audit(audit).await,
+        request::Kind::Anchor(anchor) => context.anchor(anchor).await,
+        request::Kind::Proof(proof) => context.proof(proof).await,
+        request::Kind::LostFragments(request) => context.lost_fragments(request.unproven).await,
+        request::Kind::Policies(policies) => context.policies(policies).await,
+        request::Kind::Principals(principals) => context.principals(principals).await,
+        request::Kind::Login(login) => context.log_in(login).await,
+        request::Kind::Attempts(_) => context.attempts().await,
+        request::Kind::Holders(request) => context.holders(request).await,
+        request::Kind::Issuers(request) => context.issuers(request).await,
         request::Kind::Report(report) => {
-            known(member, client)?;
+            require_registered(member, client)?;
             gossip::report(member, &report);
             Ok(response::Result::Reported(v1::Reported {}))
         }
         // These are answered elsewhere.
         request::Kind::Read(_) | request::Kind::Watch(_) | request::Kind::Rights(_) => {
-            Err(error(Code::Internal, "a request went astray", ""))
+            Err(error(Code::Internal, "a request reached the wrong handler", ""))
         }
     }
 }

@@ -8,39 +8,39 @@ use std::time::Duration;
 use symbolon_consensus::{Transport, malice};
 use symbolon_crypto::Hash;
 use symbolon_custody::fragments::Released;
-use symbolon_custody::malice::Lying;
+use symbolon_custody::malice::LyingNode;
 use symbolon_custody::snapshots::{Claim, statement};
-use symbolon_sabotage::{Bug, chosen, victim};
+use symbolon_sabotage::{Bug, enabled_bug, victim};
 use symbolon_state::entry::Kind;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::v1::{self, command_body::Payload, peer_request::Kind as Asked};
 
 /// The deliberate misbehavior of one member. In contrast, the bugs of [`Bug`] affect all members of a process.
 #[derive(Clone, Default)]
-pub struct Malice {
+pub struct Misbehavior {
     /// The lies that the member tells other nodes in consensus. If there are any, it continues even when others
     /// contradict it.
     pub lies: Option<malice::Lies>,
     /// The lie that the member tells clients while its consensus lies are enabled.
-    pub serving: Option<Arc<Lying>>,
+    pub serving: Option<Arc<LyingNode>>,
     /// Whether the member sends wrong parts when it helps to repair fragments.
-    pub spoils: bool,
-    /// Whether the member signs no heads.
-    pub silent: bool,
-    /// Produces a separate answer for each contradicted node that asks for the member's heads.
-    pub faces: Option<Faces>,
+    pub corrupts_repair_parts: bool,
+    /// Whether the member withholds its signed log heads.
+    pub withholds_heads: bool,
+    /// A function that fakes a separate answer for each contradicted node that asks for the member's log heads.
+    pub fake_heads: Option<FakeHeads>,
 }
 
 /// A function that fakes the answer to a node that asks for heads at the given indices.
-pub type Faces = Arc<dyn Fn(u16, &[u64]) -> Option<v1::Gossip> + Send + Sync>;
+pub type FakeHeads = Arc<dyn Fn(u16, &[u64]) -> Option<v1::Gossip> + Send + Sync>;
 
-impl Malice {
+impl Misbehavior {
     /// Returns the misbehavior that `SYMBOLON_SABOTAGE` selects. `fork:2` names one victim, and the other lies take
     /// none. An unknown name makes the process exit here, before it does anything.
     #[must_use]
-    pub fn chosen() -> Self {
+    pub fn from_env() -> Self {
         let _ = Bug::PanicAtApply.on();
-        let bug = chosen().ok().flatten();
+        let bug = enabled_bug().ok().flatten();
         let lie = bug.and_then(|bug| malice::Lie::of(bug, victim()));
         Self {
             lies: lie.map(|lie| {
@@ -48,8 +48,8 @@ impl Malice {
                 lies.begin();
                 lies
             }),
-            serving: bug.and_then(Lying::telling).map(Arc::new),
-            spoils: bug == Some(Bug::WrongParts),
+            serving: bug.and_then(LyingNode::for_lie).map(Arc::new),
+            corrupts_repair_parts: bug == Some(Bug::WrongParts),
             ..Self::default()
         }
     }
@@ -61,57 +61,67 @@ impl Malice {
 
     /// Returns whether the member hides its heads.
     pub(crate) fn hides_heads(&self) -> bool {
-        self.silent || self.faces.is_some() && self.lies()
+        self.withholds_heads || self.fake_heads.is_some() && self.is_lying()
     }
 
-    fn lies(&self) -> bool {
-        self.lies.as_ref().is_none_or(malice::Lies::on)
+    fn is_lying(&self) -> bool {
+        self.lies.as_ref().is_none_or(malice::Lies::is_active)
     }
 
     /// Wraps the transport to the other nodes so that the member can lie on it.
     pub(crate) fn transport(&self, honest: Arc<dyn Transport>) -> Arc<dyn Transport> {
         match &self.lies {
-            Some(lies) => lies.over(honest),
+            Some(lies) => lies.wrap_transport(honest),
             None => honest,
         }
     }
 
     /// Returns a false response to a frame from the leader, if the member lies about it.
-    pub(crate) fn answer(&self, frame: &Bytes) -> Option<Bytes> {
-        self.lies.as_ref()?.answer(frame)
+    pub(crate) fn fake_response(&self, frame: &Bytes) -> Option<Bytes> {
+        self.lies.as_ref()?.false_reply(frame)
     }
 
-    /// Returns the repair parts to send to another node, corrupted if `spoils` is set.
-    pub(crate) fn parts(&self, mut parts: Vec<u8>) -> Vec<u8> {
-        if self.spoils {
+    /// Returns the repair parts to send to another node, corrupted if `corrupts_repair_parts` is set.
+    pub(crate) fn parts(&self, mut corrupt_parts: Vec<u8>) -> Vec<u8> {
+        if self.corrupts_repair_parts {
             // The last byte of the scalar changes, so that it stays canonical.
-            parts.iter_mut().skip(31).step_by(64).for_each(|byte| *byte ^= 1);
+            corrupt_parts
+                .iter_mut()
+                .skip(31)
+                .step_by(64)
+                .for_each(|byte| *byte ^= 1);
         }
-        parts
+        corrupt_parts
     }
 
-    /// Returns the faked answer for node `from`, which is contradicted at these indices.
-    pub(crate) fn agree(&self, from: u16, contested: &[u64]) -> Option<v1::Gossip> {
-        self.faces.as_ref().filter(|_| self.lies())?(from, contested)
+    /// Returns faked log heads for node `from`, whose log is contradicted at the `contested` indices.
+    pub(crate) fn fake_contested_heads(&self, from: u16, contested: &[u64]) -> Option<v1::Gossip> {
+        self.fake_heads.as_ref().filter(|_| self.is_lying())?(from, contested)
     }
 
-    /// Returns the reply and fragment that the member signs and sends in place of `reply` and `released`.
-    pub(crate) fn served(&self, path: &str, reply: v1::ReadReply, released: Released) -> (v1::ReadReply, Released) {
-        let Some(lying) = self.serving.as_ref().filter(|_| self.lies()) else {
+    /// Returns the reply and fragment that the member sends to a client: falsified ones if it lies to clients, or else
+    /// `reply` and `released` unchanged.
+    pub(crate) fn falsify_read(
+        &self,
+        path: &str,
+        reply: v1::ReadReply,
+        released: Released,
+    ) -> (v1::ReadReply, Released) {
+        let Some(lying) = self.serving.as_ref().filter(|_| self.is_lying()) else {
             return (reply, released);
         };
-        let (reply, released, has_lied) = lying.bend(path, reply, released);
+        let (reply, released, has_lied) = lying.tamper(path, reply, released);
         if has_lied {
             tracing::warn!("a lie was told");
             if let Some(lies) = &self.lies {
-                lies.count();
+                lies.record_lie();
             }
         }
         (reply, released)
     }
 }
 
-/// Returns the chain value that this node signs, altered if that bug is enabled.
+/// Returns the hash chain value that this node signs in its log head, altered if [`Bug::OtherHeads`] is enabled.
 pub(crate) fn head(mut chain: Hash) -> Hash {
     if Bug::OtherHeads.on() {
         chain[0] ^= 1;
@@ -146,7 +156,8 @@ pub(crate) fn drops_leaves() -> bool {
     Bug::Unrecorded.on()
 }
 
-/// Returns the root that this node signs for an earlier state of its audit log.
+/// Returns the root that this node signs for an earlier state of its audit log, altered if [`Bug::ForkedAudit`] is
+/// enabled.
 pub(crate) fn earlier_root(mut root: Hash) -> Hash {
     if Bug::ForkedAudit.on() {
         root[0] ^= 1;
@@ -155,26 +166,26 @@ pub(crate) fn earlier_root(mut root: Hash) -> Hash {
 }
 
 /// Returns whether this node hides the end of its audit log.
-pub(crate) fn cuts_audit() -> bool {
+pub(crate) fn truncates_audit_log() -> bool {
     Bug::CutAudit.on()
 }
 
 /// Returns how many leaves of its audit log this node shows. If it hides the end, that is a quarter of those that
 /// existed when it started, so that anchored leaves are hidden too.
-pub(crate) fn shown_size(size: u64) -> u64 {
+pub(crate) fn reported_size(size: u64) -> u64 {
     static CUT: OnceLock<u64> = OnceLock::new();
-    match cuts_audit() {
+    match truncates_audit_log() {
         true => size.min(*CUT.get_or_init(|| size / 4)),
         false => size,
     }
 }
 
-/// Keeps sending oversized statements to the other nodes.
-pub(crate) async fn harass(member: Arc<Member>) {
+/// Sends oversized statements to the other nodes every second, while [`Bug::FatStatements`] is enabled.
+pub(crate) async fn send_oversized_statements(member: Arc<Member>) {
     while Bug::FatStatements.on() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         for node in member.peers.nodes() {
-            for gossip in fat_statements(&member) {
+            for gossip in oversized_statements(&member) {
                 // The other nodes show whether they accept it.
                 let _ = member
                     .peers
@@ -186,9 +197,9 @@ pub(crate) async fn harass(member: Arc<Member>) {
     }
 }
 
-/// Builds signed statements about marks that do not exist, and a clock reading, all with unsigned fields as large as
-/// will fit.
-fn fat_statements(member: &Member) -> Vec<v1::Gossip> {
+/// Builds signed statements about snapshot marks that do not exist, and a clock reading, all with unsigned fields as
+/// large as will fit.
+fn oversized_statements(member: &Member) -> Vec<v1::Gossip> {
     let signer = &member.boot.signer;
     let mark = |index| {
         let claim = Claim {
@@ -232,7 +243,7 @@ fn fat_statements(member: &Member) -> Vec<v1::Gossip> {
     messages
 }
 
-/// Panics before a command is applied, if that bug is enabled.
+/// Panics before a command is applied, if [`Bug::PanicAtApply`] is enabled.
 #[expect(clippy::panic, reason = "that is what it is for")]
 pub(crate) fn apply(kind: u16) {
     if Bug::PanicAtApply.on() && kind == Kind::Command.number() {

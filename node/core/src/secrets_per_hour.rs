@@ -5,24 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 
-/// The maximum number of paths that are remembered for one key. Beyond that each request counts, so that a count is
-/// never too low.
+/// The maximum number of paths that are remembered for one client key. Beyond this limit, each request for a path that
+/// is not remembered counts, so that a count is never too low.
 const PATHS_PER_KEY_MAX: usize = 16_384;
 /// The maximum number of paths that are remembered for all keys together.
 const PATHS_MAX: usize = 1 << 20;
-/// The maximum number of keys that are counted. Further keys get the highest possible count.
+/// The maximum number of client keys whose requests are counted. Further keys get the highest possible count.
 const KEYS_MAX: usize = 1 << 18;
 
 /// The number of different secrets that each client key has requested in the current hour.
 #[derive(Default)]
-pub(crate) struct Volume {
+pub(crate) struct SecretsPerHour {
     hour: u64,
-    paths: usize,
+    stored_paths: usize,
     by_key: BTreeMap<Hash, (u32, BTreeSet<[u8; 16]>)>,
 }
 
-impl Volume {
-    /// Counts a request for `path`, if there is one, and returns the key's count.
+impl SecretsPerHour {
+    /// Counts a request for `path`, if there is one. Returns the number of different secrets that `key` has requested
+    /// in this hour.
     pub(crate) fn count(&mut self, key: &Hash, path: Option<&str>, now_ms: u64) -> u32 {
         let hour = now_ms / 3_600_000;
         if hour > self.hour {
@@ -40,9 +41,9 @@ impl Volume {
             .filter(|path| !seen.contains(path))
         {
             *count = count.saturating_add(1);
-            if seen.len() < PATHS_PER_KEY_MAX && self.paths < PATHS_MAX {
+            if seen.len() < PATHS_PER_KEY_MAX && self.stored_paths < PATHS_MAX {
                 seen.insert(path);
-                self.paths += 1;
+                self.stored_paths += 1;
             }
         }
         *count
@@ -53,7 +54,7 @@ impl Volume {
 mod tests {
     #[test]
     fn each_secret_counts_once_for_each_key_and_hour() {
-        let mut volume = super::Volume::default();
+        let mut volume = super::SecretsPerHour::default();
         let requests = [(1, "a", 0), (1, "a", 1), (1, "b", 2), (2, "b", 3), (1, "b", 3_600_000)];
         assert_eq!(
             requests.map(|(key, path, ms)| volume.count(&[key; 32], Some(path), ms)),

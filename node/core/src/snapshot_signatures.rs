@@ -8,33 +8,33 @@ use parking_lot::Mutex;
 use prost::Message;
 use symbolon_consensus::{Durability, StoreFault};
 use symbolon_crypto::provider::Provider;
-use symbolon_custody::snapshots::{Claim, Collected};
+use symbolon_custody::snapshots::{Claim, SnapshotSignatures};
 use symbolon_store::{LocalOp, Store};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// The key of the local record with the snapshot signatures and the boots that made them.
+/// The key of the local record that stores the snapshot signatures and the boot statements of their signers.
 const SNAPSHOT_SIGNATURES_KEY: &[u8] = &[0x0e];
 
 /// Returns the statements of the boots that made these signatures, as far as this node knows them.
-pub(crate) fn signers(member: &Member, signed: &[v1::SnapshotSignature]) -> Vec<v1::BootKeys> {
+pub(crate) fn signer_boots(member: &Member, signatures: &[v1::SnapshotSignature]) -> Vec<v1::BootKeys> {
     let mut boots: Vec<v1::BootKeys> = Vec::new();
-    for signed in signed {
-        let node = u16::try_from(signed.node).unwrap_or_default();
-        for seen in member.boots_seen.of_boot(node, signed.boot_counter) {
-            if !boots.contains(&seen.statement) {
-                boots.push((*seen.statement).clone());
+    for signature in signatures {
+        let node = u16::try_from(signature.node).unwrap_or_default();
+        for boot in member.boots_seen.of_boot(node, signature.boot_counter) {
+            if !boots.contains(&boot.statement) {
+                boots.push((*boot.statement).clone());
             }
         }
     }
     boots
 }
 
-/// Stores the signatures over a snapshot. Only then may it replace the log.
-pub(crate) async fn keep(member: &Member, claim: &Claim) -> Result<(), StoreFault> {
+/// Stores the signatures over a snapshot durably. The snapshot may replace the log only afterwards.
+pub(crate) async fn store_signatures(member: &Member, claim: &Claim) -> Result<(), StoreFault> {
     let snapshots = member.snapshots.lock().evidence(claim).signatures;
     let evidence = v1::Gossip {
-        boots: signers(member, &snapshots),
+        boots: signer_boots(member, &snapshots),
         snapshots,
         ..v1::Gossip::default()
     };
@@ -49,23 +49,24 @@ pub(crate) async fn keep(member: &Member, claim: &Claim) -> Result<(), StoreFaul
         .await
 }
 
-/// Loads the stored signatures. Signatures for an earlier roster no longer count, because the nodes have signed again.
-pub(crate) fn load(
+/// Loads the stored snapshot signatures into `collected`. Signatures for an earlier roster no longer count, because the
+/// nodes have signed again.
+pub(crate) fn load_signatures(
     store: &Store,
     (roster, provider): (&Roster, &dyn Provider),
     boots: &Boots,
-    collected: &Mutex<Collected>,
+    collected: &Mutex<SnapshotSignatures>,
 ) -> Result<(), StoreFault> {
     let stored = store.local().get(SNAPSHOT_SIGNATURES_KEY)?;
-    // It was encoded above.
+    // `store_signatures` encoded this record, so it is expected to decode.
     let stored = v1::Gossip::decode(stored.unwrap_or(Bytes::new())).unwrap_or_default();
     for statement in &stored.boots {
-        boots.keep(roster, provider, statement);
+        boots.verify_and_cache(roster, provider, statement);
     }
-    for signed in stored.snapshots {
-        let node = u16::try_from(signed.node).unwrap_or_default();
-        if let Some(key) = boots.signing_key(node, signed.boot_counter) {
-            collected.lock().take(signed, roster, &key, provider);
+    for signature in stored.snapshots {
+        let node = u16::try_from(signature.node).unwrap_or_default();
+        if let Some(key) = boots.signing_key(node, signature.boot_counter) {
+            collected.lock().record(signature, roster, &key, provider);
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Startup of a member: builds it from the parts that the process passes in, and joins it to the cluster.
 
-use crate::anchor::Anchor;
+use crate::anchor::ReplyAnchorCache;
 use crate::archive::{self, Archive, ArchiveError};
 use crate::audit::{AuditMode, NodeAudit};
 use crate::boot_admission;
@@ -8,24 +8,24 @@ use crate::cosign::{self, AuditWitnessState};
 use crate::duplicate_processes::DuplicateProcesses;
 use crate::evidence::{Boots, Guard};
 use crate::fences::Fences;
-use crate::fragment_inventory::{self, Holdings};
-use crate::fragments::{self, Dealt, FragmentEvent};
+use crate::fragment_inventory::{self, FragmentInventory};
+use crate::fragments::{self, AppliedDealing, FragmentEvent};
 use crate::full_disk;
 use crate::gossip;
 use crate::host::Host;
-use crate::issuer_keys::{self, IssuerKeyFetcher, Platforms};
+use crate::issuer_keys::{self, IssuerKeyFetcher, IssuerKeySource};
 
 use crate::audit_self_check;
 use crate::clock_readings;
 use crate::feature_level;
 use crate::machine::{NodeMachine, ViewAdapter, empty_published_state};
-use crate::member::{Boot, Counters, Member, Standing};
+use crate::member::{Boot, Counters, Member, ServingState};
 use crate::message_memory::MemoryBudgets;
 use crate::old_clients::OldClients;
 use crate::operator_actions::{self, PendingAuditEntries};
-use crate::peers::{Peers, RaftTransport, SilenceFlag, number};
+use crate::peers::{Peers, RaftTransport, SilenceFlag, raft_id};
 use crate::rate_limits;
-use crate::release::{self, Releases};
+use crate::release::{self, DecisionSender};
 use crate::snapshot_marks;
 use crate::snapshot_signatures;
 use crate::succession::{self, Handover};
@@ -49,7 +49,7 @@ use symbolon_custody::divergence::Heads;
 use symbolon_custody::fragments::Holder;
 use symbolon_state::entry::Kind;
 use symbolon_state::{Effect, query};
-use symbolon_store::{AuditFault, Local, LocalOp, Store};
+use symbolon_store::{AuditFault, LocalOp, LocalRecords, Store};
 use symbolon_wire::epochs::Epochs;
 use symbolon_wire::roster::RosterError;
 use symbolon_wire::rosters::Rosters;
@@ -66,11 +66,11 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 pub enum StartError {
     /// Consensus panicked.
     #[error("agreement ended by a panic; the log says where. The node must be started again")]
-    Ended,
+    ConsensusPanicked,
     /// The roster is invalid.
     #[error(transparent)]
     Roster(#[from] RosterError),
-    /// No values can be shared among the nodes of the roster.
+    /// The roster's nodes and threshold are not valid parameters for secret sharing.
     #[error(transparent)]
     Sharing(#[from] BadSharing),
     /// The store failed.
@@ -86,18 +86,18 @@ pub enum StartError {
     #[error("archive.folder: {0}")]
     Archive(#[from] ArchiveError),
     /// The stored checkpoints of the other nodes' audit logs cannot be read.
-    #[error("what this node cosigned cannot be read: {0}")]
+    #[error("the checkpoints that this node cosigned cannot be read: {0}")]
     Cosigned(#[from] symbolon_crypto::checkpoint::BadCheckpoint),
     /// Consensus failed to start.
-    #[error("agreement does not start: {0}")]
+    #[error("consensus failed to start: {0}")]
     Consensus(#[from] symbolon_consensus::StartError),
     /// The node could not be admitted to consensus.
     #[error("this node is not admitted: {0}")]
     Admit(#[from] AdmitError),
     /// Another boot of this node has replaced this one.
     #[error(
-        "another boot of this node counts: number {counter}. If its disk was put back, start it again, and it counts on \
-         from there; if a second process runs with its keys, end that one first"
+        "another boot of this node counts: number {counter}. If its disk was restored, restart it, and its boot counter continues \
+         from there; if a second process runs with its keys, stop that one first"
     )]
     Superseded {
         /// The counter of the newer boot.
@@ -105,17 +105,17 @@ pub enum StartError {
     },
     /// t nodes reject this boot, because an earlier boot of this node still answers them.
     #[error(
-        "another process with this node's keys takes part already: {told}. If this machine is a copy, delete its data and token; if \
+        "another process with this node's keys takes part already: {message}. If this machine is a copy, delete its data and token; if \
          it is to replace the other one, stop that first"
     )]
-    Copy {
-        /// The message from one of those nodes.
-        told: String,
+    DuplicateProcess {
+        /// The rejection message from one of the nodes that the earlier boot still answers.
+        message: String,
     },
     /// A new roster has taken effect, and this member must restart under it.
     #[error("other nodes are in force")]
-    Succeeded,
-    /// A later roster does not contain this node.
+    RosterChanged,
+    /// This node has been replaced: a later roster does not contain it.
     #[error("operators have replaced this node: disable its service, and destroy its disk and its HSM token")]
     Replaced,
     /// The HSM token failed to sign the boot statement.
@@ -129,26 +129,26 @@ pub enum StartError {
     Initialize(#[from] InitializeError),
 }
 
-/// Wraps the state machine, to observe what it applies.
+/// A function that wraps the state machine, so that the caller can observe the entries that it applies.
 pub type Observe = Box<dyn FnOnce(NodeMachine) -> Box<dyn StateMachine> + Send>;
 
 /// The components and settings from which a member is built.
-pub struct Parts {
+pub struct MemberParts {
     /// The rosters that the cluster began with.
-    pub begun: Arc<Rosters>,
+    pub initial_rosters: Arc<Rosters>,
     /// All rosters that this node knows of ([`crate::succession::known_rosters`]). The newest is the current one.
     pub rosters: Arc<Rosters>,
-    /// Signs with the node's identity key, which is in the HSM token.
+    /// The signer for the node's identity key, which is in the HSM token.
     pub identity: Arc<dyn Sign + Send + Sync>,
-    /// The state handed over by the earlier member of this boot, if there was one.
-    pub legacy: Option<Handover>,
+    /// The state handed over by the previous `Member` of this process, if there was one.
+    pub handover: Option<Handover>,
     /// The clocks and randomness of the machine.
     pub host: Arc<dyn Host>,
     /// The cryptographic provider for signature checks and encryption.
     pub provider: Arc<Remembering<AwsLc>>,
     /// The opened store.
     pub store: Arc<Store>,
-    /// Decrypts this node's fragments.
+    /// The holder of the keys that decrypt this node's fragments.
     pub holder: Holder,
     /// The keys and the statement of this boot.
     pub boot: Boot,
@@ -167,22 +167,22 @@ pub struct Parts {
     /// The archive for old audit entries, if one is configured.
     pub archive: Option<Archive>,
     /// Both ends of the queue that carries operators' actions to the audit log.
-    pub deeds: (mpsc::UnboundedSender<v1::AuditLeaf>, PendingAuditEntries),
+    pub audit_channel: (mpsc::UnboundedSender<v1::AuditLeaf>, PendingAuditEntries),
     /// A description of the HSM token, for status.
     pub token: String,
-    /// Fetches the keys of OIDC issuers.
-    pub platforms: Arc<dyn Platforms>,
-    /// Access to the operators' keys that unseal this node.
+    /// The source from which the keys of OIDC issuers are fetched.
+    pub issuer_key_source: Arc<dyn IssuerKeySource>,
+    /// The interface to the operators' keys that unseal this node.
     pub unseal: Arc<dyn UnsealKeys>,
     /// When the node's data was restored from a backup, in Unix milliseconds, or 0 if it never was.
     pub restored_ms: u64,
     /// The address at which others reach this node, according to its configuration.
     pub address: String,
-    /// Observes the state machine.
+    /// The function that wraps the state machine, so that the caller can observe the entries that it applies.
     pub observe: Observe,
     /// The misbehavior that this node simulates in tests.
     #[cfg(feature = "sabotage")]
-    pub malice: crate::sabotage::Malice,
+    pub malice: crate::sabotage::Misbehavior,
 }
 
 /// Durably increments the boot counter of `node` and returns it. This must happen before anything is signed with the
@@ -190,21 +190,21 @@ pub struct Parts {
 ///
 /// # Errors
 /// [`StartError::Store`] or [`StartError::State`].
-pub async fn count_boot(store: &Store, node: u16) -> Result<u64, StartError> {
+pub async fn increment_boot_counter(store: &Store, node: u16) -> Result<u64, StartError> {
     let local = store.local();
-    let counted = local
+    let stored = local
         .get(BOOT_COUNTER_KEY)?
         .and_then(|bytes| bytes.as_ref().try_into().ok())
         .map_or(0, u64::from_be_bytes);
     let logged = query::newest_boot(&ViewAdapter::new(&store.reader()), node)?;
     let logged = logged.map_or(0, |statement| statement.boot_counter);
-    let counter = counted.max(logged) + 1;
+    let counter = stored.max(logged) + 1;
     store_boot_counter(&local, counter).await?;
     Ok(counter)
 }
 
 /// Durably stores this node's boot counter.
-pub(crate) async fn store_boot_counter(local: &Local, counter: u64) -> Result<(), StoreFault> {
+pub(crate) async fn store_boot_counter(local: &LocalRecords, counter: u64) -> Result<(), StoreFault> {
     let counter = Bytes::copy_from_slice(&counter.to_be_bytes());
     local
         .write_from_reserve(
@@ -215,16 +215,16 @@ pub(crate) async fn store_boot_counter(local: &Local, counter: u64) -> Result<()
 }
 
 impl Member {
-    /// Starts a member, which answers requests from now on. Call [`Self::take_part`] to make it join the cluster.
+    /// Starts a member, which answers requests from now on. Call [`Self::participate`] to make it join the cluster.
     ///
     /// # Errors
     /// [`StartError`].
-    pub async fn start(parts: Parts) -> Result<Arc<Self>, StartError> {
-        let Parts {
-            begun,
+    pub async fn start(parts: MemberParts) -> Result<Arc<Self>, StartError> {
+        let MemberParts {
+            initial_rosters,
             rosters,
             identity,
-            legacy,
+            handover,
             host,
             provider,
             store,
@@ -237,9 +237,9 @@ impl Member {
             snapshot_bytes,
             audit,
             archive,
-            deeds: (deeds, audit_queue),
+            audit_channel: (audit_sender, audit_queue),
             token,
-            platforms,
+            issuer_key_source,
             unseal,
             restored_ms,
             address,
@@ -247,42 +247,51 @@ impl Member {
             #[cfg(feature = "sabotage")]
             malice,
         } = parts;
+
+        // Build the state machine and the state that it shares with the member.
         let epochs = Arc::new(Epochs::of(&rosters)?);
         let roster = Arc::clone(&epochs.newest().roster);
         let node = boot.signer.node;
-        let shown = empty_published_state();
+        let published = empty_published_state();
         let boots_seen = Arc::new(Boots::default());
         let silent = SilenceFlag::default();
         let snapshots = Arc::new(Mutex::default());
-        let mark_wanted = Arc::default();
+        let snapshot_wanted = Arc::default();
         let heads = Arc::new(Mutex::new(Heads::new(node, roster.threshold)));
         let (effects, effect_receiver) = mpsc::unbounded_channel();
-        let checks: Arc<dyn Provider> = Arc::clone(&provider) as _;
-        let begun = Arc::new(Epochs::of(&begun)?);
-        let machine = NodeMachine::new(begun, Arc::clone(&checks), Arc::clone(&shown), effects);
-        let mut machine = machine.with_audit_sender(deeds, Arc::clone(&host));
-        let (mut bars, mut reading_sequence) = (None, 0);
-        if let Some(legacy) = legacy {
-            (bars, reading_sequence) = (legacy.bars, legacy.reading_sequence);
-            machine = machine.with_changes(legacy.changes);
+        let dyn_provider: Arc<dyn Provider> = Arc::clone(&provider) as _;
+        let initial_epochs = Arc::new(Epochs::of(&initial_rosters)?);
+        let machine = NodeMachine::new(
+            initial_epochs,
+            Arc::clone(&dyn_provider),
+            Arc::clone(&published),
+            effects,
+        );
+        let mut machine = machine.with_audit_sender(audit_sender, Arc::clone(&host));
+        let (mut admission_position, mut reading_sequence) = (None, 0);
+        if let Some(handover) = handover {
+            (admission_position, reading_sequence) = (handover.reported_log_position, handover.reading_sequence);
+            machine = machine.with_changes(handover.changes);
         }
         let changes = machine.changes();
-        snapshot_signatures::load(&store, (&roster, checks.as_ref()), &boots_seen, &snapshots)?;
+
+        // Start consensus.
+        snapshot_signatures::load_signatures(&store, (&roster, dyn_provider.as_ref()), &boots_seen, &snapshots)?;
         let guard = Guard {
             roster: Arc::clone(&roster),
             node,
-            provider: checks,
+            provider: dyn_provider,
             boots: Arc::clone(&boots_seen),
             collected: Arc::clone(&snapshots),
             heads: Arc::clone(&heads),
-            wanted: Arc::clone(&mark_wanted),
+            snapshot_wanted: Arc::clone(&snapshot_wanted),
         };
         settings.awaits_admission = true;
-        settings.vital = &Kind::VITAL;
+        settings.vital_kinds = &Kind::VITAL;
         settings.log_bytes_kept = snapshot_bytes;
-        settings.node = number(&epochs, node);
+        settings.node = raft_id(&epochs, node);
         let voters = roster.indices().into_iter();
-        settings.voters = voters.map(|node| number(&epochs, node)).collect();
+        settings.voters = voters.map(|node| raft_id(&epochs, node)).collect();
         let transport: Arc<dyn Transport> = Arc::new(RaftTransport {
             peers: Arc::clone(&peers),
             epochs: Arc::clone(&epochs),
@@ -292,8 +301,10 @@ impl Member {
         let transport = malice.transport(transport);
         let log = Arc::clone(&store) as _;
         let consensus = Consensus::start(settings, log, observe(machine), transport, Arc::new(guard)).await?;
-        let anchor = Anchor::new(consensus.first_chain());
-        boots_seen.keep(&roster, &AwsLc, &boot.statement);
+
+        // Assemble the member and start its tasks.
+        let anchor = ReplyAnchorCache::new(consensus.first_chain_value());
+        boots_seen.verify_and_cache(&roster, &AwsLc, &boot.statement);
         let hello = v1::Hello {
             protocol: symbolon_wire::PROTOCOL,
             rosters: rosters.shown()?,
@@ -303,27 +314,27 @@ impl Member {
         let tasks = Tasks::default();
         let audit = Arc::new(NodeAudit::new(store.audit()?, audit, archive, tasks.clone()));
         let audit_witness = AuditWitnessState::open(&store, &roster, &audit)?;
-        let (releases, decision_queue) = Releases::new();
+        let (releases, decision_queue) = DecisionSender::new();
         let masks = Secret::try_fill(|seed: &mut [u8; 32]| host.random(seed));
         let masks = MaskSeed::new(masks.map_err(StartError::Randomness)?);
         let member = Arc::new(Self {
             node,
             identity,
             epochs,
-            bars,
+            admission_position,
             provider,
-            checks: rate_limits::checks(),
-            strangers: rate_limits::strangers(),
+            signature_check_limit: rate_limits::signature_checks(),
+            unregistered_denial_limit: rate_limits::unregistered_denials(),
             boot,
             local: store.local(),
             audit,
             audit_witness,
             store,
             consensus,
-            intake: MemoryBudgets::new(&roster),
+            memory_budgets: MemoryBudgets::new(&roster),
             fences,
             peers,
-            copies: DuplicateProcesses::default(),
+            duplicates: DuplicateProcesses::default(),
             unseal,
             restored_ms,
             address,
@@ -331,27 +342,27 @@ impl Member {
             host,
             tasks,
             releases,
-            shown,
+            published,
             changes,
             watchers: Arc::default(),
-            rights: Default::default(),
-            key_fetcher: IssuerKeyFetcher::new(platforms),
+            permission_events: Default::default(),
+            key_fetcher: IssuerKeyFetcher::new(issuer_key_source),
             old_clients: OldClients::default(),
             holder: ArcSwapOption::from_pointee(holder),
-            standing: watch::Sender::new(Standing::Booting("opening its store".to_owned())),
+            serving_state: watch::Sender::new(ServingState::Booting("opening its store".to_owned())),
             lost: watch::Sender::default(),
             confirmed: Notify::new(),
             heads,
             snapshots,
-            mark_wanted,
+            snapshot_wanted,
             boots_seen,
             readings: Mutex::default(),
             reading_sequence: AtomicU64::new(reading_sequence),
-            holdings: Holdings::default(),
+            inventory: FragmentInventory::default(),
             masks,
             counters: Counters::default(),
             anchor,
-            moved_ms: AtomicU64::new(0),
+            log_advanced_ms: AtomicU64::new(0),
             token,
             hello: hello.encode_to_vec().into(),
             roster,
@@ -372,7 +383,7 @@ impl Member {
     fn spawn_tasks(
         self: &Arc<Self>,
         effect_receiver: mpsc::UnboundedReceiver<Effect>,
-        decision_queue: release::Queue,
+        decision_queue: release::DecisionReceiver,
         audit_queue: PendingAuditEntries,
         (snapshot_entries, snapshot_bytes): (u64, u64),
     ) {
@@ -380,38 +391,38 @@ impl Member {
         let (fragment_events, event_receiver) = mpsc::unbounded_channel();
         tasks.spawn(handle_effects(member(), effect_receiver, fragment_events.clone()));
         tasks.spawn(fragments::work(member(), event_receiver));
-        tasks.spawn(fragment_inventory::compare(member(), fragment_events));
+        tasks.spawn(fragment_inventory::check_and_repair(member(), fragment_events));
         tasks.spawn(release::work(member(), decision_queue));
         tasks.spawn(full_disk::watch(member()));
         tasks.spawn(operator_actions::work(member(), audit_queue));
         for node in self.roster.indices() {
             self.cache_logged_boot(node);
         }
-        tasks.spawn(gossip::heads(member()));
+        tasks.spawn(gossip::exchange_heads(member()));
         tasks.spawn(clock_readings::work(member()));
         #[cfg(feature = "sabotage")]
-        tasks.spawn(crate::sabotage::harass(member()));
+        tasks.spawn(crate::sabotage::send_oversized_statements(member()));
         tasks.spawn(snapshot_marks::work(member(), snapshot_entries, snapshot_bytes));
         tasks.spawn(cosign::collect(member()));
         tasks.spawn(archive::work(member()));
         tasks.spawn(issuer_keys::work(member()));
-        tasks.spawn(unseal_keys::work(member()));
+        tasks.spawn(unseal_keys::poll_for_newer_keys(member()));
         tasks.spawn(audit_self_check::check(member()));
         tasks.spawn(monitor_health(member()));
     }
 
     /// Joins consensus once the other nodes have reported their log positions, and gets this boot's keys into the log.
-    /// `replaced_by` delivers the boot statements with which other nodes reject this boot.
+    /// `replaced_by` delivers the statements of newer boots of this node, with which other nodes reject this one.
     ///
     /// # Errors
     /// Returns only with an error, which says why the member no longer takes part.
-    pub async fn take_part(
+    pub async fn participate(
         self: &Arc<Self>,
         replaced_by: mpsc::UnboundedReceiver<v1::BootKeys>,
     ) -> Result<(), StartError> {
         tokio::select! {
             biased;
-            () = ended(self) => Err(StartError::Ended),
+            () = wait_for_consensus_panic(self) => Err(StartError::ConsensusPanicked),
             reason = succession::watch(self) => Err(reason),
             result = join(self) => result,
             result = boot_admission::watch(self, replaced_by) => result,
@@ -421,33 +432,33 @@ impl Member {
     /// Leaves consensus and stops all background tasks.
     pub async fn stop(&self) {
         self.consensus.shutdown().await;
-        self.tasks.end().await;
+        self.tasks.shutdown().await;
     }
 }
 
 async fn join(member: &Arc<Member>) -> Result<(), StartError> {
-    match member.bars {
-        Some(bars) => member.consensus.admit(bars).await?,
+    match member.admission_position {
+        Some(position) => member.consensus.admit(position).await?,
         None => boot_admission::run(member).await?,
     }
     let voters = member.roster.indices().into_iter();
     let voters = voters.map(|node| member.seat(node)).collect();
     match member.consensus.initialize(voters).await {
         Ok(()) | Err(InitializeError::Already) => {}
-        Err(refused) => return Err(refused.into()),
+        Err(failure) => return Err(failure.into()),
     }
-    gossip::announce(Arc::clone(member)).await;
+    gossip::announce_boot_keys(Arc::clone(member)).await;
     std::future::pending().await
 }
 
 /// Waits until consensus has ended by a panic. If the node has sealed itself or its store has failed, this never
 /// returns: the node stays up and refuses requests with the reason.
-async fn ended(member: &Member) {
-    member.consensus.ended().await;
+async fn wait_for_consensus_panic(member: &Member) {
+    member.consensus.wait_until_stopped().await;
     if let Some(fault) = member.consensus.fault() {
-        member.set_standing(Standing::Failed(fault.to_string()));
+        member.set_serving_state(ServingState::Failed(fault.to_string()));
     }
-    if member.standing().ended().is_some() {
+    if member.serving_state().stopped_code().is_some() {
         std::future::pending::<()>().await;
     }
 }
@@ -458,23 +469,23 @@ async fn monitor_health(member: Arc<Member>) {
     let mut applied = 0;
     loop {
         interval.tick().await;
-        if std::mem::replace(&mut applied, member.shown.load().applied) != applied {
-            member.moved_ms.store(member.host.boot_ms(), Ordering::Relaxed);
+        if std::mem::replace(&mut applied, member.published.load().applied) != applied {
+            member.log_advanced_ms.store(member.host.boot_ms(), Ordering::Relaxed);
         }
         if let Some(fault) = member.consensus.fault() {
-            member.set_standing(Standing::Failed(fault.to_string()));
+            member.set_serving_state(ServingState::Failed(fault.to_string()));
         }
     }
 }
 
 /// Closes all connections to nodes that operators declared lost.
 async fn disconnect_lost_nodes(member: &Member) {
-    for node in member.shown.load_full().lost.iter() {
+    for node in member.published.load_full().lost.iter() {
         member.peers.exclude(*node).await;
     }
 }
 
-/// Starts the work that applied entries call for.
+/// Receives the effects of applied log entries, and starts the work that each requires.
 async fn handle_effects(
     member: Arc<Member>,
     mut effect_receiver: mpsc::UnboundedReceiver<Effect>,
@@ -490,7 +501,7 @@ async fn handle_effects(
             changed = restarts.changed() => match changed {
                 Ok(()) => {
                     // The state was replaced, and this node may lack fragments of some of its versions.
-                    member.holdings.request_recount();
+                    member.inventory.request_recount();
                     boot_admission::retire_if_superseded(&member);
                     disconnect_lost_nodes(&member).await;
                     continue;
@@ -502,7 +513,7 @@ async fn handle_effects(
         match effect {
             Effect::Dealt { index, secret, version } => {
                 // The receiver lives as long as the node.
-                let _ = fragment_events.send(FragmentEvent::Dealt(Dealt { index, secret, version }));
+                let _ = fragment_events.send(FragmentEvent::Dealt(AppliedDealing { index, secret, version }));
             }
             Effect::Operators => tracing::info!("other operators are in force"),
             Effect::Confirmed => member.confirmed.notify_waiters(),
@@ -511,15 +522,15 @@ async fn handle_effects(
             }
             Effect::Complained { version, .. } => {
                 tracing::warn!(version, "a dealing was complained about");
-                // If the fragment is this node's, the others can give it the right one.
-                member.holdings.request_recount();
+                // If the invalid fragment is this node's, the other nodes can repair it.
+                member.inventory.request_recount();
             }
             Effect::FeatureLevel { level } => tracing::info!(level, "the feature level rose"),
             Effect::Booted { node, counter } => {
                 tracing::info!(node, counter, "a node booted");
                 member.cache_logged_boot(node);
-                // That node may have been the last whose build did not know the next level.
-                if member.leads() {
+                // That node may have been the last whose build did not support the next feature level.
+                if member.is_leader() {
                     feature_level::raise(&member).await;
                 }
                 if node == member.node {
@@ -535,9 +546,13 @@ async fn handle_effects(
                 tracing::warn!(node, "operators declared a node lost");
                 disconnect_lost_nodes(&member).await;
             }
-            Effect::Policies | Effect::Principals | Effect::Issuers => member.rights.notify_changed(),
-            Effect::Settled { holder, what, refused } => member.rights.attempts.lock().settle(&holder, &what, refused),
-            Effect::AuditForked { node } => cosign::forked(&member, node).await,
+            Effect::Policies | Effect::Principals | Effect::Issuers => member.permission_events.notify_changed(),
+            Effect::Settled { holder, what, refused } => member
+                .permission_events
+                .attempts
+                .lock()
+                .apply_decision(&holder, &what, refused),
+            Effect::AuditForked { node } => cosign::handle_fork(&member, node).await,
             Effect::AuditAnchored { node, size } => tracing::debug!(node, size, "an audit log was anchored"),
             Effect::Deleted { .. }
             | Effect::Metadata { .. }

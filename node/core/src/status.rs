@@ -2,7 +2,7 @@
 
 use crate::cosign;
 use crate::machine::ViewAdapter;
-use crate::member::{Member, Standing};
+use crate::member::{Member, ServingState};
 use bytes::Bytes;
 use std::sync::atomic::Ordering;
 use symbolon_consensus::{Storage, StoreFault, WriteKind};
@@ -11,96 +11,101 @@ use symbolon_wire::{tls, v1};
 
 /// Returns this node's status.
 pub fn status(member: &Member) -> v1::StatusReply {
-    let shown = member.shown.load();
+    let published = member.published.load();
     let raft = member.consensus.status();
-    let standing = member.standing();
-    let (state, reason) = match degraded_reason(member, &standing) {
+    let node_state = member.serving_state();
+    let (state, reason) = match degraded_reason(member, &node_state) {
         _ if member.is_removed() => (
             "removed",
             "operators have replaced this node, or declared it lost".to_owned(),
         ),
         Some(cause) => ("degraded", cause),
-        None => (standing.word(), standing.reason()),
+        None => (node_state.as_str(), node_state.reason()),
     };
-    let chain = member.consensus.chain_at(shown.applied).ok().flatten();
-    let successor = shown.successor.as_deref();
-    let mark = member.consensus.marks().borrow().clone();
-    let counting = member.holdings.is_counting();
-    let [fragments, fragments_missing, fragments_unproven] = member.holdings.counts();
+    let chain = member.consensus.chain_at(published.applied).ok().flatten();
+    let successor = published.successor.as_deref();
+    let mark = member.consensus.watch_snapshot_marks().borrow().clone();
+    let counting = member.inventory.is_counting();
+    let [fragments, fragments_missing, fragments_unproven] = member.inventory.counts();
     v1::StatusReply {
         node: member.node.into(),
         state: state.to_owned(),
         reason,
         leader: member.leader().unwrap_or_default().into(),
         term: raft.term,
-        applied: shown.applied,
+        applied: published.applied,
         accepted: member.consensus.progress().accepted(),
         chain: chain.map(|chain| Bytes::copy_from_slice(&chain)).unwrap_or_default(),
-        log_time_ms: shown.log_time_ms,
+        log_time_ms: published.log_time_ms,
         boot_counter: member.boot.signer.boot_counter,
-        feature_level: shown.feature_level,
+        feature_level: published.feature_level,
         roster_version: member.roster.version,
         tls_group: tls::GROUP.to_owned(),
         token: member.token.clone(),
-        audit_size: member.audit.durable(),
+        audit_size: member.audit.durable_size(),
         software: env!("CARGO_PKG_VERSION").to_owned(),
-        policy_version: shown.policy_version,
-        policies: shown.policies.len() as u64,
+        policy_version: published.policy_version,
+        policies: published.policies.len() as u64,
         releases: member.counters.releases.load(Ordering::Relaxed),
         denials: member.counters.denials.load(Ordering::Relaxed),
         excluded: member.excluded().into_iter().map(u32::from).collect(),
         outvoted: member.heads.lock().outvoted().map(u32::from).collect(),
-        build_level: levels::known(),
+        build_level: levels::max_supported(),
         mark: mark.as_ref().map_or(0, |mark| mark.index),
         state_root: mark
             .map(|mark| Bytes::copy_from_slice(&mark.state_root))
             .unwrap_or_default(),
-        syncs: member.store.syncs(),
-        audit_cosigned: member.audit_witness.cosigned(),
-        audit_anchored: cosign::anchored(member, member.node)
+        syncs: member.store.sync_count(),
+        audit_cosigned: member.audit_witness.cosigned_size(),
+        audit_anchored: cosign::newest_anchor(member, member.node)
             .ok()
             .flatten()
             .map_or(0, |anchor| anchor.head.size),
         audit_fault: member.audit_witness.problem().unwrap_or_default(),
-        audit_forks: member.audit_witness.forked().into_iter().map(u32::from).collect(),
+        audit_forks: member.audit_witness.forked_nodes().into_iter().map(u32::from).collect(),
         fragments,
         fragments_missing,
         fragments_unproven,
         counting,
-        wrong_parts: member.holdings.liars().into_iter().map(u32::from).collect(),
-        lost: shown.lost.iter().copied().map(u32::from).collect(),
-        moved: member.peers.moved().into_iter().map(moved).collect(),
+        wrong_parts: member.inventory.faulty_helpers().into_iter().map(u32::from).collect(),
+        lost: published.lost.iter().copied().map(u32::from).collect(),
+        moved: member
+            .peers
+            .moved_nodes()
+            .into_iter()
+            .map(node_address_message)
+            .collect(),
         old_client_keys: u32::try_from(member.old_clients.count()).unwrap_or(u32::MAX),
         old_clients: Vec::new(),
         clock_ms: member.host.wall_ms(),
-        clocks_ms: shown.clocks_ms,
+        clocks_ms: published.clocks_ms,
         readings: readings(member),
         restored_ms: member.restored_ms,
         address: member.address.clone(),
         copies: member
-            .copies
-            .seen(member.host.boot_ms())
+            .duplicates
+            .recent_nodes(member.host.boot_ms())
             .into_iter()
             .map(u32::from)
             .collect(),
         unseal: member.unseal.status(),
         successor: successor.map_or(0, |next| next.roster.version),
         unsigned: successor
-            .map(|next| next.unsigned().into_iter().map(u32::from).collect())
+            .map(|next| next.missing_signers().into_iter().map(u32::from).collect())
             .unwrap_or_default(),
         platform_faults: member.key_fetcher.faults(),
     }
 }
 
 /// Describes the problem that keeps a running node from working, and how to fix it. Returns `None` if there is none.
-fn degraded_reason(member: &Member, standing: &Standing) -> Option<String> {
-    let taking = match standing {
-        Standing::Serving => WriteKind::New,
+fn degraded_reason(member: &Member, node_state: &ServingState) -> Option<String> {
+    let write_kind = match node_state {
+        ServingState::Serving => WriteKind::New,
         // A booting node is degraded if it cannot store the entries that it has to catch up with.
-        Standing::Booting(_) => WriteKind::Replicated,
+        ServingState::Booting(_) => WriteKind::Replicated,
         _ => return None,
     };
-    if let Err(fault) = member.store.writable(taking) {
+    if let Err(fault) = member.store.check_writable(write_kind) {
         let StoreFault::DiskFull {
             free_bytes,
             reserve_bytes,
@@ -114,27 +119,27 @@ fn degraded_reason(member: &Member, standing: &Standing) -> Option<String> {
             "its disk has {free} MiB free, and needs {reserve} MiB: make room there"
         ));
     }
-    if *standing != Standing::Serving {
+    if *node_state != ServingState::Serving {
         return None;
     }
-    let far = member.clock_apart()?;
-    Some(format!("its clock {far}: set it (NTP)"))
+    let skew = member.clock_skew()?;
+    Some(format!("its clock {skew}: set it (NTP)"))
 }
 
-/// Returns the last clock readings that the state has counted. There are none before the first entry.
+/// Returns the latest clock readings that the replicated state has recorded. There are none before the first log entry.
 fn readings(member: &Member) -> Vec<v1::ClockReading> {
     let reader = member.store.reader();
     let clock = Clock::read(&ViewAdapter::new(&reader));
     let readings = clock.map(|clock| clock.readings().to_vec()).unwrap_or_default();
-    let to_message = |last: symbolon_state::records::Reading| v1::ClockReading {
-        node: last.node,
-        boot_counter: last.boot_counter,
-        sequence: last.sequence,
+    let to_message = |reading: symbolon_state::records::Reading| v1::ClockReading {
+        node: reading.node,
+        boot_counter: reading.boot_counter,
+        sequence: reading.sequence,
     };
     readings.into_iter().map(to_message).collect()
 }
 
-fn moved((node, address): (u16, std::net::SocketAddr)) -> v1::NodeAddress {
+fn node_address_message((node, address): (u16, std::net::SocketAddr)) -> v1::NodeAddress {
     v1::NodeAddress {
         node: node.into(),
         address: address.to_string(),

@@ -1,7 +1,7 @@
 //! Proposals of log entries, both this node's own and clients' commands. A follower forwards them to the leader.
 
 use crate::machine::ViewAdapter;
-use crate::member::{Member, count, error, unknown_key};
+use crate::member::{Member, count, error, unknown_key_error};
 use crate::outcomes;
 use crate::peers::PeerError;
 use crate::requests::Client;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use symbolon_consensus::{self as consensus, AppliedProposal, ProposeError};
 use symbolon_crypto::Hash;
-use symbolon_custody::gate::clock_apart;
+use symbolon_custody::gate::describe_clock_skew;
 use symbolon_state::entry::Kind;
 use symbolon_state::{levels, query};
 use symbolon_wire::Code;
@@ -22,19 +22,19 @@ use symbolon_wire::limits::{COMMAND_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use symbolon_wire::v1::{self, command_body::Payload, peer_request, peer_response};
 
 const _: () = assert!(COMMAND_BYTES_MAX <= symbolon_consensus::limits::PAYLOAD_BYTES_MAX);
-// A frame of consensus travels inside a message between nodes.
+// A consensus frame must fit inside a message between nodes.
 const _: () = assert!(symbolon_consensus::limits::FRAME_BYTES_MAX + 1024 < PEER_FRAME_BYTES_MAX);
 
 /// How long a proposal may take, including forwarding to the leader.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(6);
-/// How long a write waits for confirmations at levels `verified` and `full`.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Attempts to find the leader before giving up; elections take about a second.
+/// How long a write waits for nodes to confirm their fragments, at the write levels `verified` and `full`.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of attempts to find the leader before giving up. An election takes about a second.
 const LEADER_ATTEMPTS: u32 = 15;
 /// The pause between two attempts to find the leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 
-/// Proposes an entry, here or at the leader.
+/// Proposes a log entry: directly if this node is the leader, and otherwise by forwarding it to the leader.
 pub(crate) async fn propose(member: &Arc<Member>, kind: Kind, payload: Bytes) -> Result<v1::Submitted, v1::Error> {
     let (_, submitted) = propose_via_leader(member, kind, payload).await?;
     Ok(submitted)
@@ -50,8 +50,8 @@ async fn propose_via_leader(
         let leader = member.leader();
         match leader {
             Some(leader) if leader == member.node => match propose_here(member, kind.number(), payload.clone()).await {
-                Err(refused) if refused.code == Code::NoQuorum as u32 => {}
-                done => return done.map(|submitted| (leader, submitted)),
+                Err(refusal) if refusal.code == Code::NoQuorum as u32 => {}
+                result => return result.map(|submitted| (leader, submitted)),
             },
             Some(leader) => {
                 let propose = v1::Propose {
@@ -69,10 +69,10 @@ async fn propose_via_leader(
                 };
                 match response {
                     Ok(peer_response::Result::Submitted(submitted)) => return Ok((leader, submitted)),
-                    // It is no longer the leader: look again.
-                    Ok(peer_response::Result::Error(refused)) if refused.code == Code::NoQuorum as u32 => {}
-                    Ok(peer_response::Result::Error(refused)) => return Err(refused),
-                    Ok(_) | Err(PeerError::NoAnswer(_)) => return Err(unknown()),
+                    // The node is no longer the leader, so look up the leader again.
+                    Ok(peer_response::Result::Error(refusal)) if refusal.code == Code::NoQuorum as u32 => {}
+                    Ok(peer_response::Result::Error(refusal)) => return Err(refusal),
+                    Ok(_) | Err(PeerError::NoAnswer(_)) => return Err(outcome_unknown_error()),
                     Err(PeerError::Unreachable(_)) => {}
                 }
             }
@@ -88,7 +88,7 @@ async fn propose_via_leader(
 }
 
 /// Returns the error for a command that may or may not have been committed.
-pub(crate) fn unknown() -> v1::Error {
+pub(crate) fn outcome_unknown_error() -> v1::Error {
     error(
         Code::OutcomeUnknown,
         "the command may or may not have been committed",
@@ -98,7 +98,7 @@ pub(crate) fn unknown() -> v1::Error {
 
 /// Fails if the current feature level is below `needed`.
 pub(crate) fn require_feature_level(member: &Member, needed: u32) -> Result<(), v1::Error> {
-    let level = member.shown.load().feature_level;
+    let level = member.published.load().feature_level;
     if needed <= level {
         return Ok(());
     }
@@ -123,57 +123,57 @@ pub(crate) async fn propose_forwarded(member: &Arc<Member>, propose: v1::Propose
 
 /// Proposes an entry at this node, which must be the leader.
 pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) -> Result<v1::Submitted, v1::Error> {
-    if let Some(code) = member.standing().ended() {
+    if let Some(code) = member.serving_state().stopped_code() {
         return Err(error(
             code,
-            format!("node {}: {}", member.node, member.standing().reason()),
+            format!("node {}: {}", member.node, member.serving_state().reason()),
             "",
         ));
     }
-    // Nodes of older builds could not take the entry, and the log would stop.
+    // Nodes that run an older build could not accept an entry of this size, and the log would stall.
     require_feature_level(member, levels::needed_for_size(bytes.len()))?;
     if kind == Kind::Command.number() {
         check_field_count(&bytes)?;
         if let Some(answer) = unlogged::immediate_response(member, &bytes)
             .await
-            .map_err(crate::release::broken)?
+            .map_err(crate::release::unreadable_state_error)?
         {
             return Ok(answer);
         }
     }
     match member.consensus.propose(consensus::Payload { kind, bytes }).await {
         Ok(proposed) => {
-            let outcome = v1::Outcome::decode(proposed.reply.clone()).map_err(|_| unknown())?;
-            Ok(submitted(&proposed, outcome, |index| {
+            let outcome = v1::Outcome::decode(proposed.reply.clone()).map_err(|_| outcome_unknown_error())?;
+            Ok(submit_response(&proposed, outcome, |index| {
                 member.consensus.chain_at(index).ok().flatten()
             }))
         }
         Err(ProposeError::NotLeader { .. }) => Err(error(Code::NoQuorum, "this node does not lead", "")),
         Err(ProposeError::Overloaded) => Err(error(
             Code::Overloaded,
-            "too many commands are under way",
+            "too many commands are in progress",
             "try again after a pause",
         )),
-        Err(refused @ ProposeError::Unacceptable { .. }) => Err(error(Code::TooLarge, refused.to_string(), "")),
+        Err(rejection @ ProposeError::Unacceptable { .. }) => Err(error(Code::TooLarge, rejection.to_string(), "")),
         Err(ProposeError::NoRoom(fault)) => Err(error(
             Code::DiskFull,
             format!("node {}: {fault}", member.node),
             "free space on the node's disk",
         )),
-        Err(ProposeError::Unknown | ProposeError::Fatal { .. }) => Err(unknown()),
+        Err(ProposeError::Unknown | ProposeError::Fatal { .. }) => Err(outcome_unknown_error()),
     }
 }
 
 /// Builds the response to a client's command. A repeated command is reported at the index where it was first applied.
 /// If this node does not know the chain value there, because it has installed a later snapshot, it reports the
 /// repetition's own index, which is equally true.
-fn submitted(
+fn submit_response(
     proposed: &AppliedProposal,
     outcome: v1::Outcome,
     chain_at: impl FnOnce(u64) -> Option<Hash>,
 ) -> v1::Submitted {
-    let first = outcome.repeated.then(|| chain_at(outcome.index)).flatten();
-    let (index, chain) = first.map_or((proposed.index, proposed.chain), |chain| (outcome.index, chain));
+    let first_chain = outcome.repeated.then(|| chain_at(outcome.index)).flatten();
+    let (index, chain) = first_chain.map_or((proposed.index, proposed.chain), |chain| (outcome.index, chain));
     v1::Submitted {
         index,
         term: proposed.term,
@@ -202,8 +202,9 @@ pub(crate) async fn submit(
         return Err(error(Code::TooLarge, message, "write a smaller value"));
     }
     check_field_count(&encoded)?;
+
     let parsed = ParsedCommand::from_message(command)
-        .map_err(|refused| error(Code::Malformed, refused.to_string(), "update the client"))?;
+        .map_err(|parse_error| error(Code::Malformed, parse_error.to_string(), "update the client"))?;
     if parsed.cluster != member.roster.cluster {
         let message = format!(
             "the command is for cluster {}, this is {}",
@@ -213,8 +214,9 @@ pub(crate) async fn submit(
     }
     check_ttl_clock(member, &parsed.payload)?;
     if let Payload::LoseNode(lose) = &parsed.payload {
-        // Whether a node can be declared lost depends on the other nodes' builds. A leader of an earlier build cannot say so.
-        let verdict = unlogged::judge(member, &encoded).map_err(crate::release::broken)?;
+        // Whether a node can be declared lost depends on the other nodes' builds. A leader that runs an earlier build
+        // cannot report this, so check it here.
+        let verdict = unlogged::evaluate_locally(member, &encoded).map_err(crate::release::unreadable_state_error)?;
         let verdict = verdict.and_then(|verdict| verdict.outcome);
         if let Some(verdict) = verdict.filter(|verdict| verdict.code == Code::UnknownVersion as u32) {
             return Err(error(Code::UnknownVersion, verdict.message, verdict.next));
@@ -225,17 +227,18 @@ pub(crate) async fn submit(
     }
     // A joining client is not registered until this command is applied. Only the key of an invitation can sign it.
     if !matches!(parsed.payload, Payload::Join(_)) {
-        known(member, client)?;
-    } else if !member.strangers.take(0) {
+        require_registered(member, client)?;
+    } else if !member.unregistered_denial_limit.take(0) {
         return Err(error(
             Code::Overloaded,
-            "too many join at once",
+            "too many clients are joining at the same time",
             "try again after a pause",
         ));
     }
+
     #[cfg(feature = "sabotage")]
     if let Some(lie) = {
-        let applied = member.shown.load().applied;
+        let applied = member.published.load().applied;
         let chain = member.consensus.chain_at(applied).ok().flatten().unwrap_or_default();
         crate::sabotage::fake_success(&parsed, applied, chain)
     } {
@@ -245,7 +248,8 @@ pub(crate) async fn submit(
     if leader != member.node {
         submitted = outcomes::verify_outcome(member, &parsed.id(), &encoded, submitted).await?;
     }
-    let outcome = accepted(&submitted)?;
+
+    let outcome = successful_outcome(&submitted)?;
     let needed = match submit.level {
         0 => 0,
         1 => usize::from(member.roster.threshold) + 1,
@@ -261,16 +265,16 @@ pub(crate) async fn submit(
     if let Payload::Put(put) = &parsed.payload
         && needed > 0
     {
-        let secret = SecretId::parse(&put.secret).map_err(|_| unknown())?;
+        let secret = SecretId::parse(&put.secret).map_err(|_| outcome_unknown_error())?;
         let needed = needed.min(member.roster.nodes.len());
         // The dealing is recorded where the command was first applied.
-        confirmed(member, (secret, put.version), outcome.index, needed).await?;
+        wait_for_confirmations(member, (secret, put.version), outcome.index, needed).await?;
     }
     Ok(submitted)
 }
 
 /// Returns the outcome of an entry, or the error if the entry was recorded without effect.
-pub(crate) fn accepted(submitted: &v1::Submitted) -> Result<v1::Outcome, v1::Error> {
+pub(crate) fn successful_outcome(submitted: &v1::Submitted) -> Result<v1::Outcome, v1::Error> {
     let outcome = submitted.outcome.clone().unwrap_or_default();
     if outcome.code == 0 {
         return Ok(outcome);
@@ -289,24 +293,24 @@ pub(crate) fn accepted(submitted: &v1::Submitted) -> Result<v1::Outcome, v1::Err
 /// Rejects a command with too many fields, because two bytes on the wire can become a message of fifty bytes in memory.
 fn check_field_count(command: &[u8]) -> Result<(), v1::Error> {
     ParsedCommand::check_fields(command)
-        .map_err(|refused| error(Code::Malformed, refused.to_string(), "send it in several commands"))
+        .map_err(|parse_error| error(Code::Malformed, parse_error.to_string(), "send it in several commands"))
 }
 
 /// Rejects a write with a TTL while log time differs from the nodes' clocks, because it would expire too late or too
 /// early.
 fn check_ttl_clock(member: &Member, payload: &Payload) -> Result<(), v1::Error> {
-    let shown = member.shown.load();
-    let skew = clock_apart(shown.log_time_ms, shown.clocks_ms);
+    let published = member.published.load();
+    let skew = describe_clock_skew(published.log_time_ms, published.clocks_ms);
     match (payload, skew) {
         (Payload::Put(put), Some(_)) if put.ttl_ms > 0 => {
-            let (way, next) = match shown.log_time_ms > shown.clocks_ms {
+            let (direction, next) = match published.log_time_ms > published.clocks_ms {
                 true => (
                     "ahead of",
                     "leave out --ttl, or wait until the clocks have caught up: symbolon status",
                 ),
                 false => ("behind", "try again in a minute, or leave out --ttl"),
             };
-            let message = format!("log time is {way} the nodes' clocks, so a lifetime would be wrong");
+            let message = format!("log time is {direction} the nodes' clocks, so a TTL would expire at the wrong time");
             Err(error(Code::ClockApart, message, next))
         }
         _ => Ok(()),
@@ -316,13 +320,13 @@ fn check_ttl_clock(member: &Member, payload: &Payload) -> Result<(), v1::Error> 
 /// Waits until `node` has no recent clock reading. Fails if it keeps sending readings, because a live node must not be
 /// declared lost, whatever the command says.
 async fn require_node_silent(member: &Member, node: u32) -> Result<(), v1::Error> {
-    let newest = || {
-        let readings = member.readings.lock().together(member.host.boot_ms());
+    let newest_reading = || {
+        let readings = member.readings.lock().recent(member.host.boot_ms());
         let last = readings.into_iter().find(|tick| tick.node == node);
         last.map(|tick| (tick.boot_counter, tick.sequence))
     };
-    let first = newest();
-    while let Some(last) = newest() {
+    let first = newest_reading();
+    while let Some(last) = newest_reading() {
         if Some(last) != first {
             let message = format!("node {node} takes part, and is not lost");
             return Err(error(Code::Conflict, message, "symbolon status"));
@@ -332,41 +336,51 @@ async fn require_node_silent(member: &Member, node: u32) -> Result<(), v1::Error
     Ok(())
 }
 
-/// Refuses unregistered clients before anything is logged. Apply checks again, at the entry's index.
-pub(crate) fn known(member: &Member, client: &Client) -> Result<(), v1::Error> {
-    member.caller(client)?.map(|_| ()).ok_or_else(unknown_key)
+/// Checks that the client is registered, so that nothing is logged for an unregistered client. The state machine checks
+/// again when it applies the entry.
+pub(crate) fn require_registered(member: &Member, client: &Client) -> Result<(), v1::Error> {
+    member.caller(client)?.map(|_| ()).ok_or_else(unknown_key_error)
 }
 
-/// Waits until `needed` holders have confirmed the dealing of a version, applied at `index`.
-async fn confirmed(member: &Member, version: (SecretId, u64), index: u64, needed: usize) -> Result<(), v1::Error> {
-    let mut found = 0;
+/// Waits until `needed` nodes have confirmed their fragments of a secret's version, which was written at log index
+/// `index`.
+async fn wait_for_confirmations(
+    member: &Member,
+    version: (SecretId, u64),
+    index: u64,
+    needed: usize,
+) -> Result<(), v1::Error> {
+    let mut confirmed_count = 0;
     let waiting = async {
         loop {
             // Subscribe before checking, so that no confirmation is missed.
             let changed = member.confirmed.notified();
-            if member.shown.load().applied >= index {
-                found = confirmations(member, version, index)?;
+            if member.published.load().applied >= index {
+                confirmed_count = count_confirmations(member, version, index)?;
             }
-            if found >= needed {
+            if confirmed_count >= needed {
                 return Ok(());
             }
             changed.await;
         }
     };
-    match tokio::time::timeout(LEVEL_TIMEOUT, waiting).await {
-        Ok(done) => done,
+    match tokio::time::timeout(CONFIRMATION_TIMEOUT, waiting).await {
+        Ok(result) => result,
         Err(_) => Err(error(
             Code::Timeout,
-            format!("committed at index {index}, but {found} of {needed} nodes have confirmed their fragment"),
-            "the write stands; see which nodes are down: symbolon status",
+            format!(
+                "committed at index {index}, but {confirmed_count} of {needed} nodes have confirmed their fragment"
+            ),
+            "the write is committed; see which nodes are down: symbolon status",
         )),
     }
 }
 
-fn confirmations(member: &Member, (secret, version): (SecretId, u64), index: u64) -> Result<usize, v1::Error> {
+fn count_confirmations(member: &Member, (secret, version): (SecretId, u64), index: u64) -> Result<usize, v1::Error> {
     let reader = member.store.reader();
     let view = ViewAdapter::new(&reader);
-    let count = query::confirmations(&view, secret, version, member.roster.n()).map_err(crate::release::broken)?;
+    let count = query::confirmations(&view, secret, version, member.roster.n())
+        .map_err(crate::release::unreadable_state_error)?;
     count.ok_or_else(|| {
         error(
             Code::NotFound,
@@ -380,7 +394,7 @@ fn confirmations(member: &Member, (secret, version): (SecretId, u64), index: u64
 mod tests {
     use super::*;
 
-    fn done() -> AppliedProposal {
+    fn applied_proposal() -> AppliedProposal {
         AppliedProposal {
             index: 90,
             term: 3,
@@ -399,22 +413,24 @@ mod tests {
 
     #[test]
     fn a_repetition_is_shown_where_it_was_applied_first() {
-        let shown = submitted(&done(), outcome(true), |index| (index == 40).then_some([4; 32]));
-        assert!(shown.repeated);
-        assert_eq!((shown.index, shown.chain.as_ref()), (40, [4; 32].as_slice()));
+        let response = submit_response(&applied_proposal(), outcome(true), |index| {
+            (index == 40).then_some([4; 32])
+        });
+        assert!(response.repeated);
+        assert_eq!((response.index, response.chain.as_ref()), (40, [4; 32].as_slice()));
     }
 
     #[test]
     fn a_repetition_from_before_a_snapshot_still_has_a_chain_value() {
-        let shown = submitted(&done(), outcome(true), |_| None);
-        assert!(shown.repeated);
-        assert_eq!((shown.index, shown.chain.as_ref()), (90, [9; 32].as_slice()));
+        let response = submit_response(&applied_proposal(), outcome(true), |_| None);
+        assert!(response.repeated);
+        assert_eq!((response.index, response.chain.as_ref()), (90, [9; 32].as_slice()));
     }
 
     #[test]
     fn a_new_command_is_shown_where_it_is() {
-        let shown = submitted(&done(), outcome(false), |_| Some([4; 32]));
-        assert!(!shown.repeated);
-        assert_eq!((shown.index, shown.chain.as_ref()), (90, [9; 32].as_slice()));
+        let response = submit_response(&applied_proposal(), outcome(false), |_| Some([4; 32]));
+        assert!(!response.repeated);
+        assert_eq!((response.index, response.chain.as_ref()), (90, [9; 32].as_slice()));
     }
 }

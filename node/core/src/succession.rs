@@ -24,21 +24,22 @@ use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::{roster_hash, roster_signature};
 use symbolon_wire::v1;
 
-/// The key of the local record with the steps to later rosters that other nodes have sent, which this node's state may
-/// lack.
+/// The key of the local record that stores the roster changes that other nodes have sent. This node's replicated state
+/// may not contain them.
 const LEARNED_ROSTERS_KEY: &[u8] = &[0x0d];
 /// The delay before a member stops for a new roster, so that the other nodes learn that the last signature is committed
 /// before the heartbeats stop.
 const HANDOVER_DELAY: Duration = Duration::from_millis(250);
 /// How often a member checks whether other nodes have sent it a later roster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a proposal waits for clock readings of the staying nodes. A live node makes one every second.
+/// How long a roster proposal waits for clock readings from the nodes that remain in the new roster. A live node sends
+/// one reading every second.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The state that a member hands over to the next member of the same boot.
+/// The in-memory state that a member passes to its replacement when it restarts for a new roster within the same boot.
 pub struct Handover {
     /// The log position that the other nodes reported at boot, or `None` if they have not reported it yet.
-    pub(crate) bars: Option<TermAndLogEnd>,
+    pub(crate) reported_log_position: Option<TermAndLogEnd>,
     /// The recent changes, for watches, and the log index up to which they are complete.
     pub(crate) changes: (Arc<Changes>, u64),
     /// The sequence number of the member's last clock reading.
@@ -68,34 +69,39 @@ pub fn known_rosters(store: &Store, initial: &Rosters) -> Result<Rosters, StartE
 ///
 /// # Errors
 /// [`StartError::Store`].
-pub async fn learn(store: &Store, rosters: &Rosters, steps: &[v1::RosterStep]) -> Result<bool, StartError> {
-    let mut later = rosters.clone();
+pub async fn store_learned_rosters(
+    store: &Store,
+    rosters: &Rosters,
+    steps: &[v1::RosterStep],
+) -> Result<bool, StartError> {
+    let mut extended = rosters.clone();
     for step in steps {
-        let _ = later.follow(step, &AwsLc);
+        let _ = extended.follow(step, &AwsLc);
     }
-    if later.newest().version == rosters.newest().version {
+    if extended.newest().version == rosters.newest().version {
         return Ok(false);
     }
-    let known = v1::RostersReply {
-        steps: later.steps().to_vec(),
+    let reply = v1::RostersReply {
+        steps: extended.steps().to_vec(),
         successor: None,
     };
-    let record = vec![LocalOp::Put(LEARNED_ROSTERS_KEY.to_vec(), known.encode_to_vec().into())];
+    let record = vec![LocalOp::Put(LEARNED_ROSTERS_KEY.to_vec(), reply.encode_to_vec().into())];
     store.local().write_from_reserve(record, Durability::Synced).await?;
     Ok(true)
 }
 
-/// Logs the next roster, after checking the operators' signatures and that enough staying nodes are live.
+/// Proposes the next roster to the log, after checking the operators' signatures and that enough of the remaining nodes
+/// are live.
 pub(crate) async fn propose(
     member: &Arc<Member>,
     client: &Client,
     mut step: v1::RosterStep,
 ) -> Result<v1::Submitted, v1::Error> {
-    submit::known(member, client)?;
+    submit::require_registered(member, client)?;
     submit::require_feature_level(member, levels::SUCCESSION)?;
     if is_logged(member, &step) {
         return Ok(v1::Submitted {
-            index: member.shown.load().applied,
+            index: member.published.load().applied,
             repeated: true,
             outcome: Some(v1::Outcome::default()),
             ..v1::Submitted::default()
@@ -104,37 +110,39 @@ pub(crate) async fn propose(
 
     let next = member.rosters.successor(&step, member.provider.as_ref());
     let next = next.map_err(|invalid| error(Code::Conflict, invalid.to_string(), "symbolon status"))?;
-    let waiting = member.shown.load().successor.clone();
-    if waiting.is_some_and(|waiting| next.created_ms <= waiting.roster.created_ms) {
+    let pending = member.published.load().successor.clone();
+    if pending.is_some_and(|pending| next.created_ms <= pending.roster.created_ms) {
         let message = "a later roster waits for its nodes already";
         return Err(error(Code::Conflict, message, "symbolon status"));
     }
     if let Some(roster) = &mut step.roster {
-        // Nodes sign through the log. Whatever the sender has put here would only take space.
+        // Nodes add their signatures through the log. Any that the sender has put here would only take space.
         roster.nodes.clear();
     }
     await_staying_nodes(member, &next).await?;
 
     let submitted = submit::propose(member, Kind::Successor, step.encode_to_vec().into()).await?;
-    submit::accepted(&submitted)?;
+    submit::successful_outcome(&submitted)?;
     Ok(submitted)
 }
 
-/// Returns whether this roster is the current one, or waits for its nodes: its sender did not get the first answer.
+/// Returns whether the roster in `step` is already the current one, or is waiting for its nodes' signatures. This
+/// happens when a sender retries because it missed the first response.
 fn is_logged(member: &Member, step: &v1::RosterStep) -> bool {
     let hash = step.roster.as_ref().map(|roster| roster_hash(&roster.body));
-    let waiting = member.shown.load().successor.as_ref().map(|next| next.roster.hash);
-    hash.is_some() && (hash == Some(member.roster.hash) || hash == waiting)
+    let pending_hash = member.published.load().successor.as_ref().map(|next| next.roster.hash);
+    hash.is_some() && (hash == Some(member.roster.hash) || hash == pending_hash)
 }
 
-/// Waits until the log has new clock readings from t of the nodes that stay, and fails if they do not come. This tells
-/// operators about a wrong node number immediately. Apply does not depend on it: see `symbolon_state::rosters`.
+/// Waits until the log has new clock readings from t of the nodes that remain in `next`, and fails if they do not
+/// arrive. This way, operators learn of a wrong node number immediately. The state machine does not depend on this
+/// check: see `symbolon_state::rosters`.
 async fn await_staying_nodes(member: &Member, next: &Roster) -> Result<(), v1::Error> {
     let readings = || {
         let clock = Clock::read(&ViewAdapter::new(&member.store.reader()));
         clock
             .map(|clock| clock.readings().to_vec())
-            .map_err(crate::release::broken)
+            .map_err(crate::release::unreadable_state_error)
     };
     let before = readings()?;
     let mut staying = member.roster.indices();
@@ -147,7 +155,7 @@ async fn await_staying_nodes(member: &Member, next: &Roster) -> Result<(), v1::E
         let (live, silent): (Vec<u16>, Vec<u16>) = staying
             .iter()
             .partition(|node| fresh.iter().any(|reading| reading.node == u32::from(**node)));
-        // If fewer than t nodes stay at all, apply rejects the roster and says so.
+        // If fewer than t nodes remain at all, the state machine rejects the roster and reports the reason.
         if live.len() >= needed || silent.is_empty() {
             return Ok(());
         }
@@ -165,25 +173,32 @@ async fn await_staying_nodes(member: &Member, next: &Roster) -> Result<(), v1::E
 }
 
 /// Logs a joining node's signature on the next roster. Anybody may submit it, so it is verified first.
-pub(crate) async fn sign_for(member: &Arc<Member>, signed: v1::SuccessorSigned) -> Result<v1::Reported, v1::Error> {
-    let next = member.shown.load().successor.clone();
+pub(crate) async fn submit_signature(
+    member: &Arc<Member>,
+    signed: v1::SuccessorSigned,
+) -> Result<v1::Reported, v1::Error> {
+    let next = member.published.load().successor.clone();
     let next = next.filter(|next| next.roster.version == signed.version);
     let (Some(next), Some(signature)) = (next, &signed.signature) else {
         let message = format!("no roster {} waits for signatures", signed.version);
         return Err(error(Code::Conflict, message, "symbolon status"));
     };
-    if !member.strangers.take(0) {
-        let message = "too many sign at once";
+    if !member.unregistered_denial_limit.take(0) {
+        let message = "too many signatures are being submitted at the same time";
         return Err(error(Code::Overloaded, message, "try again after a pause"));
     }
     if !next.is_signed_by(signature, member.provider.as_ref()) {
         let message = format!(
-            "this is no signature of node {} on roster {}",
+            "this is not a valid signature of node {} on roster {}",
             signature.node, signed.version
         );
         return Err(error(Code::BadSignature, message, ""));
     }
-    if next.unsigned().iter().any(|node| u32::from(*node) == signature.node) {
+    if next
+        .missing_signers()
+        .iter()
+        .any(|node| u32::from(*node) == signature.node)
+    {
         submit::propose(member, Kind::SuccessorSigned, signed.encode_to_vec().into()).await?;
     }
     Ok(v1::Reported {})
@@ -191,26 +206,28 @@ pub(crate) async fn sign_for(member: &Arc<Member>, signed: v1::SuccessorSigned) 
 
 /// Signs the next roster, if it describes this node correctly and the node has not signed yet.
 async fn sign(member: &Arc<Member>) -> Result<(), String> {
-    let Some(next) = member.shown.load().successor.clone() else {
+    let Some(next) = member.published.load().successor.clone() else {
         return Ok(());
     };
-    let own = next
+    let next_entry = next
         .roster
         .node(member.node)
-        .filter(|_| next.unsigned().contains(&member.node));
-    let Some(own) = own else { return Ok(()) };
-    let known = member.roster.node(member.node);
-    if !known.is_some_and(|known| is_same_except_address(known, own)) {
+        .filter(|_| next.missing_signers().contains(&member.node));
+    let Some(next_entry) = next_entry else { return Ok(()) };
+    let current_entry = member.roster.node(member.node);
+    if !current_entry.is_some_and(|current_entry| is_same_except_address(current_entry, next_entry)) {
         return Err("it names other keys or another region for this node".to_owned());
     }
-    if known.is_some_and(|known| known.address != own.address) && own.address != member.address {
+    if current_entry.is_some_and(|current_entry| current_entry.address != next_entry.address)
+        && next_entry.address != member.address
+    {
         return Err(format!(
-            "it looks for this node at {}, which is at {}",
-            own.address, member.address
+            "it gives this node the address {}, but the node is at {}",
+            next_entry.address, member.address
         ));
     }
     let Ok(signature) = member.identity.sign(&roster_signature(&next.roster.hash)) else {
-        return Err("the token does not sign".to_owned());
+        return Err("the HSM token failed to sign".to_owned());
     };
     let signed = v1::SuccessorSigned {
         version: next.roster.version,
@@ -220,25 +237,25 @@ async fn sign(member: &Arc<Member>) -> Result<(), String> {
         }),
     };
     let logged = submit::propose(member, Kind::SuccessorSigned, signed.encode_to_vec().into()).await;
-    logged.map(drop).map_err(|refused| refused.message)
+    logged.map(drop).map_err(|refusal| refusal.message)
 }
 
 /// Returns whether two roster entries have the same keys and region. Only the address may change.
-fn is_same_except_address(known: &Node, next: &Node) -> bool {
-    (&known.identity, &known.sealing_key, &known.region) == (&next.identity, &next.sealing_key, &next.region)
+fn is_same_except_address(current: &Node, next: &Node) -> bool {
+    (&current.identity, &current.sealing_key, &current.region) == (&next.identity, &next.sealing_key, &next.region)
 }
 
-/// Signs each next roster, and returns once a later roster than this member's has taken effect.
+/// Signs each proposed roster in a loop, and returns once a later roster than this member's has taken effect.
 pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
     let mut interval = tokio::time::interval(POLL_INTERVAL);
     let own_version = member.roster.version;
     let mut last_result = Ok(());
     loop {
         interval.tick().await;
-        let shown = member.shown.load_full();
-        if shown.roster_version.is_some_and(|version| version > own_version) {
+        let published = member.published.load_full();
+        if published.roster_version.is_some_and(|version| version > own_version) {
             tokio::time::sleep(HANDOVER_DELAY).await;
-            return StartError::Succeeded;
+            return StartError::RosterChanged;
         }
         let result = sign(member).await;
         if let Err(why) = &result
@@ -247,12 +264,12 @@ pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
             tracing::warn!(why, "this node has not signed the next roster");
         }
         last_result = result;
-        let steps = member.peers.rosters_shown();
+        let steps = member.peers.take_roster_steps();
         if steps.is_empty() {
             continue;
         }
-        match learn(&member.store, &member.rosters, &steps).await {
-            Ok(true) => return StartError::Succeeded,
+        match store_learned_rosters(&member.store, &member.rosters, &steps).await {
+            Ok(true) => return StartError::RosterChanged,
             Ok(false) => {}
             Err(fault) => return fault,
         }
@@ -272,12 +289,12 @@ impl Member {
             return Err(StartError::Replaced);
         }
         let boot = self.boot.for_roster(rosters.newest(), self.identity.as_ref())?;
-        let legacy = Handover {
-            bars: self.consensus.bars(),
-            changes: (Arc::clone(&self.changes), self.shown.load().applied),
+        let handover = Handover {
+            reported_log_position: self.consensus.vote_floor(),
+            changes: (Arc::clone(&self.changes), self.published.load().applied),
             reading_sequence: self.reading_sequence.load(Ordering::Relaxed),
         };
-        Ok((rosters, boot, legacy))
+        Ok((rosters, boot, handover))
     }
 }
 

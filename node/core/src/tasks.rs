@@ -31,13 +31,13 @@ impl Tasks {
 
     /// Cancels all tasks without waiting for them.
     pub fn stop(&self) {
-        // Dropped outside the lock: a dropped task may start another one.
+        // Drop the tasks outside the lock, because a dropped task may start another one.
         let running = self.0.lock().take();
         drop(running);
     }
 
     /// Cancels all tasks, and waits until they have released their resources, such as ports.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn shutdown(&self) {
         let running = self.0.lock().take();
         if let Some(mut running) = running {
             // A task may be stuck on a stalled HSM token, and nothing depends on it any more.

@@ -4,41 +4,45 @@
 use crate::machine::ViewAdapter;
 use crate::member::Member;
 use bytes::Bytes;
-use symbolon_state::{Fault, Rules, outcome_without_record};
+use symbolon_state::{Fault, ValidationContext, outcome_without_record};
 use symbolon_wire::v1;
 
 /// Returns the immediate response to a command, or `None` if the command must be logged.
 pub(crate) async fn immediate_response(member: &Member, payload: &Bytes) -> Result<Option<v1::Submitted>, Fault> {
-    let Some(response) = judge(member, payload)? else {
+    let Some(response) = evaluate_locally(member, payload)? else {
         return Ok(None);
     };
     // An applied command stays applied. But a refusal may come from an outdated state, such as one that lacks the author.
-    if response.repeated || !member.consensus.leads().await {
+    if response.repeated || !member.consensus.confirm_leadership().await {
         return Ok(Some(response).filter(|response| response.repeated));
     }
-    judge(member, payload)
+    evaluate_locally(member, payload)
 }
 
-/// Evaluates a command against this node's own state, even if it is not the leader. Returns the response if the command
-/// would leave no record.
-pub(crate) fn judge(member: &Member, payload: &Bytes) -> Result<Option<v1::Submitted>, Fault> {
-    let shown = member.shown.load();
-    let operators = shown.operators(&member.roster);
-    let rules = Rules {
+/// Evaluates a command against this node's own state, even if the node is not the leader. Returns the response if
+/// applying the command would leave no record, and otherwise `None`.
+pub(crate) fn evaluate_locally(member: &Member, payload: &Bytes) -> Result<Option<v1::Submitted>, Fault> {
+    let published = member.published.load();
+    let operators = published.operators(&member.roster);
+    let rules = ValidationContext {
         roster: &member.roster,
         operators: &operators,
         // The provider caches valid signatures, because apply checks them again.
         provider: member.provider.as_ref(),
-        level: shown.feature_level,
-        boots: &shown.boots,
-        lost: &shown.lost,
+        level: published.feature_level,
+        boots: &published.boots,
+        lost: &published.lost,
     };
     let reader = member.store.reader();
     let view = ViewAdapter::new(&reader);
-    let Some(outcome) = outcome_without_record(&view, rules, shown.log_time_ms, payload.clone())? else {
+    let Some(outcome) = outcome_without_record(&view, rules, published.log_time_ms, payload.clone())? else {
         return Ok(None);
     };
-    let index = if outcome.repeated { outcome.index } else { shown.applied };
+    let index = if outcome.repeated {
+        outcome.index
+    } else {
+        published.applied
+    };
     // There is no chain value if the command was applied before a snapshot that this node has installed.
     let chain = member.consensus.chain_at(index).ok().flatten();
     Ok(chain.map(|chain| v1::Submitted {

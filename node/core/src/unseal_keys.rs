@@ -1,7 +1,7 @@
 //! The operators' unseal keys. A node that missed new keys, because it was down, had a full disk or was restored,
 //! fetches them from the other nodes (docs/specs/unseal.md, "New keys").
 
-use crate::member::{Member, Standing};
+use crate::member::{Member, ServingState};
 use bytes::Bytes;
 use futures::future::join_all;
 use prost::Message;
@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long another node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Access to the operators' keys that unseal the node that a member runs on.
+/// A member's interface to the operators' unseal keys for its node.
 pub trait UnsealKeys: Send + Sync + 'static {
     /// Returns the newest unseal keys as `status` shows them, or `None` if the HSM token alone unseals the node.
     fn status(&self) -> Option<v1::UnsealStatus>;
@@ -28,7 +28,7 @@ pub trait UnsealKeys: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns the reason why the node keeps its own keys.
-    fn take_over(&self, keys: &v1::UnsealKeys, operators: &Operators, agreed: bool) -> Result<(), v1::Error>;
+    fn adopt(&self, keys: &v1::UnsealKeys, operators: &Operators, agreed: bool) -> Result<(), v1::Error>;
 }
 
 /// The [`UnsealKeys`] of a node that its HSM token alone unseals.
@@ -44,16 +44,16 @@ impl UnsealKeys for NoUnsealKeys {
         None
     }
 
-    fn take_over(&self, _: &v1::UnsealKeys, _: &Operators, _: bool) -> Result<(), v1::Error> {
+    fn adopt(&self, _: &v1::UnsealKeys, _: &Operators, _: bool) -> Result<(), v1::Error> {
         Ok(())
     }
 }
 
 /// Polls the other nodes for newer keys, because this node's disk may have been full when they were issued.
-pub(crate) async fn work(member: Arc<Member>) {
+pub(crate) async fn poll_for_newer_keys(member: Arc<Member>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if member.standing() == Standing::Serving {
+        if member.serving_state() == ServingState::Serving {
             catch_up(&member).await;
         }
     }
@@ -61,9 +61,11 @@ pub(crate) async fn work(member: Arc<Member>) {
 
 /// Adopts newer unseal keys from the other nodes, if they have any.
 pub(crate) async fn catch_up(member: &Arc<Member>) {
-    let Some(own) = member.unseal.status() else { return };
+    let Some(own_status) = member.unseal.status() else {
+        return;
+    };
     let question = v1::UnsealKeysQuestion {
-        generation: own.generation,
+        generation: own_status.generation,
     };
     let requests = member.peers.nodes().into_iter().map(async |node| {
         let question = peer_request::Kind::UnsealKeys(question);
@@ -86,12 +88,12 @@ pub(crate) async fn catch_up(member: &Arc<Member>) {
         return tracing::warn!("another node sent unseal keys that do not parse");
     };
     let agreed = count >= usize::from(member.roster.threshold);
-    let operators = member.shown.load().operators(&member.roster);
+    let operators = member.published.load().operators(&member.roster);
     let unseal = Arc::clone(&member.unseal);
-    let adoption = tokio::task::spawn_blocking(move || unseal.take_over(&keys, &operators, agreed));
+    let adoption = tokio::task::spawn_blocking(move || unseal.adopt(&keys, &operators, agreed));
     match adoption.await {
         Ok(Ok(())) => tracing::warn!("took over newer unseal keys from the other nodes"),
-        Ok(Err(refused)) => tracing::warn!(why = refused.message, "the other nodes have newer unseal keys"),
+        Ok(Err(refusal)) => tracing::warn!(why = refusal.message, "the other nodes have newer unseal keys"),
         // The panic has been reported.
         Err(_) => {}
     }
@@ -102,7 +104,7 @@ pub(crate) fn answer(member: &Member, question: v1::UnsealKeysQuestion) -> v1::U
     let newer = member
         .unseal
         .status()
-        .is_some_and(|own| own.generation > question.generation);
+        .is_some_and(|own_status| own_status.generation > question.generation);
     let keys = newer.then(|| member.unseal.newest()).flatten();
     v1::UnsealKeysAnswer {
         keys: keys.map(|keys| keys.encode_to_vec().into()).unwrap_or_default(),

@@ -2,14 +2,14 @@
 //! Its permissions are checked at the time of the response, not of the request, and the decision is recorded before the
 //! response is sent.
 
-use crate::answers::{Answer, Answering};
+use crate::answers::{Answer, RequestContext};
 use crate::member::error;
-use crate::release::broken;
+use crate::release::unreadable_state_error;
 use crate::watchers::WatchSlot;
 use std::time::Duration;
 use symbolon_custody::caller::Caller;
-use symbolon_custody::gate::{self, Recorded, Ruling, Scene};
-use symbolon_custody::replies::refused;
+use symbolon_custody::gate::{self, DecisionContext, Recorded, Ruling};
+use symbolon_custody::replies::refusal_error;
 use symbolon_policy::Action;
 use symbolon_state::Fault;
 use symbolon_wire::Code;
@@ -19,10 +19,11 @@ use symbolon_wire::v1::{self, response};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
-/// Changes within this time are reported together, and batching avoids a permission check for each change.
+/// How long a woken watch waits for further changes. They are reported together, which avoids a permission check for
+/// each change.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
-/// The maximum number of times that one response is decided, if permissions keep changing between decision and
-/// response.
+/// The maximum number of access decisions for one response. The decision is repeated if permissions change before the
+/// response is sent.
 const DECISIONS_MAX: usize = 4;
 
 /// The result of evaluating a watch against the state once.
@@ -30,15 +31,15 @@ struct WatchEvaluation {
     ruling: Ruling,
     watch_result: Result<v1::WatchReply, v1::Error>,
     /// Whether there were too many changes for one response.
-    cut: bool,
-    /// The value of [`crate::machine::Published::sensitive`] at the time of the evaluation.
+    truncated: bool,
+    /// The value of [`crate::machine::Published::decision_revision`] at the time of the evaluation.
     sensitive: u64,
 }
 
 impl WatchEvaluation {
     /// Returns whether there is a reason to respond immediately: a denial, an error or a change.
     fn should_respond(&self) -> bool {
-        self.ruling.refuses()
+        self.ruling.is_refusal()
             || self
                 .watch_result
                 .as_ref()
@@ -52,7 +53,7 @@ impl WatchEvaluation {
 
 /// A waiting watch, with its slot and the receiver that wakes it.
 struct WaitingWatch<'a> {
-    answering: &'a Answering<'a>,
+    handler: &'a RequestContext<'a>,
     target: &'a Target,
     wakeup: Option<Receiver<()>>,
     _slot: WatchSlot,
@@ -61,88 +62,88 @@ struct WaitingWatch<'a> {
 impl Drop for WaitingWatch<'_> {
     fn drop(&mut self) {
         if let Some(wakeup) = self.wakeup.take() {
-            self.answering.member.changes.notifiers().leave(self.target, wakeup);
+            self.handler.member.changes.notifiers().unsubscribe(self.target, wakeup);
         }
     }
 }
 
-impl Answering<'_> {
+impl RequestContext<'_> {
     /// Returns the changes at a path or below a folder, as soon as there are any.
     pub(crate) async fn watch(&self, request: v1::WatchRequest) -> Answer {
         let target = Target::of(&request);
         let wait = Duration::from_millis(request.wait_ms.min(WATCH_WAIT_MS_MAX).into());
         let deadline = Instant::now() + wait;
         let mut after = request.after;
-        self.fresh(0).await?;
+        self.wait_until_current(0).await?;
         let evaluation = self.evaluate(&target, after, request.now)?;
         if request.now || wait.is_zero() || evaluation.should_respond() {
             return self.record_and_respond(evaluation, &target, after, request.now).await;
         }
-        let mut waiting = self.wait(&target)?;
+        let mut waiting = self.start_waiting(&target)?;
         loop {
             // Check again, because something may have changed before the watch subscribed.
             let evaluation = self.evaluate(&target, after, false)?;
             if evaluation.should_respond() || Instant::now() >= deadline {
                 return self.record_and_respond(evaluation, &target, after, false).await;
             }
-            // What was filtered out so far need not be checked again.
+            // Changes that were filtered out so far need not be checked again.
             after = evaluation.upto().unwrap_or(after).max(after);
-            if !evaluation.cut
+            if !evaluation.truncated
                 && let Some(wakeup) = waiting.wakeup.as_mut()
                 && matches!(tokio::time::timeout_at(deadline, wakeup.changed()).await, Ok(Ok(())))
             {
                 tokio::time::sleep(BATCH_DELAY).await;
             }
-            self.fresh(0).await?;
+            self.wait_until_current(0).await?;
         }
     }
 
-    fn wait<'a>(&'a self, target: &'a Target) -> Result<WaitingWatch<'a>, v1::Error> {
-        let slot = self.member.watchers.enter(&self.client.key);
-        let slot = slot.map_err(|full| {
-            let next = "end other watches, or watch a folder in place of many secrets";
-            error(Code::Overloaded, full.to_string(), next)
+    fn start_waiting<'a>(&'a self, target: &'a Target) -> Result<WaitingWatch<'a>, v1::Error> {
+        let slot = self.member.watchers.acquire(&self.client.key);
+        let slot = slot.map_err(|limit| {
+            let next = "stop other watches, or watch a folder instead of many secrets";
+            error(Code::Overloaded, limit.to_string(), next)
         })?;
         Ok(WaitingWatch {
-            answering: self,
+            handler: self,
             target,
-            wakeup: Some(self.member.changes.notifiers().listen(target)),
+            wakeup: Some(self.member.changes.notifiers().subscribe(target)),
             _slot: slot,
         })
     }
 
     /// Decides on the newest state whether the client may watch, and which of the changes it may see.
     fn evaluate(&self, target: &Target, after: u64, now: bool) -> Result<WatchEvaluation, v1::Error> {
-        let evaluation = self.member.with_scene(|scene, sensitive| {
+        let evaluation = self.member.with_context(|context, sensitive| {
             let action = match target {
                 Target::Secret(_) => Action::ReadMetadata,
                 Target::Folder(_) => Action::List,
             };
-            let ruling = gate::rule_answer(scene, &self.asker(), action, Some(target.path()), target.is_folder())?;
-            let (watch_result, cut) = match now {
-                true => (Ok(empty_reply(scene.state_index)), false),
-                false => self.changes(scene, ruling.answers(), target, after)?,
+            let ruling = gate::decide_answer(context, &self.asker(), action, Some(target.path()), target.is_folder())?;
+            let (watch_result, truncated) = match now {
+                true => (Ok(empty_reply(context.state_index)), false),
+                false => self.visible_changes(context, ruling.allowed_caller(), target, after)?,
             };
             Ok(WatchEvaluation {
                 ruling,
                 watch_result,
-                cut,
+                truncated,
                 sensitive,
             })
         });
-        evaluation?.map_err(broken)
+        evaluation?.map_err(unreadable_state_error)
     }
 
     /// Returns the changes that the client may see, which are those of secrets whose metadata it may read. Also returns
     /// whether there are more.
-    fn changes(
+    fn visible_changes(
         &self,
-        scene: &Scene<'_>,
+        context: &DecisionContext<'_>,
         caller: Option<&Caller>,
         target: &Target,
         after: u64,
     ) -> Result<(Result<v1::WatchReply, v1::Error>, bool), Fault> {
-        let upto = scene.state_index;
+        let upto = context.state_index;
         if upto <= after {
             // This node lags behind what the client has seen on others.
             return Ok((Ok(empty_reply(upto)), false));
@@ -151,50 +152,54 @@ impl Answering<'_> {
             Ok(page) => page,
             Err(behind) => {
                 let message = format!(
-                    "node {} remembers what changed after position {}, and {after} lies before it",
+                    "node {} keeps only the changes after position {}, and {after} is earlier",
                     self.member.node, behind.floor
                 );
                 let next = format!("read everything again, then watch from position {upto}");
-                let refused = v1::Error {
+                let refusal = v1::Error {
                     state_index: upto,
                     ..error(Code::TooFarBehind, message, next)
                 };
-                return Ok((Err(refused), false));
+                return Ok((Err(refusal), false));
             }
         };
         let caller = caller.filter(|caller| caller.subject.tenant == self.member.roster.first_tenant);
         let Some(caller) = caller else {
-            return Ok((Ok(empty_reply(page.upto)), page.cut));
+            return Ok((Ok(empty_reply(page.upto)), page.is_truncated));
         };
-        let asker = self.asker();
-        let is_visible = |path: &str| gate::shown(scene, &asker, caller, Action::ReadMetadata, path, false);
+        let requester = self.asker();
+        let is_visible =
+            |path: &str| gate::is_allowed_at(context, &requester, caller, Action::ReadMetadata, path, false);
         let changes = page.changes.iter().filter(|change| is_visible(&change.path));
         let reply = v1::WatchReply {
             changes: changes.map(|change| v1::Change::clone(change)).collect(),
             upto: page.upto,
         };
-        Ok((Ok(reply), page.cut))
+        Ok((Ok(reply), page.is_truncated))
     }
 
-    /// Records the decision, then answers. If an entry that it depends on was applied meanwhile, decides again.
+    /// Records the decision in the audit log, then responds. Decides again if a log entry that affects the decision was
+    /// applied in the meantime.
     async fn record_and_respond(&self, evaluation: WatchEvaluation, target: &Target, after: u64, now: bool) -> Answer {
         let mut evaluation = evaluation;
         for _ in 0..DECISIONS_MAX {
-            match self.member.releases.answer(evaluation.ruling).await? {
+            match self.member.releases.record_decision(evaluation.ruling).await? {
                 Recorded::Answered(..) => {}
                 Recorded::Refused(refusal, receipt) => {
                     crate::member::count(&self.member.counters.denials);
-                    return Err(refused(refusal, &receipt));
+                    return Err(refusal_error(refusal, &receipt));
                 }
-                Recorded::Permitted(..) => return Err(error(Code::Internal, "a release is no answer", "")),
+                Recorded::Permitted(..) => {
+                    return Err(error(Code::Internal, "unexpected decision to release a fragment", ""));
+                }
             }
-            if self.member.shown.load().sensitive == evaluation.sensitive {
+            if self.member.published.load().decision_revision == evaluation.sensitive {
                 return evaluation.watch_result.map(response::Result::Watch);
             }
-            self.fresh(0).await?;
+            self.wait_until_current(0).await?;
             evaluation = self.evaluate(target, after, now)?;
         }
-        let message = format!("rights change too fast on node {}", self.member.node);
+        let message = format!("permissions are changing too fast on node {}", self.member.node);
         Err(error(Code::NotFresh, message, "try again"))
     }
 }

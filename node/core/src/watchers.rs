@@ -7,9 +7,9 @@ use symbolon_crypto::Hash;
 use symbolon_wire::change::Target;
 use tokio::sync::watch;
 
-/// The maximum number of waiting watches of one key: more than one agent's secrets need, and fewer than a connection
-/// has streams.
-const WATCHERS_OF_ONE_MAX: usize = 64;
+/// The maximum number of waiting watches for one client key. It is more than an agent needs for its secrets, and less
+/// than the number of streams of a connection.
+const WATCHERS_PER_KEY_MAX: usize = 64;
 /// The maximum number of waiting watches of all keys together. Each takes about 10 KiB.
 const WATCHERS_MAX: usize = 8_192;
 
@@ -27,13 +27,13 @@ fn key(target: &Target) -> String {
 
 impl WatchNotifiers {
     /// Subscribes to changes at `target`.
-    pub(crate) fn listen(&self, target: &Target) -> watch::Receiver<()> {
+    pub(crate) fn subscribe(&self, target: &Target) -> watch::Receiver<()> {
         let mut notifiers = self.0.lock();
         notifiers.entry(key(target)).or_default().subscribe()
     }
 
     /// Unsubscribes from `target`. The last watch of a target removes its channel.
-    pub(crate) fn leave(&self, target: &Target, receiver: watch::Receiver<()>) {
+    pub(crate) fn unsubscribe(&self, target: &Target, receiver: watch::Receiver<()>) {
         let mut notifiers = self.0.lock();
         drop(receiver);
         let key = key(target);
@@ -43,21 +43,21 @@ impl WatchNotifiers {
     }
 
     /// Wakes the watches of `path` and of all folders above it.
-    pub(crate) fn ring(&self, path: &str) {
+    pub(crate) fn wake(&self, path: &str) {
         let notifiers = self.0.lock();
         if notifiers.is_empty() {
             return;
         }
-        let ring = |key: &str| {
+        let wake_key = |key: &str| {
             if let Some(sender) = notifiers.get(key) {
                 sender.send_replace(());
             }
         };
-        ring(path);
-        ring("/");
+        wake_key(path);
+        wake_key("/");
         for (slash, _) in path.match_indices('/') {
             if let Some(folder) = path.get(..=slash) {
-                ring(folder);
+                wake_key(folder);
             }
         }
     }
@@ -74,7 +74,7 @@ impl WatchNotifiers {
 #[derive(Default)]
 pub(crate) struct Watchers(Mutex<BTreeMap<Hash, usize>>);
 
-/// The slot of a waiting watch. Dropping it frees the slot.
+/// A waiting watch's share of the watch limits. Dropping it frees the slot.
 pub(crate) struct WatchSlot {
     watchers: Arc<Watchers>,
     key: Hash,
@@ -82,32 +82,36 @@ pub(crate) struct WatchSlot {
 
 /// The limit that prevents another watch from waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Full {
+pub(crate) enum WatchLimitReached {
     /// The limit for one key is reached.
-    #[error("{WATCHERS_OF_ONE_MAX} watches of this key wait already")]
+    #[error("{WATCHERS_PER_KEY_MAX} watches of this key are already waiting")]
     PerKey,
     /// The limit for all keys together is reached.
-    #[error("{WATCHERS_MAX} watches wait already")]
+    #[error("{WATCHERS_MAX} watches are already waiting")]
     Total,
 }
 
 impl Watchers {
-    /// Takes a slot for `client_key`.
-    pub(crate) fn enter(self: &Arc<Self>, client_key: &Hash) -> Result<WatchSlot, Full> {
-        self.enter_up_to(client_key, WATCHERS_OF_ONE_MAX)
+    /// Reserves a slot for a waiting watch of `client_key`. Fails if a limit is reached.
+    pub(crate) fn acquire(self: &Arc<Self>, client_key: &Hash) -> Result<WatchSlot, WatchLimitReached> {
+        self.acquire_with_limit(client_key, WATCHERS_PER_KEY_MAX)
     }
 
-    /// Takes a slot for `client_key`, with a custom limit for one key.
-    pub(crate) fn enter_up_to(self: &Arc<Self>, client_key: &Hash, per_key_max: usize) -> Result<WatchSlot, Full> {
+    /// Reserves a slot for a waiting watch of `client_key`, with a custom limit per key.
+    pub(crate) fn acquire_with_limit(
+        self: &Arc<Self>,
+        client_key: &Hash,
+        per_key_max: usize,
+    ) -> Result<WatchSlot, WatchLimitReached> {
         let mut counts = self.0.lock();
         if counts.values().sum::<usize>() >= WATCHERS_MAX {
-            return Err(Full::Total);
+            return Err(WatchLimitReached::Total);
         }
-        let own = counts.entry(*client_key).or_default();
-        if *own >= per_key_max {
-            return Err(Full::PerKey);
+        let key_count = counts.entry(*client_key).or_default();
+        if *key_count >= per_key_max {
+            return Err(WatchLimitReached::PerKey);
         }
-        *own += 1;
+        *key_count += 1;
         Ok(WatchSlot {
             watchers: Arc::clone(self),
             key: *client_key,
@@ -118,9 +122,9 @@ impl Watchers {
 impl Drop for WatchSlot {
     fn drop(&mut self) {
         let mut counts = self.watchers.0.lock();
-        if let Some(own) = counts.get_mut(&self.key) {
-            *own = own.saturating_sub(1);
-            if *own == 0 {
+        if let Some(key_count) = counts.get_mut(&self.key) {
+            *key_count = key_count.saturating_sub(1);
+            if *key_count == 0 {
                 counts.remove(&self.key);
             }
         }
@@ -147,15 +151,18 @@ mod tests {
             (folder("a/b/c"), false),
             (folder("b"), false),
         ];
-        let receiver: Vec<_> = watched.iter().map(|(target, _)| notifiers.listen(target)).collect();
-        notifiers.ring("a/b/c");
+        let receiver: Vec<_> = watched.iter().map(|(target, _)| notifiers.subscribe(target)).collect();
+        notifiers.wake("a/b/c");
         for ((target, woken), receiver) in watched.iter().zip(&receiver) {
             assert_eq!(receiver.has_changed().unwrap(), *woken, "{target:?}");
         }
         for ((target, _), receiver) in watched.iter().zip(receiver) {
-            notifiers.leave(target, receiver);
+            notifiers.unsubscribe(target, receiver);
         }
-        assert!(notifiers.0.lock().is_empty(), "a bell that nobody hears stays");
+        assert!(
+            notifiers.0.lock().is_empty(),
+            "a channel without receivers was not removed"
+        );
     }
 
     #[test]
@@ -166,18 +173,18 @@ mod tests {
             key[..8].copy_from_slice(&number.to_be_bytes());
             key
         };
-        let mut own: Vec<WatchSlot> = (0..WATCHERS_OF_ONE_MAX)
-            .map(|_| watchers.enter(&key(0)).ok().unwrap())
+        let mut own_slots: Vec<WatchSlot> = (0..WATCHERS_PER_KEY_MAX)
+            .map(|_| watchers.acquire(&key(0)).ok().unwrap())
             .collect();
-        assert_eq!(watchers.enter(&key(0)).err(), Some(Full::PerKey));
-        own.pop();
-        own.push(watchers.enter(&key(0)).ok().unwrap());
+        assert_eq!(watchers.acquire(&key(0)).err(), Some(WatchLimitReached::PerKey));
+        own_slots.pop();
+        own_slots.push(watchers.acquire(&key(0)).ok().unwrap());
         let others: Vec<WatchSlot> = (0..10_000)
-            .filter_map(|number| watchers.enter(&key(number)).ok())
+            .filter_map(|number| watchers.acquire(&key(number)).ok())
             .collect();
-        assert_eq!(own.len() + others.len(), WATCHERS_MAX);
-        assert_eq!(watchers.enter(&key(20_000)).err(), Some(Full::Total));
-        drop((own, others));
+        assert_eq!(own_slots.len() + others.len(), WATCHERS_MAX);
+        assert_eq!(watchers.acquire(&key(20_000)).err(), Some(WatchLimitReached::Total));
+        drop((own_slots, others));
         assert!(watchers.0.lock().is_empty());
     }
 }

@@ -33,41 +33,42 @@ impl BootId {
 
 /// A node's report of how far the replicated log has advanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Stand {
+pub struct LogReport {
     /// The highest term that the node knows of.
     pub term: u64,
     /// The term and index of the last entry of the furthest log that the node knows of, or `None` before the first
     /// entry.
     pub last: Option<(u64, u64)>,
-    /// Whether the node takes part in consensus itself, and its log or the asker's has reached what other nodes
-    /// reported when it booted.
+    /// Whether the reporting node takes part in consensus itself. This also requires that its log, or the asking
+    /// node's, has reached the position that other nodes reported when it booted.
     pub admitted: bool,
 }
 
-/// Builds the answer to `asker`, by signing `stand` and both boots' nonces with this boot's signing key.
+/// Builds the answer to the admission request of the boot `asker`, by signing `report` and both boots' nonces with this
+/// boot's signing key.
 pub fn answer<E>(
     signer: &Signer,
     own_boot: &v1::BootKeys,
     asker: &v1::BootKeys,
-    stand: &Stand,
+    report: &LogReport,
     sign: impl FnOnce(&[u8]) -> Result<[u8; 64], E>,
 ) -> Result<v1::AdmissionAnswer, E> {
-    let signature = sign(&signing_bytes(signer, own_boot, asker, stand))?;
+    let signature = sign(&signing_bytes(signer, own_boot, asker, report))?;
     Ok(v1::AdmissionAnswer {
         boot: Some(own_boot.clone()),
-        term: stand.term,
-        last: stand.last.map(|(term, index)| v1::LogPlace { term, index }),
-        admitted: stand.admitted,
+        term: report.term,
+        last: report.last.map(|(term, index)| v1::LogPlace { term, index }),
+        admitted: report.admitted,
         signature: Bytes::copy_from_slice(&signature),
         fences: Vec::new(),
     })
 }
 
-fn signing_bytes(signer: &Signer, own_boot: &v1::BootKeys, asker: &v1::BootKeys, stand: &Stand) -> Vec<u8> {
-    // The index fits: the statement was checked.
+fn signing_bytes(signer: &Signer, own_boot: &v1::BootKeys, asker: &v1::BootKeys, report: &LogReport) -> Vec<u8> {
+    // The node index fits into a `u16`, because the statement was checked.
     let node = u16::try_from(asker.node).unwrap_or(u16::MAX);
     let asker = (node, asker.boot_counter, asker.signing_key.as_ref());
-    signer.admission(&own_boot.signing_key, asker, stand.term, stand.last, stand.admitted)
+    signer.admission(&own_boot.signing_key, asker, report.term, report.last, report.admitted)
 }
 
 /// The reason why an admission answer is rejected.
@@ -77,9 +78,9 @@ pub enum BadAnswer {
     #[error("the answer carries no boot statement of the node that was asked")]
     Boot,
     /// The answer claims a higher term than elections can have reached.
-    #[error("the answer claims a term that no elections lead to")]
+    #[error("the answer claims a term that elections cannot have reached")]
     Term,
-    /// The signature is not by that boot, or not for this one.
+    /// The signature was not made by the answering boot, or was made for another asking boot.
     #[error("the answer is not signed for this boot")]
     Signature,
 }
@@ -88,7 +89,7 @@ pub enum BadAnswer {
 pub struct Admission {
     own_boot: v1::BootKeys,
     threshold: usize,
-    reports: BTreeMap<u16, Option<Stand>>,
+    reports: BTreeMap<u16, Option<LogReport>>,
     /// The nodes that operators have declared lost.
     lost: BTreeSet<u16>,
 }
@@ -110,15 +111,15 @@ impl Admission {
 
     /// Returns the nodes that have not answered and are not declared lost.
     pub fn missing(&self) -> Vec<u16> {
-        let missing = self.reports.iter().filter(|(_, stand)| stand.is_none());
+        let missing = self.reports.iter().filter(|(_, report)| report.is_none());
         missing
             .map(|(node, _)| *node)
             .filter(|node| !self.lost.contains(node))
             .collect()
     }
 
-    /// Stops waiting for these nodes.
-    pub fn give_up(&mut self, lost: &BTreeSet<u16>) {
+    /// Stops waiting for answers from the nodes in `lost`, which operators have declared lost.
+    pub fn mark_lost(&mut self, lost: &BTreeSet<u16>) {
         self.lost.extend(lost);
     }
 
@@ -127,7 +128,7 @@ impl Admission {
     ///
     /// # Errors
     /// [`BadAnswer`]; nothing was recorded.
-    pub fn take(
+    pub fn record_answer(
         &mut self,
         from: u16,
         answer: &v1::AdmissionAnswer,
@@ -147,29 +148,29 @@ impl Admission {
             node,
             boot_counter: boot.counter,
         };
-        let stand = Stand {
+        let report = LogReport {
             term: answer.term,
             last: answer.last.as_ref().map(|last| (last.term, last.index)),
             admitted: answer.admitted,
         };
         let signature = answer.signature.as_ref().try_into().map_err(|_| BadAnswer::Signature)?;
-        let message = signing_bytes(&signer, statement, &self.own_boot, &stand);
-        let checked = provider.p256(&boot.signing_key, &message, &signature);
+        let message = signing_bytes(&signer, statement, &self.own_boot, &report);
+        let verification = provider.p256(&boot.signing_key, &message, &signature);
         #[cfg(feature = "sabotage")]
-        let checked = checked.or(if symbolon_sabotage::Bug::AnswerToAnyBoot.on() {
+        let verification = verification.or(if symbolon_sabotage::Bug::AnswerToAnyBoot.on() {
             Ok(())
         } else {
             Err(())
         });
-        checked.map_err(|_| BadAnswer::Signature)?;
-        if stand.term > term_max || stand.last.is_some_and(|(term, _)| term > stand.term) {
+        verification.map_err(|_| BadAnswer::Signature)?;
+        if report.term > term_max || report.last.is_some_and(|(term, _)| term > report.term) {
             return Err(BadAnswer::Term);
         }
         let previous = slot.unwrap_or_default();
-        *slot = Some(Stand {
-            term: stand.term.max(previous.term),
-            last: stand.last.max(previous.last),
-            admitted: stand.admitted,
+        *slot = Some(LogReport {
+            term: report.term.max(previous.term),
+            last: report.last.max(previous.last),
+            admitted: report.admitted,
         });
         Ok(())
     }
@@ -179,9 +180,9 @@ impl Admission {
     ///
     /// That is enough because anything that this node acknowledged or promised before it booted counted only together
     /// with t − 1 other nodes, and any t of the n − 1 = t + (t − 2) other nodes include one of those.
-    pub fn verdict(&self) -> Option<Stand> {
-        let stands = self.reports.values().flatten();
-        let taking_part = stands.clone().filter(|stand| stand.admitted).count();
+    pub fn verdict(&self) -> Option<LogReport> {
+        let reports = self.reports.values().flatten();
+        let admitted_count = reports.clone().filter(|report| report.admitted).count();
         let needed = self.threshold;
         #[cfg(feature = "sabotage")]
         let needed = if symbolon_sabotage::Bug::OneAnswerIsEnough.on() {
@@ -190,13 +191,13 @@ impl Admission {
             needed
         };
         // Even if operators have declared nodes lost, t nodes must know of one another.
-        let is_too_few = stands.clone().count() + 1 < self.threshold;
-        if is_too_few || !self.missing().is_empty() && taking_part < needed {
+        let is_too_few = reports.clone().count() + 1 < self.threshold;
+        if is_too_few || !self.missing().is_empty() && admitted_count < needed {
             return None;
         }
-        let furthest = stands.fold(Stand::default(), |furthest, stand| Stand {
-            term: furthest.term.max(stand.term),
-            last: furthest.last.max(stand.last),
+        let furthest = reports.fold(LogReport::default(), |furthest, report| LogReport {
+            term: furthest.term.max(report.term),
+            last: furthest.last.max(report.last),
             admitted: true,
         });
         Some(furthest)

@@ -14,17 +14,18 @@ use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// The number of heads that are kept of each node for comparison. At four a second, they cover more than a minute.
+/// The number of signed log heads that are kept per node for comparison. At four heads a second, they cover more than a
+/// minute.
 const HEADS_PER_NODE: usize = 512;
 
-/// The number of heads that are kept of replaced states. Each round of announcements adds at most one, so each is
-/// announced this many times.
+/// The number of this node's own heads that are kept for states that a snapshot has replaced. Each round of
+/// announcements adds at most one, so each is announced this many times.
 const REPLACED_HEADS_MAX: usize = 4;
 
 /// The result of recording a head, whether it was received or is this node's own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// Nothing new.
+    /// The head reveals no new conflict.
     Nothing,
     /// A node signed two different heads at one index. Both are evidence.
     Equivocation {
@@ -43,7 +44,8 @@ pub enum Finding {
         /// The nodes that contradict it.
         against: Vec<u16>,
     },
-    /// Another node differs from this one, and t heads support this one: the other node is not followed any more.
+    /// Another node's log differs from this node's, and t heads support this node. The other node is no longer
+    /// followed.
     Outvoted {
         /// The other node.
         node: u16,
@@ -67,8 +69,8 @@ impl From<v1::Head> for HeadAnnouncement {
     }
 }
 
-/// A stored head, and whether it has been compared with this node's chain since the set of heads that count last
-/// changed.
+/// A received or own log head, and whether it has been compared with this node's chain. The flag is reset when a node's
+/// heads stop counting.
 struct StoredHead {
     announcement: HeadAnnouncement,
     compared: bool,
@@ -76,7 +78,7 @@ struct StoredHead {
 
 /// The signed heads of all nodes, including this one, and the results of comparing them with this node's log.
 pub struct Heads {
-    own: u16,
+    own_node: u16,
     threshold: usize,
     /// The recent heads, by node and log index.
     signed: BTreeMap<u16, BTreeMap<u64, StoredHead>>,
@@ -92,26 +94,27 @@ pub struct Heads {
     differing: BTreeMap<u16, u64>,
     /// Nodes whose log differs from the one on which t nodes, including this one, agree.
     outvoted: BTreeSet<u16>,
-    /// The end of this node's state, if a snapshot is to replace it.
-    replaced: Option<PendingReplacement>,
-    /// This node's latest heads at the ends of replaced states.
-    left: BTreeMap<u64, v1::Head>,
+    /// The pending replacement of this node's state by a snapshot, if there is one.
+    pending_replacement: Option<PendingReplacement>,
+    /// This node's signed heads at the last index of each state that a snapshot replaced recently, by log index.
+    replaced_heads: BTreeMap<u64, v1::Head>,
 }
 
-/// The end of a state that a snapshot is to replace, and the progress of checking that it may.
+/// A pending replacement of this node's state by a snapshot: the state's last index, and the progress of checking that
+/// the replacement is safe.
 struct PendingReplacement {
     index: u64,
     /// The nodes that keep no chain value at `index`.
-    unkept: BTreeSet<u16>,
+    nodes_without_chain: BTreeSet<u16>,
     /// Whether the state is known to be replaceable.
     settled: bool,
 }
 
 impl Heads {
-    /// Creates an empty set of heads for the node `own`, with threshold t.
-    pub fn new(own: u16, threshold: u16) -> Self {
+    /// Creates an empty set of heads for the node `own_node`, with threshold t.
+    pub fn new(own_node: u16, threshold: u16) -> Self {
         Self {
-            own,
+            own_node,
             threshold: threshold.into(),
             signed: BTreeMap::new(),
             excluded: BTreeMap::new(),
@@ -119,8 +122,8 @@ impl Heads {
             agreed: BTreeMap::new(),
             differing: BTreeMap::new(),
             outvoted: BTreeSet::new(),
-            replaced: None,
-            left: BTreeMap::new(),
+            pending_replacement: None,
+            replaced_heads: BTreeMap::new(),
         }
     }
 
@@ -131,56 +134,64 @@ impl Heads {
     ///
     /// Chain values are not kept forever. If t other nodes, one of which is honest, agree or keep no chain value, and
     /// no node contradicts, there is no better evidence to wait for.
-    pub fn replaceable(&mut self, index: u64) -> bool {
-        let pending = self.replaced.take().filter(|replaced| replaced.index == index);
-        let replaced = self.replaced.insert(pending.unwrap_or_else(|| PendingReplacement {
-            index,
-            unkept: BTreeSet::new(),
-            settled: false,
-        }));
+    pub fn check_replaceable(&mut self, index: u64) -> bool {
+        let pending = self
+            .pending_replacement
+            .take()
+            .filter(|replacement| replacement.index == index);
+        let replacement = self
+            .pending_replacement
+            .insert(pending.unwrap_or_else(|| PendingReplacement {
+                index,
+                nodes_without_chain: BTreeSet::new(),
+                settled: false,
+            }));
         let agreeing = self.agreed.iter().filter(|(_, upto)| **upto >= index);
         let agreeing: BTreeSet<u16> = agreeing.map(|(node, _)| *node).collect();
-        let nothing_better = self.differing.is_empty() && agreeing.union(&replaced.unkept).count() >= self.threshold;
+        let nothing_better =
+            self.differing.is_empty() && agreeing.union(&replacement.nodes_without_chain).count() >= self.threshold;
         let agreed = 1 + agreeing.len() >= self.threshold || nothing_better;
-        replaced.settled = agreed && self.left.contains_key(&index);
-        replaced.settled
+        replacement.settled = agreed && self.replaced_heads.contains_key(&index);
+        replacement.settled
     }
 
-    /// Returns the index at which this node still has to sign its head for [`Self::leave`], if there is one.
-    pub fn unsigned(&self) -> Option<u64> {
-        let replaced = self.replaced.as_ref()?;
-        Some(replaced.index).filter(|index| !self.left.contains_key(index))
+    /// Returns the last index of the state that a snapshot is to replace, if this node still has to sign its head there
+    /// and pass it to [`Self::store_replaced_head`].
+    pub fn index_to_sign(&self) -> Option<u64> {
+        let replacement = self.pending_replacement.as_ref()?;
+        Some(replacement.index).filter(|index| !self.replaced_heads.contains_key(index))
     }
 
     /// Stores this node's head at the end of a state that is to be replaced, so that it is announced with later heads.
-    pub fn leave(&mut self, head: v1::Head) {
-        self.left.insert(head.index, head);
-        while self.left.len() > REPLACED_HEADS_MAX {
-            self.left.pop_first();
+    pub fn store_replaced_head(&mut self, head: v1::Head) {
+        self.replaced_heads.insert(head.index, head);
+        while self.replaced_heads.len() > REPLACED_HEADS_MAX {
+            self.replaced_heads.pop_first();
         }
     }
 
     /// Returns this node's heads at the ends of states that were replaced, or are to be replaced.
-    pub fn left(&self) -> impl Iterator<Item = &v1::Head> {
-        self.left.values()
+    pub fn replaced_heads(&self) -> impl Iterator<Item = &v1::Head> {
+        self.replaced_heads.values()
     }
 
-    /// Records that node `from`, when asked for its heads at [`Self::asks`], keeps no chain value at these indices.
-    pub fn unkept(&mut self, from: u16, indices: &[u64]) {
+    /// Records that node `from` keeps no chain value at `indices`, which it reported when asked for its heads at
+    /// [`Self::indices_to_request`].
+    pub fn record_missing_chain(&mut self, from: u16, indices: &[u64]) {
         if self.is_excluded(from) {
             return;
         }
-        if let Some(replaced) = &mut self.replaced
-            && indices.contains(&replaced.index)
+        if let Some(replacement) = &mut self.pending_replacement
+            && indices.contains(&replacement.index)
         {
-            replaced.unkept.insert(from);
+            replacement.nodes_without_chain.insert(from);
         }
     }
 
     /// Returns the indices at which the other nodes' heads are needed: where this node is contradicted, and where its
     /// state is to be replaced.
-    pub fn asks(&self) -> BTreeSet<u64> {
-        let replaced = self.replaced.as_ref().filter(|replaced| !replaced.settled);
+    pub fn indices_to_request(&self) -> BTreeSet<u64> {
+        let replaced = self.pending_replacement.as_ref().filter(|replaced| !replaced.settled);
         let replaced = replaced.map(|replaced| replaced.index);
         self.contested.iter().copied().chain(replaced).collect()
     }
@@ -214,7 +225,11 @@ impl Heads {
 
     /// Records a head whose signature [`check`] has accepted, and compares it. `own_chain` returns this node's chain
     /// value at an index, if the node has applied that far and still keeps the value.
-    pub fn take(&mut self, received: impl Into<HeadAnnouncement>, own_chain: impl Fn(u64) -> Option<Hash>) -> Finding {
+    pub fn record(
+        &mut self,
+        received: impl Into<HeadAnnouncement>,
+        own_chain: impl Fn(u64) -> Option<Hash>,
+    ) -> Finding {
         let received = received.into();
         let Ok(node) = u16::try_from(received.head.node) else {
             return Finding::Nothing;
@@ -260,20 +275,20 @@ impl Heads {
             oldest.map(|oldest| node_heads.remove(&oldest));
         }
         match own_chain(index) {
-            Some(own) => self.compare(index, &own),
+            Some(chain) => self.compare(index, &chain),
             None => Finding::Nothing,
         }
     }
 
     /// Excludes a node. Its heads no longer count, so everything that they supported or contradicted must be compared
-    /// again ([`Heads::waiting`]).
+    /// again ([`Heads::take_indices_to_compare`]).
     fn exclude(&mut self, node: u16, first: HeadAnnouncement, second: HeadAnnouncement) {
         self.excluded.insert(node, (first, second));
         self.signed.remove(&node);
         self.differing.remove(&node);
         self.agreed.remove(&node);
-        if let Some(replaced) = &mut self.replaced {
-            replaced.unkept.remove(&node);
+        if let Some(replacement) = &mut self.pending_replacement {
+            replacement.nodes_without_chain.remove(&node);
         }
         self.compare_again();
     }
@@ -286,17 +301,17 @@ impl Heads {
         }
     }
 
-    /// Compares all heads at `index` with this node's chain value there; also called for each index that
-    /// [`Heads::waiting`] gives.
-    pub fn compare(&mut self, index: u64, own: &Hash) -> Finding {
+    /// Compares all heads at `index` with this node's chain value there. It is also called for each index that
+    /// [`Heads::take_indices_to_compare`] returns.
+    pub fn compare(&mut self, index: u64, own_chain: &Hash) -> Finding {
         let mut against = Vec::new();
         for (node, heads) in &mut self.signed {
             let Some(stored) = heads.get_mut(&index) else { continue };
             stored.compared = true;
-            if *node == self.own || self.differing.get(node).is_some_and(|first| *first != index) {
+            if *node == self.own_node || self.differing.get(node).is_some_and(|first| *first != index) {
                 continue;
             }
-            if stored.announcement.head.chain == own.as_slice() {
+            if stored.announcement.head.chain == own_chain.as_slice() {
                 let upto = self.agreed.entry(*node).or_default();
                 *upto = index.max(*upto);
             } else {
@@ -308,8 +323,8 @@ impl Heads {
             return Finding::Nothing;
         };
         self.differing.extend(against.iter().map(|node| (*node, index)));
-        let supported = against.iter().any(|node| self.agreed.remove(node).is_some());
-        if supported {
+        let lost_supporter = against.iter().any(|node| self.agreed.remove(node).is_some());
+        if lost_supporter {
             self.compare_again();
         }
         let supporters = self.agreed.values().filter(|upto| **upto >= index).count();
@@ -328,7 +343,7 @@ impl Heads {
     /// Returns the indices up to `applied` at which heads wait to be compared, because they arrived before this node
     /// had applied that far, or a node was excluded meanwhile. Each index is returned once, so that an index without a
     /// chain value costs one lookup. Contested indices are returned every time.
-    pub fn waiting(&mut self, applied: u64) -> Vec<u64> {
+    pub fn take_indices_to_compare(&mut self, applied: u64) -> Vec<u64> {
         let mut indices = self.contested.clone();
         for heads in self.signed.values_mut() {
             for (index, stored) in heads.range_mut(..=applied) {
@@ -344,8 +359,13 @@ impl Heads {
     /// has reached (so that a head far ahead does not hide it), the head that supports this node, and the heads where
     /// this node is contested or its state was replaced. For an excluded node, they are the two heads that are the
     /// evidence.
-    pub fn newest(&self) -> Vec<HeadAnnouncement> {
-        let required_indices: BTreeSet<u64> = self.contested.iter().chain(self.left.keys()).copied().collect();
+    pub fn announcements(&self) -> Vec<HeadAnnouncement> {
+        let required_indices: BTreeSet<u64> = self
+            .contested
+            .iter()
+            .chain(self.replaced_heads.keys())
+            .copied()
+            .collect();
         let newest = self.signed.iter().flat_map(|(node, heads)| {
             let reached = heads.iter().rev().find(|(_, stored)| stored.compared);
             let ahead = heads.iter().next_back();

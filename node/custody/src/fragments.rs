@@ -13,7 +13,7 @@ use symbolon_crypto::provider::Provider;
 use symbolon_crypto::sealing::{SealingCiphertext, SealingKeyPair, SessionScope, fragment_key, session_id};
 use symbolon_crypto::secret::Secret;
 use symbolon_state::records::{SessionRecord, VersionRecord};
-use symbolon_state::{Fault, dealing_of, place};
+use symbolon_state::{Fault, dealing_of, holder_position};
 use symbolon_wire::epochs::{Epoch, Epochs};
 use symbolon_wire::reply::ReleasedFragment;
 
@@ -23,7 +23,7 @@ const CACHED_SESSIONS_MAX: usize = 4_096;
 
 /// The result of checking a sealed fragment.
 #[derive(Debug)]
-pub enum Checked {
+pub enum FragmentCheck {
     /// The fragment is valid, and was sealed again under the epoch storage key for storage.
     Good {
         /// This node's fragment in its stored form, 80 bytes.
@@ -36,11 +36,11 @@ pub enum Checked {
     },
 }
 
-/// The error for when the node holds no fragment that it may release.
+/// The error for a node that holds no valid fragment to release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoValidFragment {
     /// The fragment on disk cannot be decrypted: it belongs to another epoch or dealing, or is damaged.
-    #[error("the own fragment on disk does not open")]
+    #[error("this node's stored fragment cannot be decrypted")]
     DoesNotOpen,
 }
 
@@ -122,16 +122,16 @@ impl Holder {
 
     /// Returns this node's position among the holders of an epoch, from 0: its own, or that of the node whose seat it
     /// took.
-    pub fn place(&self, epoch: u64) -> Option<usize> {
-        place(&self.epochs, epoch, self.node)
+    pub fn position(&self, epoch: u64) -> Option<usize> {
+        holder_position(&self.epochs, epoch, self.node)
     }
 
-    /// Returns the epoch of a stored dealing, and the point at which this node holds its fragment.
+    /// Returns the epoch of a stored dealing, and the Shamir evaluation point of this node's fragment.
     pub(crate) fn epoch_of(&self, record: &VersionRecord) -> Result<(&Epoch, u16), Fault> {
         let epoch = self.epochs.get(record.epoch);
         let epoch = epoch.filter(|epoch| record.roster_hash == epoch.roster.hash.as_slice());
         let point = epoch.and_then(|epoch| Some((epoch, self.epochs.point(epoch, self.node)?)));
-        point.ok_or(Fault::Broken {
+        point.ok_or(Fault::InvariantViolated {
             rule: "a holder knows the rosters of all dealings",
         })
     }
@@ -148,35 +148,39 @@ impl Holder {
         self.provider.as_ref()
     }
 
-    /// Opens and checks this node's fragment of a dealing. This is the *verify* capability. `session` is needed unless
-    /// its secret is cached. Without either, it returns `None`.
-    pub fn check(&self, record: &VersionRecord, session: Option<&SessionRecord>) -> Result<Option<Checked>, Fault> {
-        let broken = Fault::Broken {
+    /// Opens and checks this node's fragment of a dealing. This is the *verify* capability. Returns `None` if `session`
+    /// is missing and its shared secret is not cached, or if the fragment was sealed to this node's predecessor.
+    pub fn check(
+        &self,
+        record: &VersionRecord,
+        session: Option<&SessionRecord>,
+    ) -> Result<Option<FragmentCheck>, Fault> {
+        let fault = Fault::InvariantViolated {
             rule: "a stored dealing was checked when it was written",
         };
         let (epoch, point) = self.epoch_of(record)?;
         // A fragment that was sealed to this node's predecessor can be opened only by that node.
-        let Some(place) = epoch.roster.position(self.node).filter(|_| point == self.node) else {
+        let Some(position) = epoch.roster.position(self.node).filter(|_| point == self.node) else {
             return Ok(None);
         };
         let dealing = dealing_of(epoch, record)?;
-        let id = Hash::try_from(record.session.as_ref()).map_err(|_| broken.clone())?;
+        let id = Hash::try_from(record.session.as_ref()).map_err(|_| fault.clone())?;
         let sealed = record
             .sealed
-            .get(place)
+            .get(position)
             .and_then(|sealed| SealedFragment::try_from(sealed.as_ref()).ok());
-        let sealed = sealed.ok_or(broken.clone())?;
-        let Some(key) = self.fragment_key(&id, dealing.dd(), session, (epoch, place))? else {
+        let sealed = sealed.ok_or(fault.clone())?;
+        let Some(key) = self.fragment_key(&id, dealing.dd(), session, (epoch, position))? else {
             return Ok(None);
         };
         let fragment = match open_fragment(self.provider.as_ref(), &key, dealing.dd(), &sealed) {
             Ok(fragment) => fragment,
             Err(OpenFragmentError::Tag(_) | OpenFragmentError::Content(_)) => {
-                return Ok(Some(Checked::Complaint { fragment_key: key }));
+                return Ok(Some(FragmentCheck::Complaint { fragment_key: key }));
             }
         };
         let Ok(checked) = check_fragment(&dealing, self.node, fragment) else {
-            return Ok(Some(Checked::Complaint { fragment_key: key }));
+            return Ok(Some(FragmentCheck::Complaint { fragment_key: key }));
         };
         let at_rest = seal_own_fragment(
             self.provider.as_ref(),
@@ -185,8 +189,8 @@ impl Holder {
             dealing.dd(),
             checked.fragment(),
         );
-        Ok(Some(Checked::Good {
-            at_rest: at_rest.map_err(|_| broken)?,
+        Ok(Some(FragmentCheck::Good {
+            at_rest: at_rest.map_err(|_| fault)?,
         }))
     }
 
@@ -215,12 +219,14 @@ impl Holder {
         id: &Hash,
         dd: &Hash,
         session: Option<&SessionRecord>,
-        place: (&Epoch, usize),
+        epoch_position: (&Epoch, usize),
     ) -> Result<Option<Secret<32>>, Fault> {
         let mut sessions = self.sessions();
         if !sessions.contains_key(id) {
             let Some(session) = session else { return Ok(None) };
-            let shared = self.sealing.decapsulate(&self.own_ciphertext(id, session, place)?);
+            let shared = self
+                .sealing
+                .decapsulate(&self.own_ciphertext(id, session, epoch_position)?);
             if sessions.len() >= CACHED_SESSIONS_MAX {
                 sessions.clear();
             }
@@ -235,9 +241,9 @@ impl Holder {
         &self,
         id: &Hash,
         session: &SessionRecord,
-        (epoch, place): (&Epoch, usize),
+        (epoch, position): (&Epoch, usize),
     ) -> Result<SealingCiphertext, Fault> {
-        let broken = Fault::Broken {
+        let fault = Fault::InvariantViolated {
             rule: "a session is kept under its id",
         };
         let ciphertexts: Vec<SealingCiphertext> = session
@@ -245,10 +251,10 @@ impl Holder {
             .iter()
             .map(|ciphertext| ciphertext.as_ref().try_into())
             .collect::<Result<_, _>>()
-            .map_err(|_| broken.clone())?;
+            .map_err(|_| fault.clone())?;
         let scope = SessionScope {
             cluster: epoch.roster.cluster.0,
-            dealer: session.dealer.as_ref().try_into().map_err(|_| broken.clone())?,
+            dealer: session.dealer.as_ref().try_into().map_err(|_| fault.clone())?,
             epoch: session.epoch,
             roster_hash: epoch.roster.hash,
         };
@@ -256,9 +262,9 @@ impl Holder {
         #[cfg(feature = "sabotage")]
         let has_other_id = has_other_id && !symbolon_sabotage::Bug::SessionUnnamed.on();
         if has_other_id {
-            return Err(broken);
+            return Err(fault);
         }
-        ciphertexts.get(place).copied().ok_or(broken)
+        ciphertexts.get(position).copied().ok_or(fault)
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<Hash, Secret<32>>> {

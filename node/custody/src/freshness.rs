@@ -1,6 +1,6 @@
-//! Fresh reads without the leader (docs/specs/release.md). A node answers only from a state that holds everything it
-//! had accepted when the request had arrived completely. Because t = q, any t nodes include one of every commit quorum,
-//! so a revocation takes effect as soon as it is committed.
+//! Fresh reads without the leader (docs/specs/release.md). A node answers only from a state that includes every entry
+//! that it had accepted by the time the request had fully arrived. Because the threshold t equals the commit quorum q,
+//! any t nodes include a member of every commit quorum, so a revocation takes effect as soon as it is committed.
 
 use bytes::Bytes;
 use prost::Message;
@@ -16,40 +16,40 @@ pub const FRESH_MS_MAX: u64 = 2_000;
 /// The parts of the state that an answer depends on. The node need not wait for unapplied entries that touch none of
 /// them.
 #[derive(Debug, Clone)]
-pub struct Interest<'a> {
+pub struct RequestDependencies<'a> {
     /// The key with which the client authenticated the connection.
     pub client_key: &'a Hash,
     /// The principal that the key belonged to at the last lookup, if any.
     pub principal: Option<PrincipalId>,
     /// The requested path.
     pub path: &'a str,
-    /// The secret at that path at the last lookup, if any.
+    /// The id of the secret that was at `path` at the last lookup, if any.
     pub secret: Option<SecretId>,
 }
 
-/// Returns whether an entry that is accepted but not applied cannot change anything that `interest` depends on. Only
-/// these entries are harmless: a write to another secret id and path, a confirmation, an audit anchor, and another
+/// Returns whether an entry that is accepted but not yet applied cannot change any of `dependencies`. Only these
+/// entries are harmless: a write to another secret id and path, a confirmation, an audit anchor, and another
 /// principal's sealing session. Unknown kinds are not.
-pub fn harmless(kind: u16, payload: &Bytes, interest: &Interest<'_>) -> bool {
+pub fn is_harmless(kind: u16, payload: &Bytes, dependencies: &RequestDependencies<'_>) -> bool {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::EverythingHarmless.on() {
         return true;
     }
     match Kind::from_number(kind) {
         Some(Kind::FragmentOk | Kind::AuditAnchor) => true,
-        Some(Kind::Command) => harmless_command(payload, interest).unwrap_or(false),
+        Some(Kind::Command) => is_harmless_command(payload, dependencies).unwrap_or(false),
         _ => false,
     }
 }
 
-fn harmless_command(payload: &Bytes, interest: &Interest<'_>) -> Option<bool> {
+fn is_harmless_command(payload: &Bytes, dependencies: &RequestDependencies<'_>) -> Option<bool> {
     let command = v1::Command::decode(payload.clone()).ok()?;
     let body = v1::CommandBody::decode(command.body).ok()?;
     // If the principal or the secret is unknown, any command may concern it.
-    let principal = interest.principal?;
-    let secret = interest.secret?;
+    let principal = dependencies.principal?;
+    let secret = dependencies.secret?;
     Some(match body.payload? {
-        Payload::Put(put) => put.path != interest.path && put.secret != secret.bytes().as_slice(),
+        Payload::Put(put) => put.path != dependencies.path && put.secret != secret.bytes().as_slice(),
         Payload::Session(_) => body.principal != principal.bytes().as_slice(),
         _ => false,
     })
@@ -62,18 +62,19 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// Starts the time limit at `now_ms` on the boot-time clock, which is when `accepted` was sampled.
+    /// Starts the time limit at `now_ms` on the boot-time clock, which is when the node sampled its log's accepted
+    /// index.
     pub fn start(now_ms: u64) -> Self {
         Self { sampled_ms: now_ms }
     }
 
     /// Returns whether an answer may still be sent at `now_ms`.
-    pub fn holds(self, now_ms: u64) -> bool {
+    pub fn is_in_time(self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.sampled_ms) < FRESH_MS_MAX
     }
 
     /// Returns the milliseconds that are left at `now_ms`.
-    pub fn left_ms(self, now_ms: u64) -> u64 {
+    pub fn remaining_ms(self, now_ms: u64) -> u64 {
         FRESH_MS_MAX.saturating_sub(now_ms.saturating_sub(self.sampled_ms))
     }
 }

@@ -15,7 +15,7 @@ use symbolon_crypto::merkle::leaf_hash;
 use symbolon_logins::job;
 use symbolon_policy::{Action, Decision, PolicyRef, PolicySet, PrincipalKind};
 use symbolon_state::approvals::APPROVABLE;
-use symbolon_state::query::{self, visible};
+use symbolon_state::query::{self, is_visible};
 use symbolon_state::records::{PrincipalRecord, VersionRecord, VersionState};
 use symbolon_state::{Access, Fault, LocalContext, Subject, View, levels};
 use symbolon_wire::ids::SecretId;
@@ -39,7 +39,7 @@ const _: () = assert!(
     2 * TEXT_BYTES_MAX + PATH_BYTES_MAX + POLICIES_BYTES_MAX + job::NOTE_BYTES_MAX + 2 * 1024 < audit::LEAF_BYTES_MAX
 );
 
-/// The audit log as the gate needs it.
+/// The interface through which the release gate writes to the audit log.
 pub trait AuditLog {
     /// Appends leaves in order and returns the index of the first **after all are durable**; receipts are made only
     /// from this index.
@@ -48,7 +48,7 @@ pub trait AuditLog {
 
 /// The error for a decision that could not be recorded. Nothing is released in that case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the audit log does not take the record: {reason}")]
+#[error("the decision cannot be written to the audit log: {reason}")]
 pub struct AuditFailed {
     /// The error message from storage.
     pub reason: String,
@@ -56,7 +56,7 @@ pub struct AuditFailed {
 
 /// The client and its request, as this node sees them.
 #[derive(Debug, Clone, Copy)]
-pub struct Asker<'a> {
+pub struct Requester<'a> {
     /// The key with which the client authenticated the connection.
     pub client_key: &'a Hash,
     /// The login from the OIDC token that the client presented on the connection, if any.
@@ -73,9 +73,9 @@ pub struct Asker<'a> {
     pub secrets: u32,
 }
 
-/// The node's context for a decision: its clocks, and the state and policies at one log index.
+/// The node's context for an access decision: its clocks, and the state and policies at one log index.
 #[derive(Clone, Copy)]
-pub struct Scene<'a> {
+pub struct DecisionContext<'a> {
     /// This node's index.
     pub node: u16,
     /// The counter of this node's current boot.
@@ -84,23 +84,23 @@ pub struct Scene<'a> {
     pub salt: [u8; 16],
     /// This node's clock, ms since 1970.
     pub local_time_ms: u64,
-    /// Log time at the state index.
+    /// The log time at `state_index`, in ms since 1970.
     pub log_time_ms: u64,
-    /// The time that t nodes' clocks show together, according to the newest readings in the log. Log time never goes
-    /// back, so it is ahead of this time after clocks were ahead.
+    /// The time on which the clocks of t nodes agree, according to the newest readings in the log. Log time never goes
+    /// back, so it is ahead of this time if the clocks have been ahead.
     pub clocks_ms: u64,
-    /// Applied index of `view`.
+    /// The index of the last log entry that is applied in `view`.
     pub state_index: u64,
-    /// The records at that index.
+    /// The replicated records as of `state_index`.
     pub view: &'a dyn View,
-    /// The policies at that index.
+    /// The policies that are active at `state_index`.
     pub policies: &'a PolicySet,
 }
 
 /// The reason why a request is refused. It becomes the error on the wire.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// The stable code.
+    /// The stable error code.
     pub code: Code,
     /// The description of what is wrong.
     pub message: String,
@@ -108,8 +108,8 @@ pub struct Refusal {
     pub because: Vec<String>,
     /// The advice on what the client can do.
     pub next: String,
-    /// With [`Code::ApprovalMissing`]: how many more people must approve.
-    pub missing: u32,
+    /// The number of additional people who must approve, if the code is [`Code::ApprovalMissing`].
+    pub approvals_missing: u32,
 }
 
 impl Refusal {
@@ -119,12 +119,12 @@ impl Refusal {
             message: message.into(),
             because: Vec::new(),
             next: next.into(),
-            missing: 0,
+            approvals_missing: 0,
         }
     }
 }
 
-/// A decision that is not recorded yet.
+/// An access decision that is not yet recorded in the audit log.
 #[derive(Debug)]
 pub struct Ruling {
     leaf: AuditLeaf,
@@ -150,7 +150,7 @@ impl Ruling {
     }
 
     /// Returns the caller that may get an answer without key material, or `None` for any other verdict.
-    pub fn answers(&self) -> Option<&Caller> {
+    pub fn allowed_caller(&self) -> Option<&Caller> {
         match &self.verdict {
             Verdict::Answer(caller) => Some(caller),
             Verdict::Release(_) | Verdict::Refuse(_) => None,
@@ -158,9 +158,9 @@ impl Ruling {
     }
 
     /// Returns the audit leaf and the number of missing approvals, if people should be notified of this decision.
-    pub fn news(&self) -> Option<(AuditLeaf, u32)> {
+    pub fn notification(&self) -> Option<(AuditLeaf, u32)> {
         let missing = if let Verdict::Refuse(refusal) = &self.verdict {
-            refusal.missing
+            refusal.approvals_missing
         } else {
             0
         };
@@ -169,7 +169,7 @@ impl Ruling {
     }
 
     /// Returns whether the ruling is a refusal.
-    pub fn refuses(&self) -> bool {
+    pub fn is_refusal(&self) -> bool {
         matches!(self.verdict, Verdict::Refuse(_))
     }
 
@@ -233,9 +233,9 @@ impl Receipt {
 /// The outcome of a recorded decision.
 #[derive(Debug)]
 pub enum Recorded {
-    /// A fragment may be released.
+    /// The request is allowed, and a fragment may be released.
     Permitted(Permit, Receipt),
-    /// An answer without key material may be given, to this principal.
+    /// The request is allowed, and this caller may get an answer without key material.
     Answered(Box<Caller>, Receipt),
     /// The request is refused; the receipt says where the refusal is recorded.
     Refused(Refusal, Receipt),
@@ -267,7 +267,7 @@ impl ReleaseGrant {
         if !is_same_decision {
             return Err(GrantError::Mismatch);
         }
-        let is_in_time = deadline.holds(now_ms);
+        let is_in_time = deadline.is_in_time(now_ms);
         #[cfg(feature = "sabotage")]
         let is_in_time = is_in_time || symbolon_sabotage::Bug::LateGrant.on();
         if !is_in_time {
@@ -316,9 +316,14 @@ impl Verdict {
     }
 }
 
-/// Decides on the release of one version of the secret at `path`. A `version` of 0 means the latest.
-pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64) -> Result<Ruling, Fault> {
-    let (mut leaf, Caller { mut subject, .. }) = match begin_ruling(scene, asker, Action::Read, path)? {
+/// Decides whether to release one version of the secret at `path`. A `version` of 0 means the latest.
+pub fn decide_read(
+    context: &DecisionContext<'_>,
+    requester: &Requester<'_>,
+    path: &str,
+    version: u64,
+) -> Result<Ruling, Fault> {
+    let (mut leaf, Caller { mut subject, .. }) = match begin_ruling(context, requester, Action::Read, path)? {
         RulingStart::Proceed(start) => *start,
         RulingStart::Refused(ruling) => return Ok(*ruling),
     };
@@ -329,41 +334,39 @@ pub fn rule_read(scene: &Scene<'_>, asker: &Asker<'_>, path: &str, version: u64)
             return Ok(refuse(leaf, refusal));
         }
     };
-    if has_mark(asker.purpose, EXTENSION_MARK) {
-        let now_ms = expiry_time_ms(scene);
-        subject
-            .approvals
-            .retain(|granted| !granted.approval.expires_soon(now_ms));
+    if has_mark(requester.purpose, EXTENSION_MARK) {
+        let now_ms = expiry_time_ms(context);
+        subject.approvals.retain(|active| !active.approval.expires_soon(now_ms));
     }
-    let access = access(scene, asker, &subject, Action::Read, Some(path), false);
-    let decision = access.decide(scene.policies);
-    note_decision(&mut leaf, scene, &access, &decision);
+    let access = access_request(context, requester, &subject, Action::Read, Some(path), false);
+    let decision = access.decide(context.policies);
+    note_decision(&mut leaf, context, &access, &decision);
     let allowed = decision.allowed();
     #[cfg(feature = "sabotage")]
     let allowed = allowed || symbolon_sabotage::Bug::PolicyNotAskedAtRelease.on();
     if !allowed {
-        return Ok(refuse(leaf, denied(scene, &access, &decision)));
+        return Ok(refuse(leaf, denial(context, &access, &decision)));
     }
-    Ok(match find_visible_version(scene, &subject, &parsed, version)? {
+    Ok(match find_visible_version(context, &subject, &parsed, version)? {
         Some((secret, record)) => {
             leaf.secret = Bytes::copy_from_slice(secret.bytes());
             leaf.version = record.version;
             allow(leaf, Verdict::Release(Box::new(record)))
         }
-        None => refuse(leaf, not_found(path, version)),
+        None => refuse(leaf, not_found_refusal(path, version)),
     })
 }
 
-/// Decides on a request whose answer has no key material. `path` is `None` for the cluster itself, and empty for the
-/// tenant's root.
-pub fn rule_answer(
-    scene: &Scene<'_>,
-    asker: &Asker<'_>,
+/// Decides whether to allow a request whose answer has no key material. `path` is `None` for the cluster itself, and
+/// empty for the tenant's root.
+pub fn decide_answer(
+    context: &DecisionContext<'_>,
+    requester: &Requester<'_>,
     action: Action,
     path: Option<&str>,
     folder: bool,
 ) -> Result<Ruling, Fault> {
-    let (mut leaf, caller) = match begin_ruling(scene, asker, action, path.unwrap_or("(cluster)"))? {
+    let (mut leaf, caller) = match begin_ruling(context, requester, action, path.unwrap_or("(cluster)"))? {
         RulingStart::Proceed(start) => *start,
         RulingStart::Refused(ruling) => return Ok(*ruling),
     };
@@ -372,54 +375,66 @@ pub fn rule_answer(
     {
         return Ok(refuse(leaf, Refusal::new(Code::BadPath, error.to_string(), "")));
     }
-    let mut access = access(scene, asker, &caller.subject, action, path, folder);
-    if action == Action::Write && query::feature_level(scene.view)? >= levels::METADATA {
+    let mut access = access_request(context, requester, &caller.subject, action, path, folder);
+    if action == Action::Write && query::feature_level(context.view)? >= levels::METADATA {
         access.cas = Some(true);
     }
-    let mut decision = access.decide(scene.policies);
-    // Before a write, nobody knows whether its author will state the version that it follows. A principal that may write
-    // in either way may therefore learn what it needs for the write. Apply decides about the write itself.
+    let mut decision = access.decide(context.policies);
+    // Before a write, it is unknown whether its author will use check-and-set. A principal that may write in either way
+    // may therefore learn what it needs for the write. The state machine decides about the write itself.
     if !decision.allowed() && access.cas.is_some() {
         let without_cas = Access {
             cas: Some(false),
             ..access
         }
-        .decide(scene.policies);
+        .decide(context.policies);
         decision = Some(without_cas).filter(Decision::allowed).unwrap_or(decision);
     }
-    note_decision(&mut leaf, scene, &access, &decision);
+    note_decision(&mut leaf, context, &access, &decision);
     if !decision.allowed() {
-        return Ok(refuse(leaf, denied(scene, &access, &decision)));
+        return Ok(refuse(leaf, denial(context, &access, &decision)));
     }
     Ok(allow(leaf, Verdict::Answer(Box::new(caller))))
 }
 
 /// Returns whether `caller` may do `action` on the cluster. Nothing is written to the audit log.
-pub fn may(scene: &Scene<'_>, asker: &Asker<'_>, caller: &Caller, action: Action) -> bool {
-    access(scene, asker, &caller.subject, action, None, false)
-        .decide(scene.policies)
+pub fn is_allowed_on_cluster(
+    context: &DecisionContext<'_>,
+    requester: &Requester<'_>,
+    caller: &Caller,
+    action: Action,
+) -> bool {
+    access_request(context, requester, &caller.subject, action, None, false)
+        .decide(context.policies)
         .allowed()
 }
 
-/// Returns whether `caller` may also do `action` at `path`. It is used for each entry of a listing, which gets no audit
-/// entry of its own.
-pub fn shown(scene: &Scene<'_>, asker: &Asker<'_>, caller: &Caller, action: Action, path: &str, folder: bool) -> bool {
-    access(scene, asker, &caller.subject, action, Some(path), folder)
-        .decide(scene.policies)
+/// Returns whether `caller` may do `action` at `path`. It is used to filter the entries of a listing, which get no
+/// audit entries of their own.
+pub fn is_allowed_at(
+    context: &DecisionContext<'_>,
+    requester: &Requester<'_>,
+    caller: &Caller,
+    action: Action,
+    path: &str,
+    folder: bool,
+) -> bool {
+    access_request(context, requester, &caller.subject, action, Some(path), folder)
+        .decide(context.policies)
         .allowed()
 }
 
-/// Describes how far a clock is from the time that t nodes' clocks show, if it is so far that its node releases
-/// nothing.
-pub fn clock_apart(clock_ms: u64, clocks_ms: u64) -> Option<String> {
-    let apart_ms = clock_ms.abs_diff(clocks_ms);
+/// Describes how far `clock_ms` is from `clocks_ms`, the time on which t nodes agree. Returns `None` unless the skew is
+/// so large that the node releases nothing.
+pub fn describe_clock_skew(clock_ms: u64, clocks_ms: u64) -> Option<String> {
+    let skew_ms = clock_ms.abs_diff(clocks_ms);
     let direction = if clock_ms > clocks_ms { "ahead of" } else { "behind" };
-    (apart_ms > CLOCKS_APART_MS_MAX).then(|| format!("is {} s {direction} those of the other nodes", apart_ms / 1000))
+    (skew_ms > CLOCKS_APART_MS_MAX).then(|| format!("is {} s {direction} those of the other nodes", skew_ms / 1000))
 }
 
 /// Returns the later of log time and the local clock, so that anything that has expired by either counts as expired.
-pub fn expiry_time_ms(scene: &Scene<'_>) -> u64 {
-    scene.log_time_ms.max(scene.local_time_ms)
+pub fn expiry_time_ms(context: &DecisionContext<'_>) -> u64 {
+    context.log_time_ms.max(context.local_time_ms)
 }
 
 /// The result of the checks that begin every ruling: the audit leaf and the caller, or an early refusal.
@@ -428,10 +443,10 @@ enum RulingStart {
     Refused(Box<Ruling>),
 }
 
-/// Returns the ruling that records a refused login. `asker.login` is the job, if its OIDC token is valid.
-pub fn refuse_login(scene: &Scene<'_>, asker: &Asker<'_>, refusal: Refusal) -> Ruling {
-    let mut leaf = leaf(scene, asker, "logIn", "(cluster)");
-    if let Some(login) = asker.login {
+/// Returns the ruling that records a refused login. `requester.login` is the job, if its OIDC token is valid.
+pub fn refuse_login(context: &DecisionContext<'_>, requester: &Requester<'_>, refusal: Refusal) -> Ruling {
+    let mut leaf = new_leaf(context, requester, "logIn", "(cluster)");
+    if let Some(login) = requester.login {
         leaf.principal = Bytes::copy_from_slice(login.id());
         login.name().clone_into(&mut leaf.principal_name);
     }
@@ -439,46 +454,51 @@ pub fn refuse_login(scene: &Scene<'_>, asker: &Asker<'_>, refusal: Refusal) -> R
 }
 
 /// Builds an audit leaf that says who asks for what, and on which state the node decides.
-fn leaf(scene: &Scene<'_>, asker: &Asker<'_>, action: &str, resource: &str) -> AuditLeaf {
-    let token = asker.login.map(|login| format!("token {}", login.note()));
+fn new_leaf(context: &DecisionContext<'_>, requester: &Requester<'_>, action: &str, resource: &str) -> AuditLeaf {
+    let token = requester.login.map(|login| format!("token {}", login.claims_summary()));
     AuditLeaf {
-        salt: Bytes::copy_from_slice(&scene.salt),
-        node: scene.node.into(),
-        boot_counter: scene.boot_counter,
-        local_time_ms: scene.local_time_ms,
-        log_time_ms: scene.log_time_ms,
-        client_key: Bytes::copy_from_slice(asker.client_key),
-        source: asker.source.to_string(),
+        salt: Bytes::copy_from_slice(&context.salt),
+        node: context.node.into(),
+        boot_counter: context.boot_counter,
+        local_time_ms: context.local_time_ms,
+        log_time_ms: context.log_time_ms,
+        client_key: Bytes::copy_from_slice(requester.client_key),
+        source: requester.source.to_string(),
         action: action.to_owned(),
         resource: clip(resource),
-        purpose: clip(asker.purpose),
-        policy_hash: Bytes::copy_from_slice(&scene.policies.hash()),
-        state_index: scene.state_index,
-        tls_group: asker.tls_group.to_owned(),
-        request_hash: Bytes::copy_from_slice(asker.request_hash),
+        purpose: clip(requester.purpose),
+        policy_hash: Bytes::copy_from_slice(&context.policies.hash()),
+        state_index: context.state_index,
+        tls_group: requester.tls_group.to_owned(),
+        request_hash: Bytes::copy_from_slice(requester.request_hash),
         policies: token.into_iter().collect(),
         ..AuditLeaf::default()
     }
 }
 
 /// Begins a ruling: builds the audit leaf, checks the clock, and looks up the principal.
-fn begin_ruling(scene: &Scene<'_>, asker: &Asker<'_>, action: Action, resource: &str) -> Result<RulingStart, Fault> {
-    let mut leaf = leaf(scene, asker, action.name(), resource);
-    let skew = clock_apart(scene.local_time_ms, scene.clocks_ms);
+fn begin_ruling(
+    context: &DecisionContext<'_>,
+    requester: &Requester<'_>,
+    action: Action,
+    resource: &str,
+) -> Result<RulingStart, Fault> {
+    let mut leaf = new_leaf(context, requester, action.name(), resource);
+    let skew = describe_clock_skew(context.local_time_ms, context.clocks_ms);
     #[cfg(feature = "sabotage")]
     let skew = skew.filter(|_| !symbolon_sabotage::Bug::ClocksApartIgnored.on());
     if let Some(skew) = skew {
-        let message = format!("the clock of node {} {skew}", scene.node);
+        let message = format!("the clock of node {} {skew}", context.node);
         let refusal = Refusal::new(Code::ClockApart, message, "set that node's clock (NTP)");
         return Ok(RulingStart::Refused(Box::new(refuse(leaf, refusal))));
     }
-    let Some(caller) = Caller::find(scene, asker.client_key, asker.login)? else {
+    let Some(caller) = Caller::find(context, requester.client_key, requester.login)? else {
         // An expired, suspended or removed principal is refused like an unregistered client. Auditors learn its name,
         // and so does the client, which has proved that the key is its own.
-        let owner = query::owner(scene.view, asker.client_key)?;
-        let refusal = match (&owner, asker.login) {
+        let owner = query::key_owner(context.view, requester.client_key)?;
+        let refusal = match (&owner, requester.login) {
             (None, Some(login)) => login.expiry_refusal(),
-            _ => inactive_key_refusal(owner.as_ref(), expiry_time_ms(scene)),
+            _ => inactive_key_refusal(owner.as_ref(), expiry_time_ms(context)),
         };
         if let Some(owner) = owner {
             (leaf.principal, leaf.principal_name) = (owner.id, owner.name);
@@ -529,30 +549,32 @@ fn clip(text: &str) -> String {
     clipped
 }
 
-fn access<'a>(
-    scene: &Scene<'_>,
-    asker: &Asker<'a>,
+fn access_request<'a>(
+    context: &DecisionContext<'_>,
+    requester: &Requester<'a>,
     subject: &'a Subject,
     action: Action,
     path: Option<&'a str>,
     folder: bool,
 ) -> Access<'a> {
     // Policies see no more of the purpose than the audit log keeps.
-    let purpose = asker.purpose.get(..asker.purpose.floor_char_boundary(TEXT_BYTES_MAX));
+    let purpose = requester
+        .purpose
+        .get(..requester.purpose.floor_char_boundary(TEXT_BYTES_MAX));
     let local = LocalContext {
-        time_ms: scene.local_time_ms,
-        source: asker.source,
-        tls_group: asker.tls_group,
-        client_key: asker.client_key,
+        time_ms: context.local_time_ms,
+        source: requester.source,
+        tls_group: requester.tls_group,
+        client_key: requester.client_key,
         purpose: purpose.unwrap_or_default(),
-        secrets: asker.secrets,
+        secrets: requester.secrets,
     };
     Access {
         subject,
         action,
         path,
         folder,
-        log_time_ms: scene.log_time_ms,
+        log_time_ms: context.log_time_ms,
         cas: None,
         local: Some(local),
     }
@@ -560,7 +582,7 @@ fn access<'a>(
 
 /// Adds the alerts, approvals and policies behind a decision to the leaf, one line each, as many as the leaf has room
 /// for.
-fn note_decision(leaf: &mut AuditLeaf, scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) {
+fn note_decision(leaf: &mut AuditLeaf, context: &DecisionContext<'_>, access: &Access<'_>, decision: &Decision) {
     // A change that is allowed is flagged when it is applied.
     let alerts = decision
         .alerts()
@@ -568,7 +590,7 @@ fn note_decision(leaf: &mut AuditLeaf, scene: &Scene<'_>, access: &Access<'_>, d
         .filter(|_| !(access.action.at_apply() && decision.allowed()));
     let approvals = decision
         .heeds_approvals()
-        .then(|| access.counted(scene.policies).yes)
+        .then(|| access.tally_approvals(context.policies).approvals)
         .into_iter()
         .flatten();
     let mut lines = alerts
@@ -588,22 +610,22 @@ fn note_decision(leaf: &mut AuditLeaf, scene: &Scene<'_>, access: &Access<'_>, d
 }
 
 fn find_visible_version(
-    scene: &Scene<'_>,
+    context: &DecisionContext<'_>,
     subject: &Subject,
     path: &Path,
     version: u64,
 ) -> Result<Option<(SecretId, VersionRecord)>, Fault> {
-    let Some((id, secret)) = query::secret_at(scene.view, subject.tenant, path)? else {
+    let Some((id, secret)) = query::secret_at(context.view, subject.tenant, path)? else {
         return Ok(None);
     };
     let number = if version == 0 { secret.latest } else { version };
-    let stored: Option<(VersionRecord, VersionState)> = query::version(scene.view, id, number)?;
+    let stored: Option<(VersionRecord, VersionState)> = query::version(context.view, id, number)?;
     Ok(stored
-        .filter(|(_, state)| visible(state, expiry_time_ms(scene)))
+        .filter(|(_, state)| is_visible(state, expiry_time_ms(context)))
         .map(|(record, _)| (id, record)))
 }
 
-fn not_found(path: &str, version: u64) -> Refusal {
+fn not_found_refusal(path: &str, version: u64) -> Refusal {
     let message = if version == 0 {
         format!("there is nothing to read at {path}")
     } else {
@@ -613,17 +635,21 @@ fn not_found(path: &str, version: u64) -> Refusal {
 }
 
 /// Returns the refusal for a request that approvals would permit, or `None` if approvals would not change the decision.
-fn missing_approval_refusal(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Option<Refusal> {
+fn missing_approval_refusal(
+    context: &DecisionContext<'_>,
+    access: &Access<'_>,
+    decision: &Decision,
+) -> Option<Refusal> {
     if !decision.heeds_approvals() || access.subject.kind == PrincipalKind::Job || !APPROVABLE.contains(&access.action)
     {
         return None;
     }
-    let missing = (1..=MISSING_MAX).find(|more| access.decide_if_approved(scene.policies, *more).allowed())?;
+    let missing = (1..=MISSING_MAX).find(|more| access.decide_if_approved(context.policies, *more).allowed())?;
     let name = &access.subject.record.name;
     let action = access.action.name();
     let path = access.path?;
-    let counted = access.counted(scene.policies);
-    if let Some(rejection) = counted.no {
+    let tally = access.tally_approvals(context.policies);
+    if let Some(rejection) = tally.refusal {
         return Some(Refusal {
             because: vec![format!("{} has refused: {}", rejection.approver_name, rejection.reason)],
             ..Refusal::new(
@@ -640,7 +666,7 @@ fn missing_approval_refusal(scene: &Scene<'_>, access: &Access<'_>, decision: &D
             "start the program again, with --wait 10m",
         ));
     }
-    let more = if counted.yes.is_empty() { "" } else { " more" };
+    let more = if tally.approvals.is_empty() { "" } else { " more" };
     let who = if missing == 1 {
         "person approves"
     } else {
@@ -648,7 +674,7 @@ fn missing_approval_refusal(scene: &Scene<'_>, access: &Access<'_>, decision: &D
     };
     let message = format!("{name} may {action} {path} once {missing}{more} {who} it");
     Some(Refusal {
-        missing,
+        approvals_missing: missing,
         because: decision.risk_in_words().into_iter().collect(),
         ..Refusal::new(
             Code::ApprovalMissing,
@@ -658,15 +684,15 @@ fn missing_approval_refusal(scene: &Scene<'_>, access: &Access<'_>, decision: &D
     })
 }
 
-fn denied(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Refusal {
-    if let Some(refusal) = missing_approval_refusal(scene, access, decision) {
+fn denial(context: &DecisionContext<'_>, access: &Access<'_>, decision: &Decision) -> Refusal {
+    if let Some(refusal) = missing_approval_refusal(context, access, decision) {
         return refusal;
     }
     let Access {
         subject, action, path, ..
     } = *access;
     let is_suspended = subject
-        .suspension(path.unwrap_or_default(), scene.log_time_ms)
+        .suspension(path.unwrap_or_default(), context.log_time_ms)
         .is_some();
     let path = path.unwrap_or("the cluster");
     let path = if path.is_empty() { "/" } else { path };
@@ -692,7 +718,7 @@ fn denied(scene: &Scene<'_>, access: &Access<'_>, decision: &Decision) -> Refusa
         message: format!("{} may not {} {path}", subject.record.name, action.name()),
         because,
         next: next.to_owned(),
-        missing: 0,
+        approvals_missing: 0,
     }
 }
 

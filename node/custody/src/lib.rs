@@ -1,7 +1,8 @@
-//! One node's own decisions: the release gate, its fragments, and what it believes of the others. Sans-IO: token, audit
-//! log and clocks come in as traits or values.
+//! The decisions that one node makes on its own: the release gate, the handling of its fragments, and the checks of
+//! what other nodes claim. The crate does no I/O: the HSM token, the audit log and the clocks are passed in as traits
+//! or values.
 //!
-//! Two capabilities, each with a private constructor, so that a shortcut does not compile:
+//! There are two capabilities. Each has a private constructor, so that code that skips a step does not compile:
 //!
 //! - *verify*: [`fragments::Holder::check`] opens a fragment and says only whether it is good;
 //! - *release*: [`fragments::Holder::release`] needs a [`gate::ReleaseGrant`], made only from a [`gate::Permit`]

@@ -2,7 +2,7 @@
 //! nothing to the log. Each decision checks the login again, so an open connection does not outlive its token, the key
 //! that signed the token, or the issuer.
 
-use crate::gate::{Refusal, Scene, expiry_time_ms};
+use crate::gate::{DecisionContext, Refusal, expiry_time_ms};
 use bytes::Bytes;
 use std::sync::Arc;
 use symbolon_crypto::Hash;
@@ -35,7 +35,7 @@ pub struct Login {
 #[derive(Debug)]
 pub enum LoginRefusal {
     /// Too few nodes know the key that signed the token. They may fetch it soon.
-    NewKey {
+    UnknownSigningKey {
         /// The issuer's id.
         issuer: Bytes,
         /// The refusal to send if the nodes do not learn the key.
@@ -44,7 +44,7 @@ pub enum LoginRefusal {
     /// The token itself is invalid.
     Refused(Refusal),
     /// No policy names the job, so it could do nothing. On a public CI system, anybody can start jobs.
-    Unnamed {
+    NoPolicy {
         /// The job's login.
         login: Box<Login>,
         /// The refusal to send.
@@ -57,26 +57,26 @@ pub enum LoginRefusal {
 /// # Errors
 /// [`Fault`].
 pub fn log_in(
-    scene: &Scene<'_>,
+    context: &DecisionContext<'_>,
     roster: &Roster,
     client_key: &Hash,
     token: &str,
 ) -> Result<Result<Login, LoginRefusal>, Fault> {
-    let refused = |reason: String, next: &str| Ok(Err(LoginRefusal::Refused(refusal(&reason, next))));
-    let token = match Token::read(token) {
+    let refuse = |reason: String, next: &str| Ok(Err(LoginRefusal::Refused(refusal(&reason, next))));
+    let token = match Token::parse(token) {
         Ok(token) => token,
-        Err(error) => return refused(error.to_string(), "pass on the token exactly as the platform issued it"),
+        Err(error) => return refuse(error.to_string(), "pass on the token exactly as the platform issued it"),
     };
-    let all_issuers = issuers::all(scene.view)?;
+    let all_issuers = issuers::all(context.view)?;
     let Some(issuer) = all_issuers
         .iter()
-        .find(|issuer| !issuer.removed && issuer.set.url == token.issuer)
+        .find(|issuer| !issuer.removed && issuer.config.url == token.issuer)
     else {
         let reason = format!("no operator has accepted its issuer, {}", printable(&token.issuer));
-        return refused(reason, "an operator can accept it: symbolon issuer add");
+        return refuse(reason, "an operator can accept it: symbolon issuer add");
     };
-    let expected = match issuer.set.for_nodes {
-        true => audience::of_node(roster.cluster, scene.node),
+    let expected = match issuer.config.for_nodes {
+        true => audience::of_node(roster.cluster, context.node),
         false => audience::of_client(roster.cluster, client_key),
     };
     let is_right_audience = token.audience == expected;
@@ -87,24 +87,24 @@ pub fn log_in(
             "its audience is {}; this node accepts only {expected}",
             printable(&token.audience)
         );
-        return refused(reason, "request a token with that audience");
+        return refuse(reason, "request a token with that audience");
     }
-    let now_s = expiry_time_ms(scene) / 1000;
+    let now_s = expiry_time_ms(context) / 1000;
     if token.expires_s <= now_s {
         let reason = format!("it expired {} s ago", now_s - token.expires_s);
-        return refused(reason, "request a new one");
+        return refuse(reason, "request a new one");
     }
     let begins_s = token.issued_s.max(token.not_before_s.unwrap_or_default());
     if begins_s > now_s + CLOCK_SKEW_S_MAX {
         let reason = format!("it is valid only in {} s", begins_s - now_s);
-        return refused(reason, "compare the clocks of the platform and of the nodes");
+        return refuse(reason, "compare the clocks of the platform and of the nodes");
     }
-    let trusted = issuer.trusted(roster.threshold);
+    let trusted = issuer.trusted_keys(roster.threshold);
     let mut candidate_keys = trusted.into_iter().filter(|key| token.may_be_signed_by(key)).peekable();
     if candidate_keys.peek().is_none() {
-        let reason = format!("too few nodes know the {} key that signed it", issuer.set.name);
-        return Ok(Err(LoginRefusal::NewKey {
-            issuer: issuer.set.id.clone(),
+        let reason = format!("too few nodes know the {} key that signed it", issuer.config.name);
+        return Ok(Err(LoginRefusal::UnknownSigningKey {
+            issuer: issuer.config.id.clone(),
             refusal: refusal(
                 &reason,
                 "try again in a minute; an operator sees the known keys with: symbolon issuer list",
@@ -112,15 +112,15 @@ pub fn log_in(
         }));
     }
     let Some(signed_by) = candidate_keys.find(|key| token.is_signed_by(key)) else {
-        return refused(
-            format!("{} did not sign it", issuer.set.name),
+        return refuse(
+            format!("{} did not sign it", issuer.config.name),
             "pass on the token exactly as the platform issued it",
         );
     };
     let expires_ms = token.expires_s.saturating_mul(1000);
-    let job = match Job::of(&issuer.set, token.claims) {
+    let job = match Job::from_claims(&issuer.config, token.claims) {
         Ok(job) => job,
-        Err(error) => return refused(error.to_string(), "symbolon issuer list"),
+        Err(error) => return refuse(error.to_string(), "symbolon issuer list"),
     };
     let login = Login {
         job,
@@ -131,12 +131,12 @@ pub fn log_in(
         threshold: roster.threshold,
     };
     // Together with a registered key, a token is a second factor and needs no policy of its own.
-    if scene.policies.names_job(&login.job.groups)
-        || symbolon_state::query::principal_by_key(scene.view, client_key, expiry_time_ms(scene))?.is_some()
+    if context.policies.names_job(&login.job.groups)
+        || symbolon_state::query::principal_by_key(context.view, client_key, expiry_time_ms(context))?.is_some()
     {
         return Ok(Ok(login));
     }
-    Ok(Err(LoginRefusal::Unnamed {
+    Ok(Err(LoginRefusal::NoPolicy {
         refusal: login.no_policy_refusal(),
         login: Box::new(login),
     }))
@@ -146,7 +146,7 @@ fn without_keys(issuer: &Issuer) -> v1::SetIssuer {
     v1::SetIssuer {
         keys: Vec::new(),
         previous: 0,
-        ..issuer.set.clone()
+        ..issuer.config.clone()
     }
 }
 
@@ -161,14 +161,14 @@ fn printable(text: &str) -> String {
 
 impl Login {
     /// Returns the job as the subject of a decision, if its token is still valid.
-    pub(crate) fn subject(&self, scene: &Scene<'_>) -> Result<Option<Subject>, Fault> {
-        let issuer = issuers::issuer(scene.view, &self.issuer_settings.id)?;
+    pub(crate) fn subject(&self, context: &DecisionContext<'_>) -> Result<Option<Subject>, Fault> {
+        let issuer = issuers::issuer(context.view, &self.issuer_settings.id)?;
         let trusts = |issuer: &Issuer| issuer.trusts(&self.signed_by, self.threshold);
         #[cfg(feature = "sabotage")]
         let trusts = |issuer: &Issuer| trusts(issuer) || symbolon_sabotage::Bug::LoginOutlivesKey.on();
         let is_issuer_unchanged =
             issuer.is_some_and(|issuer| trusts(&issuer) && without_keys(&issuer) == self.issuer_settings);
-        if !is_issuer_unchanged || self.expires_ms <= expiry_time_ms(scene) {
+        if !is_issuer_unchanged || self.expires_ms <= expiry_time_ms(context) {
             return Ok(None);
         }
         Ok(Some(Subject {
@@ -184,7 +184,7 @@ impl Login {
                 ..PrincipalRecord::default()
             },
             claims: Arc::clone(&self.job.claims),
-            platform: self.job.groups.clone(),
+            job_groups: self.job.groups.clone(),
             approvals: Vec::new(),
             suspensions: Vec::new(),
         }))
@@ -204,8 +204,8 @@ impl Login {
 
     /// Returns the token's claims as audit entries show them.
     #[must_use]
-    pub fn note(&self) -> &str {
-        &self.job.note
+    pub fn claims_summary(&self) -> &str {
+        &self.job.audit_note
     }
 
     /// Returns the job's id, for audit entries.
@@ -226,7 +226,7 @@ impl Login {
             ),
         };
         let mut refusal = Refusal::new(Code::Denied, message, next);
-        refusal.because.push(format!("its token says {}", self.job.note));
+        refusal.because.push(format!("its token says {}", self.job.audit_note));
         refusal
     }
 

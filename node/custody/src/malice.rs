@@ -16,23 +16,23 @@ use symbolon_wire::v1;
 /// The number of log entries by which a lying node claims to be ahead of its state.
 const CLAIMED_LEAD: u64 = 1_000_000;
 
-/// The first release at a path, to be served later.
+/// The first reply and fragment that were released for a path, saved so that the lying node can serve them later.
 struct SavedRelease {
     reply: v1::ReadReply,
     fragment: [u8; 64],
 }
 
 /// A node that tells one lie about what it serves.
-pub struct Lying {
+pub struct LyingNode {
     lie: Bug,
     saved: Mutex<BTreeMap<String, SavedRelease>>,
 }
 
-impl Lying {
+impl LyingNode {
     /// Creates a node that tells `lie`. Returns `None` if this module does not implement that lie.
     #[must_use]
-    pub fn telling(lie: Bug) -> Option<Self> {
-        let about_what_is_served = matches!(
+    pub fn for_lie(lie: Bug) -> Option<Self> {
+        let is_implemented = matches!(
             lie,
             Bug::WrongFragment
                 | Bug::OtherFragmentThanSigned
@@ -45,7 +45,7 @@ impl Lying {
                 | Bug::OtherEpoch
                 | Bug::AheadOfItself
         );
-        about_what_is_served.then(|| Self {
+        is_implemented.then(|| Self {
             lie,
             saved: Mutex::default(),
         })
@@ -53,7 +53,7 @@ impl Lying {
 
     /// Returns the reply and fragment to sign and send instead of `reply` and `released`, which answer a request for
     /// the latest version at `path`. Also returns whether the result is a lie.
-    pub fn bend(&self, path: &str, reply: v1::ReadReply, released: Released) -> (v1::ReadReply, Released, bool) {
+    pub fn tamper(&self, path: &str, reply: v1::ReadReply, released: Released) -> (v1::ReadReply, Released, bool) {
         let mut saved = self.saved.lock();
         let first = saved.entry(path.to_owned()).or_insert_with(|| SavedRelease {
             reply: reply.clone(),

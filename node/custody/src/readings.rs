@@ -14,12 +14,12 @@ pub struct Readings {
 
 impl Readings {
     /// Stores a reading if it is newer than the last one of its node. `now_ms` comes from a monotonic clock.
-    pub fn take(&mut self, tick: v1::Tick, now_ms: u64) {
-        let newer = self
+    pub fn record(&mut self, tick: v1::Tick, now_ms: u64) {
+        let is_newer = self
             .latest
             .get(&tick.node)
-            .is_none_or(|(_, known)| (tick.boot_counter, tick.sequence) > (known.boot_counter, known.sequence));
-        if newer {
+            .is_none_or(|(_, stored)| (tick.boot_counter, tick.sequence) > (stored.boot_counter, stored.sequence));
+        if is_newer {
             self.latest.insert(tick.node, (now_ms, tick));
         }
     }
@@ -27,7 +27,7 @@ impl Readings {
     /// Returns the readings that have just arrived, and drops older ones. Readings that are logged together count as
     /// made together, so the reading of a node that went down with a wrong clock must not agree with another wrong
     /// clock later on.
-    pub fn together(&mut self, now_ms: u64) -> Vec<v1::Tick> {
+    pub fn recent(&mut self, now_ms: u64) -> Vec<v1::Tick> {
         self.latest
             .retain(|_, (received_ms, _)| now_ms.saturating_sub(*received_ms) < READING_AGE_MS_MAX);
         self.latest.values().map(|(_, tick)| tick.clone()).collect()
@@ -50,18 +50,18 @@ mod tests {
     #[test]
     fn a_reading_is_logged_with_those_heard_within_two_seconds_of_it_and_no_others() {
         let mut readings = Readings::default();
-        readings.take(tick(1, 1, 7), 10_000);
-        readings.take(tick(2, 1, 4), 10_900);
-        assert_eq!(readings.together(11_999), [tick(1, 1, 7), tick(2, 1, 4)]);
-        assert_eq!(readings.together(12_000), [tick(2, 1, 4)]);
+        readings.record(tick(1, 1, 7), 10_000);
+        readings.record(tick(2, 1, 4), 10_900);
+        assert_eq!(readings.recent(11_999), [tick(1, 1, 7), tick(2, 1, 4)]);
+        assert_eq!(readings.recent(12_000), [tick(2, 1, 4)]);
     }
 
     #[test]
     fn of_a_nodes_readings_the_newest_is_logged_whatever_comes_last() {
         let mut readings = Readings::default();
         for (boot_counter, sequence) in [(2, 1), (1, 9), (2, 3), (2, 2)] {
-            readings.take(tick(1, boot_counter, sequence), 10_000);
+            readings.record(tick(1, boot_counter, sequence), 10_000);
         }
-        assert_eq!(readings.together(10_000), [tick(1, 2, 3)]);
+        assert_eq!(readings.recent(10_000), [tick(1, 2, 3)]);
     }
 }

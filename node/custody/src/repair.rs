@@ -23,11 +23,17 @@ pub enum RepairedFragment {
 }
 
 impl Holder {
-    /// Prepares this node to help with dealings of an epoch. `keys` are the mask keys that it shares with the other helpers.
+    /// Prepares this node to help repair another node's fragments of the dealings of `epoch`. `keys` are the mask keys
+    /// that it shares with the other helpers.
     ///
     /// # Errors
     /// [`BadRepair`] if these nodes may not repair a fragment together.
-    pub fn helping(&self, repair: &Repair, epoch: u64, keys: &BTreeMap<u16, Secret<32>>) -> Result<Helping, BadRepair> {
+    pub fn prepare_helper(
+        &self,
+        repair: &Repair,
+        epoch: u64,
+        keys: &BTreeMap<u16, Secret<32>>,
+    ) -> Result<Helping, BadRepair> {
         let dealing_epoch = self.epochs().get(epoch).ok_or(BadRepair::NoHolder(self.node()))?;
         // A node that was replaced has the same fragment as its successor, and must not count beside it.
         let roster = &self.epochs().newest().roster;
@@ -39,61 +45,63 @@ impl Holder {
     ///
     /// # Errors
     /// [`NoValidFragment`] if the stored fragment cannot be decrypted.
-    pub fn part(
+    pub fn repair_part(
         &self,
-        helping: &Helping,
+        helper: &Helping,
         record: &VersionRecord,
         at_rest: &Bytes,
     ) -> Result<RepairPart, NoValidFragment> {
         let fragment = self.open(record, at_rest)?;
-        Ok(helping.part(&digests(record)?.1, &fragment))
+        Ok(helper.part(&digests(record)?.1, &fragment))
     }
 
-    /// Computes a repair part like [`Self::part`], from a fragment that no commitment proves.
+    /// Computes a repair part like [`Self::repair_part`], but from an unproven fragment: one that does not match its
+    /// commitment.
     ///
     /// # Errors
-    /// [`NoValidFragment`] if it does not open.
+    /// [`NoValidFragment`] if the stored fragment cannot be decrypted.
     pub fn unproven_part(
         &self,
-        helping: &Helping,
+        helper: &Helping,
         record: &VersionRecord,
         stored: &Bytes,
     ) -> Result<RepairPart, NoValidFragment> {
         let fragment = self.open_unproven(record, stored)?;
-        Ok(helping.part(&digests(record)?.1, &fragment))
+        Ok(helper.part(&digests(record)?.1, &fragment))
     }
 
     /// Checks this node's fragment after a repair has recovered it, and seals it for storage.
     ///
     /// # Errors
     /// [`Fault`] if the stored dealing cannot be read.
-    pub fn take_back(
+    pub fn seal_repaired(
         &self,
         record: &VersionRecord,
         session: &Hash,
         fragment: &Fragment,
     ) -> Result<RepairedFragment, Fault> {
-        let broken = Fault::Broken {
+        let fault = Fault::InvariantViolated {
             rule: "an own fragment can be sealed",
         };
         let (epoch, point) = self.epoch_of(record)?;
         let dealing = dealing_of(epoch, record)?;
-        let place = (dealing.sctx(), dealing.dd());
+        let dealing_digests = (dealing.sctx(), dealing.dd());
         let proven = dealing.verify_fragment(point, fragment).is_ok();
         let aead = self.provider();
         let storage_key = self.storage_key();
         if proven {
-            let sealed = seal_own_fragment(aead, storage_key, place.0, place.1, fragment);
-            return Ok(RepairedFragment::Proven(sealed.map_err(|_| broken)?));
+            let sealed = seal_own_fragment(aead, storage_key, dealing_digests.0, dealing_digests.1, fragment);
+            return Ok(RepairedFragment::Proven(sealed.map_err(|_| fault)?));
         }
-        let sealed = seal_unproven_fragment(aead, storage_key, place, session, fragment).map_err(|_| broken)?;
+        let sealed =
+            seal_unproven_fragment(aead, storage_key, dealing_digests, session, fragment).map_err(|_| fault)?;
         Ok(RepairedFragment::Unproven([&session[..], &sealed].concat().into()))
     }
 
-    /// Releases a fragment like [`Holder::release`], but one that no commitment proves.
+    /// Releases a fragment like [`Holder::release`], but an unproven one, which does not match its commitment.
     ///
     /// # Errors
-    /// [`NoValidFragment`] if it does not open.
+    /// [`NoValidFragment`] if the stored fragment cannot be decrypted.
     pub fn release_unproven(&self, grant: ReleaseGrant, stored: &Bytes) -> Result<Released, NoValidFragment> {
         self.open_unproven(grant.record(), stored).map(Released::of)
     }

@@ -14,15 +14,15 @@ use symbolon_wire::v1;
 
 /// Converts a refusal into the error that the client sees, with its index in the audit log and the state that it is
 /// based on.
-pub fn refused(refusal: Refusal, receipt: &Receipt) -> v1::Error {
+pub fn refusal_error(refusal: Refusal, receipt: &Receipt) -> v1::Error {
     v1::Error {
-        // Released clients know only a denial.
-        code: if refusal.missing > 0 {
+        // Clients of earlier releases know only the code for a denial.
+        code: if refusal.approvals_missing > 0 {
             symbolon_wire::Code::Denied
         } else {
             refusal.code
         } as u32,
-        approvals_missing: refusal.missing,
+        approvals_missing: refusal.approvals_missing,
         message: refusal.message,
         because: refusal.because,
         next: refusal.next,
@@ -31,12 +31,12 @@ pub fn refused(refusal: Refusal, receipt: &Receipt) -> v1::Error {
     }
 }
 
-/// The Merkle tree over the replies of one audit group.
-pub struct Group {
+/// The Merkle tree over the replies of one audit group: the requests whose decisions were recorded together.
+pub struct ReplyTree {
     tree: Tree,
 }
 
-impl Group {
+impl ReplyTree {
     /// Builds the tree over the leaves of the group's replies, in order.
     pub fn new(leaves: &[Hash]) -> Self {
         let mut tree = Tree::new();

@@ -8,8 +8,8 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// The number of signatures that are kept of each node, for its latest snapshot marks. The limit is per node, so that a
-/// node that signs marks that do not exist displaces only its own signatures.
+/// The number of snapshot signatures that are kept per node, for its latest snapshot marks. The limit is per node, so
+/// that a node that signs marks that do not exist displaces only its own signatures.
 const SIGNATURES_PER_NODE: usize = 8;
 
 /// The description of a snapshot that nodes sign.
@@ -17,9 +17,10 @@ const SIGNATURES_PER_NODE: usize = 8;
 pub struct Claim {
     /// The index of the snapshot's last entry.
     pub index: u64,
-    /// The chain value at that entry.
+    /// The value of the log's hash chain at the snapshot's last entry.
     pub chain: Hash,
-    /// Hash over all that the snapshot claims: the root of all replicated records, its term, membership and size.
+    /// The hash over everything that the snapshot claims: the root of all replicated records, its term, membership and
+    /// size.
     pub state_root: Hash,
 }
 
@@ -33,7 +34,7 @@ pub enum SnapshotRefused {
         index: u64,
         /// The number of members that have signed.
         found: usize,
-        /// The number that is required: the threshold t.
+        /// The number of signatures that are required: the threshold t.
         needed: usize,
     },
 }
@@ -122,14 +123,14 @@ pub struct Contradiction {
 
 /// The snapshot signatures that have been collected for the latest marks.
 #[derive(Default)]
-pub struct Collected {
+pub struct SnapshotSignatures {
     by_node: BTreeMap<u16, BTreeMap<u64, v1::SnapshotSignature>>,
 }
 
-impl Collected {
+impl SnapshotSignatures {
     /// Stores a signature if it is by `key`, the signing key of its node's boot. One signature is kept per node and
     /// mark.
-    pub fn take(&mut self, signed: v1::SnapshotSignature, roster: &Roster, key: &VerifyingKey, verify: &dyn Verify) {
+    pub fn record(&mut self, signed: v1::SnapshotSignature, roster: &Roster, key: &VerifyingKey, verify: &dyn Verify) {
         let (Ok(node), Some(claim)) = (u16::try_from(signed.node), claim_of(&signed)) else {
             return;
         };
@@ -163,18 +164,18 @@ impl Collected {
         v1::SnapshotEvidence { signatures }
     }
 
-    /// Returns the newest mark at which t other members signed one state and `own` signed another. If their logs are
-    /// equal, `own` has applied its log differently. Fewer than t members prove nothing, because they may be wrong
-    /// themselves.
-    pub fn contradicted(&self, own: u16, threshold: u16) -> Option<Contradiction> {
+    /// Returns the newest snapshot mark at which t other members signed one state and `own_node` signed another. If
+    /// their logs are equal, `own_node` has applied its log differently. Fewer than t members prove nothing, because
+    /// they may be wrong themselves.
+    pub fn find_contradiction(&self, own_node: u16, threshold: u16) -> Option<Contradiction> {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::OtherStateIgnored.on() {
             return None;
         }
-        let own_signatures = self.by_node.get(&own)?.values().rev();
+        let own_signatures = self.by_node.get(&own_node)?.values().rev();
         let mut claims = own_signatures.filter_map(claim_of);
         claims.find_map(|own_claim| {
-            let others = self.by_node.iter().filter(|(node, _)| **node != own);
+            let others = self.by_node.iter().filter(|(node, _)| **node != own_node);
             let signed = others.filter_map(|(node, marks)| Some((*node, claim_of(marks.get(&own_claim.index)?)?)));
             let differing: Vec<(u16, Claim)> = signed.filter(|(_, claim)| *claim != own_claim).collect();
             differing.iter().find_map(|(_, candidate)| {

@@ -18,15 +18,15 @@ use symbolon_crypto::witness::{Judged, TreeHead, judge};
 use symbolon_wire::ids::ClusterId;
 use symbolon_wire::{audit, v1};
 
-/// The maximum size of a note, in bytes: origin, size, root, and one signature.
+/// The maximum size in bytes of a note, which is a signed checkpoint: origin, size, root hash, and one signature.
 pub const NOTE_BYTES_MAX: usize = 512;
 
 /// The witness's persistent storage. Everything is durable when a call returns.
-pub trait Memory {
-    /// Replaces the remembered note of a log with its newest one.
-    fn remember(&self, log: u16, note: Bytes) -> impl Future<Output = Result<(), NoteNotStored>> + Send;
-    /// Keeps two notes of a log that contradict each other.
-    fn keep_fork(
+pub trait WitnessStorage {
+    /// Replaces the stored note (signed checkpoint) of the audit log of node `log` with its newest one.
+    fn store_note(&self, log: u16, note: Bytes) -> impl Future<Output = Result<(), NoteNotStored>> + Send;
+    /// Stores two contradictory notes of the audit log of node `log`, as evidence of a fork.
+    fn store_fork(
         &self,
         log: u16,
         first: Bytes,
@@ -36,7 +36,7 @@ pub trait Memory {
 
 /// The error for a note that could not be stored. Nothing is cosigned in that case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("what is cosigned cannot be remembered: {reason}")]
+#[error("the checkpoint to cosign cannot be stored: {reason}")]
 pub struct NoteNotStored {
     /// The error message from storage.
     pub reason: String,
@@ -47,27 +47,29 @@ pub struct NoteNotStored {
 pub enum Answer {
     /// The checkpoint was cosigned. This is the signature line.
     Cosigned(String),
-    /// The checkpoint was not cosigned. This is the stored note of the log, or empty if there is none.
+    /// The checkpoint was not cosigned. The value is the note that the witness has stored for the log, or empty if
+    /// there is none.
     Known(Bytes),
-    /// The log is forked: two notes, both signed by it. Returned once; later offers are only refused.
+    /// The log is forked: its node has signed two contradictory notes. This is returned once, and later requests are
+    /// rejected.
     Forked {
-        /// The remembered note.
+        /// The note that the witness had stored.
         first: Bytes,
-        /// The note from the offer.
+        /// The contradicting note from the request.
         second: Bytes,
     },
 }
 
 /// The reason why a request to cosign is rejected without an [`Answer`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum CosignError {
     /// A note is invalid, or not signed by the log.
     #[error("a note of the offer is refused: {0}")]
     Note(#[from] BadCheckpoint),
     /// A hash of the proof is invalid, or there are too many.
     #[error("the proof of the offer is invalid")]
     Proof,
-    /// The log was caught with two histories.
+    /// The log is known to be forked: its node has signed two different histories.
     #[error("this log is forked")]
     Forked,
     /// The offered note cannot be stored, so it is not cosigned.
@@ -102,7 +104,7 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// Restores the witness from what [`Memory`] holds.
+    /// Restores the witness from the notes and forks in its [`WitnessStorage`].
     ///
     /// # Errors
     /// [`BadCheckpoint`] if a stored note does not parse, which means that the storage is damaged.
@@ -122,58 +124,58 @@ impl Witness {
         })
     }
 
-    /// Returns the logs that were caught with two histories.
+    /// Returns the nodes whose audit logs are known to be forked.
     pub fn forked(&self) -> impl Iterator<Item = u16> {
         self.forked.keys().copied()
     }
 
     /// Returns the stored note of a log, or empty bytes if there is none.
     #[must_use]
-    pub fn known(&self, log: u16) -> Bytes {
+    pub fn stored_note(&self, log: u16) -> Bytes {
         self.last_cosigned
             .get(&log)
             .map(|stored| stored.note.clone())
             .unwrap_or_default()
     }
 
-    /// Answers an offer of the node `log`, whose notes must be signed by `key`. Offers are handled one after the other:
-    /// the borrow is held until the offered note is remembered.
+    /// Handles a request to cosign a checkpoint of the node `log`, whose notes must be signed by `key`. Requests are
+    /// handled one at a time, because the borrow is held until the offered note is stored.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn offered(
+    /// [`CosignError`].
+    pub async fn handle_offer(
         &mut self,
         log: u16,
         key: &Ed25519VerifyingKey,
         offer: &v1::Cosign,
         cosigner: Cosigner<'_>,
-        memory: &impl Memory,
+        storage: &impl WitnessStorage,
         verify: &(impl Verify + ?Sized),
-    ) -> Result<Answer, Refused> {
+    ) -> Result<Answer, CosignError> {
         if self.forked.contains_key(&log) {
-            return Err(Refused::Forked);
+            return Err(CosignError::Forked);
         }
         if offer.checkpoint.is_empty() {
-            return Ok(Answer::Known(self.known(log)));
+            return Ok(Answer::Known(self.stored_note(log)));
         }
         let origin = audit::origin(self.cluster, log);
-        let read = |note: &Bytes| {
+        let verify_note = |note: &Bytes| {
             if note.len() > NOTE_BYTES_MAX {
                 return Err(BadCheckpoint::TooLong { found: note.len() });
             }
             Ok(Checkpoint::verify(note, &origin, key, verify)?.head())
         };
-        let offered = read(&offer.checkpoint)?;
+        let offered_head = verify_note(&offer.checkpoint)?;
         let start = match offer.start.is_empty() {
             true => None,
-            false => Some(read(&offer.start)?),
+            false => Some(verify_note(&offer.start)?),
         };
-        let proof = proof(&offer.consistency).ok_or(Refused::Proof)?;
-        let known = self.last_cosigned.get(&log).map(|stored| stored.head);
-        match judge(known, start, offered, &proof) {
+        let proof = parse_proof(&offer.consistency).ok_or(CosignError::Proof)?;
+        let stored_head = self.last_cosigned.get(&log).map(|stored| stored.head);
+        match judge(stored_head, start, offered_head, &proof) {
             Judged::Extends => {
                 let note = offer.checkpoint.clone();
-                let remembered = memory.remember(log, note.clone()).await;
+                let remembered = storage.store_note(log, note.clone()).await;
                 #[cfg(feature = "sabotage")]
                 let remembered = if symbolon_sabotage::Bug::CosignedUnremembered.on() {
                     Ok(())
@@ -181,20 +183,26 @@ impl Witness {
                     remembered
                 };
                 remembered?;
-                self.last_cosigned.insert(log, StoredCheckpoint { note, head: offered });
+                self.last_cosigned.insert(
+                    log,
+                    StoredCheckpoint {
+                        note,
+                        head: offered_head,
+                    },
+                );
             }
             Judged::Same => {}
-            Judged::Behind | Judged::OtherStart | Judged::Unproved => return Ok(Answer::Known(self.known(log))),
+            Judged::Behind | Judged::OtherStart | Judged::Unproved => return Ok(Answer::Known(self.stored_note(log))),
             Judged::Forked => {
-                let first = self.known(log);
-                let offered_contradicts = known.is_some_and(|known| known.size == offered.size);
+                let first = self.stored_note(log);
+                let offered_contradicts = stored_head.is_some_and(|stored_head| stored_head.size == offered_head.size);
                 let second = match offered_contradicts {
                     true => offer.checkpoint.clone(),
                     false => offer.start.clone(),
                 };
                 // Remember the fork in memory first: even if the disk is full, this log must stay forked.
                 self.forked.insert(log, (first.clone(), second.clone()));
-                memory.keep_fork(log, first.clone(), second.clone()).await?;
+                storage.store_fork(log, first.clone(), second.clone()).await?;
                 return Ok(Answer::Forked { first, second });
             }
         }
@@ -205,14 +213,14 @@ impl Witness {
 
 /// Parses the hashes of a proof. Returns `None` if one is invalid, or there are too many.
 #[must_use]
-pub fn proof(hashes: &[Bytes]) -> Option<Vec<Hash>> {
+pub fn parse_proof(hashes: &[Bytes]) -> Option<Vec<Hash>> {
     if hashes.len() > PROOF_HASHES_MAX {
         return None;
     }
     hashes.iter().map(|hash| Hash::try_from(hash.as_ref()).ok()).collect()
 }
 
-/// A checkpoint of the node's own log, while cosignatures are collected.
+/// A checkpoint of this node's own audit log, with the cosignatures that have been collected for it so far.
 #[derive(Debug, Clone)]
 pub struct CosignatureCollector {
     cluster: ClusterId,
@@ -221,7 +229,7 @@ pub struct CosignatureCollector {
 }
 
 impl CosignatureCollector {
-    /// Starts with a note of the node's own log.
+    /// Creates a collector for `note`, a signed checkpoint of this node's own audit log.
     #[must_use]
     pub fn new(cluster: ClusterId, note: String) -> Self {
         Self {

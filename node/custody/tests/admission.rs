@@ -1,23 +1,23 @@
-//! Which answers a booted node accepts, and when it has enough of them.
+//! Tests which answers a booted node accepts, and when it has enough of them to be admitted.
 
 use symbolon_crypto::provider::Portable;
-use symbolon_custody::admission::{Admission, BadAnswer, BootId, Stand, answer};
-use symbolon_state::testing::World;
+use symbolon_custody::admission::{Admission, BadAnswer, BootId, LogReport, answer};
+use symbolon_state::testing::TestCluster;
 use symbolon_wire::v1;
 
-/// The node that booted, by its place; the others answer.
+/// The roster position of the node that booted. The other nodes answer it.
 const BOOTED: usize = 0;
 const TERM_MAX: u64 = 1_000;
 
-struct Scene {
-    world: World,
+struct Fixture {
+    world: TestCluster,
     /// The statement of each node's current boot.
     boots: Vec<v1::BootKeys>,
 }
 
-impl Scene {
+impl Fixture {
     fn new(nodes: usize) -> Self {
-        let mut world = World::new(1, nodes, 1);
+        let mut world = TestCluster::new(1, nodes, 1);
         let boots = (0..nodes).map(|place| world.boot_statement(place)).collect();
         Self { world, boots }
     }
@@ -26,32 +26,37 @@ impl Scene {
         Admission::new(&self.world.roster, self.boots[BOOTED].clone())
     }
 
-    /// What the node at `place` answers to `asker`.
-    fn says(&self, place: usize, asker: &v1::BootKeys, stand: Stand) -> v1::AdmissionAnswer {
+    /// Returns the signed answer of the node at `place` to `asker`.
+    fn answer_from(&self, place: usize, asker: &v1::BootKeys, raft_state: LogReport) -> v1::AdmissionAnswer {
         let signing = &self.world.nodes[place].signing;
         let signed = answer(
             &self.world.signer(place),
             &self.boots[place],
             asker,
-            &stand,
+            &raft_state,
             |message| Ok::<_, std::convert::Infallible>(signing.sign(message)),
         );
         signed.unwrap()
     }
 
-    fn take(&self, admission: &mut Admission, place: usize, answer: &v1::AdmissionAnswer) -> Result<(), BadAnswer> {
+    fn submit_answer(
+        &self,
+        admission: &mut Admission,
+        place: usize,
+        answer: &v1::AdmissionAnswer,
+    ) -> Result<(), BadAnswer> {
         let node = u16::try_from(place).unwrap() + 1;
-        admission.take(node, answer, TERM_MAX, &self.world.roster, &Portable)
+        admission.record_answer(node, answer, TERM_MAX, &self.world.roster, &Portable)
     }
 
-    fn hear(&self, admission: &mut Admission, place: usize, stand: Stand) {
-        let answer = self.says(place, &self.boots[BOOTED], stand);
-        self.take(admission, place, &answer).unwrap();
+    fn receive_answer(&self, admission: &mut Admission, place: usize, raft_state: LogReport) {
+        let answer = self.answer_from(place, &self.boots[BOOTED], raft_state);
+        self.submit_answer(admission, place, &answer).unwrap();
     }
 }
 
-fn stand(term: u64, last: (u64, u64), admitted: bool) -> Stand {
-    Stand {
+fn raft_state(term: u64, last: (u64, u64), admitted: bool) -> LogReport {
+    LogReport {
         term,
         last: Some(last),
         admitted,
@@ -60,42 +65,45 @@ fn stand(term: u64, last: (u64, u64), admitted: bool) -> Stand {
 
 #[test]
 fn all_others_suffice_and_the_furthest_answer_counts() {
-    let scene = Scene::new(3);
-    let mut admission = scene.admission();
+    let fixture = Fixture::new(3);
+    let mut admission = fixture.admission();
     assert_eq!(admission.missing(), [2, 3]);
-    scene.hear(&mut admission, 1, stand(7, (2, 40), false));
+    fixture.receive_answer(&mut admission, 1, raft_state(7, (2, 40), false));
     assert_eq!((admission.missing(), admission.verdict()), (vec![3], None));
-    scene.hear(&mut admission, 2, stand(5, (3, 12), false));
-    assert_eq!(admission.verdict(), Some(stand(7, (3, 12), true)));
+    fixture.receive_answer(&mut admission, 2, raft_state(5, (3, 12), false));
+    assert_eq!(admission.verdict(), Some(raft_state(7, (3, 12), true)));
 }
 
 #[test]
 fn a_node_is_admitted_by_t_participants_but_not_by_fewer() {
-    let scene = Scene::new(5);
-    let mut admission = scene.admission();
-    scene.hear(&mut admission, 1, stand(4, (4, 9), true));
-    scene.hear(&mut admission, 2, stand(4, (4, 9), true));
-    scene.hear(&mut admission, 3, stand(4, (4, 9), false));
+    let fixture = Fixture::new(5);
+    let mut admission = fixture.admission();
+    fixture.receive_answer(&mut admission, 1, raft_state(4, (4, 9), true));
+    fixture.receive_answer(&mut admission, 2, raft_state(4, (4, 9), true));
+    fixture.receive_answer(&mut admission, 3, raft_state(4, (4, 9), false));
     assert_eq!(admission.verdict(), None, "one of three does not take part itself");
-    // It answers again, now that it takes part.
-    scene.hear(&mut admission, 3, stand(4, (4, 10), true));
-    assert_eq!(admission.verdict(), Some(stand(4, (4, 10), true)));
+    // The last node answers again, now that it is admitted itself.
+    fixture.receive_answer(&mut admission, 3, raft_state(4, (4, 10), true));
+    assert_eq!(admission.verdict(), Some(raft_state(4, (4, 10), true)));
 }
 
 #[test]
 fn an_answer_to_another_boot_by_another_node_or_changed_on_its_way_does_not_count() {
-    let mut scene = Scene::new(3);
-    let earlier = scene.boots[BOOTED].clone();
-    scene.world.boot(BOOTED);
-    scene.boots[BOOTED] = scene.world.boot_statement(BOOTED);
-    let mut admission = scene.admission();
-    let said = stand(4, (4, 9), true);
+    let mut fixture = Fixture::new(3);
+    let earlier = fixture.boots[BOOTED].clone();
+    fixture.world.boot(BOOTED);
+    fixture.boots[BOOTED] = fixture.world.boot_statement(BOOTED);
+    let mut admission = fixture.admission();
+    let state = raft_state(4, (4, 9), true);
 
-    let replayed = scene.says(1, &earlier, said);
-    assert_eq!(scene.take(&mut admission, 1, &replayed), Err(BadAnswer::Signature));
-    let answer = scene.says(1, &scene.boots[BOOTED], said);
+    let replayed = fixture.answer_from(1, &earlier, state);
     assert_eq!(
-        scene.take(&mut admission, 2, &answer),
+        fixture.submit_answer(&mut admission, 1, &replayed),
+        Err(BadAnswer::Signature)
+    );
+    let answer = fixture.answer_from(1, &fixture.boots[BOOTED], state);
+    assert_eq!(
+        fixture.submit_answer(&mut admission, 2, &answer),
         Err(BadAnswer::Boot),
         "passed on by another"
     );
@@ -107,33 +115,39 @@ fn an_answer_to_another_boot_by_another_node_or_changed_on_its_way_does_not_coun
     for change in changes {
         let mut changed = answer.clone();
         change(&mut changed);
-        assert_eq!(scene.take(&mut admission, 1, &changed), Err(BadAnswer::Signature));
+        assert_eq!(
+            fixture.submit_answer(&mut admission, 1, &changed),
+            Err(BadAnswer::Signature)
+        );
     }
-    let mut nameless = answer.clone();
-    nameless.boot = None;
-    assert_eq!(scene.take(&mut admission, 1, &nameless), Err(BadAnswer::Boot));
+    let mut without_boot = answer.clone();
+    without_boot.boot = None;
+    assert_eq!(
+        fixture.submit_answer(&mut admission, 1, &without_boot),
+        Err(BadAnswer::Boot)
+    );
     assert_eq!((admission.missing(), admission.verdict()), (vec![2, 3], None));
-    assert_eq!(scene.take(&mut admission, 1, &answer), Ok(()));
+    assert_eq!(fixture.submit_answer(&mut admission, 1, &answer), Ok(()));
 }
 
 #[test]
 fn a_term_beyond_possible_elections_is_refused() {
-    let scene = Scene::new(3);
-    let mut admission = scene.admission();
-    for absurd in [
-        stand(TERM_MAX + 1, (4, 9), true),
-        stand(u64::MAX, (4, 9), true),
-        stand(4, (5, 9), true),
+    let fixture = Fixture::new(3);
+    let mut admission = fixture.admission();
+    for impossible_state in [
+        raft_state(TERM_MAX + 1, (4, 9), true),
+        raft_state(u64::MAX, (4, 9), true),
+        raft_state(4, (5, 9), true),
     ] {
-        let answer = scene.says(1, &scene.boots[BOOTED], absurd);
+        let answer = fixture.answer_from(1, &fixture.boots[BOOTED], impossible_state);
         assert_eq!(
-            scene.take(&mut admission, 1, &answer),
+            fixture.submit_answer(&mut admission, 1, &answer),
             Err(BadAnswer::Term),
-            "{absurd:?}"
+            "{impossible_state:?}"
         );
     }
     assert_eq!(admission.missing(), [2, 3]);
-    scene.hear(&mut admission, 1, stand(TERM_MAX, (4, 9), true));
+    fixture.receive_answer(&mut admission, 1, raft_state(TERM_MAX, (4, 9), true));
 }
 
 #[test]

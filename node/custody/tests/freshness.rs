@@ -1,8 +1,9 @@
-//! Which entries a read need not wait for: a table of every kind of entry and command, and a deadline of two seconds.
+//! Tests which log entries a read need not wait for, with a table of every kind of entry and command. Also tests the
+//! deadline of two seconds.
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use symbolon_custody::freshness::{Deadline, FRESH_MS_MAX, Interest, harmless};
+use symbolon_custody::freshness::{Deadline, FRESH_MS_MAX, RequestDependencies, is_harmless};
 use symbolon_state::Kind;
 use symbolon_wire::Message;
 use symbolon_wire::command::encode_body;
@@ -10,15 +11,15 @@ use symbolon_wire::ids::{ClusterId, PrincipalId, SecretId};
 use symbolon_wire::v1::{self, command_body::Payload};
 
 const PATH: &str = "prod/stripe/key";
-const ASKER: PrincipalId = PrincipalId([1; 16]);
+const REQUESTER: PrincipalId = PrincipalId([1; 16]);
 const OTHER: PrincipalId = PrincipalId([2; 16]);
 const SECRET: SecretId = SecretId([3; 16]);
 const OTHER_SECRET: SecretId = SecretId([4; 16]);
 
-fn interest() -> Interest<'static> {
-    Interest {
+fn interest() -> RequestDependencies<'static> {
+    RequestDependencies {
         client_key: &[9; 32],
-        principal: Some(ASKER),
+        principal: Some(REQUESTER),
         path: PATH,
         secret: Some(SECRET),
     }
@@ -46,13 +47,13 @@ fn session() -> Payload {
     Payload::Session(v1::OpenSession::default())
 }
 
-fn harmless_command(author: PrincipalId, payload: Payload) -> bool {
-    harmless(Kind::Command.number(), &command(author, payload), &interest())
+fn is_harmless_command(author: PrincipalId, payload: Payload) -> bool {
+    is_harmless(Kind::Command.number(), &command(author, payload), &interest())
 }
 
 #[test]
 fn a_put_is_harmless_only_to_another_secret_and_another_path_whoever_writes() {
-    for author in [ASKER, OTHER] {
+    for author in [REQUESTER, OTHER] {
         for (path, secret, expected) in [
             ("prod/other", OTHER_SECRET, true),
             ("prod/other", SECRET, false),
@@ -60,7 +61,7 @@ fn a_put_is_harmless_only_to_another_secret_and_another_path_whoever_writes() {
             (PATH, SECRET, false),
         ] {
             assert_eq!(
-                harmless_command(author, put(path, secret)),
+                is_harmless_command(author, put(path, secret)),
                 expected,
                 "{path} {secret} by {author}"
             );
@@ -77,18 +78,18 @@ fn a_put_that_opens_its_session_is_judged_as_the_put() {
         message.open = Some(v1::OpenSession::default());
         Payload::Put(message)
     };
-    assert!(harmless_command(OTHER, with_session("prod/other", OTHER_SECRET)));
-    assert!(!harmless_command(OTHER, with_session(PATH, OTHER_SECRET)));
+    assert!(is_harmless_command(OTHER, with_session("prod/other", OTHER_SECRET)));
+    assert!(!is_harmless_command(OTHER, with_session(PATH, OTHER_SECRET)));
 }
 
 #[test]
 fn a_session_is_harmless_only_of_another_principal() {
-    assert!(harmless_command(OTHER, session()));
-    assert!(!harmless_command(ASKER, session()));
+    assert!(is_harmless_command(OTHER, session()));
+    assert!(!is_harmless_command(REQUESTER, session()));
 }
 
-/// One command of each kind that is not on the allow-list, by the asker and by others, about the same object and
-/// others. A new kind of command must be added here, or this does not compile.
+/// Tries one command of each kind that is not on the allow-list, by the requester and by others, about the same object
+/// and others. A new kind of command must be added here, or this does not compile.
 #[test]
 fn every_other_command_is_waited_for_whoever_it_is_about() {
     fn is_listed(payload: &Payload) -> bool {
@@ -115,19 +116,19 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
             | Payload::RemoveIssuer(_) => false,
         }
     }
-    for author in [ASKER, OTHER] {
+    for author in [REQUESTER, OTHER] {
         for (path, secret) in [(PATH, SECRET), ("prod/other", OTHER_SECRET)] {
-            for about in [ASKER, OTHER] {
-                let id = Bytes::copy_from_slice(about.bytes());
-                let named = v1::SecretVersions {
+            for subject in [REQUESTER, OTHER] {
+                let id = Bytes::copy_from_slice(subject.bytes());
+                let versions = v1::SecretVersions {
                     path: path.to_owned(),
                     secret: secret.bytes().to_vec().into(),
                     ..v1::SecretVersions::default()
                 };
                 let commands = [
-                    Payload::Delete(named.clone()),
-                    Payload::Undelete(named.clone()),
-                    Payload::Destroy(named),
+                    Payload::Delete(versions.clone()),
+                    Payload::Undelete(versions.clone()),
+                    Payload::Destroy(versions),
                     Payload::Metadata(v1::SetMetadata {
                         path: path.to_owned(),
                         secret: secret.bytes().to_vec().into(),
@@ -160,8 +161,8 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
                 ];
                 for payload in commands {
                     assert!(!is_listed(&payload));
-                    let shown = format!("{payload:?}");
-                    assert!(!harmless_command(author, payload), "{shown}");
+                    let description = format!("{payload:?}");
+                    assert!(!is_harmless_command(author, payload), "{description}");
                 }
             }
         }
@@ -172,7 +173,11 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
 fn of_the_other_entries_only_a_confirmation_and_an_audit_anchor_are_harmless() {
     for number in 0..=u16::MAX {
         let expected = [Kind::FragmentOk.number(), Kind::AuditAnchor.number()].contains(&number);
-        assert_eq!(harmless(number, &Bytes::new(), &interest()), expected, "kind {number}");
+        assert_eq!(
+            is_harmless(number, &Bytes::new(), &interest()),
+            expected,
+            "kind {number}"
+        );
     }
 }
 
@@ -180,18 +185,18 @@ fn of_the_other_entries_only_a_confirmation_and_an_audit_anchor_are_harmless() {
 fn consensus_entries_and_kinds_from_later_versions_are_waited_for() {
     for number in [0, 1, 15, 23, 1_000] {
         let payload = command(OTHER, put("prod/other", OTHER_SECRET));
-        assert!(!harmless(number, &payload, &interest()), "kind {number}");
+        assert!(!is_harmless(number, &payload, &interest()), "kind {number}");
     }
 }
 
 #[test]
 fn without_a_known_principal_or_secret_every_command_is_waited_for() {
     let unknown = [
-        Interest {
+        RequestDependencies {
             principal: None,
             ..interest()
         },
-        Interest {
+        RequestDependencies {
             secret: None,
             ..interest()
         },
@@ -199,18 +204,18 @@ fn without_a_known_principal_or_secret_every_command_is_waited_for() {
     for interest in unknown {
         for payload in [put("prod/other", OTHER_SECRET), session()] {
             let entry = command(OTHER, payload);
-            assert!(!harmless(Kind::Command.number(), &entry, &interest));
+            assert!(!is_harmless(Kind::Command.number(), &entry, &interest));
         }
     }
 }
 
 #[test]
 fn a_command_cut_anywhere_is_waited_for() {
-    let whole = command(OTHER, put("prod/other", OTHER_SECRET));
-    assert!(harmless(Kind::Command.number(), &whole, &interest()));
-    for cut in 0..whole.len() {
+    let encoded = command(OTHER, put("prod/other", OTHER_SECRET));
+    assert!(is_harmless(Kind::Command.number(), &encoded, &interest()));
+    for cut in 0..encoded.len() {
         assert!(
-            !harmless(Kind::Command.number(), &whole.slice(..cut), &interest()),
+            !is_harmless(Kind::Command.number(), &encoded.slice(..cut), &interest()),
             "cut at {cut}"
         );
     }
@@ -230,7 +235,7 @@ fn a_body_without_payload_or_of_an_unknown_kind_is_waited_for() {
             body: body.into(),
             signatures: Vec::new(),
         };
-        assert!(!harmless(
+        assert!(!is_harmless(
             Kind::Command.number(),
             &command.encode_to_vec().into(),
             &interest()
@@ -250,7 +255,7 @@ fn an_answer_may_be_sent_for_two_seconds_and_not_one_millisecond_more() {
         (u64::MAX, false, 0),
     ] {
         assert_eq!(
-            (deadline.holds(now_ms), deadline.left_ms(now_ms)),
+            (deadline.is_in_time(now_ms), deadline.remaining_ms(now_ms)),
             (holds, left_ms),
             "at {now_ms}"
         );
@@ -263,20 +268,20 @@ proptest! {
 
     #[test]
     fn noise_is_waited_for(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
-        prop_assert!(!harmless(Kind::Command.number(), &noise.into(), &interest()));
+        prop_assert!(!is_harmless(Kind::Command.number(), &noise.into(), &interest()));
     }
 
     /// A read waits for a put exactly if the put's path or id is the one that is read.
     #[test]
     fn a_put_is_judged_by_path_and_id(path in "[a-z]{1,3}(/[a-z]{1,3}){0,2}", asked in "[a-z]{1,3}(/[a-z]{1,3}){0,2}", same in any::<bool>()) {
-        let interest = Interest { path: &asked, ..interest() };
+        let interest = RequestDependencies { path: &asked, ..interest() };
         let entry = command(OTHER, put(&path, if same { SECRET } else { OTHER_SECRET }));
-        prop_assert_eq!(harmless(Kind::Command.number(), &entry, &interest), path != asked && !same);
+        prop_assert_eq!(is_harmless(Kind::Command.number(), &entry, &interest), path != asked && !same);
     }
 
     #[test]
     fn the_time_left_is_zero_exactly_when_the_deadline_has_passed(start in 0..u64::MAX / 2, passed in 0..10_000_u64) {
         let deadline = Deadline::start(start);
-        prop_assert_eq!(deadline.holds(start + passed), deadline.left_ms(start + passed) > 0);
+        prop_assert_eq!(deadline.is_in_time(start + passed), deadline.remaining_ms(start + passed) > 0);
     }
 }

@@ -1,4 +1,5 @@
-//! Heads: which nodes are excluded, which freeze, and that two honest nodes that differ never both continue.
+//! Tests the comparison of log heads: which nodes are excluded, which freeze, and that two honest nodes that differ
+//! never both continue.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -6,11 +7,11 @@ use symbolon_crypto::Hash;
 use symbolon_crypto::enc::hash_enc;
 use symbolon_crypto::provider::Portable;
 use symbolon_custody::divergence::{Finding, HeadAnnouncement, Heads, check};
-use symbolon_state::testing::World;
+use symbolon_state::testing::TestCluster;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1::{BootKeys, Head};
 
-/// The chain value at an index in one of the histories of these tests.
+/// Returns the chain value at `index` in one of the histories of these tests.
 fn chain(history: u8, index: u64) -> Hash {
     hash_enc(&[&[history], &index.to_be_bytes()])
 }
@@ -28,17 +29,22 @@ fn head(node: u16, index: u64, history: u8) -> Head {
     }
 }
 
-fn known(_: u64) -> Option<Hash> {
+/// Returns no chain value for any index, like a node that has not applied that far.
+fn not_applied(_: u64) -> Option<Hash> {
     None
 }
 
-/// The chain value at an index of a node on history A that has applied everything.
+/// Returns the chain value at `index` for a node on history A that has applied everything.
 fn on_a(index: u64) -> Option<Hash> {
     Some(chain(A, index))
 }
 
 fn newest(heads: &Heads) -> Vec<Head> {
-    heads.newest().into_iter().map(|told| told.head).collect()
+    heads
+        .announcements()
+        .into_iter()
+        .map(|announcement| announcement.head)
+        .collect()
 }
 
 fn excluded(heads: &Heads) -> Vec<u16> {
@@ -54,7 +60,7 @@ fn heads_that_agree_find_nothing() {
     let mut heads = Heads::new(1, 2);
     for index in 1..10 {
         for node in [2, 3] {
-            assert_eq!(heads.take(head(node, index, A), on_a), Finding::Nothing);
+            assert_eq!(heads.record(head(node, index, A), on_a), Finding::Nothing);
         }
     }
     assert_eq!((contested(&heads), excluded(&heads)), (vec![], vec![]));
@@ -63,14 +69,14 @@ fn heads_that_agree_find_nothing() {
 #[test]
 fn two_heads_of_one_node_at_one_index_exclude_it_and_both_are_kept_as_evidence() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 5, A), known);
-    let found = heads.take(head(2, 5, B), known);
+    heads.record(head(2, 5, A), not_applied);
+    let finding = heads.record(head(2, 5, B), not_applied);
     let expected = Finding::Equivocation {
         node: 2,
         first: head(2, 5, A),
         second: head(2, 5, B),
     };
-    assert_eq!(found, expected);
+    assert_eq!(finding, expected);
     assert!(heads.is_excluded(2) && !heads.is_excluded(3));
     assert_eq!(excluded(&heads), [2]);
     assert_eq!(newest(&heads), [head(2, 5, A), head(2, 5, B)], "for the others to see");
@@ -79,13 +85,13 @@ fn two_heads_of_one_node_at_one_index_exclude_it_and_both_are_kept_as_evidence()
 #[test]
 fn equivocation_across_a_reboot_is_equivocation() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 5, A), known);
+    heads.record(head(2, 5, A), not_applied);
     let later = Head {
         boot_counter: 2,
         ..head(2, 5, B)
     };
     assert!(matches!(
-        heads.take(later, known),
+        heads.record(later, not_applied),
         Finding::Equivocation { node: 2, .. }
     ));
 }
@@ -94,10 +100,10 @@ fn equivocation_across_a_reboot_is_equivocation() {
 fn the_same_head_again_is_no_equivocation() {
     let mut heads = Heads::new(1, 2);
     for _ in 0..3 {
-        assert_eq!(heads.take(head(2, 5, A), known), Finding::Nothing);
+        assert_eq!(heads.record(head(2, 5, A), not_applied), Finding::Nothing);
     }
     assert_eq!(
-        heads.take(head(2, 6, B), known),
+        heads.record(head(2, 6, B), not_applied),
         Finding::Nothing,
         "nor is one at another index"
     );
@@ -107,13 +113,13 @@ fn the_same_head_again_is_no_equivocation() {
 #[test]
 fn heads_of_an_excluded_node_are_ignored() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 5, A), known);
-    heads.take(head(2, 5, B), known);
+    heads.record(head(2, 5, A), not_applied);
+    heads.record(head(2, 5, B), not_applied);
     for history in [A, B] {
-        assert_eq!(heads.take(head(2, 6, history), on_a), Finding::Nothing);
+        assert_eq!(heads.record(head(2, 6, history), on_a), Finding::Nothing);
     }
     assert!(contested(&heads).is_empty(), "it no longer contradicts");
-    let contradicted = heads.take(head(3, 6, B), on_a);
+    let contradicted = heads.record(head(3, 6, B), on_a);
     let expected = Finding::Freeze {
         index: 6,
         against: vec![3],
@@ -128,7 +134,7 @@ fn a_node_alone_against_one_freezes() {
         index: 7,
         against: vec![2],
     };
-    assert_eq!(heads.take(head(2, 7, B), on_a), expected);
+    assert_eq!(heads.record(head(2, 7, B), on_a), expected);
     assert_eq!(contested(&heads), [7]);
 }
 
@@ -137,9 +143,12 @@ fn a_node_that_t_heads_support_goes_on_and_names_the_other() {
     for (threshold, supporters) in [(2, vec![2]), (3, vec![2, 3]), (4, vec![2, 3, 4])] {
         let mut heads = Heads::new(1, threshold);
         for node in supporters {
-            assert_eq!(heads.take(head(node, 7, A), on_a), Finding::Nothing);
+            assert_eq!(heads.record(head(node, 7, A), on_a), Finding::Nothing);
         }
-        assert_eq!(heads.take(head(7, 7, B), on_a), Finding::Outvoted { node: 7, index: 7 });
+        assert_eq!(
+            heads.record(head(7, 7, B), on_a),
+            Finding::Outvoted { node: 7, index: 7 }
+        );
         assert!(contested(&heads).is_empty());
         assert!(
             heads.is_outvoted(7) && !heads.is_outvoted(2),
@@ -151,13 +160,13 @@ fn a_node_that_t_heads_support_goes_on_and_names_the_other() {
 #[test]
 fn a_node_is_not_outvoted_by_one_that_turns_out_to_equivocate() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 7, A), on_a);
-    heads.take(head(3, 7, B), on_a);
+    heads.record(head(2, 7, A), on_a);
+    heads.record(head(3, 7, B), on_a);
     assert!(heads.is_outvoted(3));
-    heads.take(head(2, 7, B), on_a);
+    heads.record(head(2, 7, B), on_a);
     assert!(heads.is_excluded(2) && !heads.is_outvoted(3));
-    let found = heads.compare(7, &chain(A, 7));
-    assert!(matches!(found, Finding::Freeze { index: 7, .. }), "{found:?}");
+    let finding = heads.compare(7, &chain(A, 7));
+    assert!(matches!(finding, Finding::Freeze { index: 7, .. }), "{finding:?}");
 }
 
 #[test]
@@ -165,32 +174,35 @@ fn a_node_below_quorum_freezes() {
     for (threshold, supporters) in [(3, vec![2]), (4, vec![2, 3])] {
         let mut heads = Heads::new(1, threshold);
         for node in supporters {
-            heads.take(head(node, 7, A), on_a);
+            heads.record(head(node, 7, A), on_a);
         }
-        assert!(matches!(heads.take(head(7, 7, B), on_a), Finding::Freeze { .. }));
+        assert!(matches!(heads.record(head(7, 7, B), on_a), Finding::Freeze { .. }));
     }
 }
 
 #[test]
 fn agreement_counts_at_later_indices_not_earlier_ones() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 6, A), on_a);
+    heads.record(head(2, 6, A), on_a);
     assert!(matches!(
-        heads.take(head(3, 7, B), on_a),
+        heads.record(head(3, 7, B), on_a),
         Finding::Freeze { index: 7, .. }
     ));
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 8, A), on_a);
-    assert_eq!(heads.take(head(3, 7, B), on_a), Finding::Outvoted { node: 3, index: 7 });
+    heads.record(head(2, 8, A), on_a);
+    assert_eq!(
+        heads.record(head(3, 7, B), on_a),
+        Finding::Outvoted { node: 3, index: 7 }
+    );
 }
 
 /// A node that installed a snapshot cannot say what the log was before it.
 #[test]
 fn a_false_head_where_the_others_keep_no_chain_value_freezes_nobody_for_good() {
     let mut heads = Heads::new(1, 2);
-    assert!(matches!(heads.take(head(3, 7, B), on_a), Finding::Freeze { .. }));
-    heads.take(head(2, 5_000, A), on_a);
-    assert_eq!(heads.waiting(5_000), [7]);
+    assert!(matches!(heads.record(head(3, 7, B), on_a), Finding::Freeze { .. }));
+    heads.record(head(2, 5_000, A), on_a);
+    assert_eq!(heads.take_indices_to_compare(5_000), [7]);
     assert_eq!(heads.compare(7, &chain(A, 7)), Finding::Outvoted { node: 3, index: 7 });
     assert!(contested(&heads).is_empty());
 }
@@ -198,13 +210,13 @@ fn a_false_head_where_the_others_keep_no_chain_value_freezes_nobody_for_good() {
 #[test]
 fn the_head_by_which_a_node_supports_this_one_is_kept_and_passed_on() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 8, A), on_a);
-    heads.take(head(3, 7, B), on_a);
+    heads.record(head(2, 8, A), on_a);
+    heads.record(head(3, 7, B), on_a);
     for index in 1_000..3_000 {
-        heads.take(head(2, index, A), known);
+        heads.record(head(2, index, A), not_applied);
     }
     assert!(newest(&heads).contains(&head(2, 8, A)));
-    for index in heads.waiting(u64::MAX) {
+    for index in heads.take_indices_to_compare(u64::MAX) {
         // At these indices, this node keeps no chain value.
         assert!(index == 8 || index >= 1_000);
     }
@@ -221,61 +233,67 @@ fn heads_are_passed_on_with_the_boots_that_signed_them() {
             ..BootKeys::default()
         }))
     };
-    let told = |head, counter| HeadAnnouncement {
+    let announce = |head, counter| HeadAnnouncement {
         head,
         boot: boot(counter),
     };
-    heads.take(told(head(2, 8, A), 3), on_a);
-    heads.take(told(head(3, 7, A), 4), on_a);
-    heads.take(told(head(3, 7, B), 5), on_a);
-    let boots = heads.newest().into_iter().map(|told| told.boot);
+    heads.record(announce(head(2, 8, A), 3), on_a);
+    heads.record(announce(head(3, 7, A), 4), on_a);
+    heads.record(announce(head(3, 7, B), 5), on_a);
+    let boots = heads.announcements().into_iter().map(|announcement| announcement.boot);
     assert!(boots.eq([boot(3), boot(4), boot(5)]), "of evidence, too");
 }
 
 #[test]
 fn a_node_that_differs_once_never_supports() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 9, A), on_a);
-    assert_eq!(heads.take(head(3, 7, B), on_a), Finding::Outvoted { node: 3, index: 7 });
+    heads.record(head(2, 9, A), on_a);
+    assert_eq!(
+        heads.record(head(3, 7, B), on_a),
+        Finding::Outvoted { node: 3, index: 7 }
+    );
     assert!(matches!(
-        heads.take(head(2, 8, B), on_a),
+        heads.record(head(2, 8, B), on_a),
         Finding::Freeze { index: 8, .. }
     ));
     assert!(!heads.is_outvoted(3));
     assert!(
-        heads.waiting(9).contains(&7),
+        heads.take_indices_to_compare(9).contains(&7),
         "it was outvoted by one that does not count"
     );
     assert!(matches!(heads.compare(7, &chain(A, 7)), Finding::Freeze { .. }));
-    heads.take(head(2, 10, A), on_a);
+    heads.record(head(2, 10, A), on_a);
     assert_eq!(contested(&heads), [7, 8]);
 }
 
 #[test]
 fn a_node_s_own_head_sent_back_to_it_supports_nothing() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(1, 7, A), on_a);
-    assert!(matches!(heads.take(head(2, 7, B), on_a), Finding::Freeze { .. }));
+    heads.record(head(1, 7, A), on_a);
+    assert!(matches!(heads.record(head(2, 7, B), on_a), Finding::Freeze { .. }));
 }
 
 #[test]
 fn only_agreement_at_the_contested_index_or_later_unfreezes_a_node() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 7, B), on_a);
-    heads.take(head(3, 6, A), on_a);
+    heads.record(head(2, 7, B), on_a);
+    heads.record(head(3, 6, A), on_a);
     assert_eq!(contested(&heads), [7]);
     assert_eq!(newest(&heads), [head(2, 7, B), head(3, 6, A)], "told to all");
-    assert_eq!(heads.take(head(3, 7, A), on_a), Finding::Outvoted { node: 2, index: 7 });
+    assert_eq!(
+        heads.record(head(3, 7, A), on_a),
+        Finding::Outvoted { node: 2, index: 7 }
+    );
     assert!(contested(&heads).is_empty());
 }
 
 #[test]
 fn a_node_that_was_outvoted_cannot_freeze_the_others_again() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(3, 7, A), on_a);
-    heads.take(head(2, 7, B), on_a);
+    heads.record(head(3, 7, A), on_a);
+    heads.record(head(2, 7, B), on_a);
     for index in 8..20 {
-        assert_eq!(heads.take(head(2, index, B), on_a), Finding::Nothing);
+        assert_eq!(heads.record(head(2, index, B), on_a), Finding::Nothing);
     }
     assert!(contested(&heads).is_empty());
 }
@@ -283,12 +301,12 @@ fn a_node_that_was_outvoted_cannot_freeze_the_others_again() {
 #[test]
 fn a_node_that_was_outvoted_counts_again_when_a_supporter_is_excluded() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(3, 7, A), on_a);
-    heads.take(head(2, 7, B), on_a);
-    heads.take(head(2, 8, B), on_a);
-    heads.take(head(3, 7, B), on_a);
+    heads.record(head(3, 7, A), on_a);
+    heads.record(head(2, 7, B), on_a);
+    heads.record(head(2, 8, B), on_a);
+    heads.record(head(3, 7, B), on_a);
     assert_eq!(excluded(&heads), [3]);
-    assert_eq!(heads.waiting(7), [7]);
+    assert_eq!(heads.take_indices_to_compare(7), [7]);
     assert!(matches!(heads.compare(7, &chain(A, 7)), Finding::Freeze { .. }));
     assert_eq!(contested(&heads), [7]);
 }
@@ -297,14 +315,14 @@ fn a_node_that_was_outvoted_counts_again_when_a_supporter_is_excluded() {
 fn one_node_can_contest_only_one_index() {
     let mut heads = Heads::new(1, 2);
     for index in (1..1_000).rev() {
-        heads.take(head(2, index, B), on_a);
+        heads.record(head(2, index, B), on_a);
     }
     assert_eq!(contested(&heads), [999]);
     let mut heads = Heads::new(1, 2);
     for index in 1..1_000 {
-        heads.take(head(2, index, B), known);
+        heads.record(head(2, index, B), not_applied);
     }
-    for index in heads.waiting(u64::MAX) {
+    for index in heads.take_indices_to_compare(u64::MAX) {
         heads.compare(index, &chain(A, index));
     }
     assert_eq!(heads.contested().count(), 1);
@@ -313,22 +331,22 @@ fn one_node_can_contest_only_one_index() {
 #[test]
 fn heads_sent_later_do_not_make_a_frozen_node_forget_why() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 7, B), on_a);
+    heads.record(head(2, 7, B), on_a);
     for index in 1_000..3_000 {
-        heads.take(head(2, index, B), known);
+        heads.record(head(2, index, B), not_applied);
     }
-    assert!(heads.waiting(7).contains(&7));
+    assert!(heads.take_indices_to_compare(7).contains(&7));
     assert!(matches!(heads.compare(7, &chain(A, 7)), Finding::Freeze { .. }));
 }
 
 #[test]
 fn when_the_only_one_who_contradicts_is_excluded_the_node_goes_on() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 7, B), on_a);
-    heads.take(head(2, 9, A), known);
-    heads.take(head(2, 9, B), known);
+    heads.record(head(2, 7, B), on_a);
+    heads.record(head(2, 9, A), not_applied);
+    heads.record(head(2, 9, B), not_applied);
     assert_eq!(excluded(&heads), [2]);
-    assert_eq!(heads.waiting(7), [7]);
+    assert_eq!(heads.take_indices_to_compare(7), [7]);
     assert_eq!(heads.compare(7, &chain(A, 7)), Finding::Nothing);
     assert!(contested(&heads).is_empty());
 }
@@ -337,26 +355,30 @@ fn when_the_only_one_who_contradicts_is_excluded_the_node_goes_on() {
 fn heads_that_came_early_wait_until_the_node_has_applied_that_far() {
     let mut heads = Heads::new(1, 2);
     for index in [5, 9, 7] {
-        assert_eq!(heads.take(head(2, index, B), known), Finding::Nothing);
+        assert_eq!(heads.record(head(2, index, B), not_applied), Finding::Nothing);
     }
-    heads.take(head(3, 7, B), known);
-    assert_eq!(heads.waiting(4), Vec::<u64>::new());
-    assert_eq!(heads.waiting(8), [5, 7]);
-    assert_eq!(heads.waiting(8), Vec::<u64>::new(), "each once");
+    heads.record(head(3, 7, B), not_applied);
+    assert_eq!(heads.take_indices_to_compare(4), Vec::<u64>::new());
+    assert_eq!(heads.take_indices_to_compare(8), [5, 7]);
+    assert_eq!(heads.take_indices_to_compare(8), Vec::<u64>::new(), "each once");
     let frozen = heads.compare(7, &chain(A, 7));
     let expected = Finding::Freeze {
         index: 7,
         against: vec![2, 3],
     };
     assert_eq!(frozen, expected);
-    assert_eq!(heads.waiting(u64::MAX), [7, 9], "what is contested always");
+    assert_eq!(
+        heads.take_indices_to_compare(u64::MAX),
+        [7, 9],
+        "what is contested always"
+    );
 }
 
 #[test]
 fn a_head_that_was_compared_when_it_came_does_not_wait() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 5, A), on_a);
-    assert_eq!(heads.waiting(10), Vec::<u64>::new());
+    heads.record(head(2, 5, A), on_a);
+    assert_eq!(heads.take_indices_to_compare(10), Vec::<u64>::new());
 }
 
 /// A head may arrive while the node applies its index: after the waiting heads were compared, but before the node's
@@ -364,24 +386,24 @@ fn a_head_that_was_compared_when_it_came_does_not_wait() {
 #[test]
 fn a_head_that_came_just_before_its_index_was_applied_is_not_missed() {
     let mut heads = Heads::new(1, 2);
-    assert_eq!(heads.waiting(5), Vec::<u64>::new());
-    heads.take(head(2, 5, B), known);
-    assert_eq!(heads.waiting(5), [5]);
+    assert_eq!(heads.take_indices_to_compare(5), Vec::<u64>::new());
+    heads.record(head(2, 5, B), not_applied);
+    assert_eq!(heads.take_indices_to_compare(5), [5]);
 }
 
 #[test]
 fn when_a_supporter_is_excluded_what_it_supported_is_compared_again() {
     let mut heads = Heads::new(1, 2);
-    assert_eq!(heads.take(head(2, 7, A), on_a), Finding::Nothing);
+    assert_eq!(heads.record(head(2, 7, A), on_a), Finding::Nothing);
     assert!(matches!(
-        heads.take(head(3, 7, B), on_a),
+        heads.record(head(3, 7, B), on_a),
         Finding::Outvoted { node: 3, .. }
     ));
     assert!(matches!(
-        heads.take(head(2, 7, B), on_a),
+        heads.record(head(2, 7, B), on_a),
         Finding::Equivocation { node: 2, .. }
     ));
-    assert_eq!(heads.waiting(7), [7]);
+    assert_eq!(heads.take_indices_to_compare(7), [7]);
     let expected = Finding::Freeze {
         index: 7,
         against: vec![3],
@@ -392,10 +414,10 @@ fn when_a_supporter_is_excluded_what_it_supported_is_compared_again() {
 #[test]
 fn a_head_far_ahead_does_not_hide_the_ones_that_can_be_compared() {
     let mut heads = Heads::new(1, 2);
-    heads.take(head(2, 7, A), on_a);
-    heads.take(head(2, u64::MAX, A), known);
+    heads.record(head(2, 7, A), on_a);
+    heads.record(head(2, u64::MAX, A), not_applied);
     assert_eq!(newest(&heads), [head(2, 7, A), head(2, u64::MAX, A)]);
-    heads.take(head(2, 8, A), on_a);
+    heads.record(head(2, 8, A), on_a);
     assert_eq!(newest(&heads), [head(2, 8, A), head(2, u64::MAX, A)]);
 }
 
@@ -403,10 +425,10 @@ fn a_head_far_ahead_does_not_hide_the_ones_that_can_be_compared() {
 fn memory_is_bounded_whatever_a_node_signs() {
     let mut heads = Heads::new(1, 2);
     for index in 0..2_000 {
-        heads.take(head(2, index * 3, A), known);
-        heads.take(head(3, u64::MAX - index, A), known);
+        heads.record(head(2, index * 3, A), not_applied);
+        heads.record(head(3, u64::MAX - index, A), not_applied);
     }
-    let waiting = heads.waiting(u64::MAX);
+    let waiting = heads.take_indices_to_compare(u64::MAX);
     assert_eq!(waiting.len(), 2 * 512);
     assert!(newest(&heads).len() <= 4);
     // The latest heads are kept, so a node that floods with heads far ahead harms only itself.
@@ -416,17 +438,17 @@ fn memory_is_bounded_whatever_a_node_signs() {
 #[test]
 fn a_node_number_that_no_node_can_have_is_ignored() {
     let mut heads = Heads::new(1, 2);
-    let alien = Head {
+    let out_of_range = Head {
         node: 65_536 + 2,
         ..head(2, 5, B)
     };
-    assert_eq!(heads.take(alien, on_a), Finding::Nothing);
+    assert_eq!(heads.record(out_of_range, on_a), Finding::Nothing);
     assert!(newest(&heads).is_empty());
 }
 
 #[test]
 fn a_head_counts_only_with_the_signature_of_its_node_boot_and_cluster() {
-    let mut world = World::new(1, 3, 1);
+    let mut world = TestCluster::new(1, 3, 1);
     world.boot(0);
     let signer = world.signer(0);
     let key = world.nodes[0].signing.verifying_key().clone();
@@ -438,25 +460,25 @@ fn a_head_counts_only_with_the_signature_of_its_node_boot_and_cluster() {
         signature: Bytes::copy_from_slice(&world.nodes[0].signing.sign(&signer.head(index, chain))),
     };
     let good = sign(5, &chain(A, 5));
-    let holds = |head: &Head, signer: &Signer| check(head, signer, &key, &Portable);
-    assert!(holds(&good, &signer));
+    let verifies = |head: &Head, signer: &Signer| check(head, signer, &key, &Portable);
+    assert!(verifies(&good, &signer));
 
     let mut other = sign(6, &chain(A, 6));
     other.index = 5;
-    assert!(!holds(&other, &signer), "another index");
+    assert!(!verifies(&other, &signer), "another index");
     let mut other = sign(5, &chain(B, 5));
     other.chain = good.chain.clone();
-    assert!(!holds(&other, &signer), "another chain");
+    assert!(!verifies(&other, &signer), "another chain");
     let other = Head {
         node: 2,
         ..good.clone()
     };
-    assert!(!holds(&other, &signer), "another node");
+    assert!(!verifies(&other, &signer), "another node");
     let other = Head {
         boot_counter: 1,
         ..good.clone()
     };
-    assert!(!holds(&other, &signer), "another boot");
+    assert!(!verifies(&other, &signer), "another boot");
     let signers = [
         Signer { node: 2, ..signer },
         Signer {
@@ -469,18 +491,18 @@ fn a_head_counts_only_with_the_signature_of_its_node_boot_and_cluster() {
         },
     ];
     for other in signers {
-        assert!(!holds(&good, &other), "{other:?}");
+        assert!(!verifies(&good, &other), "{other:?}");
     }
-    let theirs = world.nodes[1].signing.verifying_key();
-    assert!(!check(&good, &signer, theirs, &Portable), "another key");
+    let other_key = world.nodes[1].signing.verifying_key();
+    assert!(!check(&good, &signer, other_key, &Portable), "another key");
     for length in [0, 31, 33] {
         let mut other = good.clone();
         other.chain = vec![1; length].into();
-        assert!(!holds(&other, &signer), "a chain value of {length} bytes");
+        assert!(!verifies(&other, &signer), "a chain value of {length} bytes");
     }
     let mut other = good.clone();
     other.signature.truncate(63);
-    assert!(!holds(&other, &signer), "a cut signature");
+    assert!(!verifies(&other, &signer), "a cut signature");
 }
 
 #[test]
@@ -488,56 +510,57 @@ fn each_seeded_bug_is_found_by_its_test_here() {
     symbolon_sabotage::caught_in(file!());
 }
 
-/// A snapshot is to replace the state of node 1, which ends at 7.
+/// In this test, a snapshot is about to replace the state of node 1, which ends at index 7.
 #[test]
 fn a_state_is_replaced_once_t_nodes_agree_with_the_log_up_to_its_end() {
     let mut heads = Heads::new(1, 2);
-    assert!(!heads.replaceable(7), "nobody was asked yet");
-    assert_eq!(Vec::from_iter(heads.asks()), [7]);
-    heads.take(head(2, 6, A), on_a);
-    assert!(!heads.replaceable(7), "of 7 it says nothing");
-    heads.take(head(3, 9, A), |index| (index <= 7).then(|| chain(A, index)));
-    assert!(!heads.replaceable(7), "nor can it be told whether 9 follows it");
-    heads.take(head(2, 7, A), on_a);
-    assert!(!heads.replaceable(7), "nobody was told its own head there");
-    assert_eq!(heads.unsigned(), Some(7));
-    heads.leave(head(1, 7, A));
-    assert!(heads.replaceable(7));
-    assert!(heads.asks().is_empty());
-    // Another snapshot follows directly. It may not replace the state either before this node's head there is told.
-    assert!(!heads.replaceable(8), "it has moved");
-    assert_eq!(heads.unsigned(), Some(8));
+    assert!(!heads.check_replaceable(7), "nobody was asked yet");
+    assert_eq!(Vec::from_iter(heads.indices_to_request()), [7]);
+    heads.record(head(2, 6, A), on_a);
+    assert!(!heads.check_replaceable(7), "of 7 it says nothing");
+    heads.record(head(3, 9, A), |index| (index <= 7).then(|| chain(A, index)));
+    assert!(!heads.check_replaceable(7), "nor can it be told whether 9 follows it");
+    heads.record(head(2, 7, A), on_a);
+    assert!(!heads.check_replaceable(7), "nobody was told its own head there");
+    assert_eq!(heads.index_to_sign(), Some(7));
+    heads.store_replaced_head(head(1, 7, A));
+    assert!(heads.check_replaceable(7));
+    assert!(heads.indices_to_request().is_empty());
+    // Another snapshot follows directly. It may not replace the state either until this node has announced its head at
+    // that index.
+    assert!(!heads.check_replaceable(8), "it has moved");
+    assert_eq!(heads.index_to_sign(), Some(8));
     assert_eq!(
-        Vec::from_iter(heads.left().cloned()),
+        Vec::from_iter(heads.replaced_heads().cloned()),
         [head(1, 7, A)],
         "told all the same"
     );
     for index in 8..100 {
-        heads.leave(head(1, index, A));
+        heads.store_replaced_head(head(1, index, A));
     }
-    assert_eq!(heads.left().count(), 4);
+    assert_eq!(heads.replaced_heads().count(), 4);
 }
 
 #[test]
 fn a_state_that_is_contradicted_is_not_replaced() {
     let mut heads = Heads::new(1, 2);
-    assert!(!heads.replaceable(7));
-    assert!(matches!(heads.take(head(3, 7, B), on_a), Finding::Freeze { .. }));
-    heads.unkept(2, &[7]);
-    heads.unkept(3, &[7]);
-    assert!(!heads.replaceable(7));
+    assert!(!heads.check_replaceable(7));
+    assert!(matches!(heads.record(head(3, 7, B), on_a), Finding::Freeze { .. }));
+    heads.record_missing_chain(2, &[7]);
+    heads.record_missing_chain(3, &[7]);
+    assert!(!heads.check_replaceable(7));
 }
 
 /// The others must learn that a node alone agreed with a replaced history.
 #[test]
 fn heads_at_a_replaced_states_end_are_still_passed_on() {
     let mut heads = Heads::new(1, 2);
-    heads.leave(head(1, 7, A));
-    heads.take(head(2, 7, A), on_a);
-    assert!(heads.replaceable(7));
-    assert!(!heads.replaceable(8), "another snapshot follows it");
+    heads.store_replaced_head(head(1, 7, A));
+    heads.record(head(2, 7, A), on_a);
+    assert!(heads.check_replaceable(7));
+    assert!(!heads.check_replaceable(8), "another snapshot follows it");
     for index in 8..20 {
-        heads.take(head(2, index, A), on_a);
+        heads.record(head(2, index, A), on_a);
     }
     assert!(newest(&heads).contains(&head(2, 7, A)));
 }
@@ -545,14 +568,14 @@ fn heads_at_a_replaced_states_end_are_still_passed_on() {
 #[test]
 fn t_others_must_confirm_that_chain_values_are_gone() {
     let mut heads = Heads::new(1, 2);
-    heads.leave(head(1, 7, A));
-    assert!(!heads.replaceable(7));
-    heads.unkept(2, &[6, 8]);
-    heads.unkept(3, &[7]);
-    assert!(!heads.replaceable(7), "one may lie");
-    heads.unkept(2, &[7, 8]);
-    assert!(heads.replaceable(7));
-    heads.take(head(2, 5, A), known);
-    heads.take(head(2, 5, B), known);
-    assert!(!heads.replaceable(7), "what an excluded node says counts no more");
+    heads.store_replaced_head(head(1, 7, A));
+    assert!(!heads.check_replaceable(7));
+    heads.record_missing_chain(2, &[6, 8]);
+    heads.record_missing_chain(3, &[7]);
+    assert!(!heads.check_replaceable(7), "one may lie");
+    heads.record_missing_chain(2, &[7, 8]);
+    assert!(heads.check_replaceable(7));
+    heads.record(head(2, 5, A), not_applied);
+    heads.record(head(2, 5, B), not_applied);
+    assert!(!heads.check_replaceable(7), "what an excluded node says counts no more");
 }

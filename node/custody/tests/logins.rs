@@ -1,13 +1,13 @@
-//! Logins with a platform's token: what lets a job in, and what ends that.
+//! Tests OIDC login: which tokens let a job log in, and when a login stops being valid.
 
-use crate::common::{Ask, PATH, Stage, recorded};
+use crate::common::{PATH, RequestParams, SecretFixture, record_ruling};
 use bytes::Bytes;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 use symbolon_crypto::sign::SigningKey;
 use symbolon_custody::gate::{self, Recorded, Refusal};
 use symbolon_custody::login::{Login, LoginRefusal, log_in};
-use symbolon_logins::testing::PlatformKey;
+use symbolon_logins::testing::IssuerSigningKey;
 use symbolon_state::entry::Kind;
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, Message, audience};
@@ -15,16 +15,16 @@ use symbolon_wire::{Code, Message, audience};
 const URL: &str = "https://token.actions.githubusercontent.com";
 const JOB: [u8; 32] = [0x3b; 32];
 
-fn key(id: &str, seed: u64) -> PlatformKey {
-    PlatformKey::new(id, SigningKey::generate(&mut ChaCha20Rng::seed_from_u64(seed)))
+fn issuer_key(id: &str, seed: u64) -> IssuerSigningKey {
+    IssuerSigningKey::new(id, SigningKey::generate(&mut ChaCha20Rng::seed_from_u64(seed)))
 }
 
-fn github(keys: &[&PlatformKey]) -> v1::SetIssuer {
+fn github_issuer(keys: &[&IssuerSigningKey]) -> v1::SetIssuer {
     v1::SetIssuer {
         id: Bytes::from_static(&[7; 16]),
         name: "github".to_owned(),
         url: URL.to_owned(),
-        keys: keys.iter().map(|key| key.public()).collect(),
+        keys: keys.iter().map(|key| key.public_key()).collect(),
         fetched: keys.is_empty(),
         who: vec!["repository_id".to_owned()],
         named: "repository".to_owned(),
@@ -33,17 +33,17 @@ fn github(keys: &[&PlatformKey]) -> v1::SetIssuer {
     }
 }
 
-/// A cluster that lets the jobs of one repository read its secret.
-fn stage(issuer: v1::SetIssuer) -> Stage {
-    let mut stage = Stage::new();
-    assert_eq!(stage.world.by_operators(Payload::SetIssuer(issuer)).code, 0);
+/// Creates a cluster that trusts `issuer` and lets the jobs of one repository read its secret.
+fn stage(issuer: v1::SetIssuer) -> SecretFixture {
+    let mut stage = SecretFixture::new();
+    assert_eq!(stage.world.submit_as_operators(Payload::SetIssuer(issuer)).code, 0);
     let policies = r#"permit(principal is Job in Group::"github:repository_id=1", action, resource);"#;
     assert_eq!(stage.world.set_policies(policies).code, 0);
     stage
 }
 
-/// A token that counts now, for the client with the key [`JOB`].
-fn claims(stage: &Stage) -> String {
+/// Returns the claims of a token that is valid now, for the client with the key [`JOB`].
+fn claims(stage: &SecretFixture) -> String {
     let now_s = stage.world.log_time_ms() / 1000;
     let audience = audience::of_client(stage.world.roster.cluster, &JOB);
     format!(
@@ -52,21 +52,22 @@ fn claims(stage: &Stage) -> String {
     )
 }
 
-fn ask(stage: &Stage) -> Ask {
-    Ask {
+fn job_request(stage: &SecretFixture) -> RequestParams {
+    RequestParams {
         client_key: JOB,
-        ..stage.ask()
+        ..stage.request()
     }
 }
 
-fn shows(stage: &Stage, token: &str) -> Result<Login, LoginRefusal> {
-    stage.with(&ask(stage), |scene, _| {
-        log_in(scene, &stage.world.roster, &JOB, token).unwrap()
+/// Logs in with `token` as the client with the key [`JOB`].
+fn log_in_with(stage: &SecretFixture, token: &str) -> Result<Login, LoginRefusal> {
+    stage.with_context(&job_request(stage), |context, _| {
+        log_in(context, &stage.world.roster, &JOB, token).unwrap()
     })
 }
 
-fn why(refused: Result<Login, LoginRefusal>) -> String {
-    match refused.unwrap_err() {
+fn refusal_message(result: Result<Login, LoginRefusal>) -> String {
+    match result.unwrap_err() {
         LoginRefusal::Refused(Refusal { code, message, .. }) => {
             assert_eq!(code, Code::UnknownKey);
             message
@@ -75,13 +76,13 @@ fn why(refused: Result<Login, LoginRefusal>) -> String {
     }
 }
 
-/// What the gate says when the job reads the secret.
-fn read(stage: &Stage, login: Login) -> (Result<(), Refusal>, v1::AuditLeaf) {
-    let asked = Ask {
+/// Reads the secret as the job. Returns the gate's decision and the audit entry.
+fn read(stage: &SecretFixture, login: Login) -> (Result<(), Refusal>, v1::AuditLeaf) {
+    let request = RequestParams {
         login: Some(login),
-        ..ask(stage)
+        ..job_request(stage)
     };
-    let (recorded, leaf) = stage.read(&asked, PATH, 0);
+    let (recorded, leaf) = stage.read(&request, PATH, 0);
     match recorded {
         Recorded::Permitted(..) => (Ok(()), leaf),
         Recorded::Refused(refusal, _) => (Err(refusal), leaf),
@@ -91,10 +92,13 @@ fn read(stage: &Stage, login: Login) -> (Result<(), Refusal>, v1::AuditLeaf) {
 
 #[test]
 fn a_job_reads_what_a_policy_permits_it_and_the_audit_log_says_who_it_was() {
-    let own = key("k1", 1);
-    let stage = stage(github(&[&own]));
-    let (read, leaf) = read(&stage, shows(&stage, &own.token(&claims(&stage))).unwrap());
-    assert_eq!(read, Ok(()));
+    let signing_key = issuer_key("k1", 1);
+    let stage = stage(github_issuer(&[&signing_key]));
+    let (result, leaf) = read(
+        &stage,
+        log_in_with(&stage, &signing_key.token(&claims(&stage))).unwrap(),
+    );
+    assert_eq!(result, Ok(()));
     assert_eq!(leaf.principal_name, "github:acme/shop");
     assert_eq!(leaf.policies[0], "token repository_id=1 run_id=77");
     assert_eq!(leaf.client_key, JOB.as_slice());
@@ -102,20 +106,21 @@ fn a_job_reads_what_a_policy_permits_it_and_the_audit_log_says_who_it_was() {
 
 #[test]
 fn a_job_that_no_policy_names_does_not_log_in() {
-    let own = key("k1", 1);
-    let stage = stage(github(&[&own]));
-    let other = claims(&stage).replace(r#""repository_id":"1""#, r#""repository_id":"2""#);
-    let Err(LoginRefusal::Unnamed { login, refusal }) = shows(&stage, &own.token(&other)) else {
+    let signing_key = issuer_key("k1", 1);
+    let stage = stage(github_issuer(&[&signing_key]));
+    let other_claims = claims(&stage).replace(r#""repository_id":"1""#, r#""repository_id":"2""#);
+    let Err(LoginRefusal::NoPolicy { login, refusal }) = log_in_with(&stage, &signing_key.token(&other_claims)) else {
         panic!("it is let in");
     };
     assert_eq!(refusal.code, Code::Denied);
     assert_eq!(refusal.message, "no policy names github:acme/shop");
     assert_eq!(refusal.because, ["its token says repository_id=2 run_id=77"]);
-    let asked = Ask {
+    let request = RequestParams {
         login: Some(*login),
-        ..ask(&stage)
+        ..job_request(&stage)
     };
-    let (_, leaf) = recorded(stage.with(&asked, |scene, asker| gate::refuse_login(scene, asker, refusal)));
+    let (_, leaf) =
+        record_ruling(stage.with_context(&request, |context, caller| gate::refuse_login(context, caller, refusal)));
     assert_eq!((leaf.action.as_str(), leaf.allowed), ("logIn", false));
     assert_eq!(leaf.principal_name, "github:acme/shop");
     assert_eq!(leaf.policies, ["token repository_id=2 run_id=77"]);
@@ -123,92 +128,110 @@ fn a_job_that_no_policy_names_does_not_log_in() {
 
 #[test]
 fn a_job_loses_its_rights_with_the_policy() {
-    let own = key("k1", 1);
-    let mut stage = stage(github(&[&own]));
-    let login = shows(&stage, &own.token(&claims(&stage))).unwrap();
+    let signing_key = issuer_key("k1", 1);
+    let mut stage = stage(github_issuer(&[&signing_key]));
+    let login = log_in_with(&stage, &signing_key.token(&claims(&stage))).unwrap();
     assert_eq!(stage.world.set_policies("").code, 0);
-    let refused = read(&stage, login).0.unwrap_err();
-    assert_eq!(refused.code, Code::Denied);
+    let refusal = read(&stage, login).0.unwrap_err();
+    assert_eq!(refusal.code, Code::Denied);
     assert!(
-        refused.message.starts_with("github:acme/shop may not read"),
-        "{refused:?}"
+        refusal.message.starts_with("github:acme/shop may not read"),
+        "{refusal:?}"
     );
-    assert!(refused.next.contains("symbolon allow"), "{refused:?}");
+    assert!(refusal.next.contains("symbolon allow"), "{refusal:?}");
 }
 
 #[test]
 fn a_token_counts_only_for_the_key_and_the_cluster_that_it_names() {
-    let own = key("k1", 1);
-    let stage = stage(github(&[&own]));
+    let signing_key = issuer_key("k1", 1);
+    let stage = stage(github_issuer(&[&signing_key]));
     let cluster = stage.world.roster.cluster;
-    let right = audience::of_client(cluster, &JOB);
+    let valid_audience = audience::of_client(cluster, &JOB);
     for audience in [
         audience::of_client(cluster, &[0x3c; 32]),
         audience::of_client(symbolon_wire::ids::ClusterId([1; 16]), &JOB),
         audience::of_node(cluster, 2),
-        right[..right.len() - 1].to_owned(),
-        format!("{right}0"),
-        right.to_uppercase(),
+        valid_audience[..valid_audience.len() - 1].to_owned(),
+        format!("{valid_audience}0"),
+        valid_audience.to_uppercase(),
     ] {
-        let token = own.token(&claims(&stage).replace(&right, &audience));
-        let told = why(shows(&stage, &token));
-        assert!(told.contains(&format!("its audience is {audience};")), "{told}");
+        let token = signing_key.token(&claims(&stage).replace(&valid_audience, &audience));
+        let message = refusal_message(log_in_with(&stage, &token));
+        assert!(message.contains(&format!("its audience is {audience};")), "{message}");
     }
 }
 
-/// Where nobody can choose an audience, each node has a token of its own; this one is node 2.
+/// If the issuer does not let a job choose the audience, each node needs its own token. The node under test is node 2.
 #[test]
 fn a_token_for_one_node_counts_on_no_other() {
-    let own = key("k1", 1);
+    let signing_key = issuer_key("k1", 1);
     let stage = stage(v1::SetIssuer {
         for_nodes: true,
-        ..github(&[&own])
+        ..github_issuer(&[&signing_key])
     });
     let cluster = stage.world.roster.cluster;
-    let of_client = audience::of_client(cluster, &JOB);
-    let with = |audience: &str| shows(&stage, &own.token(&claims(&stage).replace(&of_client, audience)));
-    assert!(with(&audience::of_node(cluster, 2)).is_ok());
-    assert!(why(with(&audience::of_node(cluster, 1))).contains("its audience"));
-    assert!(why(with(&of_client)).contains("its audience"));
+    let client_audience = audience::of_client(cluster, &JOB);
+    let log_in_with_audience = |audience: &str| {
+        log_in_with(
+            &stage,
+            &signing_key.token(&claims(&stage).replace(&client_audience, audience)),
+        )
+    };
+    assert!(log_in_with_audience(&audience::of_node(cluster, 2)).is_ok());
+    assert!(refusal_message(log_in_with_audience(&audience::of_node(cluster, 1))).contains("its audience"));
+    assert!(refusal_message(log_in_with_audience(&client_audience)).contains("its audience"));
 }
 
 #[test]
 fn a_token_counts_from_its_begin_to_its_end() {
-    let own = key("k1", 1);
-    let stage = stage(github(&[&own]));
+    let signing_key = issuer_key("k1", 1);
+    let stage = stage(github_issuer(&[&signing_key]));
     let now_s = stage.world.log_time_ms() / 1000;
-    let with = |old: String, new: String| {
-        let changed = claims(&stage).replace(&old, &new);
-        shows(&stage, &own.token(&changed))
+    let log_in_with_replaced = |old: String, new: String| {
+        let changed_claims = claims(&stage).replace(&old, &new);
+        log_in_with(&stage, &signing_key.token(&changed_claims))
     };
-    let expires = format!(r#""exp":{}"#, now_s + 300);
-    let issued = format!(r#""iat":{now_s}"#);
-    assert!(why(with(expires, format!(r#""exp":{now_s}"#))).contains("it expired 0 s ago"));
-    assert!(why(with(issued.clone(), format!(r#""iat":{}"#, now_s + 61))).contains("valid only in 61 s"));
-    assert!(with(issued.clone(), format!(r#""iat":{}"#, now_s + 60)).is_ok());
-    let begins = format!(r#"{issued},"nbf":{}"#, now_s + 90);
-    assert!(why(with(issued, begins)).contains("valid only in 90 s"));
+    let exp_claim = format!(r#""exp":{}"#, now_s + 300);
+    let iat_claim = format!(r#""iat":{now_s}"#);
+    assert!(
+        refusal_message(log_in_with_replaced(exp_claim, format!(r#""exp":{now_s}"#))).contains("it expired 0 s ago")
+    );
+    assert!(
+        refusal_message(log_in_with_replaced(
+            iat_claim.clone(),
+            format!(r#""iat":{}"#, now_s + 61)
+        ))
+        .contains("valid only in 61 s")
+    );
+    assert!(log_in_with_replaced(iat_claim.clone(), format!(r#""iat":{}"#, now_s + 60)).is_ok());
+    let iat_and_nbf_claims = format!(r#"{iat_claim},"nbf":{}"#, now_s + 90);
+    assert!(refusal_message(log_in_with_replaced(iat_claim, iat_and_nbf_claims)).contains("valid only in 90 s"));
 }
 
 #[test]
 fn unknown_platforms_and_forged_signatures_are_told_apart() {
-    let (own, forged) = (key("k1", 1), key("k1", 2));
-    let stage = stage(github(&[&own]));
-    let other = claims(&stage).replace(URL, "https://elsewhere.example");
-    assert!(why(shows(&stage, &own.token(&other))).contains("no operator has accepted its issuer, https://elsewhere"));
-    assert!(why(shows(&stage, &forged.token(&claims(&stage)))).contains("github did not sign it"));
-    let rotated = shows(&stage, &key("k2", 3).token(&claims(&stage)));
+    let (signing_key, forged_key) = (issuer_key("k1", 1), issuer_key("k1", 2));
+    let stage = stage(github_issuer(&[&signing_key]));
+    let other_claims = claims(&stage).replace(URL, "https://elsewhere.example");
     assert!(
-        matches!(rotated, Err(LoginRefusal::NewKey { .. })),
+        refusal_message(log_in_with(&stage, &signing_key.token(&other_claims)))
+            .contains("no operator has accepted its issuer, https://elsewhere")
+    );
+    assert!(
+        refusal_message(log_in_with(&stage, &forged_key.token(&claims(&stage)))).contains("github did not sign it")
+    );
+    let rotated = log_in_with(&stage, &issuer_key("k2", 3).token(&claims(&stage)));
+    assert!(
+        matches!(rotated, Err(LoginRefusal::UnknownSigningKey { .. })),
         "it may be published in a moment"
     );
 }
 
-/// The nodes at these positions report the platform's keys.
-fn report(stage: &mut Stage, positions: &[usize], revision: u64, keys: &[&PlatformKey]) {
+/// Makes the nodes at `positions` report `keys` as the issuer's signing keys.
+fn report_keys(stage: &mut SecretFixture, positions: &[usize], revision: u64, keys: &[&IssuerSigningKey]) {
     for position in positions {
         let signer = stage.world.signer(*position);
-        let keys: Vec<v1::IssuerKey> = keys.iter().map(|key| key.public()).collect();
+        let keys: Vec<v1::IssuerKey> = keys.iter().map(|key| key.public_key()).collect();
         let statement = signer.issuer_keys(&[7; 16], revision, &keys);
         let message = v1::IssuerKeys {
             node: signer.node.into(),
@@ -226,39 +249,39 @@ fn report(stage: &mut Stage, positions: &[usize], revision: u64, keys: &[&Platfo
 
 #[test]
 fn a_login_ends_with_its_token_its_key_and_its_platform() {
-    let (first, second) = (key("a", 1), key("b", 2));
-    let mut stage = stage(github(&[]));
-    report(&mut stage, &[0, 1, 2], 1, &[&first]);
-    let login = |stage: &Stage| shows(stage, &first.token(&claims(stage))).unwrap();
+    let (first, second) = (issuer_key("a", 1), issuer_key("b", 2));
+    let mut stage = stage(github_issuer(&[]));
+    report_keys(&mut stage, &[0, 1, 2], 1, &[&first]);
+    let login = |stage: &SecretFixture| log_in_with(stage, &first.token(&claims(stage))).unwrap();
 
-    let (still, ended) = (login(&stage), login(&stage));
-    // The platform changes its keys: both count for a while, then the old one no more.
-    report(&mut stage, &[0, 1, 2], 1, &[&first, &second]);
-    assert_eq!(read(&stage, still).0, Ok(()));
-    report(&mut stage, &[0, 1], 1, &[&second]);
-    let refused = read(&stage, ended).0.unwrap_err();
-    assert_eq!(refused.code, Code::UnknownKey);
+    let (during_rotation, after_rotation) = (login(&stage), login(&stage));
+    // The issuer rotates its keys: both are valid for a while, and then only the new one is.
+    report_keys(&mut stage, &[0, 1, 2], 1, &[&first, &second]);
+    assert_eq!(read(&stage, during_rotation).0, Ok(()));
+    report_keys(&mut stage, &[0, 1], 1, &[&second]);
+    let refusal = read(&stage, after_rotation).0.unwrap_err();
+    assert_eq!(refusal.code, Code::UnknownKey);
     assert!(
-        refused.message.contains("that of github:acme/shop has expired"),
+        refusal.message.contains("that of github:acme/shop has expired"),
         "{}",
-        refused.message
+        refusal.message
     );
 
-    report(&mut stage, &[0, 1], 1, &[&first, &second]);
-    let (late, removed) = (login(&stage), login(&stage));
+    report_keys(&mut stage, &[0, 1], 1, &[&first, &second]);
+    let (expiring_login, removed_issuer_login) = (login(&stage), login(&stage));
     let remove = v1::RemoveIssuer {
         id: Bytes::from_static(&[7; 16]),
     };
-    stage.world.by_operators(Payload::RemoveIssuer(remove));
-    assert_eq!(read(&stage, removed).0.unwrap_err().code, Code::UnknownKey);
-    let again = v1::SetIssuer {
+    stage.world.submit_as_operators(Payload::RemoveIssuer(remove));
+    assert_eq!(read(&stage, removed_issuer_login).0.unwrap_err().code, Code::UnknownKey);
+    let restored_issuer = v1::SetIssuer {
         previous: 2,
-        ..github(&[&first])
+        ..github_issuer(&[&first])
     };
-    stage.world.by_operators(Payload::SetIssuer(again));
-    stage.world.tick_all(late.expires_ms() - 1);
-    stage.world.tick_all(late.expires_ms());
-    assert_eq!(read(&stage, late).0.unwrap_err().code, Code::UnknownKey);
+    stage.world.submit_as_operators(Payload::SetIssuer(restored_issuer));
+    stage.world.tick_all(expiring_login.expires_ms() - 1);
+    stage.world.tick_all(expiring_login.expires_ms());
+    assert_eq!(read(&stage, expiring_login).0.unwrap_err().code, Code::UnknownKey);
 }
 
 #[test]
@@ -268,31 +291,31 @@ fn each_seeded_bug_is_found_by_its_test_here() {
 
 #[test]
 fn beside_a_registered_key_a_token_is_a_second_factor_and_gives_no_rights_of_its_own() {
-    let own = key("k1", 1);
-    let mut stage = stage(github(&[&own]));
+    let signing_key = issuer_key("k1", 1);
+    let mut stage = stage(github_issuer(&[&signing_key]));
     let agent = stage.agent.fingerprint();
     let cluster = stage.world.roster.cluster;
     let claims = claims(&stage).replace(
         &audience::of_client(cluster, &JOB),
         &audience::of_client(cluster, &agent),
     );
-    let token = own.token(&claims);
-    let login = stage.with(&stage.ask(), |scene, _| {
-        log_in(scene, &stage.world.roster, &agent, &token).unwrap().unwrap()
+    let token = signing_key.token(&claims);
+    let login = stage.with_context(&stage.request(), |context, _| {
+        log_in(context, &stage.world.roster, &agent, &token).unwrap().unwrap()
     });
-    let both = Ask {
+    let key_and_token_request = RequestParams {
         login: Some(login),
-        ..stage.ask()
+        ..stage.request()
     };
-    stage.refused(&both, PATH, 0);
+    stage.expect_refusal(&key_and_token_request, PATH, 0);
 
     let policies = r#"
         @id("new-data") @points("35") permit(principal in Group::"testers", action == Action::"risk", resource);
         @alert("moderate risk") permit(principal in Group::"testers", action == Action::"read", resource)
         when { context.risk < 70 && context.platform.contains("github:repository_id=1") };"#;
     assert_eq!(stage.world.set_policies(policies).code, 0);
-    stage.refused(&stage.ask(), PATH, 0);
-    let (_, leaf) = stage.read(&both, PATH, 0);
+    stage.expect_refusal(&stage.request(), PATH, 0);
+    let (_, leaf) = stage.read(&key_and_token_request, PATH, 0);
     assert!(
         leaf.allowed && leaf.policies[1] == "alert: moderate risk" && leaf.policies[2].contains("risk 35"),
         "{leaf:?}"

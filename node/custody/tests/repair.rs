@@ -1,6 +1,6 @@
-//! Which nodes may repair a fragment together.
+//! Tests which nodes may repair a fragment together.
 
-use crate::common::Stage;
+use crate::common::SecretFixture;
 use prost::Message;
 use std::collections::BTreeMap;
 use symbolon_crypto::dealing::{BadRepair, Helper, Repair};
@@ -10,7 +10,7 @@ use symbolon_state::testing::NodeKeys;
 
 #[test]
 fn a_replaced_node_does_not_help_beside_the_one_that_took_its_place() {
-    let mut stage = Stage::new();
+    let mut stage = SecretFixture::new();
     let world = &mut stage.world;
     let joining = NodeKeys::new(&mut world.rng);
     let step = world.successor(&[3], vec![joining.entry(4, "region-3")]);
@@ -23,13 +23,13 @@ fn a_replaced_node_does_not_help_beside_the_one_that_took_its_place() {
         world.apply(Kind::SuccessorSigned.number(), signed.encode_to_vec().into());
     }
     let holder = stage.holder(0);
-    let helping = |receiver: u16, other: u16| {
-        let helpers = [1, other].map(|node| Helper { node, boot: 1 }).to_vec();
+    let try_repair = |receiver: u16, second_helper: u16| {
+        let helpers = [1, second_helper].map(|node| Helper { node, boot: 1 }).to_vec();
         let repair = Repair::new([0; 32], receiver, helpers).unwrap();
-        let keys = BTreeMap::from([(other, Secret::fill(|_| ()))]);
-        holder.helping(&repair, 0, &keys).map(|_| ())
+        let keys = BTreeMap::from([(second_helper, Secret::fill(|_| ()))]);
+        holder.prepare_helper(&repair, 0, &keys).map(|_| ())
     };
-    assert_eq!(helping(4, 2), Ok(()));
-    assert_eq!(helping(4, 3), Err(BadRepair::NoHolder(3)));
-    assert_eq!(helping(3, 2), Err(BadRepair::NoHolder(3)));
+    assert_eq!(try_repair(4, 2), Ok(()));
+    assert_eq!(try_repair(4, 3), Err(BadRepair::NoHolder(3)));
+    assert_eq!(try_repair(3, 2), Err(BadRepair::NoHolder(3)));
 }

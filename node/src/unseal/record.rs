@@ -6,8 +6,8 @@ use symbolon_crypto::Hash;
 use symbolon_wire::roster::Operator;
 use symbolon_wire::{Code, v1};
 
-/// Builds the audit entry for an operator's action. `operator` is `None` for the arrival of new keys, which several
-/// operators made.
+/// Builds the audit entry for an operator's action. `operator` is `None` for the acceptance of new unseal keys, because
+/// several operators create them together.
 pub(super) fn action_entry(
     operator: Option<&Operator>,
     ceremony: &Hash,
@@ -31,7 +31,7 @@ pub(super) fn action_entry(
 }
 
 /// Marks an audit entry as denied.
-pub(super) fn refused(action_entry: v1::AuditLeaf, code: Code) -> v1::AuditLeaf {
+pub(super) fn mark_denied(action_entry: v1::AuditLeaf, code: Code) -> v1::AuditLeaf {
     v1::AuditLeaf {
         allowed: false,
         outcome: code.title().to_owned(),

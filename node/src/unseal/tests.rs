@@ -72,34 +72,37 @@ impl Fixture {
         Unsealing::start(&config, self.roster.cluster, self.roster.nodes[0].clone(), token).unwrap()
     }
 
-    /// Runs a key ceremony in which all of these holders deal, and returns its keys.
+    /// Runs a key ceremony among the operators with the indices in `holders`, and returns the resulting unseal keys.
     fn ceremony(&mut self, generation: u64, needed: u32, holders: &[usize]) -> Keys {
-        let operators: Vec<Operator> = holders.iter().map(|&at| self.roster.operators[at].clone()).collect();
+        let operators: Vec<Operator> = holders
+            .iter()
+            .map(|&index| self.roster.operators[index].clone())
+            .collect();
         let mut keys = Keys::propose(&mut self.rng, self.roster.cluster, generation, needed, &operators).unwrap();
-        for &at in holders {
-            keys.deal(&mut self.rng, &AwsLc, &self.keys[at]).unwrap();
+        for &index in holders {
+            keys.deal(&mut self.rng, &AwsLc, &self.keys[index]).unwrap();
         }
         keys
     }
 
-    /// Lets an operator give `node` the part of its share of `keys`.
-    fn give(&mut self, node: &Unsealing, keys: &Keys, operator: usize) -> v1::UnsealReply {
+    /// Submits to `node` the part that `operator` computes from its share of `keys`.
+    fn submit_part(&mut self, node: &Unsealing, keys: &Keys, operator: usize) -> v1::UnsealReply {
         let point = keys.point(&self.roster.nodes[0]);
-        self.give_for(&point, false, node, keys, operator)
+        self.submit_part_for_point(&point, false, node, keys, operator)
     }
 
-    /// Lets an operator give `node` its part for the random point that the node chose.
-    fn give_drawn(&mut self, node: &Unsealing, keys: &Keys, operator: usize) -> v1::UnsealReply {
+    /// Submits to `node` the part that `operator` computes for the random point that the node chose.
+    fn submit_random_point_part(&mut self, node: &Unsealing, keys: &Keys, operator: usize) -> v1::UnsealReply {
         let reply = node.answer(&[0; 32], (v1::UnsealRequest::default(), Vec::new()), None);
-        let same = |seen: &&v1::UnsealStanding| seen.keys.as_ref() == Some(keys.message());
-        let drawn = reply.keys.iter().find(same).unwrap().drawn.clone().unwrap();
+        let has_same_keys = |state: &&v1::UnsealStanding| state.keys.as_ref() == Some(keys.message());
+        let drawn = reply.keys.iter().find(has_same_keys).unwrap().drawn.clone().unwrap();
         assert!(drawn.state_key.is_empty(), "it stays on the node");
-        let own = keys.point(&self.roster.nodes[0]);
-        let point = own.drawn(drawn.point.as_ref().try_into().unwrap()).unwrap();
-        self.give_for(&point, true, node, keys, operator)
+        let node_point = keys.point(&self.roster.nodes[0]);
+        let point = node_point.drawn(drawn.point.as_ref().try_into().unwrap()).unwrap();
+        self.submit_part_for_point(&point, true, node, keys, operator)
     }
 
-    fn give_for(
+    fn submit_part_for_point(
         &mut self,
         point: &NodePoint,
         drawn: bool,
@@ -144,21 +147,21 @@ fn once_all_operators_have_confirmed_the_token_alone_opens_nothing_and_two_of_th
     for operator in 0..3 {
         // Until the last has confirmed, a restart needs no operator.
         assert!(fixture.start("quorum").state_key().is_some());
-        assert_eq!(fixture.give(&node, &keys, operator).error, None);
+        assert_eq!(fixture.submit_part(&node, &keys, operator).error, None);
     }
 
     let node = fixture.start("quorum");
     assert!(node.state_key().is_none());
-    assert_eq!(fixture.give(&node, &keys, 2).state, "sealed");
+    assert_eq!(fixture.submit_part(&node, &keys, 2).state, "sealed");
     assert_eq!(
-        fixture.give(&node, &keys, 2).state,
+        fixture.submit_part(&node, &keys, 2).state,
         "sealed",
         "one operator counts once"
     );
-    let waits = node.sealed.borrow().clone().unwrap();
-    assert!(waits.starts_with("1 of 2 operators"), "{waits}");
-    let opened = fixture.give(&node, &keys, 0);
-    assert_eq!((opened.state.as_str(), opened.error), ("open", None));
+    let wait_reason = node.sealed.borrow().clone().unwrap();
+    assert!(wait_reason.starts_with("1 of 2 operators"), "{wait_reason}");
+    let reply = fixture.submit_part(&node, &keys, 0);
+    assert_eq!((reply.state.as_str(), reply.error), ("open", None));
     assert!(node.state_key().unwrap().ct_eq(&state_key));
     assert_eq!(*node.sealed.borrow(), None);
 }
@@ -170,10 +173,10 @@ fn old_keys_open_the_node_until_every_holder_of_the_new_ones_has_confirmed() {
     let node = fixture.start("quorum");
     let old = fixture.ceremony(1, 2, &[0, 1, 2]);
     assert_eq!(adopt(&node, &old, &operators), None);
-    (0..3).for_each(|operator| assert_eq!(fixture.give(&node, &old, operator).error, None));
+    (0..3).for_each(|operator| assert_eq!(fixture.submit_part(&node, &old, operator).error, None));
     let new = fixture.ceremony(2, 3, &[0, 1, 2, 3, 4]);
     assert_eq!(adopt(&node, &new, &operators), None);
-    (0..4).for_each(|operator| assert_eq!(fixture.give(&node, &new, operator).error, None));
+    (0..4).for_each(|operator| assert_eq!(fixture.submit_part(&node, &new, operator).error, None));
 
     // Either set of keys opens the node now, and the last confirmation may come to a node that was sealed in between.
     for (keys, holders) in [(&old, vec![1, 2]), (&new, vec![1, 2, 3])] {
@@ -181,20 +184,20 @@ fn old_keys_open_the_node_until_every_holder_of_the_new_ones_has_confirmed() {
         assert!(node.state_key().is_none());
         holders
             .iter()
-            .for_each(|&operator| assert_eq!(fixture.give(&node, keys, operator).error, None));
+            .for_each(|&operator| assert_eq!(fixture.submit_part(&node, keys, operator).error, None));
         assert!(node.state_key().is_some());
     }
     let node = fixture.start("quorum");
     for operator in [4, 3, 2] {
-        assert_eq!(fixture.give(&node, &new, operator).error, None);
+        assert_eq!(fixture.submit_part(&node, &new, operator).error, None);
     }
     assert!(node.state_key().is_some());
-    let refused = fixture.give(&node, &old, 0).error.unwrap();
+    let error = fixture.submit_part(&node, &old, 0).error.unwrap();
     assert_eq!(
-        refused.code,
+        error.code,
         Code::Conflict as u32,
         "the old keys are gone: {}",
-        refused.message
+        error.message
     );
 }
 
@@ -206,20 +209,27 @@ fn new_keys_open_the_node_before_anybody_has_tested_them_and_so_do_the_old_ones(
     let state_key = node.state_key().unwrap();
     let old = fixture.ceremony(1, 2, &[0, 1]);
     assert_eq!(adopt(&node, &old, &operators), None);
-    (0..2).for_each(|operator| assert_eq!(fixture.give(&node, &old, operator).error, None));
+    (0..2).for_each(|operator| assert_eq!(fixture.submit_part(&node, &old, operator).error, None));
     let new = fixture.ceremony(2, 2, &[0, 1, 2]);
     assert_eq!(adopt(&node, &new, &operators), None);
 
     for holders in [[0, 2], [1, 2], [0, 1]] {
         let node = fixture.start("quorum");
-        assert_eq!(fixture.give_drawn(&node, &new, holders[0]).state, "sealed");
-        assert_eq!(fixture.give_drawn(&node, &new, holders[1]).state, "open");
+        assert_eq!(
+            fixture.submit_random_point_part(&node, &new, holders[0]).state,
+            "sealed"
+        );
+        assert_eq!(fixture.submit_random_point_part(&node, &new, holders[1]).state, "open");
         assert!(node.state_key().unwrap().ct_eq(&state_key));
     }
     let node = fixture.start("quorum");
-    assert_eq!(fixture.give(&node, &old, 0).state, "sealed");
-    assert_eq!(fixture.give_drawn(&node, &new, 1).state, "sealed", "one part of each");
-    assert_eq!(fixture.give(&node, &old, 1).state, "open");
+    assert_eq!(fixture.submit_part(&node, &old, 0).state, "sealed");
+    assert_eq!(
+        fixture.submit_random_point_part(&node, &new, 1).state,
+        "sealed",
+        "one part of each"
+    );
+    assert_eq!(fixture.submit_part(&node, &old, 1).state, "open");
 }
 
 #[test]
@@ -229,14 +239,14 @@ fn after_a_restart_during_a_ceremony_the_operators_give_their_parts_again() {
     let node = fixture.start("quorum");
     let keys = fixture.ceremony(1, 2, &[0, 1]);
     assert_eq!(adopt(&node, &keys, &operators), None);
-    assert_eq!(fixture.give(&node, &keys, 0).keys[0].confirmed, [1]);
+    assert_eq!(fixture.submit_part(&node, &keys, 0).keys[0].confirmed, [1]);
     let node = fixture.start("quorum");
-    let reply = fixture.give(&node, &keys, 1);
+    let reply = fixture.submit_part(&node, &keys, 1);
     assert_eq!(
         (reply.keys[0].confirmed.as_slice(), reply.keys[0].opens),
         (&[2][..], false)
     );
-    let reply = fixture.give(&node, &keys, 0);
+    let reply = fixture.submit_part(&node, &keys, 0);
     assert!(reply.keys[0].opens && reply.keys[0].confirmed.len() == 2);
     assert!(fixture.start("quorum").state_key().is_none());
 }
@@ -246,14 +256,14 @@ fn a_ceremony_that_was_given_up_makes_room_for_the_next() {
     let mut fixture = Fixture::new(3);
     let operators = Operators::of_roster(&fixture.roster);
     let node = fixture.start("quorum");
-    let given_up = fixture.ceremony(1, 2, &[0, 1, 2]);
-    assert_eq!(adopt(&node, &given_up, &operators), None);
-    assert_eq!(fixture.give(&node, &given_up, 0).error, None);
+    let abandoned_keys = fixture.ceremony(1, 2, &[0, 1, 2]);
+    assert_eq!(adopt(&node, &abandoned_keys, &operators), None);
+    assert_eq!(fixture.submit_part(&node, &abandoned_keys, 0).error, None);
     let repeated = fixture.ceremony(1, 2, &[0, 1]);
     assert_eq!(adopt(&node, &repeated, &operators).unwrap().code, Code::Conflict as u32);
     let next = fixture.ceremony(2, 2, &[0, 1]);
     assert_eq!(adopt(&node, &next, &operators), None);
-    (0..2).for_each(|operator| assert_eq!(fixture.give(&node, &next, operator).error, None));
+    (0..2).for_each(|operator| assert_eq!(fixture.submit_part(&node, &next, operator).error, None));
     assert!(fixture.start("quorum").state_key().is_none());
 }
 
@@ -262,20 +272,16 @@ fn only_operators_in_force_and_enough_of_them_make_keys() {
     let mut fixture = Fixture::new(3);
     let mut operators = Operators::of_roster(&fixture.roster);
     let node = fixture.start("quorum");
-    let alone = fixture.ceremony(1, 1, &[0]);
+    let single_holder_keys = fixture.ceremony(1, 1, &[0]);
     assert_eq!(
-        adopt(&node, &alone, &operators).unwrap().code,
+        adopt(&node, &single_holder_keys, &operators).unwrap().code,
         Code::TooFewSignatures as u32
     );
-    let all = fixture.ceremony(1, 2, &[0, 1, 2]);
+    let three_holder_keys = fixture.ceremony(1, 2, &[0, 1, 2]);
     operators.list.pop();
-    let refused = adopt(&node, &all, &operators).unwrap();
-    assert_eq!(refused.code, Code::BadSignature as u32);
-    assert!(
-        refused.message.contains("operator-3 is no operator"),
-        "{}",
-        refused.message
-    );
+    let error = adopt(&node, &three_holder_keys, &operators).unwrap();
+    assert_eq!(error.code, Code::BadSignature as u32);
+    assert!(error.message.contains("operator-3 is no operator"), "{}", error.message);
 }
 
 #[test]
@@ -284,9 +290,9 @@ fn a_wrong_part_is_refused_by_its_holder_s_name_and_counts_nothing() {
     let operators = Operators::of_roster(&fixture.roster);
     let node = fixture.start("quorum");
     let keys = fixture.ceremony(1, 2, &[0, 1]);
-    let others = fixture.ceremony(2, 2, &[0, 1]);
+    let other_keys = fixture.ceremony(2, 2, &[0, 1]);
     assert_eq!(adopt(&node, &keys, &operators), None);
-    let share = others.share(&AwsLc, &fixture.keys[1]).unwrap().unwrap();
+    let share = other_keys.share(&AwsLc, &fixture.keys[1]).unwrap().unwrap();
     let part = share
         .part(&mut fixture.rng, &keys.point(&fixture.roster.nodes[0]))
         .to_bytes();
@@ -299,8 +305,8 @@ fn a_wrong_part_is_refused_by_its_holder_s_name_and_counts_nothing() {
         ..v1::UnsealRequest::default()
     };
     let reply = node.answer(&[0; 32], (request, vec![part]), Some(&operators));
-    let refused = reply.error.unwrap();
-    assert!(refused.message.contains("operator-2 is wrong"), "{}", refused.message);
+    let error = reply.error.unwrap();
+    assert!(error.message.contains("operator-2 is wrong"), "{}", error.message);
     assert!(reply.keys[0].confirmed.is_empty());
 }
 
@@ -310,15 +316,15 @@ fn a_node_that_is_set_back_to_its_token_opens_by_it_after_the_operators_have_ope
     let operators = Operators::of_roster(&fixture.roster);
     let node = fixture.start("token");
     let keys = fixture.ceremony(1, 2, &[0, 1]);
-    let refused = adopt(&node, &keys, &operators).unwrap();
-    assert!(refused.next.contains("unseal = \"quorum\""), "{}", refused.next);
+    let error = adopt(&node, &keys, &operators).unwrap();
+    assert!(error.next.contains("unseal = \"quorum\""), "{}", error.next);
     let node = fixture.start("quorum");
     assert_eq!(adopt(&node, &keys, &operators), None);
-    (0..2).for_each(|operator| assert_eq!(fixture.give(&node, &keys, operator).error, None));
+    (0..2).for_each(|operator| assert_eq!(fixture.submit_part(&node, &keys, operator).error, None));
 
     let node = fixture.start("token");
     assert!(node.state_key().is_none(), "the configuration alone opens nothing");
-    (0..2).for_each(|operator| assert_eq!(fixture.give(&node, &keys, operator).error, None));
+    (0..2).for_each(|operator| assert_eq!(fixture.submit_part(&node, &keys, operator).error, None));
     assert!(fixture.start("token").state_key().is_some());
 }
 
@@ -326,17 +332,20 @@ fn a_node_that_is_set_back_to_its_token_opens_by_it_after_the_operators_have_ope
 fn a_sealed_node_tells_rosters_to_anybody_who_asks_for_them_and_for_nothing_else() {
     let fixture = Fixture::new(2);
     let node = fixture.start("quorum");
-    let asks = symbolon_wire::v1::Request::from(v1::request::Kind::Rosters(v1::RostersRequest { after: 0 }));
-    assert!(node.later_rosters(&asks.encode_to_vec()).is_none(), "it knows none yet");
-    node.show(&Arc::new(Rosters::since(Roster::clone(&fixture.roster))));
-    let answer = node.later_rosters(&asks.encode_to_vec()).unwrap();
+    let rosters_request = symbolon_wire::v1::Request::from(v1::request::Kind::Rosters(v1::RostersRequest { after: 0 }));
+    assert!(
+        node.answer_rosters_request(&rosters_request.encode_to_vec()).is_none(),
+        "it knows none yet"
+    );
+    node.set_rosters(&Arc::new(Rosters::since(Roster::clone(&fixture.roster))));
+    let answer = node.answer_rosters_request(&rosters_request.encode_to_vec()).unwrap();
     let (answer, _) = symbolon_wire::reply::decode_response(answer.as_ref().to_vec()).unwrap();
     assert!(matches!(answer.result, Some(v1::response::Result::Rosters(_))));
-    let unseals = v1::UnsealRequest {
+    let unseal_request = v1::UnsealRequest {
         nonce: Bytes::from_static(&[7; 32]),
         ..v1::UnsealRequest::default()
     };
-    assert!(node.later_rosters(&unseals.encode_to_vec()).is_none());
+    assert!(node.answer_rosters_request(&unseal_request.encode_to_vec()).is_none());
 }
 
 #[test]

@@ -44,8 +44,8 @@ pub struct Subject {
     pub record: PrincipalRecord,
     /// The claims of a job's OIDC token.
     pub claims: Arc<[(String, String)]>,
-    /// The groups of the job whose OIDC token was presented on this principal's connection.
-    pub platform: Vec<String>,
+    /// The groups of the job whose OIDC token was presented on this principal's connection, if any.
+    pub job_groups: Vec<String>,
     /// The approvals and refusals that approvers have given for this principal.
     pub approvals: Vec<ActiveApproval>,
     /// The suspensions that operators have imposed. Some may have expired.
@@ -56,10 +56,10 @@ impl Subject {
     /// Builds a subject from a stored principal record.
     pub(crate) fn from_record(record: PrincipalRecord) -> Result<Self, Fault> {
         use symbolon_wire::ids::PrincipalKind as Wire;
-        let broken = Fault::Broken {
+        let fault = Fault::InvariantViolated {
             rule: "a principal's record has valid ids and kind",
         };
-        let kind = match Wire::from_number(record.kind).ok_or(broken.clone())? {
+        let kind = match Wire::from_number(record.kind).ok_or(fault.clone())? {
             Wire::Agent => PrincipalKind::Agent,
             Wire::Workload => PrincipalKind::Workload,
             Wire::Operator => PrincipalKind::Operator,
@@ -68,10 +68,10 @@ impl Subject {
             Wire::Person => PrincipalKind::Person,
         };
         Ok(Self {
-            id: PrincipalId::parse(&record.id).map_err(|_| broken.clone())?,
-            tenant: TenantId::parse(&record.tenant).map_err(|_| broken)?,
+            id: PrincipalId::parse(&record.id).map_err(|_| fault.clone())?,
+            tenant: TenantId::parse(&record.tenant).map_err(|_| fault)?,
             kind,
-            platform: Vec::new(),
+            job_groups: Vec::new(),
             approvals: Vec::new(),
             suspensions: grants(&record)?.suspensions,
             record,
@@ -140,10 +140,11 @@ impl Access<'_> {
             );
         }
         let rights = Rights {
-            approvals: u32::try_from(self.counted(policies).yes.len()).unwrap_or_default() + extra_approvals,
+            approvals: u32::try_from(self.tally_approvals(policies).approvals.len()).unwrap_or_default()
+                + extra_approvals,
             approving: None,
             purpose: self.local.map_or("", |local| local.purpose),
-            platform: &self.subject.platform,
+            platform: &self.subject.job_groups,
             secrets: self.local.map_or(0, |local| local.secrets),
         };
         self.decide_with(policies, Some(rights))

@@ -23,7 +23,7 @@ impl Machine {
     /// Accepts an anchor that extends the previous anchor of the same log. If the message proves that the log's node
     /// signed two contradictory checkpoints, the one that contradicts the anchor is stored as evidence, and all later
     /// anchors of that log are ignored. Any other message is a no-op.
-    pub(crate) fn audit_anchor(
+    pub(crate) fn apply_audit_anchor(
         &mut self,
         records: &mut dyn Records,
         index: u64,
@@ -49,14 +49,14 @@ impl Machine {
         if !record.forked.is_empty() || offered.size() == 0 {
             return Ok(Vec::new());
         }
-        let broken = Fault::Broken {
+        let fault = Fault::InvariantViolated {
             rule: "an anchor is a checkpoint",
         };
         let anchored_head = match record.checkpoint.is_empty() {
             true => None,
             false => Some(
                 Checkpoint::read_unverified(&record.checkpoint)
-                    .map_err(|_| broken)?
+                    .map_err(|_| fault)?
                     .head(),
             ),
         };

@@ -39,14 +39,14 @@ pub struct ActiveApproval {
 }
 
 impl ActiveApproval {
-    /// Returns whether this approval or refusal counts for `holder` doing `what` at this log time. The approver is checked
-    /// for this very secret, because an approved folder may contain secrets that they may not approve.
+    /// Returns whether this approval or refusal counts for the `access` of `holder` at this log time. The approver is
+    /// checked for this very secret, because an approved folder may contain secrets that they may not approve.
     #[must_use]
-    pub fn counts(&self, policies: &PolicySet, holder: &PrincipalRecord, what: &v1::Approved, now_ms: u64) -> bool {
+    pub fn counts(&self, policies: &PolicySet, holder: &PrincipalRecord, access: &v1::Approved, now_ms: u64) -> bool {
         let (since_ms, minutes) = start_and_minutes(&self.approval);
         let may_approve_at = |time_ms| {
             self.approver
-                .may_approve(policies, &holder.name, what, (time_ms, minutes))
+                .may_approve(policies, &holder.name, access, (time_ms, minutes))
                 .allowed()
         };
         let is_strict = self.level >= levels::STRICT_APPROVALS;
@@ -58,17 +58,17 @@ impl ActiveApproval {
             return may_approve_at(since_ms);
         }
         !self.approver.is_related_to(holder, self.level)
-            && self.approver.suspension(&what.path, now_ms).is_none()
+            && self.approver.suspension(&access.path, now_ms).is_none()
             && may_approve_at(since_ms)
             && (!is_strict || may_approve_at(now_ms))
     }
 
     /// Returns whether both approvals come from the same person, who may have several identities.
     fn is_by_same_person(&self, other: &Self) -> bool {
-        let own = &self.approver.record;
+        let approver = &self.approver.record;
         let other = &other.approver.record;
-        normalize_name(&own.owner) == normalize_name(&other.owner)
-            || self.level >= levels::STRICT_APPROVALS && are_related(own, other)
+        normalize_name(&approver.owner) == normalize_name(&other.owner)
+            || self.level >= levels::STRICT_APPROVALS && are_related(approver, other)
     }
 }
 
@@ -76,9 +76,9 @@ impl ActiveApproval {
 #[derive(Debug, Default)]
 pub struct ApprovalTally<'a> {
     /// The approvals, at most one per person. Empty if anyone has refused.
-    pub yes: Vec<&'a v1::Approval>,
+    pub approvals: Vec<&'a v1::Approval>,
     /// A refusal that blocks the request, if there is one.
-    pub no: Option<&'a v1::Approval>,
+    pub refusal: Option<&'a v1::Approval>,
 }
 
 /// Decodes the approvals and suspensions that are stored in a principal's record.
@@ -86,7 +86,7 @@ pub fn grants(record: &PrincipalRecord) -> Result<v1::Grants, Fault> {
     v1::Grants::decode(record.grants.clone()).map_err(|_| Fault::Corrupt { kind: keys::PRINCIPAL })
 }
 
-/// Returns the approvals and refusals of a holder that have not expired at this time.
+/// Returns the approvals and refusals for the principal `holder` that have not expired at `now_ms`.
 pub(crate) fn active_approvals(
     view: &(impl View + ?Sized),
     holder: &PrincipalRecord,
@@ -144,7 +144,7 @@ fn normalize_name(text: &str) -> String {
     text.trim().to_ascii_lowercase()
 }
 
-/// Returns `ada` for `ada`, `ada@acme.example` and `spiffe://acme/operator/ada`.
+/// Returns the last part of a name, normalized: `ada` for `ada`, `ada@acme.example` and `spiffe://acme/operator/ada`.
 fn short_name(text: &str) -> String {
     let last_segment = text.rsplit('/').next().unwrap_or(text);
     normalize_name(last_segment.split('@').next().unwrap_or(last_segment))
@@ -190,26 +190,26 @@ impl Subject {
         }
     }
 
-    /// Decides whether the policies let this principal approve `what` for `holder`, at log time `at_ms` and for
+    /// Decides whether the policies let this principal approve `item` for `holder`, at log time `at_ms` and for
     /// `minutes`.
     pub fn may_approve(
         &self,
         policies: &PolicySet,
         holder: &str,
-        what: &v1::Approved,
+        item: &v1::Approved,
         (at_ms, minutes): (u64, u64),
     ) -> Decision {
         let access = Access {
             subject: self,
             action: Action::Approve,
-            path: Some(&what.path),
-            folder: what.folder,
+            path: Some(&item.path),
+            folder: item.folder,
             log_time_ms: at_ms,
             cas: None,
             local: None,
         };
         let approving = Some(Approving {
-            action: &what.action,
+            action: &item.action,
             holder,
             minutes,
         });
@@ -226,7 +226,7 @@ impl Subject {
 impl<'a> Access<'a> {
     /// Returns the approvals and refusals that count for this request.
     #[must_use]
-    pub fn counted(&self, policies: &PolicySet) -> ApprovalTally<'a> {
+    pub fn tally_approvals(&self, policies: &PolicySet) -> ApprovalTally<'a> {
         let action = self.action.name();
         let path = self.path.unwrap_or_default();
         let mut approvers: Vec<&ActiveApproval> = Vec::new();
@@ -238,18 +238,18 @@ impl<'a> Access<'a> {
             if !covers {
                 continue;
             }
-            let what = v1::Approved {
+            let requested = v1::Approved {
                 action: action.to_owned(),
                 path: path.to_owned(),
                 folder: self.folder,
             };
-            if !active.counts(policies, &self.subject.record, &what, self.log_time_ms) {
+            if !active.counts(policies, &self.subject.record, &requested, self.log_time_ms) {
                 continue;
             }
             if active.approval.refused {
                 return ApprovalTally {
-                    yes: Vec::new(),
-                    no: Some(&active.approval),
+                    approvals: Vec::new(),
+                    refusal: Some(&active.approval),
                 };
             }
             let is_new_approver = !approvers.iter().any(|earlier| earlier.is_by_same_person(active));
@@ -258,8 +258,8 @@ impl<'a> Access<'a> {
             approvers.extend(is_new_approver.then_some(active));
         }
         ApprovalTally {
-            yes: approvers.into_iter().map(|active| &active.approval).collect(),
-            no: None,
+            approvals: approvers.into_iter().map(|active| &active.approval).collect(),
+            refusal: None,
         }
     }
 }
@@ -289,6 +289,7 @@ pub(crate) fn apply(
             .next("symbolon agent list")
             .into());
     };
+
     let level = query::feature_level(records)?;
     let mut grants = grants(&holder)?;
     grants.approvals.retain(|approval| approval.until_ms > now_ms);
@@ -387,6 +388,7 @@ fn add_approval(
                 .next("ask somebody else; people are registered as their own owners"),
         );
     }
+
     let approval = v1::Approval {
         approver: author.record.id.clone(),
         approver_name: name.clone(),
@@ -401,18 +403,24 @@ fn add_approval(
             Refusal::new(Code::Expired, "an approval ends in the future, and within 24 hours").next("--for 30m"),
         );
     }
+
     for item in &command.what {
         let decision = author.may_approve(policies, &holder.name, item, start_and_minutes(&approval));
         if !decision.allowed() || author.suspension(&item.path, now_ms).is_some() {
-            let what = v1::Approved::in_words(std::slice::from_ref(item));
+            let description = v1::Approved::in_words(std::slice::from_ref(item));
             let reasons = if decision.allowed() {
                 vec!["an operator has suspended this approver".to_owned()]
             } else {
                 decision.explain()
             };
-            return Err(Refusal::new(Code::Denied, format!("{name} may not let {} {what}", holder.name))
-                .because(reasons)
-                .next("a folder is written with a / at its end; an operator can permit more: symbolon allow --if-approved-by"));
+            return Err(Refusal::new(
+                Code::Denied,
+                format!("{name} may not let {} {description}", holder.name),
+            )
+            .because(reasons)
+            .next(
+                "a folder is written with a / at its end; an operator can permit more: symbolon allow --if-approved-by",
+            ));
         }
     }
     // Without this check, a node could delay an approval and log it after its withdrawal.
@@ -423,10 +431,11 @@ fn add_approval(
         let message = format!("the approvals of {} have changed meanwhile", holder.name);
         return Err(Refusal::new(Code::Conflict, message).next("run the command again"));
     }
+
     remove_approved_items(
         grants,
         |existing| existing.approver == author.record.id,
-        |item| command.what.iter().any(|new| new.includes(item)),
+        |item| command.what.iter().any(|new_item| new_item.includes(item)),
     );
     grants.approvals.push(approval);
     if grants.approvals.iter().map(Message::encoded_len).sum::<usize>() > APPROVALS_BYTES_MAX {

@@ -7,13 +7,14 @@ use crate::view::{Fault, Records, View, load, store};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// Log time follows t clocks immediately if they are ahead of it by at most this many ms.
+/// The largest forward step of log time, in ms, that needs no further checks: log time follows t clocks immediately if
+/// they are ahead of it by at most this much.
 const STEP_MS_MAX: u64 = 60_000;
-/// The maximum difference in ms between clocks that agree. It applies if they are more than one step ahead of log time,
-/// as after a long outage.
+/// The maximum difference in ms between clocks that count as agreeing. It applies when they are more than `STEP_MS_MAX`
+/// ahead of log time, as after a long outage.
 const AGREEMENT_MS: u64 = 10_000;
-/// If only some nodes agree, each must have agreed for this many readings before log time leaps. Nodes take one reading
-/// per second, timed by a monotonic clock.
+/// The number of readings for which each clock must have agreed before log time leaps forward, if only some nodes
+/// agree. Nodes take one reading per second, timed by a monotonic clock.
 const AGREED_READINGS: u64 = 60;
 
 /// The number of clocks that must agree for log time to leap forward.
@@ -22,7 +23,7 @@ pub(crate) struct ClockQuorum {
     /// The cluster's threshold t.
     pub(crate) threshold: usize,
     /// The number of nodes that are not lost. `None` below feature level 7, where t clocks move log time immediately.
-    pub(crate) all: Option<usize>,
+    pub(crate) remaining_nodes: Option<usize>,
 }
 
 /// Log time, and the last counted clock reading of each node.
@@ -71,7 +72,7 @@ impl Clock {
 
     /// Loads the clock from the state.
     pub fn read(view: &(impl View + ?Sized)) -> Result<Self, Fault> {
-        let record = load(view, &keys::clock())?.ok_or(Fault::Broken {
+        let record = load(view, &keys::clock())?.ok_or(Fault::InvariantViolated {
             rule: "state has a clock",
         })?;
         Ok(Self { record })
@@ -103,11 +104,11 @@ impl Clock {
         }
     }
 
-    /// Returns whether a reading of `node` was counted that is newer than `known`, a pair of boot counter and sequence
-    /// number.
-    pub(crate) fn has_reading_after(&self, node: u16, known: (u64, u64)) -> bool {
+    /// Returns whether a reading of `node` was counted that is newer than `reference`, a pair of boot counter and
+    /// sequence number.
+    pub(crate) fn has_reading_after(&self, node: u16, reference: (u64, u64)) -> bool {
         let mut readings = self.record.readings.iter();
-        readings.any(|last| last.node == u32::from(node) && (last.boot_counter, last.sequence) > known)
+        readings.any(|last| last.node == u32::from(node) && (last.boot_counter, last.sequence) > reference)
     }
 
     /// Returns the last counted reading of each node.
@@ -151,7 +152,7 @@ impl Clock {
         }
     }
 
-    /// Moves log time further than one step, if enough clocks agree.
+    /// Moves log time forward by more than `STEP_MS_MAX`, if enough clocks agree.
     fn leap(&mut self, quorum: ClockQuorum, readings: &[v1::Tick]) {
         let now = self.record.log_time_ms;
         // Use the earliest group of clocks that agree.
@@ -165,13 +166,20 @@ impl Clock {
         };
         let agreeing: Vec<&v1::Tick> = readings.iter().filter(agrees).collect();
         let previously_ahead = std::mem::take(&mut self.record.ahead);
-        let since = |tick: &v1::Tick| previously_ahead.iter().find(|since| is_steady(since, tick)).cloned();
+        let agreement_start = |tick: &v1::Tick| {
+            previously_ahead
+                .iter()
+                .find(|agreement_start| is_steady(agreement_start, tick))
+                .cloned()
+        };
         let agreed_long_enough = agreeing.iter().filter(|tick| {
-            let since = since(tick);
+            let since = agreement_start(tick);
             since.is_some_and(|since| tick.sequence - since.sequence >= AGREED_READINGS)
         });
-        let enough =
-            quorum.all.is_none_or(|all| agreeing.len() >= all) || agreed_long_enough.count() >= quorum.threshold;
+        let enough = quorum
+            .remaining_nodes
+            .is_none_or(|node_count| agreeing.len() >= node_count)
+            || agreed_long_enough.count() >= quorum.threshold;
         #[cfg(feature = "sabotage")]
         let enough = enough || symbolon_sabotage::Bug::LeapAtOnce.on();
         if let Some(low_ms) = low_ms.filter(|_| enough) {
@@ -179,7 +187,7 @@ impl Clock {
             return;
         }
         let now_ahead = agreeing.iter().map(|tick| {
-            since(tick).unwrap_or(Ahead {
+            agreement_start(tick).unwrap_or(Ahead {
                 node: tick.node,
                 boot_counter: tick.boot_counter,
                 sequence: tick.sequence,

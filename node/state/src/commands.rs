@@ -141,8 +141,8 @@ pub(crate) struct LogPosition<'a> {
 
 /// The cluster state that is needed to validate a command before anything is recorded.
 #[derive(Clone, Copy)]
-pub struct Rules<'a> {
-    /// The roster.
+pub struct ValidationContext<'a> {
+    /// The current roster.
     pub roster: &'a Roster,
     /// The current operators.
     pub operators: &'a Operators,
@@ -164,7 +164,7 @@ pub struct Rules<'a> {
 /// [`Fault`].
 pub fn outcome_without_record(
     view: &(impl View + ?Sized),
-    rules: Rules<'_>,
+    rules: ValidationContext<'_>,
     now_ms: u64,
     payload: Bytes,
 ) -> Result<Option<v1::Outcome>, Fault> {
@@ -181,10 +181,10 @@ struct AuthenticatedCommand {
     command: ParsedCommand,
     author: Subject,
     body_hash: Hash,
-    uses: PrincipalUse,
+    usage: PrincipalUse,
 }
 
-impl Rules<'_> {
+impl ValidationContext<'_> {
     fn authenticate(
         self,
         view: &(impl View + ?Sized),
@@ -211,21 +211,26 @@ impl Rules<'_> {
             );
             return Ok(Err(Refusal::new(Code::UnknownVersion, message).outcome()));
         }
+
         let body_hash = command.body_hash();
-        let done: Option<Done> = load(view, &keys::done(command.principal, &command.nonce))?;
+        let recorded: Option<Done> = load(view, &keys::command_outcome(command.principal, &command.nonce))?;
         // Check for a retry before looking up the author, who may have been removed in the meantime: a refusal would
         // wrongly suggest that the command was never applied.
-        if let Some(done) = done.as_ref().filter(|done| done.body_hash == body_hash.as_slice()) {
-            return repeated_outcome(done, &body_hash).map(Err);
+        if let Some(recorded) = recorded
+            .as_ref()
+            .filter(|recorded| recorded.body_hash == body_hash.as_slice())
+        {
+            return repeated_outcome(recorded, &body_hash).map(Err);
         }
         let author = match self.verify_signatures(view, now_ms, &command) {
             Ok(author) => author,
             Err(ApplyError::Refused(refusal)) => return Ok(Err(refusal.outcome())),
             Err(ApplyError::Fault(fault)) => return Err(fault),
         };
-        if let Some(done) = done {
-            return repeated_outcome(&done, &body_hash).map(Err);
+        if let Some(recorded) = recorded {
+            return repeated_outcome(&recorded, &body_hash).map(Err);
         }
+
         let usage: PrincipalUse = load(view, &keys::principal_use(command.principal))?.unwrap_or_default();
         if usage.live_commands >= IDEMPOTENCY_PER_PRINCIPAL_MAX {
             let refusal = Refusal::new(
@@ -240,15 +245,15 @@ impl Rules<'_> {
             command,
             author,
             body_hash,
-            uses: usage,
+            usage,
         }))
     }
 }
 
 impl Machine {
     /// Returns the state against which commands are validated.
-    pub(crate) fn rules(&self) -> Rules<'_> {
-        Rules {
+    pub(crate) fn rules(&self) -> ValidationContext<'_> {
+        ValidationContext {
             roster: &self.roster,
             operators: &self.operators,
             provider: self.provider.as_ref(),
@@ -259,7 +264,7 @@ impl Machine {
     }
 
     /// Applies one signed command.
-    pub(crate) fn command(
+    pub(crate) fn apply_command(
         &mut self,
         records: &mut dyn Records,
         position: LogPosition<'_>,
@@ -270,11 +275,12 @@ impl Machine {
             command,
             author,
             body_hash,
-            mut uses,
+            usage: mut uses,
         } = match authenticated {
             Ok(authenticated) => authenticated,
             Err(outcome) => return Ok((outcome, Vec::new())),
         };
+
         let (outcome, mut effects) = match self.dispatch(records, position, &command, &author, &body_hash) {
             Ok(success) => {
                 let outcome = v1::Outcome {
@@ -294,14 +300,15 @@ impl Machine {
             &command,
             (outcome.code, &effects),
         ));
-        let done = Done {
+
+        let record = Done {
             body_hash: Bytes::copy_from_slice(&body_hash),
             outcome: outcome.encode_to_vec().into(),
             index: position.index,
         };
-        let done_key = keys::done(command.principal, &command.nonce);
-        store(records, done_key.clone(), &done);
-        records.put(keys::due(command.expires_ms, &done_key), Bytes::new());
+        let done_key = keys::command_outcome(command.principal, &command.nonce);
+        store(records, done_key.clone(), &record);
+        records.put(keys::expiry(command.expires_ms, &done_key), Bytes::new());
         uses.live_commands += 1;
         store(records, keys::principal_use(command.principal), &uses);
         Ok((outcome, effects))
@@ -341,12 +348,12 @@ impl Machine {
                     ..Success::default()
                 })
             }
-            // The waiting nodes got this command directly and have acted on it; the log only records it.
+            // The booting nodes received this command directly and have acted on it. The log only records it.
             Payload::GoOn(_) => Ok(Success {
                 effects: vec![Effect::WentOn],
                 ..Success::default()
             }),
-            Payload::LoseNode(lose) => lost::lose(self, records, position.index, lose),
+            Payload::LoseNode(lose) => lost::declare_lost(self, records, position.index, lose),
             Payload::SetOperators(set) => {
                 let next = operators::set(records, &self.roster, &self.operators, command, set)?;
                 self.operators = Arc::new(next);
@@ -371,7 +378,7 @@ impl Machine {
             Payload::Limit(limit) => suspensions::add(records, limit, position.now_ms).map(|()| principals_changed()),
             Payload::Approve(approval) => approvals::apply(records, &self.policies, author, approval, position.now_ms)
                 .map(|()| approval_settled(approval)),
-            Payload::SetIssuer(set) => issuers::set(records, set).map(issuers_changed),
+            Payload::SetIssuer(set) => issuers::set_issuer(records, set).map(issuers_changed),
             Payload::RemoveIssuer(remove) => issuers::remove(records, remove).map(issuers_changed),
         }
     }
@@ -407,16 +414,18 @@ fn issuers_changed(revision: u64) -> Success {
 
 /// Returns the recorded outcome if the command is the same as before. A different command with the same nonce is
 /// rejected, and nothing changes.
-fn repeated_outcome(done: &Done, body_hash: &Hash) -> Result<v1::Outcome, Fault> {
-    let body_differs = done.body_hash != body_hash.as_slice();
+fn repeated_outcome(recorded: &Done, body_hash: &Hash) -> Result<v1::Outcome, Fault> {
+    let body_differs = recorded.body_hash != body_hash.as_slice();
     #[cfg(feature = "sabotage")]
     let body_differs = body_differs && !symbolon_sabotage::Bug::RetryWithOtherBytes.on();
     if body_differs {
         return Ok(Refusal::new(Code::NonceReused, "this nonce was used for another command").outcome());
     }
-    let outcome = v1::Outcome::decode(done.outcome.clone()).map_err(|_| Fault::Corrupt { kind: keys::DONE })?;
+    let outcome = v1::Outcome::decode(recorded.outcome.clone()).map_err(|_| Fault::Corrupt {
+        kind: keys::COMMAND_OUTCOME,
+    })?;
     Ok(v1::Outcome {
-        index: done.index,
+        index: recorded.index,
         repeated: true,
         ..outcome
     })

@@ -18,7 +18,7 @@ use symbolon_wire::v1;
 
 impl Machine {
     /// Records that a node has decrypted and verified its fragments of some dealings.
-    pub(crate) fn fragment_ok(
+    pub(crate) fn apply_fragment_ok(
         &mut self,
         records: &mut dyn Records,
         now_ms: u64,
@@ -37,9 +37,10 @@ impl Machine {
             return Ok(Vec::new());
         };
         let dealings: Vec<(u64, Hash)> = message.indices.iter().copied().zip(chains).collect();
-        if !self.signed_by(&signer, &signer.fragment_ok(&dealings), &message.signature) {
+        if !self.is_signed_by(&signer, &signer.fragment_ok(&dealings), &message.signature) {
             return Ok(Vec::new());
         }
+
         let all_confirmed = (1_u64 << self.roster.nodes.len()) - 1;
         for (index, chain) in dealings {
             let key = keys::pending(index);
@@ -52,7 +53,7 @@ impl Machine {
             if !same_chain {
                 continue;
             }
-            let Some(position) = place(&self.epochs, pending.epoch, signer.node) else {
+            let Some(position) = holder_position(&self.epochs, pending.epoch, signer.node) else {
                 continue;
             };
             pending.confirmed |= 1 << position;
@@ -69,7 +70,7 @@ impl Machine {
     /// Judges the complaint of a node that could not use its sealed fragment. The node reveals the fragment key, so
     /// that every node can decrypt the fragment. If the content is invalid, the author is at fault. If the
     /// authentication tag fails, nobody is blamed. If the content is valid, the complaint is unfounded.
-    pub(crate) fn complaint(
+    pub(crate) fn apply_complaint(
         &mut self,
         records: &mut dyn Records,
         message: &v1::Complaint,
@@ -87,10 +88,11 @@ impl Machine {
             return Ok(Vec::new());
         };
         let statement = signer.complaint(message.index, &chain, &revealed);
-        if !self.signed_by(&signer, &statement, &message.signature) {
+        if !self.is_signed_by(&signer, &statement, &message.signature) {
             return Ok(Vec::new());
         }
-        let id = SecretId::parse(&pending.secret).map_err(|_| Fault::Broken {
+
+        let id = SecretId::parse(&pending.secret).map_err(|_| Fault::InvariantViolated {
             rule: "a dealing has a secret",
         })?;
         let record_key = keys::version(id, pending.version);
@@ -101,10 +103,10 @@ impl Machine {
         ) else {
             return Ok(Vec::new());
         };
-        let broken = Fault::Broken {
+        let fault = Fault::InvariantViolated {
             rule: "a stored dealing was checked when it was written",
         };
-        let epoch = self.epochs.get(record.epoch).ok_or(broken.clone())?;
+        let epoch = self.epochs.get(record.epoch).ok_or(fault.clone())?;
         // A sealed fragment can be opened only by the node it was sealed to, not by the node that took its seat.
         let Some(position) = epoch.roster.position(signer.node) else {
             return Ok(Vec::new());
@@ -114,12 +116,13 @@ impl Machine {
             .get(position)
             .and_then(|sealed| SealedFragment::try_from(sealed.as_ref()).ok());
         let dealing = dealing_of(epoch, &record)?;
+
         let key = Secret::fill(|bytes: &mut [u8; 32]| bytes.copy_from_slice(&revealed));
         let verdict = judge_complaint(
             self.provider.as_ref(),
             &dealing,
             signer.node,
-            &sealed.ok_or(broken)?,
+            &sealed.ok_or(fault)?,
             &key,
         );
         #[cfg(feature = "sabotage")]
@@ -149,7 +152,7 @@ impl Machine {
 
 /// Returns a node's position among the holders of an epoch's dealings: its own position, or that of the node whose seat
 /// it took.
-pub fn place(epochs: &Epochs, epoch: u64, node: u16) -> Option<usize> {
+pub fn holder_position(epochs: &Epochs, epoch: u64, node: u16) -> Option<usize> {
     let epoch = epochs.get(epoch)?;
     epoch.roster.position(epochs.point(epoch, node)?)
 }
@@ -181,7 +184,7 @@ impl Machine {
     }
 
     /// Returns whether `signature` is a valid signature of `message` by the signing key of the node's current boot.
-    pub(crate) fn signed_by(&self, signer: &Signer, message: &[u8], signature: &[u8]) -> bool {
+    pub(crate) fn is_signed_by(&self, signer: &Signer, message: &[u8], signature: &[u8]) -> bool {
         let boot = self.boots.get(&signer.node);
         let signature = <[u8; 64]>::try_from(signature);
         match (boot, signature) {
@@ -194,14 +197,14 @@ impl Machine {
 /// Returns the public part of a stored dealing, against which fragments are verified. Contexts and digests are
 /// recomputed.
 pub fn dealing_of<'a>(epoch: &'a Epoch, record: &'a VersionRecord) -> Result<Dealing<'a>, Fault> {
-    let broken = Fault::Broken {
+    let fault = Fault::InvariantViolated {
         rule: "a stored dealing was checked when it was written",
     };
-    let id = |bytes: &Bytes| <[u8; 16]>::try_from(bytes.as_ref()).map_err(|_| broken.clone());
+    let id = |bytes: &Bytes| <[u8; 16]>::try_from(bytes.as_ref()).map_err(|_| fault.clone());
     let tenant = id(&record.tenant)?;
     let secret = id(&record.secret)?;
     let author = id(&record.author)?;
-    let write_nonce = Hash::try_from(record.write_nonce.as_ref()).map_err(|_| broken.clone())?;
+    let write_nonce = Hash::try_from(record.write_nonce.as_ref()).map_err(|_| fault.clone())?;
     let value = ValueContext {
         cluster: epoch.roster.cluster.bytes(),
         tenant: &tenant,
@@ -217,5 +220,5 @@ pub fn dealing_of<'a>(epoch: &'a Epoch, record: &'a VersionRecord) -> Result<Dea
         commitments: &record.commitments,
         z: &record.z,
     };
-    Dealing::parse(&value, &author, &epoch.sharing, &unchecked).map_err(|_| broken)
+    Dealing::parse(&value, &author, &epoch.sharing, &unchecked).map_err(|_| fault)
 }

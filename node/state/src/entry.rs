@@ -10,7 +10,7 @@ pub enum Kind {
     Command = 16,
     /// The keys of one boot of a node.
     BootKeys = 17,
-    /// Clock readings.
+    /// A set of the nodes' signed clock readings, which advance log time.
     Ticks = 18,
     /// A node's confirmation that it has decrypted and verified fragments.
     FragmentOk = 19,
@@ -31,8 +31,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Kinds that may use the reserved space of a full disk: without clock readings nothing is released or expires, and
-    /// without snapshot marks the log is never purged.
+    /// The entry kinds that may use the reserved space of a full disk. Without clock readings nothing is released or
+    /// expires, and without snapshot marks the log is never purged.
     pub const VITAL: [u16; 2] = [Self::Ticks as u16, Self::SnapshotMark as u16];
 
     /// Returns the kind with this number, or `None` if it is unknown. Entries of unknown kinds are applied as no-ops.

@@ -1,9 +1,9 @@
 //! Registration, change and removal of principals. Operators must register a principal before it can act.
 
-use crate::commands::{ApplyError, Refusal, Rules};
+use crate::commands::{ApplyError, Refusal, ValidationContext};
 use crate::keys;
 use crate::levels;
-use crate::query::{self, registrable};
+use crate::query::{self, is_registrable};
 use crate::records::{KeyOwner, PrincipalRecord};
 use crate::view::{Fault, Records, View, load, store};
 use bytes::Bytes;
@@ -122,7 +122,7 @@ fn index_name(records: &mut (impl Records + ?Sized), tenant: TenantId, name: &st
 /// Registers an invited principal. Its only key is the invitation's key, until it joins.
 pub(crate) fn invite(
     records: &mut (impl Records + ?Sized),
-    rules: Rules<'_>,
+    rules: ValidationContext<'_>,
     command: &v1::InvitePrincipal,
     now_ms: u64,
 ) -> Result<(), ApplyError> {
@@ -152,7 +152,7 @@ pub(crate) fn join(
 /// Registers a principal.
 pub(crate) fn register(
     records: &mut (impl Records + ?Sized),
-    rules: Rules<'_>,
+    rules: ValidationContext<'_>,
     command: &v1::RegisterPrincipal,
     now_ms: u64,
 ) -> Result<(), ApplyError> {
@@ -161,7 +161,7 @@ pub(crate) fn register(
 
 fn insert_principal(
     records: &mut (impl Records + ?Sized),
-    rules: Rules<'_>,
+    rules: ValidationContext<'_>,
     command: &v1::RegisterPrincipal,
     now_ms: u64,
     invited_until_ms: u64,
@@ -198,7 +198,7 @@ fn is_name_taken(view: &(impl View + ?Sized), tenant: TenantId, name: &str, leve
     let Some(id) = view.name_get(keys::NAME_PRINCIPAL, tenant.bytes(), name.as_bytes())? else {
         return Ok(false);
     };
-    let id = PrincipalId::parse(&id).map_err(|_| Fault::Broken {
+    let id = PrincipalId::parse(&id).map_err(|_| Fault::InvariantViolated {
         rule: "a name stands for a principal id",
     })?;
     let record: Option<PrincipalRecord> = load(view, &keys::principal(id))?;
@@ -206,7 +206,7 @@ fn is_name_taken(view: &(impl View + ?Sized), tenant: TenantId, name: &str, leve
 }
 
 fn check_form(
-    rules: Rules<'_>,
+    rules: ValidationContext<'_>,
     command: &v1::RegisterPrincipal,
     now_ms: u64,
 ) -> Result<(PrincipalId, TenantId), Refusal> {
@@ -216,12 +216,12 @@ fn check_form(
     if tenant != rules.roster.first_tenant {
         return Err(Refusal::new(Code::NotFound, "no such tenant"));
     }
-    // Older builds record their refusal of this kind, so this one must record the same.
-    let knows_people = rules.level >= levels::APPROVALS;
+    // Older builds record a refusal for this kind of principal, so this build must record the same below that level.
+    let supports_people = rules.level >= levels::APPROVALS;
     #[cfg(feature = "sabotage")]
-    let knows_people = knows_people || symbolon_sabotage::Bug::PersonTooEarly.on();
+    let knows_people = supports_people || symbolon_sabotage::Bug::PersonTooEarly.on();
     match PrincipalKind::from_number(command.kind).filter(|kind| knows_people || *kind != PrincipalKind::Person) {
-        Some(kind) if registrable(kind) => {}
+        Some(kind) if is_registrable(kind) => {}
         Some(kind) => {
             return Err(Refusal::new(
                 Code::Denied,
@@ -238,16 +238,16 @@ fn check_form(
     Ok((id, tenant))
 }
 
-fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
+fn check_text(field: &str, text: &str) -> Result<(), Refusal> {
     if text.trim().is_empty() {
         return Err(
-            Refusal::new(Code::Malformed, format!("a principal needs an {what}")).next("state it; it cannot be empty")
+            Refusal::new(Code::Malformed, format!("a principal needs an {field}")).next("state it; it cannot be empty")
         );
     }
     if text.len() > TEXT_BYTES_MAX || text.chars().any(char::is_control) {
         return Err(Refusal::new(
             Code::TooLarge,
-            format!("{what}: at most {TEXT_BYTES_MAX} bytes without control characters"),
+            format!("{field}: at most {TEXT_BYTES_MAX} bytes without control characters"),
         ));
     }
     Ok(())
@@ -324,7 +324,7 @@ fn add_keys(
 
 fn retire_keys(records: &mut (impl Records + ?Sized), id: PrincipalId, spkis: &[Bytes]) -> Result<(), Fault> {
     for spki in spkis {
-        let key = VerifyingKey::parse(spki).map_err(|_| Fault::Broken {
+        let key = VerifyingKey::parse(spki).map_err(|_| Fault::InvariantViolated {
             rule: "registered keys parse",
         })?;
         let owner = KeyOwner {
@@ -345,7 +345,7 @@ pub(crate) fn load_registered(
     };
     match load::<PrincipalRecord>(view, &keys::principal(id))? {
         Some(record) if record.removed => Err(Refusal::new(Code::NotFound, "this principal was removed").into()),
-        Some(record) if PrincipalKind::from_number(record.kind).is_some_and(registrable) => Ok((id, record)),
+        Some(record) if PrincipalKind::from_number(record.kind).is_some_and(is_registrable) => Ok((id, record)),
         Some(_) => Err(Refusal::new(Code::Denied, "this principal stands in the roster").into()),
         None => Err(Refusal::new(Code::NotFound, "no such principal").into()),
     }
@@ -434,7 +434,7 @@ pub(crate) fn change(
     Ok(())
 }
 
-/// Applies everything in a change except the keys.
+/// Applies the changed attributes of a `ChangePrincipal` command to the record, except for the keys.
 fn apply_attribute_changes(
     record: &mut PrincipalRecord,
     command: &v1::ChangePrincipal,
@@ -486,7 +486,7 @@ pub(crate) fn find_invited(
     fingerprint: &symbolon_crypto::Hash,
     now_ms: u64,
 ) -> Result<Option<(crate::Subject, VerifyingKey)>, Fault> {
-    let Some(record) = query::owner(view, fingerprint)? else {
+    let Some(record) = query::key_owner(view, fingerprint)? else {
         return Ok(None);
     };
     let expired = record.invited_until_ms <= now_ms;

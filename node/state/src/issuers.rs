@@ -23,21 +23,21 @@ const LISTED_CLAIMS_MAX: usize = 16;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Issuer {
     /// The configuration that operators last set.
-    pub set: v1::SetIssuer,
+    pub config: v1::SetIssuer,
     /// The revision of the configuration, starting at 1.
     pub revision: u64,
     /// Whether operators have removed the issuer.
     pub removed: bool,
-    seen: Vec<KeysSeen>,
+    key_reports: Vec<KeysSeen>,
 }
 
 impl Issuer {
     fn from_record(record: IssuerRecord) -> Result<Self, Fault> {
         Ok(Self {
-            set: v1::SetIssuer::decode(record.set).map_err(|_| Fault::Corrupt { kind: keys::ISSUER })?,
+            config: v1::SetIssuer::decode(record.set).map_err(|_| Fault::Corrupt { kind: keys::ISSUER })?,
             revision: record.revision,
             removed: record.removed,
-            seen: record.seen,
+            key_reports: record.seen,
         })
     }
 
@@ -51,18 +51,18 @@ impl Issuer {
                 .iter()
                 .any(|reported| reported.id == key.id && reported.jwk == key.jwk)
         };
-        let reporting_nodes = self.seen.iter().filter(reports_key).count();
+        let reporting_nodes = self.key_reports.iter().filter(reports_key).count();
         let enough = reporting_nodes >= usize::from(threshold);
         #[cfg(feature = "sabotage")]
         let enough = enough || reporting_nodes > 0 && symbolon_sabotage::Bug::IssuerKeyByOneNode.on();
-        !self.removed && (enough || self.set.keys.contains(key))
+        !self.removed && (enough || self.config.keys.contains(key))
     }
 
     /// Returns all trusted keys, in ascending order.
     #[must_use]
-    pub fn trusted(&self, threshold: u16) -> Vec<v1::IssuerKey> {
-        let mut keys: Vec<v1::IssuerKey> = self.set.keys.clone();
-        keys.extend(self.seen.iter().flat_map(|node| node.keys.iter().map(wire_key)));
+    pub fn trusted_keys(&self, threshold: u16) -> Vec<v1::IssuerKey> {
+        let mut keys: Vec<v1::IssuerKey> = self.config.keys.clone();
+        keys.extend(self.key_reports.iter().flat_map(|node| node.keys.iter().map(wire_key)));
         keys.sort_unstable_by(|a, b| (&a.id, &a.jwk).cmp(&(&b.id, &b.jwk)));
         keys.dedup();
         keys.retain(|key| self.trusts(key, threshold));
@@ -71,8 +71,8 @@ impl Issuer {
 
     /// Returns the keys that `node` last reported.
     #[must_use]
-    pub fn seen_by(&self, node: u16) -> Vec<v1::IssuerKey> {
-        let node_report = self.seen.iter().find(|report| report.node == u32::from(node));
+    pub fn keys_reported_by(&self, node: u16) -> Vec<v1::IssuerKey> {
+        let node_report = self.key_reports.iter().find(|report| report.node == u32::from(node));
         node_report
             .map(|report| report.keys.iter().map(wire_key).collect())
             .unwrap_or_default()
@@ -103,29 +103,32 @@ pub fn issuer(view: &(impl View + ?Sized), id: &[u8]) -> Result<Option<Issuer>, 
 }
 
 /// Adds or updates an issuer, and returns its new revision.
-pub(crate) fn set(records: &mut (impl Records + ?Sized), command: &v1::SetIssuer) -> Result<u64, ApplyError> {
+pub(crate) fn set_issuer(records: &mut (impl Records + ?Sized), command: &v1::SetIssuer) -> Result<u64, ApplyError> {
     let id = check_form(command)?;
     let others = all(records)?;
     let name = &command.name;
-    let mut same_name = others.iter().filter(|other| other.set.name == *name);
+    let mut same_name = others.iter().filter(|other| other.config.name == *name);
     // Policies refer to the issuer's jobs by this name. With another URL, they would allow somebody else's jobs.
     if let Some(other) =
-        same_name.find(|other| other.set.url != command.url || !other.removed && other.set.id != command.id)
+        same_name.find(|other| other.config.url != command.url || !other.removed && other.config.id != command.id)
     {
-        let message = format!("'{name}' stands for {}", other.set.url);
+        let message = format!("'{name}' stands for {}", other.config.url);
         return Err(Refusal::new(Code::Exists, message)
             .next("choose another name; a name never passes to another platform")
             .into());
     }
-    let same_url = |other: &&Issuer| !other.removed && other.set.url == command.url && other.set.id != command.id;
+    let same_url = |other: &&Issuer| !other.removed && other.config.url == command.url && other.config.id != command.id;
     if let Some(other) = others.iter().find(same_url) {
-        let message = format!("{} is set already, as '{}'", command.url, other.set.name);
+        let message = format!("{} is set already, as '{}'", command.url, other.config.name);
         let next = "choose its name to change it; a second Kubernetes cluster needs its own --service-account-issuer";
         return Err(Refusal::new(Code::Exists, message).next(next).into());
     }
-    let existing = others.iter().find(|other| other.set.id == command.id);
-    if let Some(existing) = existing.filter(|existing| existing.set.name != *name || existing.set.url != command.url) {
-        let message = format!("this id is that of '{}', {}", existing.set.name, existing.set.url);
+
+    let existing = others.iter().find(|other| other.config.id == command.id);
+    if let Some(existing) =
+        existing.filter(|existing| existing.config.name != *name || existing.config.url != command.url)
+    {
+        let message = format!("this id is that of '{}', {}", existing.config.name, existing.config.url);
         return Err(Refusal::new(Code::Exists, message)
             .next("a platform keeps its name and URL; add another")
             .into());
@@ -145,12 +148,13 @@ pub(crate) fn set(records: &mut (impl Records + ?Sized), command: &v1::SetIssuer
             .next("symbolon issuer remove")
             .into());
     }
+
     let record = IssuerRecord {
         set: command.encode_to_vec().into(),
         revision: revision + 1,
         removed: false,
         seen: match existing {
-            Some(existing) if command.fetched => existing.seen.clone(),
+            Some(existing) if command.fetched => existing.key_reports.clone(),
             _ => Vec::new(),
         },
     };
@@ -180,7 +184,7 @@ pub(crate) fn remove(records: &mut (impl Records + ?Sized), command: &v1::Remove
 fn check_form(command: &v1::SetIssuer) -> Result<[u8; 16], Refusal> {
     let malformed = |message: &str| Refusal::new(Code::Malformed, message);
     let id = <[u8; 16]>::try_from(command.id.as_ref()).map_err(|_| malformed("an issuer's id has 16 bytes"))?;
-    let name = Path::parse(&command.name).map_err(|bad| Refusal::new(Code::BadPath, format!("name: {bad}")))?;
+    let name = Path::parse(&command.name).map_err(|error| Refusal::new(Code::BadPath, format!("name: {error}")))?;
     if name.as_str().contains('/') {
         return Err(Refusal::new(Code::BadPath, "name: it has no '/'"));
     }
@@ -238,7 +242,7 @@ pub(crate) fn drop_reports_of_former_nodes(records: &mut dyn Records, roster: &R
 impl Machine {
     /// Records which keys a node has seen an issuer publish. A report that is malformed, not validly signed, or about
     /// an earlier revision is a no-op.
-    pub(crate) fn issuer_keys(
+    pub(crate) fn apply_issuer_keys(
         &mut self,
         records: &mut dyn Records,
         message: &v1::IssuerKeys,
@@ -250,7 +254,7 @@ impl Machine {
             return Ok(Vec::new());
         };
         let statement = signer.issuer_keys(&message.issuer, message.revision, &message.keys);
-        if !self.signed_by(&signer, &statement, &message.signature) {
+        if !self.is_signed_by(&signer, &statement, &message.signature) {
             return Ok(Vec::new());
         }
         let Some(issuer) = issuer(records, &message.issuer)? else {
@@ -259,12 +263,12 @@ impl Machine {
         let key = <&[u8; 16]>::try_from(message.issuer.as_ref()).map(keys::issuer);
         let (Ok(key), true) = (
             key,
-            issuer.revision == message.revision && !issuer.removed && issuer.set.fetched,
+            issuer.revision == message.revision && !issuer.removed && issuer.config.fetched,
         ) else {
             return Ok(Vec::new());
         };
-        let mut seen: BTreeMap<u32, KeysSeen> = issuer
-            .seen
+        let mut reports: BTreeMap<u32, KeysSeen> = issuer
+            .key_reports
             .into_iter()
             .map(|existing| (existing.node, existing))
             .collect();
@@ -276,12 +280,12 @@ impl Machine {
             node: message.node,
             keys: published.collect(),
         };
-        seen.insert(message.node, report);
+        reports.insert(message.node, report);
         let record = IssuerRecord {
-            set: issuer.set.encode_to_vec().into(),
+            set: issuer.config.encode_to_vec().into(),
             revision: issuer.revision,
             removed: false,
-            seen: seen.into_values().collect(),
+            seen: reports.into_values().collect(),
         };
         store(records, key, &record);
         Ok(vec![Effect::IssuerKeys])

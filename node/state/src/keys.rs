@@ -31,9 +31,9 @@ pub const SESSION: u8 = 0x0c;
 /// Record kind for a sealing session's usage counters.
 pub const SESSION_USE: u8 = 0x0d;
 /// Record kind for the outcomes of applied commands (the idempotency table), keyed by principal ‖ nonce.
-pub const DONE: u8 = 0x0e;
+pub const COMMAND_OUTCOME: u8 = 0x0e;
 /// Record kind for the expiry index, keyed by time ‖ key of the record that expires.
-pub const DUE: u8 = 0x0f;
+pub const EXPIRY: u8 = 0x0f;
 /// Record kind for the current policy set.
 pub const POLICY_HEAD: u8 = 0x10;
 /// Record kind for metadata, keyed by secret.
@@ -155,7 +155,7 @@ pub fn pending(log_index: u64) -> Vec<u8> {
 }
 
 /// Returns the key prefix of all pending dealings.
-pub fn pendings() -> Vec<u8> {
+pub fn all_pending() -> Vec<u8> {
     key(PENDING, &[])
 }
 
@@ -170,8 +170,8 @@ pub fn session_use(id: &Hash) -> Vec<u8> {
 }
 
 /// Returns the record key of an applied command's outcome.
-pub fn done(principal: PrincipalId, nonce: &[u8; 32]) -> Vec<u8> {
-    key(DONE, &[principal.bytes(), nonce])
+pub fn command_outcome(principal: PrincipalId, nonce: &[u8; 32]) -> Vec<u8> {
+    key(COMMAND_OUTCOME, &[principal.bytes(), nonce])
 }
 
 /// Returns the record key of the anchor of a node's audit log.
@@ -190,13 +190,13 @@ pub fn roster(version: u64) -> Vec<u8> {
 }
 
 /// Returns the key in the expiry index for a record that expires at `at_ms`.
-pub fn due(at_ms: u64, record: &[u8]) -> Vec<u8> {
-    key(DUE, &[&at_ms.to_be_bytes(), record])
+pub fn expiry(at_ms: u64, record: &[u8]) -> Vec<u8> {
+    key(EXPIRY, &[&at_ms.to_be_bytes(), record])
 }
 
 /// Splits a key of the expiry index into the time and the record's key.
-pub fn split_due(due: &[u8]) -> Option<(u64, &[u8])> {
-    let (time, record) = due.get(1..)?.split_first_chunk::<8>()?;
+pub fn split_expiry(expiry_key: &[u8]) -> Option<(u64, &[u8])> {
+    let (time, record) = expiry_key.get(1..)?.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*time), record))
 }
 

@@ -1,9 +1,9 @@
-//! Feature levels: the cluster accepts a new command only once every node's build knows it
+//! Feature levels: the cluster accepts a new command only once every node's build supports it
 //! (docs/operations/upgrade.md). Below its level, a command is a no-op on new builds too, so that a rolling upgrade
-//! never makes honest nodes differ.
+//! never makes honest nodes diverge.
 //!
 //! New behaviour must depend only on the cluster's current level, never on the level that the build supports
-//! ([`known`]). Write it as a function of the level that returns the older builds' result below its level. The smallest
+//! ([`max_supported`]). Write it as a function of the level that returns the older builds' result below its level. The smallest
 //! example is `versions_kept::default_versions_to_keep`.
 
 use symbolon_wire::FEATURE_LEVEL;
@@ -26,14 +26,15 @@ pub const OPERATORS: u32 = 3;
 /// The level from which registered principals can be changed and suspended, and the names of removed ones reused.
 pub const PRINCIPALS: u32 = 4;
 
-/// The level from which nodes can be declared lost. A lost node may run an older build and hold back the level, so this
-/// command raises it: all other nodes' builds must know it.
+/// The level from which nodes can be declared lost. A lost node may run an older build and hold back the level, so the
+/// command that declares it lost raises the level itself. The builds of all other nodes must support it.
 pub const LOST_NODES: u32 = 5;
 
 /// The level from which jobs can log in with OIDC tokens, and machines can join with invitations.
 pub const LOGINS: u32 = 6;
 
-/// The level from which log time leaps only if all nodes' clocks agree, or if t clocks have agreed for a minute.
+/// The level from which log time makes a large jump forward only if all nodes' clocks agree, or if t clocks have agreed
+/// for a minute.
 pub const SLOW_LEAPS: u32 = 7;
 
 /// The level from which a node cannot be declared lost if it has been active since the command was created.
@@ -46,15 +47,18 @@ pub const SUCCESSION: u32 = 8;
 /// and policies see both.
 pub const APPROVALS: u32 = 9;
 
-/// The level from which a refusal outlasts its approver's suspension, an approval expires with the permission to approve,
-/// and an approver is recognized by the last part of their name.
+/// The level from which stricter rules apply to approvals: a refusal stays valid while its author is suspended, an
+/// approval expires when its approver loses the permission to approve, and an approver is recognized by the last part
+/// of their name.
 pub const STRICT_APPROVALS: u32 = 10;
 
-/// The level from which the nodes that leave are lost only after t staying nodes have signed the next roster.
+/// The level from which replaced nodes are declared lost only after t of the remaining nodes have signed the next
+/// roster.
 pub const SAFE_REPLACEMENT: u32 = 10;
 
-/// The level of the next build, in tests of rolling upgrades. From it on, a write destroys the version
-/// [`NEXT_VERSIONS_KEPT`] before it, unless the secret's settings set a limit.
+/// The level of a simulated next build, in tests of rolling upgrades. From this level on, a secret keeps only
+/// [`NEXT_VERSIONS_KEPT`] versions, unless its settings set a limit: each write destroys the version that is that far
+/// behind it.
 #[cfg(feature = "sabotage")]
 pub const NEXT: u32 = FEATURE_LEVEL + 1;
 
@@ -65,7 +69,7 @@ pub const NEXT_VERSIONS_KEPT: u64 = 3;
 /// Returns the highest level that this build supports. A node announces it at each boot, and cannot apply entries at a
 /// higher level.
 #[must_use]
-pub fn known() -> u32 {
+pub fn max_supported() -> u32 {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::next_build() {
         return NEXT;

@@ -1,9 +1,10 @@
 //! The replicated state machine: `apply(records, entry) → reply and effects`, pure and deterministic.
 //!
-//! Raft orders entries; it does not author them. Every node checks every signature, sequence and policy here and comes
-//! to the same result; a command that fails a check is a recorded no-op. Apply sees only state, log time and the fields
-//! inside the signed command: no clock, no source address, no randomness. It reads data through [`view::View`];
-//! [`Machine`] keeps only derived data in memory (the compiled policies, the nodes' current boot keys).
+//! Raft only orders entries, and is not trusted for their content. Every node checks every signature, sequence and
+//! policy here and comes to the same result. A command that fails a check is a recorded no-op. Applying an entry
+//! depends only on the state, log time and the fields inside the signed command, and never on a clock, a source address
+//! or randomness. The state is read through [`view::View`]. [`Machine`] keeps only derived data in memory (the compiled
+//! policies, the nodes' current boot keys).
 #![forbid(unsafe_code)]
 
 mod access;
@@ -48,8 +49,8 @@ pub mod records {
 
 pub use access::{Access, FIRST_TENANT_NAME, LocalContext, Subject};
 pub use clock::Clock;
-pub use commands::{Rules, outcome_without_record};
-pub use dealings::{dealing_of, place};
+pub use commands::{ValidationContext, outcome_without_record};
+pub use dealings::{dealing_of, holder_position};
 pub use entry::{Entry, Kind};
 pub use machine::{Applied, BootView, Effect, Machine, check_boot};
 pub use names::{NameEntry, names_of};

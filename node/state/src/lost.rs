@@ -24,8 +24,8 @@ pub(crate) fn load(view: &(impl View + ?Sized), roster: &Roster) -> Result<BTree
     Ok(lost)
 }
 
-/// Rejects the command while the build of any other node does not support it, because that node would apply it
-/// differently.
+/// Rejects a command that declares a node lost while the build of any other node does not support the command, because
+/// that node would apply it differently.
 pub(crate) fn check_other_nodes_support(
     lose: &v1::LoseNode,
     roster: &Roster,
@@ -55,7 +55,7 @@ pub(crate) fn check_other_nodes_support(
 }
 
 /// Declares a node lost. The caller has already verified the signatures.
-pub(crate) fn lose(
+pub(crate) fn declare_lost(
     machine: &mut Machine,
     records: &mut dyn Records,
     log_index: u64,
@@ -83,14 +83,15 @@ pub(crate) fn lose(
         let message = format!("node {node} has taken part since this command was made: it is not lost");
         return Err(conflict(message).into());
     }
-    let left = machine.roster.nodes.len() - machine.lost.len() - 1;
-    if left < usize::from(machine.roster.threshold) {
+    let remaining = machine.roster.nodes.len() - machine.lost.len() - 1;
+    if remaining < usize::from(machine.roster.threshold) {
         let message = format!(
-            "the cluster needs {} nodes, and would have {left}",
+            "the cluster needs {} nodes, and would have {remaining}",
             machine.roster.threshold
         );
         return Err(conflict(message).into());
     }
+
     store(records, keys::lost(node), &Lost { log_index });
     machine.lost.insert(node);
     let mut effects = vec![Effect::Lost { node }];

@@ -25,8 +25,10 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// At most this many expired records are dropped per tick, so that no entry takes long to apply.
+/// The maximum number of expired records that are dropped per entry of clock readings, so that no entry takes long to
+/// apply.
 const EXPIRED_PER_TICK_MAX: usize = 16_384;
+/// The number of keys that one scan of the expiry index reads.
 const EXPIRY_PAGE_SIZE: usize = 64;
 
 /// The public keys and feature level of a node's current boot.
@@ -57,44 +59,44 @@ pub enum Effect {
         /// The new version.
         version: u64,
     },
-    /// A holder confirmed fragments.
+    /// A node confirmed that it holds valid fragments.
     Confirmed,
     /// A complaint about a fragment was upheld.
     Complained {
-        /// The secret.
+        /// The id of the affected secret.
         secret: SecretId,
         /// The affected version.
         version: u64,
     },
     /// A node complained about a valid fragment.
     FalseComplaint {
-        /// The node.
+        /// The index of the node that complained.
         node: u16,
         /// Log index of the dealing.
         index: u64,
     },
     /// Versions were deleted or undeleted.
     Deleted {
-        /// The secret.
+        /// The id of the affected secret.
         secret: SecretId,
     },
     /// Metadata or settings of a secret were changed.
     Metadata {
-        /// The secret.
+        /// The id of the affected secret.
         secret: SecretId,
     },
     /// A version was destroyed: the node erases any data of it that it holds outside the state.
     Destroyed {
-        /// The secret.
+        /// The id of the affected secret.
         secret: SecretId,
-        /// The version.
+        /// The number of the destroyed version.
         version: u64,
     },
     /// The audit entry for a change of a secret. The node completes it, and records it.
     Audited(Box<v1::AuditLeaf>),
-    /// An approver has approved or refused access requests of this holder.
+    /// An approver has approved or refused access requests of a principal.
     Settled {
-        /// The holder's id.
+        /// The id of the principal whose access was approved or refused.
         holder: Bytes,
         /// The actions and paths that were approved or refused.
         what: Vec<v1::Approved>,
@@ -117,7 +119,7 @@ pub enum Effect {
     WentOn,
     /// Operators declared a node permanently lost.
     Lost {
-        /// The node.
+        /// The index of the lost node.
         node: u16,
     },
     /// The next roster was signed, by operators or by one of its nodes.
@@ -126,7 +128,7 @@ pub enum Effect {
     Succeeded,
     /// A node booted.
     Booted {
-        /// The node.
+        /// The index of the node that booted.
         node: u16,
         /// The node's new boot counter.
         counter: u64,
@@ -140,14 +142,14 @@ pub enum Effect {
     SnapshotMark,
     /// A node's audit log was anchored.
     AuditAnchored {
-        /// The node.
+        /// The index of the node whose audit log was anchored.
         node: u16,
         /// Number of leaves that the anchor covers.
         size: u64,
     },
     /// A node signed an audit log that contradicts its anchor.
     AuditForked {
-        /// The node.
+        /// The index of the node whose audit log is forked.
         node: u16,
     },
 }
@@ -173,9 +175,9 @@ pub struct Machine {
     pub(crate) level: u32,
     pub(crate) boots: BTreeMap<u16, BootView>,
     pub(crate) lost: BTreeSet<u16>,
-    /// The next roster, which not all of its nodes have signed.
+    /// The proposed next roster, while not all of its nodes have signed it.
     pub(crate) successor: Option<Successor>,
-    /// See [`Self::clocks_ms`].
+    /// The time on which t nodes' clocks last agreed. See [`Self::clocks_ms`].
     clocks_ms: Option<u64>,
     /// The key in the expiry index up to which all records have been dropped. No new ones appear below it, because
     /// records expire after the current log time.
@@ -199,7 +201,7 @@ impl Machine {
         let mut boots = BTreeMap::new();
         for node in &roster.nodes {
             if let Some(statement) = query::newest_boot(view, node.index)? {
-                let boot = boot_view(&statement).ok_or(Fault::Broken {
+                let boot = boot_view(&statement).ok_or(Fault::InvariantViolated {
                     rule: "logged boot keys parse",
                 })?;
                 boots.insert(node.index, boot);
@@ -274,22 +276,28 @@ impl Machine {
                     chain: &entry.chain,
                     now_ms,
                 };
-                let (mut outcome, effects) = self.command(records, position, payload)?;
+                let (mut outcome, effects) = self.apply_command(records, position, payload)?;
                 if !outcome.repeated {
                     outcome.index = entry.index;
                 }
                 return Ok(Applied { outcome, effects });
             }
-            Some(Kind::BootKeys) => self.decode_and_apply(payload, |m, msg| m.boot_keys(records, entry.index, &msg))?,
+            Some(Kind::BootKeys) => {
+                self.decode_and_apply(payload, |m, msg| m.apply_boot_keys(records, entry.index, &msg))?
+            }
             Some(Kind::Ticks) => self.decode_and_apply(payload, |m, msg| m.ticks(records, &msg))?,
-            Some(Kind::FragmentOk) => self.decode_and_apply(payload, |m, msg| m.fragment_ok(records, now_ms, &msg))?,
-            Some(Kind::Complaint) => self.decode_and_apply(payload, |m, msg| m.complaint(records, &msg))?,
-            Some(Kind::FeatureLevel) => self.decode_and_apply(payload, |m, msg| m.feature_level(records, &msg))?,
+            Some(Kind::FragmentOk) => {
+                self.decode_and_apply(payload, |m, msg| m.apply_fragment_ok(records, now_ms, &msg))?
+            }
+            Some(Kind::Complaint) => self.decode_and_apply(payload, |m, msg| m.apply_complaint(records, &msg))?,
+            Some(Kind::FeatureLevel) => {
+                self.decode_and_apply(payload, |m, msg| m.apply_feature_level(records, &msg))?
+            }
             Some(Kind::SnapshotMark) => vec![Effect::SnapshotMark],
             Some(Kind::AuditAnchor) => {
-                self.decode_and_apply(payload, |m, msg| m.audit_anchor(records, entry.index, &msg))?
+                self.decode_and_apply(payload, |m, msg| m.apply_audit_anchor(records, entry.index, &msg))?
             }
-            Some(Kind::IssuerKeys) => self.decode_and_apply(payload, |m, msg| m.issuer_keys(records, &msg))?,
+            Some(Kind::IssuerKeys) => self.decode_and_apply(payload, |m, msg| m.apply_issuer_keys(records, &msg))?,
             Some(Kind::Successor) => {
                 let Ok(step) = v1::RosterStep::decode(payload) else {
                     return Ok(Applied::default());
@@ -307,9 +315,9 @@ impl Machine {
                 };
                 return Ok(applied);
             }
-            Some(Kind::SuccessorSigned) => {
-                self.decode_and_apply(payload, |m, msg| m.successor_signed(records, entry.index, &msg))?
-            }
+            Some(Kind::SuccessorSigned) => self.decode_and_apply(payload, |m, msg| {
+                m.apply_successor_signature(records, entry.index, &msg)
+            })?,
             None => Vec::new(),
         };
         Ok(Applied {
@@ -331,7 +339,7 @@ impl Machine {
     }
 
     /// Accepts a node's boot keys if its identity key certifies them, the boot counter rises and the node is not lost.
-    fn boot_keys(
+    fn apply_boot_keys(
         &mut self,
         records: &mut dyn Records,
         index: u64,
@@ -361,10 +369,10 @@ impl Machine {
         Ok(vec![Effect::Booted { node, counter }])
     }
 
-    fn ticks(&mut self, records: &mut dyn Records, ticks: &v1::Ticks) -> Result<Vec<Effect>, Fault> {
+    fn ticks(&mut self, records: &mut dyn Records, apply_ticks: &v1::Ticks) -> Result<Vec<Effect>, Fault> {
         let mut clock = Clock::read(records)?;
         let mut readings: BTreeMap<u64, v1::Tick> = BTreeMap::new();
-        for tick in ticks.ticks.iter().take(SIGNATURES_MAX) {
+        for tick in apply_ticks.ticks.iter().take(SIGNATURES_MAX) {
             // Each reading counts in one entry only.
             if !clock.is_newer(tick) {
                 continue;
@@ -373,10 +381,10 @@ impl Machine {
                 continue;
             };
             let statement = signer.tick(tick.sequence, tick.time_ms);
-            let signed = self.signed_by(&signer, &statement, &tick.signature);
+            let is_signed = self.is_signed_by(&signer, &statement, &tick.signature);
             #[cfg(feature = "sabotage")]
-            let signed = signed || symbolon_sabotage::Bug::TickUnsigned.on();
-            if signed {
+            let is_signed = is_signed || symbolon_sabotage::Bug::TickUnsigned.on();
+            if is_signed {
                 clock.mark_used(tick);
                 // Keyed by node: two readings of one node come from one clock.
                 let clock_id = u64::from(tick.node);
@@ -389,10 +397,11 @@ impl Machine {
                 readings.insert(clock_id, tick.clone());
             }
         }
+
         let remaining_nodes = self.roster.nodes.len() - self.lost.len();
         let quorum = ClockQuorum {
             threshold: self.roster.threshold.into(),
-            all: (self.level >= levels::SLOW_LEAPS).then_some(remaining_nodes),
+            remaining_nodes: (self.level >= levels::SLOW_LEAPS).then_some(remaining_nodes),
         };
         let mut readings: Vec<v1::Tick> = readings.into_values().collect();
         readings.sort_unstable_by_key(|tick| tick.time_ms);
@@ -410,19 +419,19 @@ impl Machine {
             // Start after the last dropped key: the storage engine has to skip each deleted record until it compacts
             // its files, which after minutes of writes takes longer than everything else. Pages are short because most
             // ticks find nothing expired.
-            let page = records.scan(&[keys::DUE], self.expired_up_to.as_deref(), EXPIRY_PAGE_SIZE)?;
-            let full = page.len() == EXPIRY_PAGE_SIZE;
-            for (due, _) in page {
-                let (time, record) = keys::split_due(&due).ok_or(Fault::Corrupt { kind: keys::DUE })?;
+            let page = records.scan(&[keys::EXPIRY], self.expired_up_to.as_deref(), EXPIRY_PAGE_SIZE)?;
+            let is_full_page = page.len() == EXPIRY_PAGE_SIZE;
+            for (expiry_key, _) in page {
+                let (time, record) = keys::split_expiry(&expiry_key).ok_or(Fault::Corrupt { kind: keys::EXPIRY })?;
                 if time > now_ms {
                     return Ok(());
                 }
                 drop_record(records, now_ms, record)?;
-                records.delete(due.clone());
-                self.expired_up_to = Some(due);
+                records.delete(expiry_key.clone());
+                self.expired_up_to = Some(expiry_key);
                 dropped += 1;
             }
-            if !full {
+            if !is_full_page {
                 return Ok(());
             }
         }
@@ -430,7 +439,11 @@ impl Machine {
     }
 
     /// Raises the feature level if the current boot of every node that is not lost supports it.
-    fn feature_level(&mut self, records: &mut dyn Records, message: &v1::FeatureLevel) -> Result<Vec<Effect>, Fault> {
+    fn apply_feature_level(
+        &mut self,
+        records: &mut dyn Records,
+        message: &v1::FeatureLevel,
+    ) -> Result<Vec<Effect>, Fault> {
         let level = message.level;
         let supported = |node: u16| self.boots.get(&node).is_some_and(|boot| boot.feature_level >= level);
         let mut remaining_nodes = self
@@ -457,19 +470,22 @@ impl Machine {
 
 /// Returns the cluster's level if this build supports it. A build that does not would apply later entries differently
 /// from all other nodes.
-fn check_level_supported(in_force: u32) -> Result<u32, Fault> {
-    let known = levels::known();
-    if in_force > known {
-        return Err(Fault::NewerLevel { in_force, known });
+fn check_level_supported(cluster_level: u32) -> Result<u32, Fault> {
+    let supported_level = levels::max_supported();
+    if cluster_level > supported_level {
+        return Err(Fault::NewerLevel {
+            in_force: cluster_level,
+            known: supported_level,
+        });
     }
-    Ok(in_force)
+    Ok(cluster_level)
 }
 
 fn drop_record(records: &mut dyn Records, now_ms: u64, record: &[u8]) -> Result<(), Fault> {
     match record.split_first() {
-        Some((&keys::DONE, rest)) => {
+        Some((&keys::COMMAND_OUTCOME, rest)) => {
             let id = rest.get(..16).and_then(|id| PrincipalId::parse(id).ok());
-            let key = keys::principal_use(id.ok_or(Fault::Corrupt { kind: keys::DUE })?);
+            let key = keys::principal_use(id.ok_or(Fault::Corrupt { kind: keys::EXPIRY })?);
             let mut usage: PrincipalUse = load(records, &key)?.unwrap_or_default();
             usage.live_commands = usage.live_commands.saturating_sub(1);
             store(records, key, &usage);
@@ -477,10 +493,10 @@ fn drop_record(records: &mut dyn Records, now_ms: u64, record: &[u8]) -> Result<
             Ok(())
         }
         Some((&keys::SESSION, id)) => {
-            let id = Hash::try_from(id).map_err(|_| Fault::Corrupt { kind: keys::DUE })?;
+            let id = Hash::try_from(id).map_err(|_| Fault::Corrupt { kind: keys::EXPIRY })?;
             sealing_sessions::drop_session(records, now_ms, &id)
         }
-        _ => Err(Fault::Corrupt { kind: keys::DUE }),
+        _ => Err(Fault::Corrupt { kind: keys::EXPIRY }),
     }
 }
 
@@ -496,14 +512,14 @@ pub fn check_boot(roster: &Roster, provider: &dyn Provider, statement: &v1::Boot
         node,
         boot_counter: statement.boot_counter,
     };
-    let signed = signer.boot(
+    let message = signer.boot(
         &roster.hash,
         &statement.signing_key,
         &statement.tls_key,
         &statement.checkpoint_key,
     );
     let signature = statement.signature.as_ref().try_into().ok()?;
-    provider.p256(&member.identity, &signed, &signature).ok()?;
+    provider.p256(&member.identity, &message, &signature).ok()?;
     let view = boot_view(statement)?;
     let signature = statement.feature_signature.as_ref().try_into().ok()?;
     provider

@@ -8,7 +8,7 @@ use crate::machine::{Effect, Machine};
 use crate::query;
 use crate::records::{MetadataRecord, MetadataText, SecretRecord};
 use crate::secrets::{change_effect, check_permission, check_tenant};
-use crate::versions_kept::{destroy_excess, excess, versions_to_keep};
+use crate::versions_kept::{destroy_excess, newest_excess_version, versions_to_keep};
 use crate::view::{Records, store};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use symbolon_wire::limits::{METADATA_ENTRIES_MAX, METADATA_KEY_BYTES_MAX, METADA
 use symbolon_wire::path::Path;
 use symbolon_wire::{Code, v1};
 
-/// Changes metadata and settings.
+/// Applies a command that changes a secret's metadata and settings.
 pub(crate) fn set(
     machine: &Machine,
     records: &mut dyn Records,
@@ -41,6 +41,7 @@ pub(crate) fn set(
             .next(format!("symbolon metadata get {path}, then change it again"))
             .into());
     }
+
     let entries = merge_entries(current.entries, change)?;
     let mut effects = vec![Effect::Metadata { secret: id }];
     if let Some(settings) = &change.settings {
@@ -51,10 +52,11 @@ pub(crate) fn set(
         }
         secret.max_versions = settings.max_versions;
         secret.cas_required = settings.cas_required;
-        let excess = 0..=excess(&secret, machine.level);
+        let excess = 0..=newest_excess_version(&secret, machine.level);
         effects.extend(destroy_excess(records, position.now_ms, &mut secret, id, excess)?);
         store(records, keys::secret(author.tenant, id), &secret);
     }
+
     let version = current.version + 1;
     effects.push(change_effect(
         position,

@@ -14,7 +14,7 @@ pub struct NameEntry {
     pub kind: u8,
     /// The scope in which the name is unique.
     pub parent: Vec<u8>,
-    /// The name.
+    /// The name of the secret, folder or principal, as bytes.
     pub name: Vec<u8>,
     /// The id that the name refers to; empty for a folder.
     pub value: Bytes,

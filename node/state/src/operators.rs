@@ -30,14 +30,14 @@ pub fn changes(view: &(impl View + ?Sized)) -> Result<Vec<v1::Command>, Fault> {
 /// Returns the current operators, by replaying all changes on top of the initial ones. The signatures of each change
 /// were verified when it was applied.
 pub(crate) fn current(view: &(impl View + ?Sized), initial: Operators) -> Result<Operators, Fault> {
-    let broken = Fault::Broken {
+    let fault = Fault::InvariantViolated {
         rule: "changes of operators follow one another",
     };
     changes(view)?.into_iter().try_fold(initial, |operators, change| {
-        let command = ParsedCommand::from_message(change).map_err(|_| broken.clone())?;
+        let command = ParsedCommand::from_message(change).map_err(|_| fault.clone())?;
         match &command.payload {
-            Payload::SetOperators(set) => operators.after(set, command.body_hash()).map_err(|_| broken.clone()),
-            _ => Err(broken.clone()),
+            Payload::SetOperators(set) => operators.after(set, command.body_hash()).map_err(|_| fault.clone()),
+            _ => Err(fault.clone()),
         }
     })
 }

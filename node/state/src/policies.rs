@@ -17,9 +17,9 @@ pub(crate) fn current(view: &(impl View + ?Sized)) -> Result<(u64, Arc<PolicySet
     let sources: Vec<Source> = record
         .sources
         .iter()
-        .map(|s| Source {
-            name: s.name.clone(),
-            text: s.text.clone(),
+        .map(|source| Source {
+            name: source.name.clone(),
+            text: source.text.clone(),
         })
         .collect();
     // A set that was stored at an earlier feature level was checked against the vocabulary of that level.
@@ -27,7 +27,7 @@ pub(crate) fn current(view: &(impl View + ?Sized)) -> Result<(u64, Arc<PolicySet
         .or_else(|_| PolicySet::compile_at(&sources, 6))
         .or_else(|_| PolicySet::compile_at(&sources, 2))
         .or_else(|_| PolicySet::compile_at(&sources, 1))
-        .map_err(|_| Fault::Broken {
+        .map_err(|_| Fault::InvariantViolated {
             rule: "stored policies compile",
         })?;
     Ok((record.version, Arc::new(set)))
@@ -71,9 +71,9 @@ pub(crate) fn set(
     let sources: Vec<Source> = command
         .sources
         .iter()
-        .map(|s| Source {
-            name: s.name.clone(),
-            text: s.text.clone(),
+        .map(|source| Source {
+            name: source.name.clone(),
+            text: source.text.clone(),
         })
         .collect();
     let set = match active.recompile(&sources, level) {
@@ -86,9 +86,9 @@ pub(crate) fn set(
         sources: command
             .sources
             .iter()
-            .map(|s| PolicyText {
-                name: s.name.clone(),
-                text: s.text.clone(),
+            .map(|source| PolicyText {
+                name: source.name.clone(),
+                text: source.text.clone(),
             })
             .collect(),
         command: bytes::Bytes::copy_from_slice(body_hash),

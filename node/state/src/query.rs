@@ -1,4 +1,5 @@
-//! Lookups: pure functions over a view, shared by apply and the release path.
+//! Lookups in the replicated state: pure functions over a view, shared by the state machine and the release of
+//! fragments.
 
 use crate::access::Subject;
 use crate::dealings;
@@ -26,18 +27,18 @@ pub fn principal_by_key(view: &(impl View + ?Sized), client_key: &Hash, now_ms: 
     if retired {
         return Ok(None);
     }
-    let id = PrincipalId::parse(&owner.principal).map_err(|_| Fault::Broken {
+    let id = PrincipalId::parse(&owner.principal).map_err(|_| Fault::InvariantViolated {
         rule: "a key belongs to a principal",
     })?;
     principal(view, id, now_ms)
 }
 
 /// Returns the principal to which `client_key` was registered, whether or not it is live.
-pub fn owner(view: &(impl View + ?Sized), client_key: &Hash) -> Result<Option<PrincipalRecord>, Fault> {
+pub fn key_owner(view: &(impl View + ?Sized), client_key: &Hash) -> Result<Option<PrincipalRecord>, Fault> {
     let Some(owner) = load::<KeyOwner>(view, &keys::registered_key(client_key))? else {
         return Ok(None);
     };
-    let id = PrincipalId::parse(&owner.principal).map_err(|_| Fault::Broken {
+    let id = PrincipalId::parse(&owner.principal).map_err(|_| Fault::InvariantViolated {
         rule: "a key belongs to a principal",
     })?;
     load(view, &keys::principal(id))
@@ -106,10 +107,10 @@ pub fn secret_at(
     let Some(id) = view.name_get(keys::NAME_SECRET, &parent, name.as_bytes())? else {
         return Ok(None);
     };
-    let id = SecretId::parse(&id).map_err(|_| Fault::Broken {
+    let id = SecretId::parse(&id).map_err(|_| Fault::InvariantViolated {
         rule: "a path stands for a secret id",
     })?;
-    let record = secret(view, tenant, id)?.ok_or(Fault::Broken {
+    let record = secret(view, tenant, id)?.ok_or(Fault::InvariantViolated {
         rule: "a named secret has a record",
     })?;
     Ok(Some((id, record)))
@@ -142,7 +143,7 @@ pub fn version(
     let Some(record) = load(view, &keys::version(id, number))? else {
         return Ok(None);
     };
-    let state = version_state(view, id, number)?.ok_or(Fault::Broken {
+    let state = version_state(view, id, number)?.ok_or(Fault::InvariantViolated {
         rule: "a version has its state",
     })?;
     Ok(Some((record, state)))
@@ -154,7 +155,7 @@ pub fn version_state(view: &(impl View + ?Sized), id: SecretId, number: u64) -> 
 }
 
 /// Returns whether a version is visible at log time `now_ms`: neither deleted nor expired.
-pub fn visible(state: &VersionState, now_ms: u64) -> bool {
+pub fn is_visible(state: &VersionState, now_ms: u64) -> bool {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::TimeToLiveIgnored.on() {
         return !state.deleted;
@@ -163,20 +164,23 @@ pub fn visible(state: &VersionState, now_ms: u64) -> bool {
 }
 
 /// Returns a bitmap, by position in the roster, of the holders that confirmed their fragment.
-pub fn confirmed(view: &(impl View + ?Sized), state: &VersionState, n: u16) -> Result<u64, Fault> {
-    let all = (1_u64 << n) - 1;
-    Ok(load::<PendingDealing>(view, &keys::pending(state.log_index))?.map_or(all, |pending| pending.confirmed))
+pub fn confirmed_holders(view: &(impl View + ?Sized), state: &VersionState, n: u16) -> Result<u64, Fault> {
+    let all_confirmed = (1_u64 << n) - 1;
+    Ok(load::<PendingDealing>(view, &keys::pending(state.log_index))?
+        .map_or(all_confirmed, |pending| pending.confirmed))
 }
 
 /// Returns the recorded outcome of a command, with its log index. Returns `None` if there is none, or if the nonce was
 /// used for another body.
 pub fn outcome(view: &(impl View + ?Sized), command: &CommandId) -> Result<Option<v1::Outcome>, Fault> {
-    let done = load::<Done>(view, &keys::done(command.principal, &command.nonce))?;
-    let done = done.filter(|done| done.body_hash == command.body_hash.as_slice());
-    let decoded = done.map(|done| {
-        let outcome = v1::Outcome::decode(done.outcome).map_err(|_| Fault::Corrupt { kind: keys::DONE })?;
+    let recorded = load::<Done>(view, &keys::command_outcome(command.principal, &command.nonce))?;
+    let recorded = recorded.filter(|recorded| recorded.body_hash == command.body_hash.as_slice());
+    let decoded = recorded.map(|recorded| {
+        let outcome = v1::Outcome::decode(recorded.outcome).map_err(|_| Fault::Corrupt {
+            kind: keys::COMMAND_OUTCOME,
+        })?;
         Ok(v1::Outcome {
-            index: done.index,
+            index: recorded.index,
             ..outcome
         })
     });
@@ -187,7 +191,7 @@ pub fn outcome(view: &(impl View + ?Sized), command: &CommandId) -> Result<Optio
 /// dropped.
 pub fn confirmations(view: &(impl View + ?Sized), id: SecretId, number: u64, n: u16) -> Result<Option<usize>, Fault> {
     match version_state(view, id, number)? {
-        Some(state) if !state.destroyed => Ok(Some(confirmed(view, &state, n)?.count_ones() as usize)),
+        Some(state) if !state.destroyed => Ok(Some(confirmed_holders(view, &state, n)?.count_ones() as usize)),
         _ => Ok(None),
     }
 }
@@ -197,9 +201,9 @@ pub fn audit_anchor(view: &(impl View + ?Sized), node: u16) -> Result<Option<Anc
     load(view, &keys::audit_anchor(node))
 }
 
-/// A dealing that a holder has not confirmed.
+/// A dealing for which a node has not yet confirmed its fragment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Unconfirmed {
+pub struct UnconfirmedDealing {
     /// The dealing's log index.
     pub index: u64,
     /// The secret that was written.
@@ -221,30 +225,30 @@ pub fn unconfirmed(
     position_in_epoch: impl Fn(u64) -> Option<usize>,
     after: Option<u64>,
     limit: usize,
-) -> Result<(Vec<Unconfirmed>, Option<u64>), Fault> {
+) -> Result<(Vec<UnconfirmedDealing>, Option<u64>), Fault> {
     let after = after.map(keys::pending);
     let mut unconfirmed_dealings = Vec::new();
-    let page = view.scan(&keys::pendings(), after.as_deref(), limit)?;
-    let full = page.len() == limit;
+    let page = view.scan(&keys::all_pending(), after.as_deref(), limit)?;
+    let is_full_page = page.len() == limit;
     let mut last = None;
     for (key, value) in page {
         let pending: PendingDealing = decode(&key, value)?;
-        let broken = Fault::Broken {
+        let fault = Fault::InvariantViolated {
             rule: "a pending dealing has an index and a secret",
         };
-        let (_, index) = key.split_last_chunk::<8>().ok_or(broken.clone())?;
+        let (_, index) = key.split_last_chunk::<8>().ok_or(fault.clone())?;
         let index = u64::from_be_bytes(*index);
         last = Some(index);
         if position_in_epoch(pending.epoch).is_some_and(|position| pending.confirmed & (1 << position) == 0) {
-            let secret = SecretId::parse(&pending.secret).map_err(|_| broken)?;
-            unconfirmed_dealings.push(Unconfirmed {
+            let secret = SecretId::parse(&pending.secret).map_err(|_| fault)?;
+            unconfirmed_dealings.push(UnconfirmedDealing {
                 index,
                 secret,
                 version: pending.version,
             });
         }
     }
-    Ok((unconfirmed_dealings, last.filter(|_| full)))
+    Ok((unconfirmed_dealings, last.filter(|_| is_full_page)))
 }
 
 /// One child of a folder.
@@ -283,7 +287,7 @@ pub fn children(
         let rows = view.names(kind, &parent, after, limit)?;
         let is_truncated = rows.len() == limit;
         for (name, _) in rows {
-            let name = String::from_utf8(name).map_err(|_| Fault::Broken { rule: "names are text" })?;
+            let name = String::from_utf8(name).map_err(|_| Fault::InvariantViolated { rule: "names are text" })?;
             page.push(Child { name, folder });
         }
         let last = page.last().filter(|_| is_truncated);
@@ -304,7 +308,7 @@ pub fn versions(view: &(impl View + ?Sized), id: SecretId, limit: usize) -> Resu
     let rows = view.scan(&keys::version_states(id), None, limit)?;
     rows.into_iter()
         .map(|(key, value)| {
-            let (_, number) = key.split_last_chunk::<8>().ok_or(Fault::Broken {
+            let (_, number) = key.split_last_chunk::<8>().ok_or(Fault::InvariantViolated {
                 rule: "a version has a number",
             })?;
             Ok((u64::from_be_bytes(*number), decode(&key, value)?))
@@ -324,7 +328,7 @@ pub fn all_versions(
     let prefix = keys::all_version_states();
     let after = after.map(|(id, number)| keys::version_state(id, number));
     let rows = view.scan(&prefix, after.as_deref(), limit)?;
-    let broken = Fault::Broken {
+    let fault = Fault::InvariantViolated {
         rule: "a version has a secret and a number",
     };
     rows.into_iter()
@@ -332,8 +336,8 @@ pub fn all_versions(
             let suffix = key
                 .strip_prefix(prefix.as_slice())
                 .and_then(|suffix| suffix.split_last_chunk::<8>());
-            let (id, number) = suffix.ok_or(broken.clone())?;
-            let id = SecretId::parse(id).map_err(|_| broken.clone())?;
+            let (id, number) = suffix.ok_or(fault.clone())?;
+            let id = SecretId::parse(id).map_err(|_| fault.clone())?;
             Ok(((id, u64::from_be_bytes(*number)), decode(&key, value)?))
         })
         .collect()
@@ -410,7 +414,7 @@ fn decode_boot(key: &[u8], value: bytes::Bytes) -> Result<v1::BootKeys, Fault> {
 }
 
 /// Returns whether `kind` can be registered with `RegisterPrincipal`. Operators and nodes cannot.
-pub fn registrable(kind: PrincipalKind) -> bool {
+pub fn is_registrable(kind: PrincipalKind) -> bool {
     matches!(
         kind,
         PrincipalKind::Agent | PrincipalKind::Workload | PrincipalKind::Gateway | PrincipalKind::Person

@@ -50,7 +50,7 @@ impl Successor {
 
     /// Returns the nodes of this roster that have not signed it yet.
     #[must_use]
-    pub fn unsigned(&self) -> Vec<u16> {
+    pub fn missing_signers(&self) -> Vec<u16> {
         let signed = self.step.roster.iter().flat_map(|roster| &roster.nodes);
         let signed: BTreeSet<u32> = signed.map(|signature| signature.node).collect();
         let mut nodes = self.roster.indices();
@@ -70,7 +70,7 @@ pub(crate) fn load(
     if symbolon_sabotage::Bug::RosterOfTheProcess.on() {
         return Ok((initial_epochs, None));
     }
-    let broken = Fault::Broken {
+    let fault = Fault::InvariantViolated {
         rule: "logged rosters follow one another",
     };
     let mut rosters = initial_epochs.rosters().clone();
@@ -85,14 +85,14 @@ pub(crate) fn load(
         }
         let step: v1::RosterStep = decode(&key, value)?;
         if rosters.follow(&step, provider).is_err() {
-            let roster = rosters.successor(&step, provider).map_err(|_| broken.clone())?;
+            let roster = rosters.successor(&step, provider).map_err(|_| fault.clone())?;
             next = Some(Successor { step, roster });
         }
     }
     if rosters.newest().version == initial_version {
         return Ok((initial_epochs, next));
     }
-    let epochs = Epochs::of(&rosters).map_err(|_| broken)?;
+    let epochs = Epochs::of(&rosters).map_err(|_| fault)?;
     Ok((Arc::new(epochs), next))
 }
 
@@ -172,19 +172,20 @@ impl Machine {
             roster.nodes.clear();
         }
         let rosters = self.epochs.rosters();
-        let is_same_roster = |known: &Roster| {
+        let is_same_roster = |existing: &Roster| {
             let body = step.roster.as_ref().map(|roster| &roster.body);
-            body.is_some_and(|body| roster_hash(body) == known.hash)
+            body.is_some_and(|body| roster_hash(body) == existing.hash)
         };
         if is_same_roster(rosters.newest())
             || self
                 .successor
                 .as_ref()
-                .is_some_and(|waiting| is_same_roster(&waiting.roster))
+                .is_some_and(|pending| is_same_roster(&pending.roster))
         {
             // This is a retry: the sender did not learn that the roster was accepted.
             return Ok(Vec::new());
         }
+
         let next = match rosters.successor(&step, self.provider.as_ref()) {
             Ok(next) => next,
             Err(error) => return conflict(error.to_string()),
@@ -192,7 +193,7 @@ impl Machine {
         if next.operators != self.operators.list {
             return conflict("it does not name the operators in force".to_owned());
         }
-        let outdated = |waiting: &Successor| next.created_ms <= waiting.roster.created_ms;
+        let outdated = |pending: &Successor| next.created_ms <= pending.roster.created_ms;
         let outdated = self.successor.as_ref().is_some_and(outdated);
         #[cfg(feature = "sabotage")]
         let outdated = outdated && !symbolon_sabotage::Bug::EarlierRosterTaken.on();
@@ -202,20 +203,21 @@ impl Machine {
         if let Some(reason) = rejection_reason(rosters, &self.lost, &next) {
             return conflict(reason);
         }
+
         store(records, keys::roster(next.version), &step);
         self.successor = Some(Successor { step, roster: next });
-        let mut effects = self.lose_leaving_nodes(records, log_index);
+        let mut effects = self.declare_leaving_nodes_lost(records, log_index);
         effects.push(Effect::Successor);
         Ok(effects)
     }
 
     /// Declares the leaving nodes lost if t staying nodes have signed the next roster. A node signs only after it has
     /// applied that roster, so these signatures prove that enough nodes are live, whenever the operators signed.
-    fn lose_leaving_nodes(&mut self, records: &mut dyn Records, log_index: u64) -> Vec<Effect> {
+    fn declare_leaving_nodes_lost(&mut self, records: &mut dyn Records, log_index: u64) -> Vec<Effect> {
         let Some(next) = &self.successor else {
             return Vec::new();
         };
-        let unsigned = next.unsigned();
+        let unsigned = next.missing_signers();
         let (staying, leaving): (Vec<u16>, Vec<u16>) = self
             .roster
             .indices()
@@ -237,7 +239,7 @@ impl Machine {
     }
 
     /// Records a node's signature of the next roster. The last signature makes that roster current.
-    pub(crate) fn successor_signed(
+    pub(crate) fn apply_successor_signature(
         &mut self,
         records: &mut dyn Records,
         log_index: u64,
@@ -247,7 +249,7 @@ impl Machine {
             return Ok(Vec::new());
         };
         let is_awaited = next
-            .unsigned()
+            .missing_signers()
             .iter()
             .any(|node| u32::from(*node) == node_signature.node);
         let valid = next.is_signed_by(node_signature, self.provider.as_ref());
@@ -259,26 +261,29 @@ impl Machine {
         if signed.version != next.roster.version || !is_awaited || !valid || is_outdated {
             return Ok(Vec::new());
         }
+
         if let Some(roster) = &mut next.step.roster {
             roster.nodes.push(node_signature.clone());
             roster.nodes.sort_by_key(|node_signature| node_signature.node);
         }
         store(records, keys::roster(next.roster.version), &next.step);
         let step = next.step.clone();
-        let is_incomplete = !next.unsigned().is_empty();
-        let mut effects = self.lose_leaving_nodes(records, log_index);
+        let is_incomplete = !next.missing_signers().is_empty();
+        let mut effects = self.declare_leaving_nodes_lost(records, log_index);
         if is_incomplete {
             effects.push(Effect::Successor);
             return Ok(effects);
         }
-        let broken = Fault::Broken {
+
+        // All nodes have signed, so the roster becomes the current one.
+        let fault = Fault::InvariantViolated {
             rule: "a roster that all have signed follows the newest",
         };
         let mut rosters = self.epochs.rosters().clone();
         rosters
             .follow(&step, self.provider.as_ref())
-            .map_err(|_| broken.clone())?;
-        self.epochs = Arc::new(Epochs::of(&rosters).map_err(|_| broken)?);
+            .map_err(|_| fault.clone())?;
+        self.epochs = Arc::new(Epochs::of(&rosters).map_err(|_| fault)?);
         self.roster = Arc::clone(&self.epochs.newest().roster);
         self.successor = None;
         self.boots.retain(|node, _| self.roster.node(*node).is_some());

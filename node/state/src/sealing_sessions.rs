@@ -54,7 +54,7 @@ pub(crate) fn open_session(
     };
     store(records, key.clone(), &record);
     store(records, keys::session_use(&id), &SessionUse::default());
-    records.put(keys::due(record.expires_ms, &key), Bytes::new());
+    records.put(keys::expiry(record.expires_ms, &key), Bytes::new());
     Ok(id)
 }
 
@@ -66,7 +66,8 @@ pub(crate) fn epoch_changed(roster: &Roster) -> Refusal {
     .next("fetch the roster and write anew")
 }
 
-/// Counts one more dealing under a session, if the session allows it.
+/// Counts one more dealing against the limit of a sealing session. Fails if the session is unknown, expired or used up,
+/// or belongs to another dealer or epoch.
 pub(crate) fn use_session(
     records: &mut (impl Records + ?Sized),
     position: LogPosition<'_>,
@@ -107,7 +108,7 @@ pub(crate) fn use_session(
 /// Decrements a session's count of pending dealings. Drops the session if it allows no more dealings and none is
 /// pending.
 pub(crate) fn settle_session(records: &mut (impl Records + ?Sized), now_ms: u64, id: &[u8]) -> Result<(), Fault> {
-    let id = Hash::try_from(id).map_err(|_| Fault::Broken {
+    let id = Hash::try_from(id).map_err(|_| Fault::InvariantViolated {
         rule: "a dealing has a session",
     })?;
     let Some(mut usage) = load::<SessionUse>(records, &keys::session_use(&id))? else {
@@ -127,7 +128,7 @@ pub(crate) fn drop_session(records: &mut (impl Records + ?Sized), now_ms: u64, i
     let usage: SessionUse = load(records, &keys::session_use(id))?.unwrap_or_default();
     let is_finished = session.expires_ms <= now_ms || usage.dealings >= SESSION_DEALINGS_MAX;
     if is_finished && usage.pending == 0 {
-        records.delete(keys::due(session.expires_ms, &key));
+        records.delete(keys::expiry(session.expires_ms, &key));
         records.delete(key);
         records.delete(keys::session_use(id));
     }

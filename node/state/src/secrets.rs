@@ -9,7 +9,7 @@ use crate::names;
 use crate::query;
 use crate::records::{PendingDealing, SecretRecord, VersionRecord, VersionState};
 use crate::sealing_sessions::{epoch_changed, open_session, use_session};
-use crate::versions_kept::{destroy_excess, drop_oldest, excess};
+use crate::versions_kept::{destroy_excess, drop_oldest, newest_excess_version};
 use crate::view::{Records, store};
 use bytes::Bytes;
 use symbolon_crypto::Hash;
@@ -35,6 +35,7 @@ struct Digests {
     record: Hash,
 }
 
+/// Applies a command that writes a new version of a secret.
 pub(crate) fn put(
     machine: &Machine,
     records: &mut dyn Records,
@@ -71,7 +72,7 @@ pub(crate) fn put(
         effects.extend(drop_oldest(records, position.now_ms, &mut secret, id)?);
     }
     // Only the newest excess version is left: earlier writes, or the change of settings, destroyed the others.
-    let newest_excess = excess(&secret, machine.level);
+    let newest_excess = newest_excess_version(&secret, machine.level);
     effects.extend(destroy_excess(
         records,
         position.now_ms,
@@ -232,8 +233,8 @@ fn decide(
     }
 }
 
-/// Returns the audit entry for a change of a secret. There is an entry if the change was applied, with these effects,
-/// or if a policy with `@alert` denied it, with this code.
+/// Returns the audit entry for a command that changes a secret, given the command's outcome `code` and its `effects`.
+/// Returns `None` unless the change was applied, or a policy with `@alert` denied it.
 pub(crate) fn audit_entry(
     machine: &Machine,
     position: LogPosition<'_>,
@@ -396,7 +397,7 @@ fn check_session(
         if id != session_id {
             // A refused command has no effect, so remove the session again.
             let key = keys::session(&id);
-            records.delete(keys::due(
+            records.delete(keys::expiry(
                 position.now_ms.saturating_add(symbolon_wire::limits::SESSION_MS_MAX),
                 &key,
             ));

@@ -1,7 +1,7 @@
 //! Determines who must sign a command, and verifies the signatures.
 
 use crate::access::Subject;
-use crate::commands::{ApplyError, Refusal, Rules};
+use crate::commands::{ApplyError, Refusal, ValidationContext};
 use crate::identity;
 use crate::view::View;
 use symbolon_wire::Code;
@@ -10,7 +10,7 @@ use symbolon_wire::limits::{EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::command_body::Payload;
 
-impl Rules<'_> {
+impl ValidationContext<'_> {
     /// Verifies that the command has enough signatures and that all are valid, and returns its author.
     pub(crate) fn verify_signatures(
         self,
@@ -29,16 +29,16 @@ impl Rules<'_> {
             .into());
         }
         let needed = signatures_needed(&command.payload, self.operators);
-        let ahead = if needed > 1 {
+        let ahead_ms_max = if needed > 1 {
             EXPIRY_AHEAD_SEVERAL_MS_MAX
         } else {
             EXPIRY_AHEAD_MS_MAX
         };
-        if command.expires_ms <= now_ms || command.expires_ms > now_ms.saturating_add(ahead) {
+        if command.expires_ms <= now_ms || command.expires_ms > now_ms.saturating_add(ahead_ms_max) {
             let refusal = Refusal::new(
                 Code::Expired,
                 format!(
-                    "the command expires at {} ms; log time is {} ms, and at most {ahead} ms ahead are allowed",
+                    "the command expires at {} ms; log time is {} ms, and at most {ahead_ms_max} ms ahead are allowed",
                     command.expires_ms, now_ms
                 ),
             );
@@ -83,8 +83,8 @@ impl Rules<'_> {
         if subject.id != command.principal {
             return reject("the signing key belongs to another principal");
         }
-        let signed = signing_bytes(&command.body_bytes);
-        let is_invalid = self.provider.p256(&key, &signed, &signature.signature).is_err();
+        let message = signing_bytes(&command.body_bytes);
+        let is_invalid = self.provider.p256(&key, &message, &signature.signature).is_err();
         #[cfg(feature = "sabotage")]
         let is_invalid = is_invalid && !symbolon_sabotage::Bug::SignatureUnchecked.on();
         if is_invalid {
@@ -102,7 +102,7 @@ impl Rules<'_> {
         needed: u32,
     ) -> Result<Subject, ApplyError> {
         let reject = |message: &str| Err(Refusal::new(Code::BadSignature, message).into());
-        let signed = signing_bytes(&command.body_bytes);
+        let message = signing_bytes(&command.body_bytes);
         let mut author = None;
         let mut count = 0;
         for signature in &command.signatures {
@@ -116,7 +116,7 @@ impl Rules<'_> {
             };
             if self
                 .provider
-                .p256(&operator.key, &signed, &signature.signature)
+                .p256(&operator.key, &message, &signature.signature)
                 .is_err()
             {
                 return reject(&format!("the signature of {} is wrong", operator.name));

@@ -15,23 +15,25 @@ use symbolon_wire::{Code, v1};
 /// registration.
 pub(crate) fn add(records: &mut dyn Records, command: &v1::LimitPrincipal, now_ms: u64) -> Result<(), ApplyError> {
     let (id, mut record) = load_registered(records, &command.id)?;
-    let Some(new) = command.suspension.clone().filter(|new| new.lasts(now_ms)) else {
+    let Some(suspension) = command.suspension.clone().filter(|suspension| suspension.lasts(now_ms)) else {
         return Err(Refusal::new(Code::Expired, "a suspension ends in the future").into());
     };
-    if let (false, Err(error)) = (new.path.is_empty(), Path::parse(&new.path)) {
+    if let (false, Err(error)) = (suspension.path.is_empty(), Path::parse(&suspension.path)) {
         return Err(Refusal::new(Code::BadPath, error.to_string()).into());
     }
     let mut grants = grants(&record)?;
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::SuspensionShortened.on() {
-        grants.suspensions.retain(|old| old.path != new.path);
+        grants.suspensions.retain(|old| old.path != suspension.path);
     }
     // Leave the revision unchanged, so that a change that is still collecting signatures remains valid.
-    if grants.suspensions.iter().any(|old| old.includes(&new)) {
+    if grants.suspensions.iter().any(|old| old.includes(&suspension)) {
         return Ok(());
     }
-    grants.suspensions.retain(|old| old.lasts(now_ms) && !new.includes(old));
-    grants.suspensions.push(new);
+    grants
+        .suspensions
+        .retain(|old| old.lasts(now_ms) && !suspension.includes(old));
+    grants.suspensions.push(suspension);
     if grants.suspensions.len() > SUSPENSIONS_MAX {
         let message = format!("{} has {SUSPENSIONS_MAX} suspensions already", record.name);
         return Err(Refusal::new(Code::TooLarge, message)

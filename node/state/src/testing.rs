@@ -32,7 +32,7 @@ use symbolon_wire::statements::{Signer, roster_hash, roster_signature};
 use symbolon_wire::v1::{self, command_body::Payload};
 
 /// The cluster's creation time, in ms since 1970.
-pub const BIRTH_MS: u64 = 1_800_000_000_000;
+pub const CREATED_MS: u64 = 1_800_000_000_000;
 
 /// An in-memory record store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -153,7 +153,7 @@ pub struct NodeKeys {
     pub signing: SigningKey,
     /// The checkpoint key of the current boot; `None` before the first.
     pub checkpoint: Option<Ed25519SigningKey>,
-    /// X-Wing seed of the epoch.
+    /// The X-Wing seed of the node's sealing key for the epoch.
     pub seed: [u8; 32],
     /// The number of boots so far.
     pub boots: u64,
@@ -185,12 +185,12 @@ impl NodeKeys {
 }
 
 /// A simulated cluster: its state machine and records, and the keys of all its nodes and operators.
-pub struct World {
+pub struct TestCluster {
     /// The source of all randomness.
     pub rng: ChaCha20Rng,
     /// The cluster's roster.
     pub roster: Arc<Roster>,
-    /// The epoch that this roster begins.
+    /// The cluster's epochs at genesis.
     pub epochs: Arc<Epochs>,
     /// Node keys by roster position.
     pub nodes: Vec<NodeKeys>,
@@ -202,7 +202,7 @@ pub struct World {
     pub machine: Machine,
     /// Index of the last entry.
     pub index: u64,
-    /// The time at which the next command is made, ms.
+    /// The current time in ms since 1970, from which the expiry of new commands is computed.
     pub now_ms: u64,
     /// The number of clock readings that each node has taken.
     ticks: Vec<AtomicU64>,
@@ -237,7 +237,8 @@ pub fn signed_step(body: v1::RosterBody, operators: &[Author]) -> v1::RosterStep
     }
 }
 
-/// Makes and signs a genesis roster for `n` nodes, one region each, with m = 1.
+/// Creates and signs a genesis roster for `nodes`, each in its own region. Changes need the signatures of `needed`
+/// operators.
 pub fn genesis(rng: &mut ChaCha20Rng, nodes: &[NodeKeys], operators: &[Author], needed: u32) -> Roster {
     let entries = (1..).zip(nodes);
     let entries = entries.map(|(index, node)| node.entry(index, &format!("region-{index}")));
@@ -246,7 +247,7 @@ pub fn genesis(rng: &mut ChaCha20Rng, nodes: &[NodeKeys], operators: &[Author], 
         cluster: copy(&random::<16>(rng)),
         version: 0,
         previous: Bytes::new(),
-        created_ms: BIRTH_MS,
+        created_ms: CREATED_MS,
         suite: SUITE.into(),
         threshold: (nodes.len() / 2 + 1) as u32,
         operators: (1..)
@@ -286,7 +287,7 @@ pub fn genesis(rng: &mut ChaCha20Rng, nodes: &[NodeKeys], operators: &[Author], 
     Roster::genesis(message.encode_to_vec().into(), None, &Portable).expect("a roster made by the rules")
 }
 
-impl World {
+impl TestCluster {
     /// Creates a cluster of `n` nodes at the highest feature level, with `operators` operators who must all sign.
     pub fn new(seed: u64, n: usize, operators: usize) -> Self {
         let mut world = Self::at_first_level(seed, n, operators);
@@ -294,7 +295,7 @@ impl World {
         world
     }
 
-    /// Creates a cluster like [`World::new`], but at feature level 1, where every cluster starts.
+    /// Creates a cluster like [`TestCluster::new`], but at feature level 1, where every cluster starts.
     pub fn at_first_level(seed: u64, n: usize, operators: usize) -> Self {
         let mut rng = ChaCha20Rng::seed_from_u64(seed);
         let nodes: Vec<NodeKeys> = (0..n).map(|_| NodeKeys::new(&mut rng)).collect();
@@ -316,7 +317,7 @@ impl World {
             records,
             machine,
             index: 0,
-            now_ms: BIRTH_MS,
+            now_ms: CREATED_MS,
             ticks: (0..n).map(|_| AtomicU64::new(0)).collect(),
         };
         for position in 0..n {
@@ -390,8 +391,8 @@ impl World {
             tls_key: copy(tls.verifying_key().spki()),
             checkpoint_key: copy(checkpoint.as_bytes()),
             signature: copy(&node.identity.sign(&signed)),
-            feature_level: crate::levels::known(),
-            feature_signature: copy(&node.signing.sign(&signer.feature(crate::levels::known()))),
+            feature_level: crate::levels::max_supported(),
+            feature_signature: copy(&node.signing.sign(&signer.feature(crate::levels::max_supported()))),
         }
     }
 
@@ -457,7 +458,7 @@ impl World {
         self.command_with(payload, signers, &nonce)
     }
 
-    /// Builds a command like [`World::command`], but with the given nonce.
+    /// Builds a command like [`TestCluster::command`], but with the given nonce.
     pub fn command_with(&self, payload: Payload, signers: &[&Author], nonce: &[u8; 32]) -> v1::Command {
         let author = signers.first().expect("a command has an author");
         let body = encode_body(self.roster.cluster, author.id, nonce, self.now_ms + 60_000, payload);
@@ -467,18 +468,27 @@ impl World {
     /// Applies a command.
     ///
     /// # Panics
-    /// If [`World::told`] gives another outcome than apply, or is wrong about whether apply leaves a record.
+    /// If [`TestCluster::unlogged_outcome`] returns another outcome than applying the command does, or is wrong about
+    /// whether that leaves a record.
     pub fn submit(&mut self, command: &v1::Command) -> v1::Outcome {
-        let told = self.told(command);
-        let before = self.count(keys::DONE);
+        let predicted = self.unlogged_outcome(command);
+        let before = self.count(keys::COMMAND_OUTCOME);
         let outcome = self
             .apply(Kind::Command.number(), command.encode_to_vec().into())
             .outcome;
-        assert_eq!(self.count(keys::DONE) - before, usize::from(told.is_none()), "{told:?}");
-        if let Some(mut told) = told {
+        assert_eq!(
+            self.count(keys::COMMAND_OUTCOME) - before,
+            usize::from(predicted.is_none()),
+            "{predicted:?}"
+        );
+        if let Some(mut predicted) = predicted {
             // The log index is known beforehand only if the command was applied before.
-            told.index = if told.repeated { told.index } else { outcome.index };
-            assert_eq!(told, outcome);
+            predicted.index = if predicted.repeated {
+                predicted.index
+            } else {
+                outcome.index
+            };
+            assert_eq!(predicted, outcome);
         }
         outcome
     }
@@ -486,8 +496,8 @@ impl World {
     /// Returns the outcome that a node gives without logging the command, if it would leave no record.
     ///
     /// # Panics
-    /// If the records do not read.
-    pub fn told(&self, command: &v1::Command) -> Option<v1::Outcome> {
+    /// If the records cannot be read.
+    pub fn unlogged_outcome(&self, command: &v1::Command) -> Option<v1::Outcome> {
         let rules = self.machine.rules();
         let payload = command.encode_to_vec().into();
         outcome_without_record(&self.records, rules, self.log_time_ms(), payload).expect("memory")
@@ -500,11 +510,11 @@ impl World {
             name: "test.cedar".to_owned(),
             text: text.to_owned(),
         }];
-        self.by_operators(Payload::Policies(v1::SetPolicies { previous, sources }))
+        self.submit_as_operators(Payload::Policies(v1::SetPolicies { previous, sources }))
     }
 
     /// Applies a command that all operators sign.
-    pub fn by_operators(&mut self, payload: Payload) -> v1::Outcome {
+    pub fn submit_as_operators(&mut self, payload: Payload) -> v1::Outcome {
         let nonce = random(&mut self.rng);
         let signers: Vec<&Author> = self.operators.iter().collect();
         let command = self.command_with(payload, &signers, &nonce);
@@ -520,7 +530,7 @@ impl World {
             name: format!("spiffe://test/{name}"),
             owner: "owner@test".to_owned(),
             purpose: "testing".to_owned(),
-            expires_ms: BIRTH_MS + 365 * 24 * 60 * 60 * 1000,
+            expires_ms: CREATED_MS + 365 * 24 * 60 * 60 * 1000,
             groups: vec!["testers".to_owned()],
             keys: vec![copy(author.key.verifying_key().spki())],
         }
@@ -530,13 +540,13 @@ impl World {
     pub fn agent(&mut self, name: &str) -> Author {
         let author = Author::new(&mut self.rng);
         let registration = self.registration(&author, name);
-        let outcome = self.by_operators(Payload::Register(registration));
+        let outcome = self.submit_as_operators(Payload::Register(registration));
         assert_eq!(outcome.code, 0, "{}", outcome.message);
         author
     }
 
     /// Returns a new author that is not registered.
-    pub fn stranger(&mut self) -> Author {
+    pub fn unregistered_author(&mut self) -> Author {
         Author::new(&mut self.rng)
     }
 
@@ -574,7 +584,8 @@ impl World {
         open
     }
 
-    /// Deals a version under the author's session; if there is none, the put opens one.
+    /// Builds an unsigned write of `value`, whose fragments are sealed under the author's sealing session. If the
+    /// author has no session, the write opens one.
     pub fn put(&mut self, author: &mut Author, path: &str, secret: SecretId, version: u64, value: &[u8]) -> Put {
         let open = author.session.is_none().then(|| self.open_session(author));
         let session = author.session.as_ref().expect("just opened");
@@ -681,21 +692,21 @@ impl World {
     }
 
     /// Returns whether the session with this id is still stored.
-    pub fn keeps_session(&self, id: &[u8]) -> bool {
+    pub fn has_session(&self, id: &[u8]) -> bool {
         let id = id.try_into().expect("32 bytes");
         self.records.get(&keys::session(&id)).expect("memory").is_some()
     }
 }
 
-/// A put that is dealt and not yet signed.
+/// A write of a secret whose fragments are dealt, but whose command is not yet signed.
 pub struct Put {
-    /// The message.
+    /// The payload of the write command.
     pub message: v1::PutSecret,
-    /// The result of dealing.
+    /// The result of encrypting the value and splitting its data key.
     pub dealt: Dealt,
 }
 
-/// Signs a body.
+/// Signs an encoded command body with the keys of `signers`, and returns the command.
 pub fn sign(body: Bytes, signers: &[&Author]) -> v1::Command {
     let signed = signing_bytes(&body);
     let signatures = signers

@@ -93,6 +93,7 @@ pub(crate) fn change(
         );
         return Err(Refusal::new(Code::Conflict, message).into());
     }
+
     let all_versions = selection.versions.is_empty();
     let numbers: Vec<u64> = if all_versions {
         (secret.oldest..=secret.latest).collect()
@@ -115,6 +116,7 @@ pub(crate) fn change(
             updates.insert(number, (state, new_state));
         }
     }
+
     let mut effects = vec![Effect::Deleted { secret: id }];
     if !updates.is_empty() {
         let versions = updates.keys().copied().collect();
@@ -157,9 +159,9 @@ pub(crate) fn drop_dealing(
     }
     records.delete(keys::version(id, number));
     let pending = keys::pending(state.log_index);
-    if let Some(waiting) = load::<PendingDealing>(records, &pending)? {
+    if let Some(dealing) = load::<PendingDealing>(records, &pending)? {
         records.delete(pending);
-        settle_session(records, now_ms, &waiting.session)?;
+        settle_session(records, now_ms, &dealing.session)?;
     }
     Ok(Some(Effect::Destroyed {
         secret: id,

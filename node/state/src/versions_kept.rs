@@ -10,8 +10,8 @@ use crate::view::{Fault, Records, load, store};
 use std::ops::RangeInclusive;
 use symbolon_wire::ids::SecretId;
 
-/// Returns how many versions a secret keeps at this level if its settings set no limit. 0 means the maximum for any
-/// secret.
+/// Returns how many versions a secret keeps at this feature level if its settings set no limit. 0 means that only the
+/// global maximum applies.
 #[cfg_attr(
     not(feature = "sabotage"),
     expect(unused_variables, reason = "alike at all levels that ship")
@@ -24,7 +24,8 @@ fn default_versions_to_keep(level: u32) -> u64 {
     0
 }
 
-/// Returns how many versions a secret keeps. 0 means the maximum for any secret.
+/// Returns how many versions a secret with the setting `max_versions` keeps. 0 means that only the global maximum
+/// applies.
 pub(crate) fn versions_to_keep(max_versions: u64, level: u32) -> u64 {
     match max_versions {
         0 => default_versions_to_keep(level),
@@ -33,7 +34,7 @@ pub(crate) fn versions_to_keep(max_versions: u64, level: u32) -> u64 {
 }
 
 /// Returns the newest version that is too old to be kept, or 0 if there is none.
-pub(crate) fn excess(secret: &SecretRecord, level: u32) -> u64 {
+pub(crate) fn newest_excess_version(secret: &SecretRecord, level: u32) -> u64 {
     match versions_to_keep(secret.max_versions, level) {
         0 => 0,
         limit => secret.latest.saturating_sub(limit),

@@ -23,7 +23,7 @@ pub enum Fault {
     },
     /// An invariant of the state machine does not hold.
     #[error("state breaks its own rule: {rule}")]
-    Broken {
+    InvariantViolated {
         /// The violated invariant.
         rule: &'static str,
     },

@@ -1,12 +1,12 @@
-//! Two builds that differ in the behaviour of one level apply the same log. Below the level they agree; from it on, the
-//! older build stops.
+//! Tests two builds that apply the same log and differ in the behaviour of one feature level. Below that level they
+//! agree. Once the cluster reaches it, the older build stops.
 
 use bytes::Bytes;
 use std::sync::Arc;
 use symbolon_crypto::enc::sha256;
 use symbolon_crypto::provider::Portable;
 use symbolon_sabotage::as_build;
-use symbolon_state::testing::{Author, MemoryRecords, World};
+use symbolon_state::testing::{Author, MemoryRecords, TestCluster};
 use symbolon_state::{Applied, Effect, Entry, Fault, Kind, Machine, levels, query};
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -16,53 +16,58 @@ const PATHS: [&str; 2] = ["prod/one", "prod/two"];
 const LOGS: u64 = 16;
 const ENTRIES: usize = 60;
 
-/// Pseudorandom numbers from a seed.
-struct Dice(u64, u64);
+/// A pseudorandom number generator, made of a seed and a counter.
+struct SeededRng(u64, u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, end: u64) -> u64 {
         self.1 += 1;
-        let drawn = sha256(&[self.0.to_be_bytes(), self.1.to_be_bytes()].concat());
-        u64::from_be_bytes(*drawn.first_chunk().unwrap()) % end
+        let digest = sha256(&[self.0.to_be_bytes(), self.1.to_be_bytes()].concat());
+        u64::from_be_bytes(*digest.first_chunk().unwrap()) % end
     }
 }
 
-/// The state of one node, kept by one build.
+/// The state of one node, as computed by one of the two builds.
 struct Replica {
-    next: bool,
+    is_next_build: bool,
     records: MemoryRecords,
     machine: Machine,
 }
 
 impl Replica {
-    /// Starts a node on these records, as the next build or as this one.
-    fn start(world: &World, records: MemoryRecords, next: bool) -> Result<Self, Fault> {
-        let machine = as_build(next, || {
+    /// Starts a node from `records`. It runs the next build if `is_next_build` is set, and the current build otherwise.
+    fn start(world: &TestCluster, records: MemoryRecords, is_next_build: bool) -> Result<Self, Fault> {
+        let machine = as_build(is_next_build, || {
             Machine::load(&records, Arc::clone(&world.epochs), Arc::new(Portable))
         })?;
-        Ok(Self { next, records, machine })
+        Ok(Self {
+            is_next_build,
+            records,
+            machine,
+        })
     }
 
     fn apply(&mut self, entry: &Entry) -> Result<Applied, Fault> {
-        as_build(self.next, || self.machine.apply(&mut self.records, entry))
+        as_build(self.is_next_build, || self.machine.apply(&mut self.records, entry))
     }
 }
 
-/// A log that `world` writes and applies as the next build does, and that the replicas apply too.
+/// A replicated log under test. `world` writes it and applies it as the next build, and each replica applies it too.
 struct Log {
-    world: World,
+    world: TestCluster,
     author: Author,
     secrets: [(SecretId, u64); 2],
     replicas: Vec<Replica>,
 }
 
 impl Log {
-    /// The log of a cluster whose nodes all run this build, with one replica of each build.
-    fn new(mut world: World) -> Self {
+    /// Creates the log of a cluster whose nodes all run the current build, with one replica of each build.
+    fn new(mut world: TestCluster) -> Self {
         assert_eq!(world.set_policies("permit(principal, action, resource);").code, 0);
         let author = world.agent("author");
         let secrets = [(world.secret_id(), 0), (world.secret_id(), 0)];
-        let replicas = [false, true].map(|next| Replica::start(&world, world.records.clone(), next).unwrap());
+        let replicas =
+            [false, true].map(|is_next_build| Replica::start(&world, world.records.clone(), is_next_build).unwrap());
         Self {
             world,
             author,
@@ -71,7 +76,7 @@ impl Log {
         }
     }
 
-    /// Applies an entry everywhere; all replicas must come to the same result.
+    /// Applies an entry to `world` and to every replica, and asserts that all get the same result.
     fn apply(&mut self, kind: Kind, payload: Bytes) -> Applied {
         let applied = as_build(true, || self.world.apply(kind.number(), payload.clone()));
         let index = self.world.index;
@@ -82,7 +87,7 @@ impl Log {
             chain: sha256(&index.to_be_bytes()),
         };
         for replica in &mut self.replicas {
-            let build = if replica.next { "the next" } else { "this" };
+            let build = if replica.is_next_build { "the next" } else { "this" };
             assert_eq!(
                 replica.apply(&entry).as_ref(),
                 Ok(&applied),
@@ -114,7 +119,7 @@ impl Log {
         outcome
     }
 
-    fn settle(&mut self, number: usize, max_versions: u64) -> v1::Outcome {
+    fn set_max_versions(&mut self, number: usize, max_versions: u64) -> v1::Outcome {
         let (id, _) = self.secrets[number];
         let previous = query::metadata(&self.world.records, id).unwrap().version;
         let settings = v1::SecretSettings {
@@ -142,33 +147,33 @@ impl Log {
         }
     }
 
-    /// Restarts a node as this or the next build.
-    fn boot(&mut self, position: usize, next: bool) {
+    /// Restarts the node at `position` with the current or the next build.
+    fn boot(&mut self, position: usize, is_next_build: bool) {
         self.world.nodes[position].boots += 1;
-        let statement = as_build(next, || self.world.boot_statement(position));
+        let statement = as_build(is_next_build, || self.world.boot_statement(position));
         self.apply(Kind::BootKeys, statement.encode_to_vec().into());
     }
 
-    fn raise(&mut self, level: u32) -> Vec<Effect> {
+    fn raise_level(&mut self, level: u32) -> Vec<Effect> {
         let raise = v1::FeatureLevel { level };
         self.apply(Kind::FeatureLevel, raise.encode_to_vec().into()).effects
     }
 
-    /// Applies an entry of a random kind. Node 1 stays at this build.
-    fn anything(&mut self, dice: &mut Dice) {
-        let number = usize::try_from(dice.below(2)).unwrap();
-        let version = 1 + dice.below(self.secrets[number].1 + 1);
-        match dice.below(14) {
+    /// Applies an entry of a random kind. Node 1 stays on the current build.
+    fn apply_random_entry(&mut self, rng: &mut SeededRng) {
+        let number = usize::try_from(rng.below(2)).unwrap();
+        let version = 1 + rng.below(self.secrets[number].1 + 1);
+        match rng.below(14) {
             0..=6 => drop(self.write(number)),
-            7 => drop(self.settle(number, [0, 1, 2, 5][usize::try_from(dice.below(4)).unwrap()])),
+            7 => drop(self.set_max_versions(number, [0, 1, 2, 5][usize::try_from(rng.below(4)).unwrap()])),
             8 => drop(self.command(Payload::Delete(self.versions(number, version)))),
             9 => drop(self.command(Payload::Undelete(self.versions(number, version)))),
             10 => drop(self.command(Payload::Destroy(self.versions(number, version)))),
             11 => {
-                let position = 1 + usize::try_from(dice.below(2)).unwrap();
-                self.boot(position, dice.below(2) == 1);
+                let position = 1 + usize::try_from(rng.below(2)).unwrap();
+                self.boot(position, rng.below(2) == 1);
             }
-            12 => drop(self.raise(u32::try_from(dice.below(5)).unwrap())),
+            12 => drop(self.raise_level(u32::try_from(rng.below(5)).unwrap())),
             _ => {
                 let later = self.world.now_ms + 1_000;
                 let ticks = (0..3).map(|position| self.world.tick(position, later)).collect();
@@ -184,28 +189,31 @@ impl Log {
             self.boot(position, true);
         }
         // From here on, a node of this build cannot continue.
-        self.replicas.retain(|replica| replica.next);
-        assert_eq!(self.raise(levels::NEXT), [Effect::FeatureLevel { level: levels::NEXT }]);
+        self.replicas.retain(|replica| replica.is_next_build);
+        assert_eq!(
+            self.raise_level(levels::NEXT),
+            [Effect::FeatureLevel { level: levels::NEXT }]
+        );
     }
 
-    fn destroyed(&self, number: usize) -> Vec<u64> {
+    fn destroyed_versions(&self, number: usize) -> Vec<u64> {
         let versions = query::versions(&self.world.records, self.secrets[number].0, 100).unwrap();
-        let gone = versions.into_iter().filter(|(_, state)| state.destroyed);
-        gone.map(|(version, _)| version).collect()
+        let destroyed = versions.into_iter().filter(|(_, state)| state.destroyed);
+        destroyed.map(|(version, _)| version).collect()
     }
 }
 
 #[test]
 fn below_the_level_two_builds_apply_every_log_alike() {
     for seed in 0..LOGS {
-        let mut dice = Dice(seed, 0);
+        let mut rng = SeededRng(seed, 0);
         let world = match seed % 2 {
-            0 => World::new(seed, 3, 1),
-            _ => World::at_first_level(seed, 3, 1),
+            0 => TestCluster::new(seed, 3, 1),
+            _ => TestCluster::at_first_level(seed, 3, 1),
         };
         let mut log = Log::new(world);
         for _ in 0..ENTRIES {
-            log.anything(&mut dice);
+            log.apply_random_entry(&mut rng);
         }
         for number in [0, 1] {
             assert!(
@@ -220,18 +228,18 @@ fn below_the_level_two_builds_apply_every_log_alike() {
 #[test]
 fn an_upgraded_node_has_the_same_state_as_one_that_always_ran_the_next_build() {
     for seed in 100..100 + LOGS {
-        let mut dice = Dice(seed, 0);
-        let mut log = Log::new(World::new(seed, 3, 1));
+        let mut rng = SeededRng(seed, 0);
+        let mut log = Log::new(TestCluster::new(seed, 3, 1));
         for _ in 0..ENTRIES / 2 {
-            log.anything(&mut dice);
+            log.apply_random_entry(&mut rng);
         }
         let old = log.replicas.remove(0);
-        assert!(!old.next);
+        assert!(!old.is_next_build);
         let upgraded = Replica::start(&log.world, old.records, true).unwrap();
         log.replicas.push(upgraded);
         log.upgrade();
         for _ in 0..ENTRIES / 2 {
-            log.anything(&mut dice);
+            log.apply_random_entry(&mut rng);
         }
         assert_eq!(log.replicas.len(), 2);
         assert_eq!(
@@ -244,48 +252,48 @@ fn an_upgraded_node_has_the_same_state_as_one_that_always_ran_the_next_build() {
 
 #[test]
 fn from_the_level_on_the_next_build_s_behaviour_holds_and_the_level_never_goes_down() {
-    let mut log = Log::new(World::new(1, 3, 1));
+    let mut log = Log::new(TestCluster::new(1, 3, 1));
     for _ in 0..6 {
         assert_eq!(log.write(0).code, 0);
     }
     for position in 0..2 {
         log.boot(position, true);
-        assert_eq!(log.raise(levels::NEXT), [], "node 3 runs this build");
+        assert_eq!(log.raise_level(levels::NEXT), [], "node 3 runs this build");
         assert_eq!(log.write(0).code, 0);
     }
-    assert_eq!(log.destroyed(0), [0; 0], "of eight versions none is gone");
+    assert_eq!(log.destroyed_versions(0), [0; 0], "of eight versions none is gone");
     log.upgrade();
     assert_eq!(
-        log.destroyed(0),
+        log.destroyed_versions(0),
         [0; 0],
         "what is there stays until something is written"
     );
     log.write(0);
-    assert_eq!(log.destroyed(0), [6]);
+    assert_eq!(log.destroyed_versions(0), [6]);
 
     // A node that returns to this build cannot follow; the others keep the level, whatever that node announces.
     log.boot(1, false);
     for level in 0..=FEATURE_LEVEL {
-        assert_eq!(log.raise(level), []);
+        assert_eq!(log.raise_level(level), []);
     }
     assert_eq!(query::feature_level(&log.world.records), Ok(levels::NEXT));
     log.write(0);
-    assert_eq!(log.destroyed(0), [6, 7]);
+    assert_eq!(log.destroyed_versions(0), [6, 7]);
     // A secret's own settings take precedence over the default.
-    assert_eq!(log.settle(0, 2).code, 0);
-    assert_eq!(log.destroyed(0), [1, 2, 3, 4, 5, 6, 7, 8]);
+    assert_eq!(log.set_max_versions(0, 2).code, 0);
+    assert_eq!(log.destroyed_versions(0), [1, 2, 3, 4, 5, 6, 7, 8]);
 }
 
 #[test]
 fn the_level_never_rises_while_builds_are_mixed() {
     for n in [3, 5] {
-        let mut log = Log::new(World::new(2, n, 1));
-        let all = (1_u32 << n) - 1;
-        for mixture in 0..all {
+        let mut log = Log::new(TestCluster::new(2, n, 1));
+        let all_upgraded = (1_u32 << n) - 1;
+        for upgraded_mask in 0..all_upgraded {
             for position in 0..n {
-                log.boot(position, mixture >> position & 1 == 1);
+                log.boot(position, upgraded_mask >> position & 1 == 1);
             }
-            assert_eq!(log.raise(levels::NEXT), [], "{mixture:b} of {n}");
+            assert_eq!(log.raise_level(levels::NEXT), [], "{upgraded_mask:b} of {n}");
             assert_eq!(log.world.machine.level(), FEATURE_LEVEL);
         }
         log.upgrade();
@@ -294,7 +302,7 @@ fn the_level_never_rises_while_builds_are_mixed() {
 
 #[test]
 fn a_node_of_the_old_build_that_comes_late_stops_at_the_level_and_names_it() {
-    let mut log = Log::new(World::new(3, 3, 1));
+    let mut log = Log::new(TestCluster::new(3, 3, 1));
     let mut late = log.replicas.remove(0);
     log.upgrade();
     let raise = Entry {
@@ -306,20 +314,20 @@ fn a_node_of_the_old_build_that_comes_late_stops_at_the_level_and_names_it() {
     // The late node has not seen the others announce the next build, so it ignores the entry. Then it gets their state.
     assert_eq!(late.apply(&raise).unwrap().effects, []);
     late.records = log.world.records.clone();
-    let stopped = Replica::start(&log.world, late.records.clone(), false).err();
+    let start_error = Replica::start(&log.world, late.records.clone(), false).err();
     let fault = Fault::NewerLevel {
         in_force: levels::NEXT,
         known: FEATURE_LEVEL,
     };
-    assert_eq!(stopped.as_ref(), Some(&fault));
-    let told = fault.to_string();
+    assert_eq!(start_error.as_ref(), Some(&fault));
+    let message = fault.to_string();
     let next = FEATURE_LEVEL + 1;
     for part in [
         format!("feature level {next} is in force"),
         format!("levels up to {FEATURE_LEVEL}"),
         format!("run a build that knows level {next}"),
     ] {
-        assert!(told.contains(&part), "{told}");
+        assert!(message.contains(&part), "{message}");
     }
     // As the next build, it continues where it stopped.
     let late = Replica::start(&log.world, late.records, true).unwrap();

@@ -21,7 +21,7 @@ use tokio::sync::{oneshot, watch};
 use crate::engine::{Op, Space};
 use crate::keys;
 use crate::limits::{LEAF_BYTES_MAX, LEAF_READ_BYTES_MAX, LEAVES_MAX};
-use crate::store::Inner;
+use crate::store::StoreInner;
 
 /// The size of a hash in bytes.
 const HASH_BYTES: usize = 32;
@@ -29,7 +29,7 @@ const HASH_BYTES: usize = 32;
 /// Level and index of a tile.
 type TileId = (u8, u64);
 
-/// Why a request to the audit log failed.
+/// The reason why a request to the audit log failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuditFault {
     /// The store failed.
@@ -50,13 +50,13 @@ pub enum AuditFault {
         checkpoint: u64,
     },
     /// The leaves do not match the tree.
-    #[error("the first {size} audit leaves do not have the root that their tree has")]
+    #[error("the first {size} audit leaves do not match the root of the stored tree")]
     TreeContradicts {
         /// Number of compared leaves.
         size: u64,
     },
     /// The requested leaves were deleted from the database. Their hashes are kept.
-    #[error("the audit log keeps its leaves from {kept_from} on")]
+    #[error("the audit log no longer stores the leaves before {kept_from}")]
     Forgotten {
         /// The index of the first leaf that is kept.
         kept_from: u64,
@@ -98,9 +98,9 @@ impl Appended {
 pub struct SavedCheckpoint {
     /// The number of leaves that the checkpoint covers.
     pub size: u64,
-    /// The Merkle root over those leaves.
+    /// The Merkle root over the first `size` leaves.
     pub root: Hash,
-    /// The signed note.
+    /// The checkpoint's text with its signatures, in the signed note format.
     pub note: Bytes,
 }
 
@@ -112,24 +112,24 @@ pub struct AuditLog {
 
 /// The state that all clones of an [`AuditLog`] share.
 struct Shared {
-    store: Arc<Inner>,
+    store: Arc<StoreInner>,
     tree: Mutex<Tree>,
     /// Held while a group is queued, so that leaves reach the disk in the order of their indices.
-    order: Mutex<()>,
+    append_order: Mutex<()>,
     /// The number of durable leaves.
     durable: AtomicU64,
     /// The index of the first leaf that is kept, which is a multiple of the tile width.
     kept_from: AtomicU64,
     /// Publishes the number of durable leaves to [`AuditLog::watch`].
-    grown: watch::Sender<u64>,
+    size_sender: watch::Sender<u64>,
 }
 
-/// The tree's right edge.
+/// The in-memory part of the audit log's Merkle tree: its right edge, and the tiles that are not durable yet.
 #[derive(Default)]
 struct Tree {
     size: u64,
     frontier: Frontier,
-    /// By tile level: the hashes of the tile that is not full yet.
+    /// The hashes of the tile that is not full yet, for each tile level.
     edge: BTreeMap<u8, Vec<Hash>>,
     /// Full tiles that are not durable yet.
     unwritten: BTreeMap<TileId, Vec<Hash>>,
@@ -143,7 +143,7 @@ struct PreparedAppend {
     first: u64,
     size: u64,
     ops: Vec<Op>,
-    full: Vec<TileId>,
+    full_tiles: Vec<TileId>,
 }
 
 impl std::fmt::Debug for AuditLog {
@@ -155,7 +155,7 @@ impl std::fmt::Debug for AuditLog {
 }
 
 impl Tree {
-    /// Adds a leaf; returns the tiles that it fills.
+    /// Adds a leaf hash to the tree, and returns the tiles that became full.
     fn append(&mut self, leaf: Hash) -> Vec<TileId> {
         let Self {
             size,
@@ -164,7 +164,7 @@ impl Tree {
             unwritten,
             ..
         } = self;
-        let mut full = Vec::new();
+        let mut full_tiles = Vec::new();
         frontier.append(leaf, |level, index, hash| {
             if !level.is_multiple_of(TILE_HEIGHT) {
                 return;
@@ -175,16 +175,16 @@ impl Tree {
             if index % TILE_WIDTH == TILE_WIDTH - 1 {
                 let tile = (level, index / TILE_WIDTH);
                 unwritten.insert(tile, std::mem::take(hashes));
-                full.push(tile);
+                full_tiles.push(tile);
             }
         });
         *size = frontier.size();
-        full
+        full_tiles
     }
 }
 
 impl AuditLog {
-    pub(crate) fn open(store: Arc<Inner>) -> Result<Self, AuditFault> {
+    pub(crate) fn open(store: Arc<StoreInner>) -> Result<Self, AuditFault> {
         let last = store
             .engine
             .last(Space::Audit, &keys::leaf(0), &keys::after_prefix(&[1]))?;
@@ -192,7 +192,7 @@ impl AuditLog {
             Some((key, _)) => keys::index_of(&key).map_or(0, |index| index.saturating_add(1)),
             None => 0,
         };
-        let kept_from = match store.get(Space::Audit, keys::KEPT_FROM)? {
+        let kept_from = match store.get(Space::Audit, keys::FIRST_RETAINED_LEAF)? {
             Some(bytes) => keys::index_of(&bytes).ok_or(StoreFault::Corrupt {
                 what: "first audit leaf kept",
                 kind: 5,
@@ -206,9 +206,9 @@ impl AuditLog {
                 size,
                 ..Tree::default()
             }),
-            order: Mutex::new(()),
+            append_order: Mutex::new(()),
             durable: AtomicU64::new(size),
-            grown: watch::Sender::new(size),
+            size_sender: watch::Sender::new(size),
         };
         let log = Self {
             shared: Arc::new(shared),
@@ -222,12 +222,12 @@ impl AuditLog {
         let mut edge = BTreeMap::new();
         let mut level = 0u8;
         loop {
-            let hashes = size.checked_shr(u32::from(level) * u32::from(TILE_HEIGHT)).unwrap_or(0);
-            if hashes == 0 {
+            let hash_count = size.checked_shr(u32::from(level) * u32::from(TILE_HEIGHT)).unwrap_or(0);
+            if hash_count == 0 {
                 break;
             }
-            let first = hashes - hashes % TILE_WIDTH;
-            let partial = (first..hashes)
+            let first = hash_count - hash_count % TILE_WIDTH;
+            let partial = (first..hash_count)
                 .map(|index| self.recover_hash(level, index))
                 .collect::<Result<Vec<_>, _>>()?;
             edge.insert(level, partial);
@@ -237,12 +237,12 @@ impl AuditLog {
         let frontier = Frontier::load(size, &self.reader(size)).map_err(|error| self.tile_error(error))?;
         self.shared.tree.lock().frontier = frontier;
         for saved in [self.checkpoint()?, self.cosigned()?].into_iter().flatten() {
-            let contradicts = AuditFault::CheckpointContradicts {
+            let contradiction = AuditFault::CheckpointContradicts {
                 size,
                 checkpoint: saved.size,
             };
             if saved.size > size || self.root(saved.size)? != saved.root {
-                return Err(contradicts);
+                return Err(contradiction);
             }
         }
         Ok(())
@@ -286,11 +286,11 @@ impl AuditLog {
             if let Some(hashes) = tree.unwritten.get(&(tile.level, tile.index)) {
                 return hashes.get(offset).copied().ok_or(AuditFault::Gap { index: tile.index });
             }
-            let hashes = tree
+            let hash_count = tree
                 .size
                 .checked_shr(u32::from(tile.level) * u32::from(TILE_HEIGHT))
                 .unwrap_or(0);
-            if tile.index == hashes / TILE_WIDTH {
+            if tile.index == hash_count / TILE_WIDTH {
                 let hashes = tree.edge.get(&tile.level);
                 return hashes
                     .and_then(|hashes| hashes.get(offset))
@@ -303,7 +303,7 @@ impl AuditLog {
     }
 
     fn reader(&self, size: u64) -> TileReader<impl Fn(&Tile, u16) -> Result<Hash, AuditFault>> {
-        TileReader::new(size, |tile: &Tile, place| self.hash(tile, place))
+        TileReader::new(size, |tile: &Tile, offset| self.hash(tile, offset))
     }
 
     fn tile_error(&self, error: TileError<AuditFault>) -> AuditFault {
@@ -322,8 +322,8 @@ impl AuditLog {
         self.enqueue(leaves, Durability::Synced)
     }
 
-    /// Like [`AuditLog::append`], for leaves that no request waits for: they may wait a few milliseconds to share the
-    /// sync of another write.
+    /// Appends leaves like [`AuditLog::append`], but for leaves that no request waits for. They may be delayed by a few
+    /// milliseconds to share the sync of another write.
     ///
     /// # Errors
     /// As [`AuditLog::append`].
@@ -333,23 +333,33 @@ impl AuditLog {
 
     fn enqueue(&self, leaves: &[Vec<u8>], durability: Durability) -> Result<Appended, StoreFault> {
         self.check_appendable(leaves)?;
-        let _in_order = self.shared.order.lock();
-        let PreparedAppend { first, size, ops, full } = self.grow(leaves)?;
+        let _in_order = self.shared.append_order.lock();
+        let PreparedAppend {
+            first,
+            size,
+            ops,
+            full_tiles: full,
+        } = self.extend_tree(leaves)?;
         let (sender, durable) = oneshot::channel();
         self.submit_append(ops, durability, size, full, sender);
         Ok(Appended { first, size, durable })
     }
 
-    /// Writes leaves, in order, and returns the index of the first. They survive the end of this process;
-    /// [`AuditLog::sync`] makes them part of the log, so that they survive a power failure too. Use either this or
-    /// [`AuditLog::append`] for a log, not both: this one overtakes the other's queue.
+    /// Writes leaves, in order, without syncing, and returns the index of the first. They survive the exit of this
+    /// process. [`AuditLog::sync`] makes them part of the log, so that they survive a power failure too. Use either
+    /// this method or [`AuditLog::append`] for a log, not both, because this one bypasses the queue of the other.
     ///
     /// # Errors
     /// As [`AuditLog::append`].
     pub fn write(&self, leaves: &[Vec<u8>]) -> Result<u64, StoreFault> {
         self.check_appendable(leaves)?;
-        let _in_order = self.shared.order.lock();
-        let PreparedAppend { first, ops, full, .. } = self.grow(leaves)?;
+        let _in_order = self.shared.append_order.lock();
+        let PreparedAppend {
+            first,
+            ops,
+            full_tiles: full,
+            ..
+        } = self.extend_tree(leaves)?;
         let written = self.shared.store.engine.write(ops);
         let mut tree = self.shared.tree.lock();
         tree.failed |= written.is_err();
@@ -368,7 +378,7 @@ impl AuditLog {
         let (sender, durable) = oneshot::channel();
         {
             // Wait for a write under way, so that its leaves are not counted too early.
-            let _in_order = self.shared.order.lock();
+            let _in_order = self.shared.append_order.lock();
             let size = {
                 let tree = self.shared.tree.lock();
                 // After a failed write, the tree has leaves that are not on the disk.
@@ -383,7 +393,7 @@ impl AuditLog {
     }
 
     fn check_appendable(&self, leaves: &[Vec<u8>]) -> Result<(), StoreFault> {
-        self.shared.store.writable(WriteKind::New)?;
+        self.shared.store.check_free_space(WriteKind::New)?;
         match leaves.iter().find(|leaf| leaf.len() > LEAF_BYTES_MAX) {
             Some(large) => Err(StoreFault::TooLarge {
                 what: "audit leaf",
@@ -395,7 +405,7 @@ impl AuditLog {
     }
 
     /// Adds the leaves to the tree in memory, and returns the writes that store them.
-    fn grow(&self, leaves: &[Vec<u8>]) -> Result<PreparedAppend, StoreFault> {
+    fn extend_tree(&self, leaves: &[Vec<u8>]) -> Result<PreparedAppend, StoreFault> {
         let mut tree = self.shared.tree.lock();
         if tree.failed {
             return Err(StoreFault::Stopped);
@@ -405,7 +415,12 @@ impl AuditLog {
         tree.failed = prepared.is_err();
         let (ops, full) = prepared?;
         let size = tree.size;
-        Ok(PreparedAppend { first, size, ops, full })
+        Ok(PreparedAppend {
+            first,
+            size,
+            ops,
+            full_tiles: full,
+        })
     }
 
     /// Queues the writes that make the log `size` leaves long, and reports to `durable` once they are durable.
@@ -414,15 +429,15 @@ impl AuditLog {
         ops: Vec<Op>,
         durability: Durability,
         size: u64,
-        full: Vec<TileId>,
+        full_tiles: Vec<TileId>,
         durable: oneshot::Sender<Result<(), StoreFault>>,
     ) {
         let shared = Arc::clone(&self.shared);
         let done = Box::new(move |result: Result<(), StoreFault>| {
-            let result = shared.finish_append(size, &full, result);
+            let result = shared.finish_append(size, &full_tiles, result);
             // Release the store before reporting: the caller may close it next, and open it again.
             drop(shared);
-            // The caller may have given up; the leaves count all the same.
+            // The caller may have stopped waiting, but the leaves count anyway.
             let _ = durable.send(result);
         });
         self.shared.store.engine.submit(ops, durability, done);
@@ -433,14 +448,14 @@ impl AuditLog {
         let mut ops = Vec::with_capacity(leaves.len().saturating_add(1));
         let mut filled = Vec::new();
         for leaf in leaves {
-            ops.push(store.put(Space::Audit, keys::leaf(tree.size), leaf)?);
+            ops.push(store.encrypted_put(Space::Audit, keys::leaf(tree.size), leaf)?);
             for (level, index) in tree.append(leaf_hash(leaf)) {
                 let hashes = tree
                     .unwritten
                     .get(&(level, index))
                     .map(|hashes| hashes.concat())
                     .unwrap_or_default();
-                ops.push(store.put(Space::Audit, keys::tile(level, index), &hashes)?);
+                ops.push(store.encrypted_put(Space::Audit, keys::tile(level, index), &hashes)?);
                 filled.push((level, index));
             }
         }
@@ -456,7 +471,7 @@ impl AuditLog {
     /// Returns a receiver that follows the number of durable leaves.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<u64> {
-        self.shared.grown.subscribe()
+        self.shared.size_sender.subscribe()
     }
 
     fn require_durable(&self, size: u64) -> Result<(), AuditFault> {
@@ -481,7 +496,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// As [`AuditLog::root`].
-    pub fn inclusion(&self, index: u64, size: u64) -> Result<Vec<Hash>, AuditFault> {
+    pub fn inclusion_proof(&self, index: u64, size: u64) -> Result<Vec<Hash>, AuditFault> {
         self.require_durable(size)?;
         inclusion_proof(&self.reader(size), index, size).map_err(|error| self.proof_error(error))
     }
@@ -491,7 +506,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// As [`AuditLog::root`].
-    pub fn consistency(&self, old: u64, new: u64) -> Result<Vec<Hash>, AuditFault> {
+    pub fn consistency_proof(&self, old: u64, new: u64) -> Result<Vec<Hash>, AuditFault> {
         self.require_durable(new)?;
         consistency_proof(&self.reader(new), old, new).map_err(|error| self.proof_error(error))
     }
@@ -508,7 +523,7 @@ impl AuditLog {
     /// # Errors
     /// As [`AuditLog::root`], if the durable log does not have all of them.
     pub fn tile(&self, tile: &Tile) -> Result<Vec<u8>, AuditFault> {
-        let hashes = self
+        let hash_count = self
             .size()
             .checked_shr(u32::from(tile.level) * u32::from(TILE_HEIGHT))
             .unwrap_or(0);
@@ -516,10 +531,10 @@ impl AuditLog {
             .index
             .checked_mul(TILE_WIDTH)
             .and_then(|start| start.checked_add(u64::from(tile.width)));
-        if end.is_none_or(|end| end > hashes) || u64::from(tile.width) > TILE_WIDTH {
+        if end.is_none_or(|end| end > hash_count) || u64::from(tile.width) > TILE_WIDTH {
             return Err(AuditFault::BeyondEnd { size: self.size() });
         }
-        let hashes = (0..tile.width).map(|place| self.hash(tile, place));
+        let hashes = (0..tile.width).map(|offset| self.hash(tile, offset));
         Ok(hashes.collect::<Result<Vec<_>, _>>()?.concat())
     }
 
@@ -584,8 +599,9 @@ impl AuditLog {
         self.shared.kept_from.load(Ordering::Acquire)
     }
 
-    /// Forgets the leaves before `until`, in whole tiles and never the newest leaf. Returns [`AuditLog::kept_from`]
-    /// once that is durable. Forgotten leaves exist nowhere else: archive them first.
+    /// Deletes the leaves before `until`, in whole tiles and never the newest leaf. Their hashes are kept. Returns
+    /// [`AuditLog::kept_from`] once the deletion is durable. The deleted leaves exist nowhere else, so archive them
+    /// first.
     ///
     /// # Errors
     /// [`AuditFault::Store`].
@@ -599,7 +615,7 @@ impl AuditLog {
         let ops = vec![
             self.shared
                 .store
-                .put(Space::Audit, keys::KEPT_FROM.to_vec(), &until.to_be_bytes())?,
+                .encrypted_put(Space::Audit, keys::FIRST_RETAINED_LEAF.to_vec(), &until.to_be_bytes())?,
             Op::DeleteRange {
                 space: Space::Audit,
                 from: keys::leaf(kept_from),
@@ -655,7 +671,7 @@ impl AuditLog {
     /// # Errors
     /// [`AuditFault::BeyondEnd`] if it covers leaves that are not durable.
     pub async fn save_cosigned(&self, saved: &SavedCheckpoint) -> Result<(), AuditFault> {
-        self.save(keys::COSIGNED, saved).await
+        self.save(keys::COSIGNED_CHECKPOINT, saved).await
     }
 
     async fn save(&self, key: &[u8], saved: &SavedCheckpoint) -> Result<(), AuditFault> {
@@ -663,7 +679,7 @@ impl AuditLog {
         let mut bytes = saved.size.to_be_bytes().to_vec();
         bytes.extend_from_slice(&saved.root);
         bytes.extend_from_slice(&saved.note);
-        let op = self.shared.store.put(Space::Audit, key.to_vec(), &bytes)?;
+        let op = self.shared.store.encrypted_put(Space::Audit, key.to_vec(), &bytes)?;
         self.submit(vec![op]).await
     }
 
@@ -682,7 +698,7 @@ impl AuditLog {
     /// # Errors
     /// [`AuditFault::Store`].
     pub fn checkpoint(&self) -> Result<Option<SavedCheckpoint>, AuditFault> {
-        self.saved(keys::CHECKPOINT)
+        self.load_checkpoint(keys::CHECKPOINT)
     }
 
     /// Returns the most recently saved checkpoint that has enough cosignatures.
@@ -690,10 +706,10 @@ impl AuditLog {
     /// # Errors
     /// [`AuditFault::Store`].
     pub fn cosigned(&self) -> Result<Option<SavedCheckpoint>, AuditFault> {
-        self.saved(keys::COSIGNED)
+        self.load_checkpoint(keys::COSIGNED_CHECKPOINT)
     }
 
-    fn saved(&self, key: &[u8]) -> Result<Option<SavedCheckpoint>, AuditFault> {
+    fn load_checkpoint(&self, key: &[u8]) -> Result<Option<SavedCheckpoint>, AuditFault> {
         let Some(bytes) = self.shared.store.get(Space::Audit, key)? else {
             return Ok(None);
         };
@@ -723,20 +739,25 @@ impl AuditLog {
 }
 
 impl Shared {
-    /// Records that a group is durable, or failed.
-    fn finish_append(&self, size: u64, full: &[TileId], result: Result<(), StoreFault>) -> Result<(), StoreFault> {
+    /// Records the result of writing a group of leaves: advances the durable size, or marks the log as failed.
+    fn finish_append(
+        &self,
+        size: u64,
+        full_tiles: &[TileId],
+        result: Result<(), StoreFault>,
+    ) -> Result<(), StoreFault> {
         let mut tree = self.tree.lock();
         match result {
             Ok(()) => {
-                for tile in full {
+                for tile in full_tiles {
                     tree.unwritten.remove(tile);
                 }
                 self.durable.fetch_max(size, Ordering::AcqRel);
                 drop(tree);
-                self.grown.send_if_modified(|grown| {
-                    let more = size > *grown;
-                    *grown = size.max(*grown);
-                    more
+                self.size_sender.send_if_modified(|published_size| {
+                    let has_grown = size > *published_size;
+                    *published_size = size.max(*published_size);
+                    has_grown
                 });
                 Ok(())
             }

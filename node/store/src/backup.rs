@@ -1,8 +1,8 @@
 //! Offline copies of a stopped node's store.
 //!
-//! A backup is a RocksDB checkpoint without the states kept for snapshots, which the next mark creates again. It is
-//! encrypted like the store, and opens only with the node's state key. A restored node lags behind and may lack entries
-//! that it once acknowledged, so it must rejoin the cluster before it counts again.
+//! A backup is a RocksDB checkpoint. It omits the frozen states for snapshots, because the next snapshot mark creates a
+//! new one. It is encrypted like the store, and opens only with the node's state key. A restored node lags behind and
+//! may lack entries that it once acknowledged, so it must rejoin the cluster before it counts towards a quorum again.
 
 use std::path::{Path, PathBuf};
 
@@ -12,22 +12,22 @@ use symbolon_consensus::StoreFault;
 
 use crate::engine::Space;
 use crate::limits::BLOCK_CACHE_BYTES;
-use crate::rocks::{DATABASE, database_options, descriptors};
+use crate::rocks::{DATABASE_DIRECTORY, database_options, family_descriptors};
 
-/// Why a backup or a restore failed.
+/// An error from creating, restoring or checking a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The store failed; another process may have it open.
     #[error(transparent)]
     Store(#[from] StoreFault),
     /// The path contains no store.
-    #[error("{path} holds no store")]
+    #[error("{path} does not contain a store")]
     NoStore {
         /// The path where a store was expected.
         path: PathBuf,
     },
     /// The path is not a backup, but the store of a running node.
-    #[error("{path} is in use by a node that runs: symbolon-node backup copies it")]
+    #[error("{path} is in use by a running node; copy it with symbolon-node backup")]
     InUse {
         /// The path of the database.
         path: PathBuf,
@@ -51,7 +51,7 @@ pub enum BackupError {
 /// Copies the store under `store` to `to`, which must not exist. On one file system the copy shares the files.
 ///
 /// # Errors
-/// [`BackupError`]; the store is untouched, and a partial target removed.
+/// Returns [`BackupError`] on failure. The store is left unchanged, and a partial target is removed.
 pub fn backup(store: &Path, to: &Path) -> Result<(), BackupError> {
     let database = existing_database(store)?;
     require_absent(to)?;
@@ -60,11 +60,11 @@ pub fn backup(store: &Path, to: &Path) -> Result<(), BackupError> {
         let mut options = database_options();
         options.create_if_missing(false);
         // Opening takes the lock that a running node holds.
-        let db = DB::open_cf_descriptors(&options, &database, descriptors(BLOCK_CACHE_BYTES))
-            .map_err(crate::rocks::fault::io("opening the store"))?;
+        let db = DB::open_cf_descriptors(&options, &database, family_descriptors(BLOCK_CACHE_BYTES))
+            .map_err(crate::rocks::fault::rocksdb_error("opening the store"))?;
         Checkpoint::new(&db)
-            .and_then(|checkpoint| checkpoint.create_checkpoint(to.join(DATABASE)))
-            .map_err(crate::rocks::fault::io("copying the store"))
+            .and_then(|checkpoint| checkpoint.create_checkpoint(to.join(DATABASE_DIRECTORY)))
+            .map_err(crate::rocks::fault::rocksdb_error("copying the store"))
     };
     copy().map_err(|fault| {
         if let Err(error) = std::fs::remove_dir_all(to) {
@@ -82,7 +82,7 @@ pub fn restore(from: &Path, store: &Path) -> Result<(), BackupError> {
     let database = existing_database(from)?;
     require_absent(store)?;
     require_not_in_use(&database)?;
-    let target = store.join(DATABASE);
+    let target = store.join(DATABASE_DIRECTORY);
     copy_directory(&database, &target).inspect_err(|_| {
         if let Err(error) = std::fs::remove_dir_all(store) {
             tracing::warn!(%error, "a partial store could not be removed");
@@ -92,41 +92,46 @@ pub fn restore(from: &Path, store: &Path) -> Result<(), BackupError> {
 
 /// The amount of data that [`check`] read from a backup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Checked {
-    /// The number of records of all kinds.
+pub struct CheckSummary {
+    /// The total number of records in all column families.
     pub records: u64,
-    /// The total size of their keys and values.
+    /// The total size of the records' keys and values, in bytes.
     pub bytes: u64,
 }
 
-/// Reads all of the backup under `from`, and compares each block with its checksum.
+/// Reads the entire backup under `from`, and verifies the checksum of each block.
 ///
 /// # Errors
-/// [`BackupError`], [`StoreFault::Corrupt`] among them.
-pub fn check(from: &Path) -> Result<Checked, BackupError> {
+/// Returns [`BackupError`] on failure, with [`StoreFault::Corrupt`] if the backup is damaged.
+pub fn check(from: &Path) -> Result<CheckSummary, BackupError> {
     let database = existing_database(from)?;
-    let failed = crate::rocks::fault::io("reading the backup");
-    let db = DB::open_cf_descriptors_read_only(&Options::default(), &database, descriptors(BLOCK_CACHE_BYTES), false)
-        .map_err(&failed)?;
-    let mut checked = Checked::default();
+    let read_error = crate::rocks::fault::rocksdb_error("reading the backup");
+    let db = DB::open_cf_descriptors_read_only(
+        &Options::default(),
+        &database,
+        family_descriptors(BLOCK_CACHE_BYTES),
+        false,
+    )
+    .map_err(&read_error)?;
+    let mut summary = CheckSummary::default();
     for space in Space::ALL {
         let family = db
             .cf_handle(space.name())
-            .ok_or_else(|| crate::rocks::fault::missing(space))?;
+            .ok_or_else(|| crate::rocks::fault::missing_family_error(space))?;
         let mut options = ReadOptions::default();
         options.set_verify_checksums(true);
         options.fill_cache(false);
         for pair in db.iterator_cf_opt(family, options, IteratorMode::Start) {
-            let (key, value) = pair.map_err(&failed)?;
-            checked.records += 1;
-            checked.bytes += (key.len() + value.len()) as u64;
+            let (key, value) = pair.map_err(&read_error)?;
+            summary.records += 1;
+            summary.bytes += (key.len() + value.len()) as u64;
         }
     }
-    Ok(checked)
+    Ok(summary)
 }
 
 fn existing_database(store: &Path) -> Result<PathBuf, BackupError> {
-    let database = store.join(DATABASE);
+    let database = store.join(DATABASE_DIRECTORY);
     if database.join("CURRENT").is_file() {
         Ok(database)
     } else {
@@ -134,7 +139,8 @@ fn existing_database(store: &Path) -> Result<PathBuf, BackupError> {
     }
 }
 
-/// Refuses the store of a running node, whose files change while they are copied. RocksDB locks a file there.
+/// Fails if a running node has the database open, because its files would change while they are copied. This is
+/// detected by the lock that RocksDB holds on the `LOCK` file.
 fn require_not_in_use(database: &Path) -> Result<(), BackupError> {
     let Ok(lock) = std::fs::File::options().write(true).open(database.join("LOCK")) else {
         return Ok(());
@@ -172,7 +178,8 @@ fn file_error(path: &Path) -> impl Fn(std::io::Error) -> BackupError {
     }
 }
 
-/// Copies files instead of linking them: a store must not share files with a backup that has to outlive it.
+/// Copies the files of a directory durably, except `LOCK`. It does not use hard links, because a store must not share
+/// files with a backup that has to outlive it.
 fn copy_directory(from: &Path, to: &Path) -> Result<(), BackupError> {
     std::fs::create_dir_all(to).map_err(file_error(to))?;
     for entry in std::fs::read_dir(from).map_err(file_error(from))? {
@@ -184,7 +191,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<(), BackupError> {
         let target = to.join(name);
         std::fs::copy(&source, &target).map_err(file_error(&source))?;
         std::fs::File::open(&target)
-            .and_then(|copied| copied.sync_all())
+            .and_then(|file| file.sync_all())
             .map_err(file_error(&target))?;
     }
     std::fs::File::open(to)

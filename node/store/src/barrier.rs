@@ -9,9 +9,10 @@
 //! name         = HMAC-SHA-256(K_name, enc("name", kind u8, parent, name))
 //! ```
 //!
-//! Nonces are random, so a segment takes fewer than 2^32 seals. Each opening of the store durably reserves fresh
-//! segments before it seals anything, so it need not know how many seals earlier openings made. A name is hashed
-//! together with its parent, so that equal names under two parents have different hashes.
+//! To seal a value means to encrypt and authenticate it. A segment is a number from which one encryption key is
+//! derived. Nonces are random, so each segment's key seals fewer than 2^32 values. Each time the store is opened, it
+//! durably reserves fresh segments before it seals anything, so it need not know how many values were sealed before. A
+//! name is hashed together with its parent, so that equal names under two parents have different hashes.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -30,7 +31,7 @@ use symbolon_crypto::secret::Secret;
 use zeroize::Zeroize;
 
 use crate::engine::Space;
-use crate::limits::{SEALS_PER_SEGMENT, SEGMENT_KEYS_KEPT, SEGMENTS_PER_OPENING};
+use crate::limits::{CACHED_SEGMENT_KEYS_MAX, SEALS_PER_SEGMENT, SEGMENTS_PER_OPENING};
 use crate::options::Options;
 
 /// The salt for HKDF-Extract.
@@ -39,28 +40,28 @@ const INFO_SEGMENT: &[u8] = b"segment";
 const INFO_HEADER: &[u8] = b"header";
 const INFO_NAMES: &[u8] = b"names";
 
-/// Version of the header.
+/// The format version of the store's header, which records the first segment that is not reserved yet.
 const HEADER_VERSION: u8 = 1;
 
-/// Bytes that sealing adds: segment, nonce, tag.
+/// The number of bytes that encryption adds to a value: the segment number, the nonce and the authentication tag.
 pub const OVERHEAD_BYTES: usize = SEGMENT_BYTES + NONCE_BYTES + 16;
 
 const SEGMENT_BYTES: usize = 4;
 const NONCE_BYTES: usize = 12;
 
-/// Seals values and hashes names, with keys derived from one state key.
+/// The store's encryption layer. It encrypts values and hashes names, with keys derived from the node's state key.
 pub struct Barrier {
     prk: Hkdf<Sha256>,
-    /// The HMAC key for names.
-    names: Secret<32>,
+    /// The HMAC key that hashes names for the name index.
+    name_hmac_key: Secret<32>,
     aead: Arc<dyn Aead + Send + Sync>,
     rng: Mutex<Box<dyn CryptoRng + Send>>,
-    /// The cache of derived segment keys, by segment.
-    keys: RwLock<HashMap<u32, Arc<Secret<32>>>>,
-    /// The first segment that this opening of the store has reserved.
+    /// The cache of derived encryption keys, by segment number.
+    segment_keys: RwLock<HashMap<u32, Arc<Secret<32>>>>,
+    /// The first of the segments (numbers of encryption keys) that were reserved when the store was opened.
     first_segment: u32,
-    /// The number of values sealed since the store was opened.
-    seals: AtomicU64,
+    /// The number of values encrypted since the store was opened.
+    seal_count: AtomicU64,
 }
 
 impl fmt::Debug for Barrier {
@@ -72,39 +73,40 @@ impl fmt::Debug for Barrier {
 }
 
 impl Barrier {
-    /// Sets up the barrier for a store whose header is `header` (`None` for an empty store). The second value is the
-    /// new header; nothing may be sealed before it is durable.
+    /// Creates the barrier for a store whose header is `header` (`None` for an empty store). Also returns the new
+    /// header, which must be written durably before any value is sealed.
     ///
     /// # Errors
-    /// [`StoreFault::WrongStateKey`] if the header does not open, [`StoreFault::Corrupt`] if it is of a later version.
-    pub(crate) fn raise(options: Options, header: Option<&[u8]>) -> Result<(Self, Vec<u8>), StoreFault> {
+    /// [`StoreFault::WrongStateKey`] if the header cannot be decrypted, or [`StoreFault::Corrupt`] if it has a later
+    /// version.
+    pub(crate) fn from_header(options: Options, header: Option<&[u8]>) -> Result<(Self, Vec<u8>), StoreFault> {
         let Options {
             state_key, aead, rng, ..
         } = options;
-        let (mut extracted, prk) = Hkdf::<Sha256>::extract(Some(SALT), state_key.expose());
-        extracted.as_mut_slice().zeroize();
-        let names = expand(&prk, INFO_NAMES)?;
+        let (mut prk_bytes, prk) = Hkdf::<Sha256>::extract(Some(SALT), state_key.expose());
+        prk_bytes.as_mut_slice().zeroize();
+        let name_hmac_key = expand(&prk, INFO_NAMES)?;
         let header_key = expand(&prk, INFO_HEADER)?;
         let mut barrier = Self {
             prk,
-            names,
+            name_hmac_key,
             aead,
             rng: Mutex::new(rng),
-            keys: RwLock::new(HashMap::new()),
+            segment_keys: RwLock::new(HashMap::new()),
             first_segment: 0,
-            seals: AtomicU64::new(0),
+            seal_count: AtomicU64::new(0),
         };
         if let Some(header) = header {
             barrier.first_segment = barrier.open_header(&header_key, header)?;
         }
-        let reserved = barrier
+        let next_free_segment = barrier
             .first_segment
             .checked_add(SEGMENTS_PER_OPENING)
             .ok_or(StoreFault::Corrupt {
                 what: "header",
                 kind: 0,
             })?;
-        let header = barrier.seal_header(&header_key, reserved)?;
+        let header = barrier.seal_header(&header_key, next_free_segment)?;
         Ok((barrier, header))
     }
 
@@ -119,18 +121,18 @@ impl Barrier {
         }
         let (nonce, sealed) = rest.split_first_chunk::<NONCE_BYTES>().ok_or(corrupt.clone())?;
         let mut buffer = sealed.to_vec();
-        let opened = self.aead.open_in_place(key, nonce, &[HEADER_VERSION], &mut buffer);
-        opened.map_err(|_| StoreFault::WrongStateKey)?;
+        let result = self.aead.open_in_place(key, nonce, &[HEADER_VERSION], &mut buffer);
+        result.map_err(|_| StoreFault::WrongStateKey)?;
         let segment = buffer.as_array::<SEGMENT_BYTES>().ok_or(corrupt)?;
         Ok(u32::from_be_bytes(*segment))
     }
 
-    fn seal_header(&self, key: &Secret<32>, reserved: u32) -> Result<Vec<u8>, StoreFault> {
+    fn seal_header(&self, key: &Secret<32>, next_free_segment: u32) -> Result<Vec<u8>, StoreFault> {
         let nonce = self.nonce();
-        let mut buffer = reserved.to_be_bytes().to_vec();
+        let mut buffer = next_free_segment.to_be_bytes().to_vec();
         self.aead
             .seal_in_place(key, &nonce, &[HEADER_VERSION], &mut buffer)
-            .map_err(|_| seal_failed())?;
+            .map_err(|_| crypto_error())?;
         let mut header = vec![HEADER_VERSION];
         header.extend_from_slice(&nonce);
         header.extend_from_slice(&buffer);
@@ -143,50 +145,51 @@ impl Barrier {
         nonce
     }
 
-    fn key(&self, segment: u32) -> Result<Arc<Secret<32>>, StoreFault> {
-        if let Some(key) = self.keys.read().get(&segment) {
+    fn segment_key(&self, segment: u32) -> Result<Arc<Secret<32>>, StoreFault> {
+        if let Some(key) = self.segment_keys.read().get(&segment) {
             return Ok(Arc::clone(key));
         }
         let key = Arc::new(expand(&self.prk, &enc(&[INFO_SEGMENT, &segment.to_be_bytes()]))?);
-        let mut keys = self.keys.write();
-        if keys.len() >= SEGMENT_KEYS_KEPT {
+        let mut keys = self.segment_keys.write();
+        if keys.len() >= CACHED_SEGMENT_KEYS_MAX {
             keys.clear();
         }
         keys.insert(segment, Arc::clone(&key));
         Ok(key)
     }
 
-    /// Returns the segment for the next seal.
-    fn segment(&self) -> Result<u32, StoreFault> {
-        let seals = self.seals.fetch_add(1, Ordering::Relaxed);
-        let nth = u32::try_from(seals / SEALS_PER_SEGMENT)
+    /// Counts one more encryption, and returns the number of the segment whose key it must use.
+    fn next_segment(&self) -> Result<u32, StoreFault> {
+        let seal_count = self.seal_count.fetch_add(1, Ordering::Relaxed);
+        let offset = u32::try_from(seal_count / SEALS_PER_SEGMENT)
             .ok()
-            .filter(|nth| *nth < SEGMENTS_PER_OPENING);
-        nth.and_then(|nth| self.first_segment.checked_add(nth))
+            .filter(|offset| *offset < SEGMENTS_PER_OPENING);
+        offset
+            .and_then(|offset| self.first_segment.checked_add(offset))
             .ok_or(StoreFault::Io {
                 operation: "sealing",
                 detail: "all segments of this opening are used up".into(),
             })
     }
 
-    /// Seals `plain`, bound to its space and key.
-    pub(crate) fn seal(&self, space: Space, key: &[u8], plain: &[u8]) -> Result<Vec<u8>, StoreFault> {
-        let segment = self.segment()?;
+    /// Encrypts `plaintext`, and binds it to the key space and database key under which it is stored.
+    pub(crate) fn seal(&self, space: Space, key: &[u8], plaintext: &[u8]) -> Result<Vec<u8>, StoreFault> {
+        let segment = self.next_segment()?;
         let nonce = self.nonce();
-        let mut out = Vec::with_capacity(plain.len().saturating_add(OVERHEAD_BYTES));
+        let mut out = Vec::with_capacity(plaintext.len().saturating_add(OVERHEAD_BYTES));
         out.extend_from_slice(&segment.to_be_bytes());
         out.extend_from_slice(&nonce);
-        out.extend_from_slice(plain);
+        out.extend_from_slice(plaintext);
         let (_, data) = out.split_at_mut(SEGMENT_BYTES + NONCE_BYTES);
-        let segment_key = self.key(segment)?;
+        let segment_key = self.segment_key(segment)?;
         let tag = self
             .aead
             .seal_detached(&segment_key, &nonce, &aad(space, key, segment), data);
-        out.extend_from_slice(&tag.map_err(|_| seal_failed())?);
+        out.extend_from_slice(&tag.map_err(|_| crypto_error())?);
         Ok(out)
     }
 
-    /// Opens a value that [`Barrier::seal`] sealed for the same space and key.
+    /// Decrypts a value that [`Barrier::seal`] encrypted for the same key space and database key.
     pub(crate) fn open(&self, space: Space, key: &[u8], sealed: &[u8]) -> Result<Vec<u8>, StoreFault> {
         let corrupt = || StoreFault::Corrupt {
             what: space.name(),
@@ -196,33 +199,34 @@ impl Barrier {
         let (nonce, rest) = rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(corrupt)?;
         let segment = u32::from_be_bytes(*segment);
         let mut buffer = rest.to_vec();
-        let segment_key = self.key(segment)?;
-        let opened = self
+        let segment_key = self.segment_key(segment)?;
+        let result = self
             .aead
             .open_in_place(&segment_key, nonce, &aad(space, key, segment), &mut buffer);
-        opened.map_err(|_| corrupt())?;
+        result.map_err(|_| corrupt())?;
         Ok(buffer)
     }
 
-    /// Returns the hash that replaces a parent in the name index.
+    /// Returns the keyed hash that is stored in the name index in place of `parent`, so that names do not appear on
+    /// disk.
     pub(crate) fn parent(&self, kind: u8, parent: &[u8]) -> Result<[u8; 32], StoreFault> {
         self.mac(&[b"parent", &[kind], parent])
     }
 
-    /// Returns the hash that replaces a name in the name index.
+    /// Returns the keyed hash that is stored in the name index in place of `name`. It also covers the name's `parent`.
     pub(crate) fn name(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<[u8; 32], StoreFault> {
         self.mac(&[b"name", &[kind], parent, name])
     }
 
     fn mac(&self, fields: &[&[u8]]) -> Result<[u8; 32], StoreFault> {
-        let mut mac = Hmac::<Sha256>::new_from_slice(self.names.expose()).map_err(|_| seal_failed())?;
+        let mut mac = Hmac::<Sha256>::new_from_slice(self.name_hmac_key.expose()).map_err(|_| crypto_error())?;
         mac.update(&enc(fields));
         Ok(mac.finalize().into_bytes().into())
     }
 }
 
 fn expand(prk: &Hkdf<Sha256>, info: &[u8]) -> Result<Secret<32>, StoreFault> {
-    Secret::try_fill(|out| prk.expand(info, out).map_err(|_| seal_failed()))
+    Secret::try_fill(|out| prk.expand(info, out).map_err(|_| crypto_error()))
 }
 
 fn aad(space: Space, key: &[u8], segment: u32) -> Vec<u8> {
@@ -239,7 +243,7 @@ fn aad(space: Space, key: &[u8], segment: u32) -> Vec<u8> {
 
 /// Returns the error for a failure of the cryptographic library. Its operations cannot fail for the sizes used here, so
 /// if it reports a failure, nothing may be written.
-fn seal_failed() -> StoreFault {
+fn crypto_error() -> StoreFault {
     StoreFault::Io {
         operation: "sealing",
         detail: "the cryptographic library refused".into(),
@@ -259,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_sealed_value_opens_only_at_its_key() {
-        let (barrier, _) = Barrier::raise(options(1), None).unwrap();
+        let (barrier, _) = Barrier::from_header(options(1), None).unwrap();
         let sealed = barrier.seal(Space::State, b"key", b"value").unwrap();
         assert_eq!(sealed.len(), 5 + OVERHEAD_BYTES);
         assert_eq!(barrier.open(Space::State, b"key", &sealed).unwrap(), b"value");
@@ -273,30 +277,33 @@ mod tests {
 
     #[test]
     fn every_changed_byte_is_noticed() {
-        let (barrier, _) = Barrier::raise(options(1), None).unwrap();
+        let (barrier, _) = Barrier::from_header(options(1), None).unwrap();
         let sealed = barrier.seal(Space::Log, b"k", b"v").unwrap();
-        for at in 0..sealed.len() {
-            let mut bad = sealed.clone();
-            bad[at] ^= 1;
-            assert!(barrier.open(Space::Log, b"k", &bad).is_err(), "byte {at}");
-            assert!(barrier.open(Space::Log, b"k", &sealed[..at]).is_err(), "cut at {at}");
+        for offset in 0..sealed.len() {
+            let mut corrupted = sealed.clone();
+            corrupted[offset] ^= 1;
+            assert!(barrier.open(Space::Log, b"k", &corrupted).is_err(), "byte {offset}");
+            assert!(
+                barrier.open(Space::Log, b"k", &sealed[..offset]).is_err(),
+                "cut at {offset}"
+            );
         }
     }
 
     #[test]
     fn another_state_key_is_refused_by_name() {
-        let (_, header) = Barrier::raise(options(1), None).unwrap();
+        let (_, header) = Barrier::from_header(options(1), None).unwrap();
         assert_eq!(
-            Barrier::raise(options(2), Some(&header)).unwrap_err(),
+            Barrier::from_header(options(2), Some(&header)).unwrap_err(),
             StoreFault::WrongStateKey
         );
     }
 
     #[test]
     fn every_opening_seals_under_segments_of_its_own() {
-        let (first, header) = Barrier::raise(options(1), None).unwrap();
+        let (first, header) = Barrier::from_header(options(1), None).unwrap();
         let sealed = first.seal(Space::Log, b"k", b"v").unwrap();
-        let (second, header_2) = Barrier::raise(options(1), Some(&header)).unwrap();
+        let (second, header_2) = Barrier::from_header(options(1), Some(&header)).unwrap();
         assert_eq!(second.first_segment, first.first_segment + SEGMENTS_PER_OPENING);
         assert_eq!(
             second.open(Space::Log, b"k", &sealed).unwrap(),
@@ -308,19 +315,19 @@ mod tests {
 
     #[test]
     fn seals_move_to_the_next_segment_and_fail_after_the_last() {
-        let (barrier, _) = Barrier::raise(options(1), None).unwrap();
-        barrier.seals.store(SEALS_PER_SEGMENT - 1, Ordering::Relaxed);
-        assert_eq!(barrier.segment().unwrap(), 0);
-        assert_eq!(barrier.segment().unwrap(), 1);
+        let (barrier, _) = Barrier::from_header(options(1), None).unwrap();
+        barrier.seal_count.store(SEALS_PER_SEGMENT - 1, Ordering::Relaxed);
+        assert_eq!(barrier.next_segment().unwrap(), 0);
+        assert_eq!(barrier.next_segment().unwrap(), 1);
         barrier
-            .seals
+            .seal_count
             .store(SEALS_PER_SEGMENT * u64::from(SEGMENTS_PER_OPENING), Ordering::Relaxed);
-        assert!(barrier.segment().is_err());
+        assert!(barrier.next_segment().is_err());
     }
 
     #[test]
     fn equal_names_under_two_parents_hash_apart() {
-        let (barrier, _) = Barrier::raise(options(1), None).unwrap();
+        let (barrier, _) = Barrier::from_header(options(1), None).unwrap();
         assert_ne!(
             barrier.name(1, b"p", b"n").unwrap(),
             barrier.name(1, b"q", b"n").unwrap()

@@ -3,21 +3,21 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use symbolon_consensus::{Done, Durability, StoreFault};
+use symbolon_consensus::{CompletionCallback, Durability, StoreFault};
 
 /// A key space of the database, which is a column family in RocksDB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(crate) enum Space {
-    /// Raft log.
+    /// The Raft log.
     Log = 1,
-    /// Replicated records, names, and the log position up to which they are applied.
+    /// The replicated records, their name index, and the position of the last applied log entry.
     State = 2,
     /// Records that only this node has.
     Local = 3,
-    /// Audit log.
+    /// The node's audit log.
     Audit = 4,
-    /// The values of the hash chain over the log, by index.
+    /// The values of the hash chain over the Raft log, by log index.
     Chain = 5,
 }
 
@@ -35,7 +35,7 @@ impl Space {
     }
 }
 
-/// One write. Keys are as on disk, values are sealed.
+/// One write operation on the database. Its keys are in their on-disk form, and its values are already encrypted.
 #[derive(Debug, Clone)]
 pub(crate) enum Op {
     Put {
@@ -56,7 +56,7 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         match self {
             Self::Put { key, value, .. } => key.len().saturating_add(value.len()),
             Self::Delete { key, .. } => key.len(),
@@ -65,18 +65,18 @@ impl Op {
     }
 }
 
-/// A key and its sealed value.
+/// A database key and its encrypted value.
 pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 
 /// A frozen copy of the database that is kept for a snapshot, with its log index.
 pub(crate) type RetainedState = (u64, Arc<dyn Read>);
 
-/// Reads from the database as it is now, or from a snapshot of it.
+/// Read access to the live database, or to a snapshot of it.
 pub(crate) trait Read: Send + Sync {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault>;
 
-    /// Returns at most `limit` pairs with keys in `from..until`, in ascending order. Stops after `bytes_max` bytes of
-    /// values, but not before the first pair.
+    /// Returns at most `limit` pairs with keys in `from..until`, in ascending order. Stops once the values reach
+    /// `bytes_max` bytes, but always includes the first pair.
     fn scan(
         &self,
         space: Space,
@@ -90,52 +90,57 @@ pub(crate) trait Read: Send + Sync {
     fn last(&self, space: Space, from: &[u8], until: &[u8]) -> Result<Option<Pair>, StoreFault>;
 }
 
-/// Memory that a database and its kept states use, in bytes.
+/// The memory that a database and its frozen copies for snapshots use, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryUsage {
-    /// Written data that is not flushed to files yet.
+    /// The bytes in memtables, which hold writes that are not flushed to files yet.
     pub memtables: u64,
-    /// Recently read blocks of files.
+    /// The bytes in the block cache, which holds recently read blocks of files.
     pub cache: u64,
-    /// The index and filter of each open file. They grow with the file's content.
+    /// The bytes in RocksDB's table readers, which hold the index and filter of each open file. They grow with the
+    /// file's content.
     pub readers: u64,
 }
 
-/// A database with one write-ahead log.
+/// A storage engine: a key-value database whose key spaces share one write-ahead log.
 pub(crate) trait Engine: Read + 'static {
     /// Returns a snapshot of the current database.
     fn snapshot(&self) -> Box<dyn Read + '_>;
 
-    /// Writes atomically. Readers see the write immediately, and it becomes durable with the next sync, in order.
+    /// Writes `ops` atomically. Readers see the write immediately. Writes become durable in order, with the next sync.
     fn write(&self, ops: Vec<Op>) -> Result<(), StoreFault>;
 
-    /// Like [`Engine::write`], and durable on return. For rare writes: each costs a sync of its own.
+    /// Writes `ops` like [`Engine::write`], but returns only when they are durable. Use it for rare writes, because
+    /// each call costs a separate sync.
     fn write_durably(&self, ops: Vec<Op>) -> Result<(), StoreFault>;
 
-    /// Queues an atomic write; submissions take effect in order and share syncs. `done` runs on any thread.
-    fn submit(&self, ops: Vec<Op>, durability: Durability, done: Done);
+    /// Queues an atomic write, and calls `done` with its result, on any thread. Queued writes take effect in order and
+    /// share syncs.
+    fn submit(&self, ops: Vec<Op>, durability: Durability, done: CompletionCallback);
 
-    /// Keeps the current state of the database under `index`, durably. Repeating an index returns the same state.
+    /// Creates a durable, read-only copy of the current database for the snapshot at log index `index`. If a copy for
+    /// this index exists, returns that copy.
     fn freeze(&self, index: u64) -> Result<Arc<dyn Read>, StoreFault>;
 
     /// Copies the current database to `to`, which must not exist; on one file system the copy shares files.
     fn copy(&self, to: &Path) -> Result<(), StoreFault>;
 
-    /// Returns the kept states in ascending order of index.
-    fn frozen(&self) -> Result<Vec<RetainedState>, StoreFault>;
+    /// Returns all frozen copies of the database, in ascending order of log index.
+    fn frozen_states(&self) -> Result<Vec<RetainedState>, StoreFault>;
 
-    /// Drops the kept states up to `upto`, except those at `except`, once nobody reads them.
-    fn forget_frozen(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault>;
+    /// Removes the frozen copies with a log index up to `upto`, except those listed in `except`. Each is deleted once
+    /// it has no readers.
+    fn remove_frozen_states(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault>;
 
     /// Returns the free disk space that is available to this process, in bytes.
     fn free_bytes(&self) -> Result<u64, StoreFault>;
 
-    /// Returns the number of bytes that a space occupies.
+    /// Returns the number of bytes that a key space occupies.
     fn space_bytes(&self, space: Space) -> Result<u64, StoreFault>;
 
-    /// Returns the memory that the database and its kept states use.
-    fn held(&self) -> Result<MemoryUsage, StoreFault>;
+    /// Returns the memory that the database and its frozen copies use.
+    fn memory_usage(&self) -> Result<MemoryUsage, StoreFault>;
 
-    /// Returns the number of syncs so far.
-    fn syncs(&self) -> u64;
+    /// Returns how many times the write-ahead log has been synced to disk.
+    fn sync_count(&self) -> u64;
 }

@@ -1,4 +1,4 @@
-//! Decrypting access to a kept state: a frozen copy of the database from which a snapshot is read.
+//! Reads and decrypts a frozen state: a read-only copy of the database from which a snapshot is served.
 
 use std::sync::Arc;
 
@@ -9,10 +9,10 @@ use crate::barrier::Barrier;
 use crate::engine::Read;
 use crate::view::RecordReader;
 
-/// The state at log index `index`, frozen for a snapshot.
+/// A read-only copy of the replicated state at log index `index`, from which a snapshot is served.
 pub(crate) struct FrozenState {
     pub(crate) index: u64,
-    pub(crate) read: Arc<dyn Read>,
+    pub(crate) database: Arc<dyn Read>,
     pub(crate) barrier: Arc<Barrier>,
     pub(crate) generation: u32,
 }
@@ -20,10 +20,10 @@ pub(crate) struct FrozenState {
 impl FrozenState {
     fn records(&self) -> RecordReader<'_, dyn Read> {
         RecordReader {
-            read: &*self.read,
+            database: &*self.database,
             barrier: &self.barrier,
             generation: self.generation,
-            recent: None,
+            cache: None,
         }
     }
 }

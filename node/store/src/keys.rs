@@ -1,4 +1,4 @@
-//! Database keys as they are on disk, in the clear. They hold ids and indices, never names.
+//! The layout of database keys on disk. Keys are not encrypted, so they hold ids and indices, but never names.
 //!
 //! ```text
 //! log     index u64
@@ -17,26 +17,26 @@
 //! chain   index u64
 //! ```
 //!
-//! A snapshot is received as a new generation; switching to it changes one value.
+//! An incoming snapshot is written as a new generation of the state, so activating it changes only one value.
 
 use symbolon_consensus::Slot;
 
-/// The key of the barrier's header, in the local space.
+/// The database key of the encryption barrier's header, in the local key space.
 pub(crate) const HEADER: &[u8] = &[0];
-/// The key of the current state generation, in the local space.
+/// The database key that stores the number of the active generation of the state, in the local key space.
 pub(crate) const GENERATION: &[u8] = &[2];
-/// The key of the latest checkpoint, in the audit space.
+/// The database key of the audit log's latest checkpoint, in the audit key space.
 pub(crate) const CHECKPOINT: &[u8] = &[3];
-/// The key of the latest checkpoint with t cosignatures, in the audit space.
-pub(crate) const COSIGNED: &[u8] = &[4];
-/// The key of the index of the first leaf that is kept, in the audit space.
-pub(crate) const KEPT_FROM: &[u8] = &[5];
+/// The database key of the latest checkpoint that a threshold of nodes has cosigned, in the audit key space.
+pub(crate) const COSIGNED_CHECKPOINT: &[u8] = &[4];
+/// The database key that stores the index of the oldest retained audit leaf, in the audit key space.
+pub(crate) const FIRST_RETAINED_LEAF: &[u8] = &[5];
 
 const PART_RECORD: u8 = 1;
 const PART_NAME: u8 = 2;
 const PART_APPLIED: u8 = 3;
 
-/// The length of the prefix that precedes a record key.
+/// The length of the prefix (generation and tag) that precedes a record's own key in its database key.
 pub(crate) const RECORD_PREFIX_BYTES: usize = 5;
 
 pub(crate) fn index(index: u64) -> Vec<u8> {
@@ -48,32 +48,32 @@ pub(crate) fn index_of(key: &[u8]) -> Option<u64> {
     key.last_chunk::<8>().map(|bytes| u64::from_be_bytes(*bytes))
 }
 
-/// A key that sorts after the key of every index.
+/// A database key that sorts after the key of every log index, for use as the end of a range.
 pub(crate) const INDEX_END: &[u8] = &[0xff; 9];
 
 pub(crate) fn record(generation: u32, key: &[u8]) -> Vec<u8> {
-    part(generation, PART_RECORD, &[key])
+    state_key(generation, PART_RECORD, &[key])
 }
 
 pub(crate) fn name(generation: u32, kind: u8, parent: &[u8; 32], name: &[u8; 32]) -> Vec<u8> {
-    part(generation, PART_NAME, &[&[kind], parent, name])
+    state_key(generation, PART_NAME, &[&[kind], parent, name])
 }
 
 pub(crate) fn names_prefix(generation: u32, kind: u8, parent: &[u8; 32]) -> Vec<u8> {
-    part(generation, PART_NAME, &[&[kind], parent])
+    state_key(generation, PART_NAME, &[&[kind], parent])
 }
 
 pub(crate) fn applied(generation: u32) -> Vec<u8> {
-    part(generation, PART_APPLIED, &[])
+    state_key(generation, PART_APPLIED, &[])
 }
 
-/// Returns the prefix of all keys of one generation.
+/// Returns the prefix that all database keys of one generation of the state share.
 pub(crate) fn generation(generation: u32) -> Vec<u8> {
     generation.to_be_bytes().to_vec()
 }
 
 /// Builds a state key from the generation, one of the `PART_` tags, and the remaining pieces.
-fn part(generation: u32, part: u8, rest: &[&[u8]]) -> Vec<u8> {
+fn state_key(generation: u32, part: u8, rest: &[&[u8]]) -> Vec<u8> {
     let mut key = generation.to_be_bytes().to_vec();
     key.push(part);
     for piece in rest {
@@ -113,7 +113,7 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
             return end;
         }
     }
-    // Only a prefix of nothing but 0xff ends here; nothing sorts after this.
+    // The prefix consists only of 0xff bytes, so it cannot be incremented. Use a longer run of them as the end.
     vec![u8::MAX; prefix.len().saturating_add(1)]
 }
 

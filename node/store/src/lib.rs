@@ -4,7 +4,7 @@
 //! | module | keeps |
 //! |---|---|
 //! | [`barrier`] | every value sealed, every name hashed, under keys that come from the state key |
-//! | [`Store`] | log, state, chain, snapshots (for `symbolon-consensus`), and records of the node's own ([`Local`]) |
+//! | [`Store`] | log, state, chain, snapshots (for `symbolon-consensus`), and records of the node's own ([`LocalRecords`]) |
 //! | [`AuditLog`] | the node's audit log: leaves, tiles, the latest checkpoint |
 //! | [`backup`] | offline copies |
 //!
@@ -33,10 +33,10 @@ mod view;
 
 pub use audit::{Appended, AuditFault, AuditLog, SavedCheckpoint};
 pub use engine::MemoryUsage;
-pub use local::{Local, LocalOp};
+pub use local::{LocalOp, LocalRecords};
 pub use memory::MemoryDisk;
 pub use options::Options;
 pub use rocks::free_bytes;
-pub use rocks::open::all_closed;
+pub use rocks::open::wait_until_all_closed;
 pub use store::{Store, StoreView};
 pub use symbolon_consensus::{Durability, StoreFault};

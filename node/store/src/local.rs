@@ -10,59 +10,62 @@ use tokio::sync::oneshot;
 use crate::engine::{Op, Space};
 use crate::keys;
 use crate::limits::{LOCAL_CACHE_BYTES_MAX, LOCAL_CACHE_RECORD_BYTES_MAX};
-use crate::store::Inner;
+use crate::store::StoreInner;
 
-/// Cache of recently read own records, unsealed: a read needs one fragment, and finding and opening it on disk costs
-/// more than a lookup. Once a write has ended, the cache returns no older value.
+/// A cache of recently read local records, in decrypted form. Each read of a secret needs one fragment, and loading it
+/// from disk and decrypting it costs more than a cache lookup. Once a write has finished, the cache returns no older
+/// value.
 pub(crate) struct LocalCache(Mutex<ReadCache>);
 
 struct ReadCache {
     records: RecordCache,
-    /// Number of writes that have ended. A read that began before the latest of them caches nothing.
-    writes: u64,
+    /// The number of finished writes. A read that began before the latest write finished caches nothing.
+    finished_writes: u64,
 }
 
 impl Default for LocalCache {
     fn default() -> Self {
         Self(Mutex::new(ReadCache {
             records: RecordCache::bounded(LOCAL_CACHE_BYTES_MAX),
-            writes: 0,
+            finished_writes: 0,
         }))
     }
 }
 
 impl LocalCache {
-    /// Returns the cached record, or else the number of writes so far, to pass to [`LocalCache::keep`].
+    /// Returns the cached record. On a cache miss, returns `Err` with the number of finished writes, which the caller
+    /// passes to [`LocalCache::insert`].
     fn get(&self, key: &[u8]) -> Result<Bytes, u64> {
         let mut cache = self.0.lock();
-        cache.records.get(key).flatten().ok_or(cache.writes)
+        cache.records.get(key).flatten().ok_or(cache.finished_writes)
     }
 
-    /// Caches a record, unless a write has finished since the read began, when the count was `writes_at_start`.
-    fn keep(&self, key: Vec<u8>, value: &Bytes, writes_at_start: u64) {
+    /// Caches a record that was read from disk, unless it is too large or a write has finished since the read began.
+    /// `writes_at_start` is the number of finished writes when the read began.
+    fn insert(&self, key: Vec<u8>, value: &Bytes, writes_at_start: u64) {
         let mut cache = self.0.lock();
-        if cache.writes == writes_at_start && value.len() <= LOCAL_CACHE_RECORD_BYTES_MAX {
+        if cache.finished_writes == writes_at_start && value.len() <= LOCAL_CACHE_RECORD_BYTES_MAX {
             cache.records.put(key, Some(value.clone()));
         }
     }
 
-    /// Drops written records from the cache.
-    fn forget(&self, keys: &[Vec<u8>]) {
+    /// Removes the records under `keys` from the cache after a write, and counts the write as finished.
+    fn invalidate(&self, keys: &[Vec<u8>]) {
         let mut cache = self.0.lock();
-        cache.writes += 1;
-        keys.iter().for_each(|key| cache.records.forget(key));
+        cache.finished_writes += 1;
+        keys.iter().for_each(|key| cache.records.remove(key));
     }
 }
 
 /// A handle to the records that only this node has. Clones share the records.
 #[derive(Clone)]
-pub struct Local {
-    store: Arc<Inner>,
+pub struct LocalRecords {
+    store: Arc<StoreInner>,
 }
 
-impl std::fmt::Debug for Local {
+impl std::fmt::Debug for LocalRecords {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Local")
+        f.write_str("LocalRecords")
     }
 }
 
@@ -71,12 +74,12 @@ impl std::fmt::Debug for Local {
 pub enum LocalOp {
     /// Writes a record.
     Put(Vec<u8>, Bytes),
-    /// Removes a record, if it is there.
+    /// Removes a record, if it exists.
     Delete(Vec<u8>),
 }
 
-impl Local {
-    pub(crate) fn new(store: Arc<Inner>) -> Self {
+impl LocalRecords {
+    pub(crate) fn new(store: Arc<StoreInner>) -> Self {
         Self { store }
     }
 
@@ -93,7 +96,7 @@ impl Local {
         };
         let stored = self.store.get(Space::Local, &key)?.map(Bytes::from);
         if let Some(value) = &stored {
-            self.store.local_cache.keep(key, value, writes_at_start);
+            self.store.local_cache.insert(key, value, writes_at_start);
         }
         Ok(stored)
     }
@@ -111,11 +114,11 @@ impl Local {
             |after| first.clone().max(keys::after(&keys::local(after))),
         );
         let pairs = self.store.engine.scan(Space::Local, &from, &until, limit, usize::MAX)?;
-        let unseal = |(key, sealed): (Vec<u8>, Vec<u8>)| {
+        let decrypt = |(key, sealed): (Vec<u8>, Vec<u8>)| {
             let value = self.store.barrier.open(Space::Local, &key, &sealed)?;
             Ok((key.get(1..).unwrap_or_default().to_vec(), Bytes::from(value)))
         };
-        pairs.into_iter().map(unseal).collect()
+        pairs.into_iter().map(decrypt).collect()
     }
 
     /// Writes a batch atomically. Resolves when it has the requested durability, and shares the sync with the log and
@@ -124,21 +127,21 @@ impl Local {
     /// # Errors
     /// [`StoreFault`]. No part of a failed batch is kept.
     pub async fn write(&self, batch: Vec<LocalOp>, durability: Durability) -> Result<(), StoreFault> {
-        self.store.writable(WriteKind::New)?;
+        self.store.check_free_space(WriteKind::New)?;
         self.write_from_reserve(batch, durability).await
     }
 
-    /// Works like [`Self::write`], but may use the disk's reserve. It is for the few bytes without which a node cannot
-    /// start.
+    /// Writes a batch like [`Self::write`], but even if only the reserved disk space is left. Use it only for the few
+    /// bytes without which a node cannot start.
     ///
     /// # Errors
     /// [`StoreFault`]. No part of a failed batch is kept.
     pub async fn write_from_reserve(&self, batch: Vec<LocalOp>, durability: Durability) -> Result<(), StoreFault> {
-        let (keys, ops) = self.ops(batch)?;
+        let (keys, ops) = self.prepare_batch(batch)?;
         let (sender, receiver) = oneshot::channel();
         let local_cache = Arc::clone(&self.store.local_cache);
         let done = Box::new(move |result| {
-            local_cache.forget(&keys);
+            local_cache.invalidate(&keys);
             // The caller may have given up waiting.
             let _ = sender.send(result);
         });
@@ -146,20 +149,22 @@ impl Local {
         receiver.await.unwrap_or(Err(StoreFault::Stopped))
     }
 
-    /// Writes a batch so that it is visible immediately. It becomes durable with the next sync.
+    /// Writes a batch without waiting for a disk sync. The batch is visible immediately, and becomes durable with the
+    /// next sync.
     ///
     /// # Errors
     /// [`StoreFault`]. No part of a failed batch is kept.
     pub fn write_now(&self, batch: Vec<LocalOp>) -> Result<(), StoreFault> {
-        self.store.writable(WriteKind::New)?;
-        let (keys, ops) = self.ops(batch)?;
-        let written = self.store.engine.write(ops);
-        self.store.local_cache.forget(&keys);
-        written
+        self.store.check_free_space(WriteKind::New)?;
+        let (keys, ops) = self.prepare_batch(batch)?;
+        let result = self.store.engine.write(ops);
+        self.store.local_cache.invalidate(&keys);
+        result
     }
 
-    /// Returns the keys that a batch changes, and its database operations.
-    fn ops(&self, batch: Vec<LocalOp>) -> Result<(Vec<Vec<u8>>, Vec<Op>), StoreFault> {
+    /// Converts a batch to database operations with encrypted values. Also returns the database keys that the batch
+    /// changes.
+    fn prepare_batch(&self, batch: Vec<LocalOp>) -> Result<(Vec<Vec<u8>>, Vec<Op>), StoreFault> {
         let space = Space::Local;
         let mut keys = Vec::with_capacity(batch.len());
         let mut ops = Vec::with_capacity(batch.len());
@@ -168,7 +173,7 @@ impl Local {
             let key = keys::local(key);
             keys.push(key.clone());
             ops.push(match op {
-                LocalOp::Put(_, value) => self.store.put(space, key, &value)?,
+                LocalOp::Put(_, value) => self.store.encrypted_put(space, key, &value)?,
                 LocalOp::Delete(_) => Op::Delete { space, key },
             });
         }
@@ -182,29 +187,29 @@ mod tests {
 
     const KEY: &[u8] = b"key";
 
-    fn read(local_cache: &LocalCache, writes_at_start: u64, value: &'static [u8]) {
-        local_cache.keep(KEY.to_vec(), &Bytes::from_static(value), writes_at_start);
+    fn finish_read(local_cache: &LocalCache, writes_at_start: u64, value: &'static [u8]) {
+        local_cache.insert(KEY.to_vec(), &Bytes::from_static(value), writes_at_start);
     }
 
     #[test]
     fn a_read_during_a_write_is_not_cached_after_it() {
         let local_cache = LocalCache::default();
         let during_write = local_cache.get(KEY).unwrap_err();
-        read(&local_cache, during_write, b"old");
-        local_cache.forget(&[KEY.to_vec()]);
+        finish_read(&local_cache, during_write, b"old");
+        local_cache.invalidate(&[KEY.to_vec()]);
         assert!(local_cache.get(KEY).is_err(), "kept before it ended");
-        read(&local_cache, during_write, b"old");
+        finish_read(&local_cache, during_write, b"old");
         assert!(local_cache.get(KEY).is_err(), "asked for before it ended");
-        let after = local_cache.get(KEY).unwrap_err();
-        read(&local_cache, after, b"new");
+        let after_write = local_cache.get(KEY).unwrap_err();
+        finish_read(&local_cache, after_write, b"new");
         assert_eq!(local_cache.get(KEY), Ok(Bytes::from_static(b"new")));
     }
 
     #[test]
     fn a_write_keeps_other_records_in_the_cache() {
         let local_cache = LocalCache::default();
-        read(&local_cache, 0, b"value");
-        local_cache.forget(&[b"another".to_vec()]);
+        finish_read(&local_cache, 0, b"value");
+        local_cache.invalidate(&[b"another".to_vec()]);
         assert_eq!(local_cache.get(KEY), Ok(Bytes::from_static(b"value")));
     }
 }

@@ -1,8 +1,9 @@
 //! An in-memory storage engine, whose simulated disk loses unsynced writes in a crash.
 //!
-//! A [`MemoryDisk`] outlives the stores opened on it, as a disk outlives processes. Writes are visible at once and
-//! durable only after a sync, in order, as behind RocksDB's one write-ahead log. [`MemoryDisk::crash`] drops the rest and
-//! cuts off every store that is still open. Delays run on the runtime's clock, so a simulation can make them virtual.
+//! A [`MemoryDisk`] outlives the stores opened on it, as a disk outlives processes. As with RocksDB's single
+//! write-ahead log, writes are visible immediately, and become durable in order after a sync. [`MemoryDisk::crash`]
+//! discards unsynced writes and disconnects every store that is still open. Delays run on the runtime's clock, so a
+//! simulation can make them virtual.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -11,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use symbolon_consensus::{Done, Durability, StoreFault};
+use symbolon_consensus::{CompletionCallback, Durability, StoreFault};
 
 use crate::engine::{Engine, MemoryUsage, Op, Pair, Read, RetainedState, Space};
 use crate::sabotage;
 
 type Map = BTreeMap<(Space, Vec<u8>), Vec<u8>>;
 
-/// A disk in memory. Clones are the same disk.
+/// A simulated disk in memory. All clones share the same contents.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     disk: Arc<Mutex<Disk>>,
@@ -41,14 +42,15 @@ struct Disk {
     visible: Arc<Map>,
     /// The batches that are visible but not durable, oldest first.
     journal: VecDeque<Vec<Op>>,
-    /// Number of batches written so far; the journal's last batch has this number.
-    written: u64,
+    /// The number of batches written so far, which is also the number of the journal's last batch.
+    batches_written: u64,
     frozen: BTreeMap<u64, Arc<Map>>,
     /// The callbacks that wait for the next sync.
-    waiting: Vec<Done>,
+    sync_waiters: Vec<CompletionCallback>,
     syncing: bool,
-    syncs: u64,
-    /// The number of crashes so far. A store that was opened before the last crash is cut off.
+    sync_count: u64,
+    /// The number of simulated crashes so far. A store that was opened before the last crash can no longer use the
+    /// disk.
     crash_count: u64,
     stopped: bool,
     faults: Faults,
@@ -59,7 +61,7 @@ struct Disk {
 struct Faults {
     sync_delay: Duration,
     fail_syncs: bool,
-    reserve_used: bool,
+    only_reserve_left: bool,
     skip_syncs: bool,
 }
 
@@ -97,8 +99,8 @@ impl Disk {
         }
         apply(Arc::make_mut(&mut self.visible), &ops);
         self.journal.push_back(ops);
-        self.written = self.written.saturating_add(1);
-        Ok(self.written)
+        self.batches_written = self.batches_written.saturating_add(1);
+        Ok(self.batches_written)
     }
 
     /// Makes everything written up to batch `upto` durable.
@@ -113,12 +115,12 @@ impl Disk {
                 detail: "the simulated disk fails".into(),
             });
         }
-        self.syncs = self.syncs.saturating_add(1);
+        self.sync_count = self.sync_count.saturating_add(1);
         if sabotage::skips_syncs() || self.faults.skip_syncs {
             return Ok(());
         }
         let length = u64::try_from(self.journal.len()).unwrap_or(u64::MAX);
-        let already_synced = self.written.saturating_sub(length);
+        let already_synced = self.batches_written.saturating_sub(length);
         for _ in already_synced..upto {
             let Some(ops) = self.journal.pop_front() else { break };
             apply(&mut self.durable, &ops);
@@ -134,30 +136,30 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Simulates a crash: unsynced writes are lost, and every store that is open on this disk is cut off.
+    /// Simulates a crash: unsynced writes are lost, and every store that is open on this disk can no longer use it.
     pub fn crash(&self) {
-        let waiting = {
+        let waiters = {
             let mut disk = self.disk.lock();
             disk.visible = Arc::new(disk.durable.clone());
             disk.journal.clear();
             disk.crash_count = disk.crash_count.saturating_add(1);
             disk.syncing = false;
-            std::mem::take(&mut disk.waiting)
+            std::mem::take(&mut disk.sync_waiters)
         };
-        fail(waiting, &StoreFault::Stopped);
+        fail_waiters(waiters, &StoreFault::Stopped);
     }
 
     /// Returns a new disk with the data that would survive a crash.
     #[must_use]
     pub fn copy(&self) -> Self {
         let copy = Self::new();
-        copy.put_back(self);
+        copy.restore_from(self);
         copy
     }
 
     /// Simulates a crash, and replaces the contents with the durable contents of `from`. If `from` is empty, this wipes
     /// the disk.
-    pub fn put_back(&self, from: &Self) {
+    pub fn restore_from(&self, from: &Self) {
         let durable = from.disk.lock().durable.clone();
         self.disk.lock().durable = durable;
         self.crash();
@@ -174,9 +176,10 @@ impl MemoryDisk {
         disk.faults.fail_syncs = fail;
     }
 
-    /// Sets whether only the disk's reserve is left. The store then rejects new data, but no write fails.
-    pub fn set_reserve_used(&self, used: bool) {
-        self.disk.lock().faults.reserve_used = used;
+    /// Sets whether the disk reports that only its reserved space is left. The store then rejects new data, but writes
+    /// to the disk still succeed.
+    pub fn set_only_reserve_left(&self, only_reserve_left: bool) {
+        self.disk.lock().faults.only_reserve_left = only_reserve_left;
     }
 
     /// Sets whether syncs are skipped but reported as successful. This seeded bug loses acknowledged writes in a crash.
@@ -187,13 +190,14 @@ impl MemoryDisk {
 
     /// Returns the number of batches that a crash would lose.
     #[must_use]
-    pub fn unsynced(&self) -> usize {
+    pub fn unsynced_batches(&self) -> usize {
         self.disk.lock().journal.len()
     }
 
-    /// Returns everything that a thief of the disk would find: keys and sealed values, including unsynced ones.
+    /// Returns the raw contents of the disk, as an attacker who stole it would see them: all keys and encrypted values,
+    /// including unsynced ones.
     #[must_use]
-    pub fn raw(&self) -> Vec<u8> {
+    pub fn raw_contents(&self) -> Vec<u8> {
         let disk = self.disk.lock();
         let maps = std::iter::once(&disk.visible).chain(disk.frozen.values());
         maps.flat_map(|map| map.iter())
@@ -201,20 +205,24 @@ impl MemoryDisk {
             .collect()
     }
 
-    /// Syncs for all waiting callers, until there are none.
+    /// Performs delayed syncs and notifies their callers, until no caller is waiting or the disk has crashed.
     async fn sync_loop(self, crash_count: u64) {
         loop {
-            // What arrives during a sync shares the next one.
+            // Writes that arrive during a sync share the next one.
             let (delay, upto, group) = {
                 let mut disk = self.disk.lock();
                 if disk.crash_count != crash_count {
                     return;
                 }
-                if disk.waiting.is_empty() {
+                if disk.sync_waiters.is_empty() {
                     disk.syncing = false;
                     return;
                 }
-                (disk.faults.sync_delay, disk.written, std::mem::take(&mut disk.waiting))
+                (
+                    disk.faults.sync_delay,
+                    disk.batches_written,
+                    std::mem::take(&mut disk.sync_waiters),
+                )
             };
             tokio::time::sleep(delay).await;
             let result = {
@@ -232,13 +240,13 @@ impl MemoryDisk {
     }
 }
 
-fn fail(waiting: Vec<Done>, fault: &StoreFault) {
-    for done in waiting {
+fn fail_waiters(waiters: Vec<CompletionCallback>, fault: &StoreFault) {
+    for done in waiters {
         done(Err(fault.clone()));
     }
 }
 
-/// A store's connection to the disk, until the next crash.
+/// The storage engine on a [`MemoryDisk`]. It stops working at the disk's next simulated crash.
 pub(crate) struct MemoryEngine {
     disk: MemoryDisk,
     crash_count: u64,
@@ -247,7 +255,7 @@ pub(crate) struct MemoryEngine {
 impl MemoryEngine {
     pub(crate) fn open(disk: &MemoryDisk) -> Self {
         let mut guard = disk.disk.lock();
-        // This is a new process: a failed sync of the last one does not matter.
+        // Opening simulates a new process, so a failed sync of the previous process no longer matters.
         guard.stopped = false;
         let crash_count = guard.crash_count;
         drop(guard);
@@ -257,12 +265,12 @@ impl MemoryEngine {
         }
     }
 
-    fn with_disk<T>(&self, act: impl FnOnce(&mut Disk) -> Result<T, StoreFault>) -> Result<T, StoreFault> {
+    fn with_disk<T>(&self, operation: impl FnOnce(&mut Disk) -> Result<T, StoreFault>) -> Result<T, StoreFault> {
         let mut disk = self.disk.disk.lock();
         if disk.crash_count != self.crash_count {
             return Err(StoreFault::Stopped);
         }
-        act(&mut disk)
+        operation(&mut disk)
     }
 
     fn visible(&self) -> Result<Arc<Map>, StoreFault> {
@@ -379,20 +387,20 @@ impl Engine for MemoryEngine {
 
     fn write_durably(&self, ops: Vec<Op>) -> Result<(), StoreFault> {
         self.with_disk(|disk| {
-            let written = disk.write(ops)?;
-            disk.sync(written)
+            let batch_number = disk.write(ops)?;
+            disk.sync(batch_number)
         })
     }
 
-    fn submit(&self, ops: Vec<Op>, durability: Durability, done: Done) {
+    fn submit(&self, ops: Vec<Op>, durability: Durability, done: CompletionCallback) {
         let outcome = self.with_disk(|disk| {
-            let written = disk.write(ops)?;
+            let batch_number = disk.write(ops)?;
             let needs_sync = durability != Durability::Lazy;
-            let waits = needs_sync && !disk.faults.sync_delay.is_zero();
-            if needs_sync && !waits {
-                disk.sync(written)?;
+            let must_wait = needs_sync && !disk.faults.sync_delay.is_zero();
+            if needs_sync && !must_wait {
+                disk.sync(batch_number)?;
             }
-            Ok(waits)
+            Ok(must_wait)
         });
         match outcome {
             Ok(true) => {}
@@ -400,7 +408,7 @@ impl Engine for MemoryEngine {
             Err(fault) => return done(Err(fault)),
         }
         let mut disk = self.disk.disk.lock();
-        disk.waiting.push(done);
+        disk.sync_waiters.push(done);
         if !std::mem::replace(&mut disk.syncing, true) {
             drop(disk);
             tokio::spawn(self.disk.clone().sync_loop(self.crash_count));
@@ -419,22 +427,22 @@ impl Engine for MemoryEngine {
             if let Some(map) = disk.frozen.get(&index) {
                 return Ok(Arc::new(DiskSnapshot(Ok(Arc::clone(map)))) as Arc<dyn Read>);
             }
-            let written = disk.written;
-            // Like a RocksDB checkpoint, which flushes: a kept state is durable.
-            disk.sync(written)?;
+            let batch_number = disk.batches_written;
+            // A frozen state is durable, like a RocksDB checkpoint, which flushes first.
+            disk.sync(batch_number)?;
             let map = Arc::clone(&disk.visible);
             disk.frozen.insert(index, Arc::clone(&map));
             Ok(Arc::new(DiskSnapshot(Ok(map))) as Arc<dyn Read>)
         })
     }
 
-    fn frozen(&self) -> Result<Vec<RetainedState>, StoreFault> {
+    fn frozen_states(&self) -> Result<Vec<RetainedState>, StoreFault> {
         let to_retained =
             |(index, map): (&u64, &Arc<Map>)| (*index, Arc::new(DiskSnapshot(Ok(Arc::clone(map)))) as Arc<dyn Read>);
         self.with_disk(|disk| Ok(disk.frozen.iter().map(to_retained).collect()))
     }
 
-    fn forget_frozen(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault> {
+    fn remove_frozen_states(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault> {
         self.with_disk(|disk| {
             disk.frozen.retain(|index, _| *index > upto || except.contains(index));
             Ok(())
@@ -446,11 +454,11 @@ impl Engine for MemoryEngine {
             if disk.stopped {
                 return Err(StoreFault::Stopped);
             }
-            Ok(if disk.faults.reserve_used { 0 } else { u64::MAX })
+            Ok(if disk.faults.only_reserve_left { 0 } else { u64::MAX })
         })
     }
 
-    fn held(&self) -> Result<MemoryUsage, StoreFault> {
+    fn memory_usage(&self) -> Result<MemoryUsage, StoreFault> {
         Ok(MemoryUsage::default())
     }
 
@@ -464,7 +472,7 @@ impl Engine for MemoryEngine {
         })
     }
 
-    fn syncs(&self) -> u64 {
-        self.disk.disk.lock().syncs
+    fn sync_count(&self) -> u64 {
+        self.disk.disk.lock().sync_count
     }
 }

@@ -17,7 +17,7 @@ pub struct Options {
     pub aead: Arc<dyn Aead + Send + Sync>,
     /// The source of nonces.
     pub rng: Box<dyn CryptoRng + Send>,
-    /// Below this much free space, writes are refused.
+    /// The disk space to keep in reserve, in bytes. Writes are rejected when less space is free.
     pub reserve_bytes: u64,
 }
 

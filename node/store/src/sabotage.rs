@@ -1,5 +1,5 @@
-//! Seeded bugs, compiled only with the feature `sabotage` and switched on by `SYMBOLON_SABOTAGE`: a check that cannot
-//! fail proves nothing, so some test must fail with each of them.
+//! Deliberate bugs that check the tests: some test must fail with each of them. They are compiled only with the feature
+//! `sabotage`, and are enabled by `SYMBOLON_SABOTAGE`.
 
 /// Returns whether syncs are skipped but reported as successful: `SYMBOLON_SABOTAGE=skip-syncs`.
 #[cfg(feature = "sabotage")]

@@ -9,28 +9,29 @@ use symbolon_consensus::{NameKey, Record, Staging, StoreFault};
 
 use crate::engine::{Op, Space};
 use crate::keys;
-use crate::store::Inner;
-use crate::view::{RecordReader, join_named};
+use crate::store::StoreInner;
+use crate::view::{RecordReader, encode_name_entry};
 
-/// A snapshot that is being written into the next generation of the state.
+/// An incoming snapshot that is being written to the database as a new, still inactive generation of the state.
 pub(crate) struct StagedState {
-    store: Arc<Inner>,
+    store: Arc<StoreInner>,
     generation: u32,
-    /// Set once the installation begins. From then on the records may be the active state.
+    /// Whether the installation of the snapshot has begun. From then on its records may be the active state, so they
+    /// must not be cleared.
     installing: bool,
     _lock: StagingLock,
 }
 
-/// The exclusive lock on writing into the next generation. A second writer could change records that were already
-/// checked, and continue once they are active.
-struct StagingLock(Arc<Inner>);
+/// The exclusive lock for writing an incoming snapshot into the next generation of the state. Without it, a second
+/// writer could change records that were already verified, even after they have become active.
+struct StagingLock(Arc<StoreInner>);
 
 impl StagingLock {
-    fn take(store: &Arc<Inner>) -> Result<Self, StoreFault> {
-        let taken = store.staging.swap(true, Ordering::AcqRel);
+    fn acquire(store: &Arc<StoreInner>) -> Result<Self, StoreFault> {
+        let was_locked = store.staging.swap(true, Ordering::AcqRel);
         #[cfg(feature = "sabotage")]
-        let taken = taken && !symbolon_sabotage::Bug::StagingShared.on();
-        if taken {
+        let was_locked = was_locked && !symbolon_sabotage::Bug::StagingShared.on();
+        if was_locked {
             return Err(StoreFault::Staging);
         }
         Ok(Self(Arc::clone(store)))
@@ -44,8 +45,8 @@ impl Drop for StagingLock {
 }
 
 impl StagedState {
-    pub(crate) fn begin(store: Arc<Inner>) -> Result<Self, StoreFault> {
-        let staging_lock = StagingLock::take(&store)?;
+    pub(crate) fn begin(store: Arc<StoreInner>) -> Result<Self, StoreFault> {
+        let staging_lock = StagingLock::acquire(&store)?;
         let current = *store.generation.read();
         let generation = current.checked_add(1).ok_or(StoreFault::Corrupt {
             what: "generation",
@@ -65,8 +66,8 @@ impl StagedState {
         self.store.engine.write(vec![clear_generation(self.generation)])
     }
 
-    fn seal(&self, key: Vec<u8>, plain: &[u8]) -> Result<Op, StoreFault> {
-        let value = self.store.barrier.seal(Space::State, &key, plain)?;
+    fn seal(&self, key: Vec<u8>, plaintext: &[u8]) -> Result<Op, StoreFault> {
+        let value = self.store.barrier.seal(Space::State, &key, plaintext)?;
         Ok(Op::Put {
             space: Space::State,
             key,
@@ -86,43 +87,43 @@ pub(crate) fn clear_generation(generation: u32) -> Op {
 
 impl Staging for StagedState {
     fn put(&mut self, records: &[Record]) -> Result<(), StoreFault> {
-        let sealed = records
+        let ops = records
             .iter()
             .map(|(key, value)| self.seal(keys::record(self.generation, key), value));
-        self.store.engine.write(sealed.collect::<Result<_, _>>()?)
+        self.store.engine.write(ops.collect::<Result<_, _>>()?)
     }
 
     fn put_names(&mut self, names: &[(NameKey, Bytes)]) -> Result<(), StoreFault> {
         let barrier = &self.store.barrier;
-        let sealed = names.iter().map(|(key, value)| {
+        let ops = names.iter().map(|(key, value)| {
             let parent = barrier.parent(key.kind, &key.parent)?;
             let name = barrier.name(key.kind, &key.parent, &key.name)?;
             self.seal(
                 keys::name(self.generation, key.kind, &parent, &name),
-                &join_named(&key.name, value)?,
+                &encode_name_entry(&key.name, value)?,
             )
         });
-        self.store.engine.write(sealed.collect::<Result<_, _>>()?)
+        self.store.engine.write(ops.collect::<Result<_, _>>()?)
     }
 
     fn scan(&self, after: Option<&[u8]>, limit: usize, bytes_max: usize) -> Result<Vec<Record>, StoreFault> {
         let records = RecordReader {
-            read: &*self.store.engine,
+            database: &*self.store.engine,
             barrier: &self.store.barrier,
             generation: self.generation,
-            recent: None,
+            cache: None,
         };
         records.scan(&[], after, limit, bytes_max)
     }
 
     fn install(mut self: Box<Self>, index: u64, chain: ChainValue, applied: Bytes) -> Result<(), StoreFault> {
         let store = Arc::clone(&self.store);
-        let replacing = store.recent.replace();
+        let commit_guard = store.state_cache.begin_replacement();
         let mut generation = store.generation.write();
         let ops = vec![
             self.seal(keys::applied(self.generation), &applied)?,
-            store.put(Space::Chain, keys::index(index), &chain)?,
-            store.put(Space::Local, keys::GENERATION.to_vec(), &self.generation.to_be_bytes())?,
+            store.encrypted_put(Space::Chain, keys::index(index), &chain)?,
+            store.encrypted_put(Space::Local, keys::GENERATION.to_vec(), &self.generation.to_be_bytes())?,
             clear_generation(*generation),
         ];
         // If this write fails, its effect is unknown. The next opening of the store clears the generation that is not
@@ -130,7 +131,7 @@ impl Staging for StagedState {
         self.installing = true;
         store.engine.write_durably(ops)?;
         *generation = self.generation;
-        replacing.done();
+        commit_guard.finish();
         Ok(())
     }
 }
@@ -140,8 +141,8 @@ impl Drop for StagedState {
         if !self.installing
             && let Err(fault) = self.clear()
         {
-            // Cleared when the store is next opened.
-            tracing::warn!(%fault, "a dropped snapshot could not be cleared away");
+            // The records are cleared when the store is next opened.
+            tracing::warn!(%fault, "could not remove the records of an abandoned snapshot");
         }
     }
 }

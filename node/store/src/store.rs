@@ -9,7 +9,8 @@ use parking_lot::RwLock;
 use symbolon_consensus::chain::ChainValue;
 use symbolon_consensus::limits::{CHAIN_KEPT, CHAIN_STRIDE};
 use symbolon_consensus::{
-    Changes, Done, Durability, Frozen, Loaded, LogOp, NameKey, Slot, Staging, Storage, StoreFault, View, WriteKind,
+    Changes, CompletionCallback, Durability, Frozen, LogOp, NameKey, Slot, Staging, Storage, StoreFault,
+    StoredLogState, View, WriteKind,
 };
 
 use crate::audit::AuditLog;
@@ -17,13 +18,13 @@ use crate::barrier::Barrier;
 use crate::engine::{Engine, MemoryUsage, Op, Read, Space};
 use crate::frozen_state::FrozenState;
 use crate::keys;
-use crate::local::{Local, LocalCache};
+use crate::local::{LocalCache, LocalRecords};
 use crate::memory::{MemoryDisk, MemoryEngine};
 use crate::options::Options;
 use crate::rocks::RocksEngine;
 use crate::staging::{StagedState, clear_generation};
 use crate::state_cache::StateCache;
-use crate::view::{RecordReader, join_named};
+use crate::view::{RecordReader, encode_name_entry};
 
 pub use crate::view::StoreView;
 
@@ -31,21 +32,21 @@ pub use crate::view::StoreView;
 /// one is dropped.
 #[derive(Clone)]
 pub struct Store {
-    inner: Arc<Inner>,
+    inner: Arc<StoreInner>,
 }
 
 /// The state that all handles of a [`Store`] share.
-pub(crate) struct Inner {
+pub(crate) struct StoreInner {
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) barrier: Arc<Barrier>,
-    /// The generation of the active state. It is read-locked while a view is taken, so that no view sees half of a
-    /// switch.
+    /// The number of the active generation of the state, which increases when a snapshot is installed. It is
+    /// read-locked while a view is taken, so that no view sees a half-installed snapshot.
     pub(crate) generation: RwLock<u32>,
-    /// Whether a snapshot is being written into the next generation.
+    /// Whether an incoming snapshot is being written into the next generation of the state.
     pub(crate) staging: AtomicBool,
-    /// Cache of recently read applied records.
-    pub(crate) recent: StateCache,
-    /// Cache of recently read local records.
+    /// The cache of recently read records of the replicated state.
+    pub(crate) state_cache: StateCache,
+    /// The cache of recently read records that only this node has.
     pub(crate) local_cache: Arc<LocalCache>,
     reserve_bytes: u64,
 }
@@ -58,10 +59,10 @@ impl std::fmt::Debug for Store {
     }
 }
 
-impl Inner {
-    /// Seals `plain`, and returns the operation that stores it.
-    pub(crate) fn put(&self, space: Space, key: Vec<u8>, plain: &[u8]) -> Result<Op, StoreFault> {
-        let value = self.barrier.seal(space, &key, plain)?;
+impl StoreInner {
+    /// Encrypts `plaintext`, and returns the database operation that stores it under `key`.
+    pub(crate) fn encrypted_put(&self, space: Space, key: Vec<u8>, plaintext: &[u8]) -> Result<Op, StoreFault> {
+        let value = self.barrier.seal(space, &key, plaintext)?;
         Ok(Op::Put { space, key, value })
     }
 
@@ -72,9 +73,9 @@ impl Inner {
     }
 
     /// Fails if the disk has less free space than the reserve for this kind of write.
-    pub(crate) fn writable(&self, what: WriteKind) -> Result<(), StoreFault> {
+    pub(crate) fn check_free_space(&self, kind: WriteKind) -> Result<(), StoreFault> {
         let free_bytes = self.engine.free_bytes()?;
-        let reserve_bytes = match what {
+        let reserve_bytes = match kind {
             WriteKind::New => self.reserve_bytes,
             WriteKind::Replicated => self.reserve_bytes.div_ceil(2),
         };
@@ -96,7 +97,7 @@ impl Inner {
     fn log_op(&self, op: LogOp) -> Result<Op, StoreFault> {
         let space = Space::Log;
         match op {
-            LogOp::Append { index, bytes } => self.put(space, keys::index(index), &bytes),
+            LogOp::Append { index, bytes } => self.encrypted_put(space, keys::index(index), &bytes),
             LogOp::CutFrom { index } => Ok(Op::DeleteRange {
                 space,
                 from: keys::index(index),
@@ -112,7 +113,7 @@ impl Inner {
                     until,
                 })
             }
-            LogOp::Set { slot, bytes } => self.put(Space::Local, keys::slot(slot), &bytes),
+            LogOp::Set { slot, bytes } => self.encrypted_put(Space::Local, keys::slot(slot), &bytes),
         }
     }
 }
@@ -121,7 +122,7 @@ impl Store {
     /// Opens, or creates, a node's database under `path`.
     ///
     /// # Errors
-    /// [`StoreFault::WrongStateKey`], [`StoreFault::Locked`], or what the database reports.
+    /// [`StoreFault::WrongStateKey`], [`StoreFault::Locked`], or the error that the database reports.
     pub fn open(path: &Path, options: Options) -> Result<Self, StoreFault> {
         Self::with_engine(Box::new(RocksEngine::open(path)?), options)
     }
@@ -137,22 +138,22 @@ impl Store {
     fn with_engine(engine: Box<dyn Engine>, options: Options) -> Result<Self, StoreFault> {
         let reserve_bytes = options.reserve_bytes;
         let header = engine.get(Space::Local, keys::HEADER)?;
-        let (barrier, header) = Barrier::raise(options, header.as_deref())?;
+        let (barrier, header) = Barrier::from_header(options, header.as_deref())?;
         engine.write_durably(vec![Op::Put {
             space: Space::Local,
             key: keys::HEADER.to_vec(),
             value: header,
         }])?;
-        let inner = Inner {
+        let inner = StoreInner {
             engine,
             barrier: Arc::new(barrier),
             generation: RwLock::new(0),
             staging: AtomicBool::new(false),
-            recent: StateCache::default(),
+            state_cache: StateCache::default(),
             local_cache: Arc::default(),
             reserve_bytes,
         };
-        let generation = generation(&*inner.engine, &inner.barrier)?;
+        let generation = read_generation(&*inner.engine, &inner.barrier)?;
         *inner.generation.write() = generation;
         // Clear the records that an interrupted snapshot installation left behind.
         if let Some(next) = generation.checked_add(1) {
@@ -164,9 +165,9 @@ impl Store {
     /// Returns a consistent view of the applied records.
     #[must_use]
     pub fn reader(&self) -> StoreView<'_> {
-        let recent = self.inner.recent.now();
+        let cache = self.inner.state_cache.handle();
         StoreView {
-            recent: Some(recent),
+            cache: Some(cache),
             ..self.uncached_view()
         }
     }
@@ -174,23 +175,23 @@ impl Store {
     fn uncached_view(&self) -> StoreView<'_> {
         let generation = self.inner.generation.read();
         StoreView {
-            read: self.inner.engine.snapshot(),
+            database: self.inner.engine.snapshot(),
             barrier: &self.inner.barrier,
             generation: *generation,
-            recent: None,
+            cache: None,
         }
     }
 
     /// Returns a handle to the records that only this node has.
     #[must_use]
-    pub fn local(&self) -> Local {
-        Local::new(Arc::clone(&self.inner))
+    pub fn local(&self) -> LocalRecords {
+        LocalRecords::new(Arc::clone(&self.inner))
     }
 
     /// Opens the node's audit log. Open it once, and share the handle.
     ///
     /// # Errors
-    /// [`crate::AuditFault`] if its tree does not agree with its leaves or its checkpoint.
+    /// [`crate::AuditFault`] if the log's Merkle tree does not match its leaves or its checkpoint.
     pub fn audit(&self) -> Result<AuditLog, crate::AuditFault> {
         AuditLog::open(Arc::clone(&self.inner))
     }
@@ -201,14 +202,14 @@ impl Store {
     /// # Errors
     /// Returns the error that the database reports.
     pub fn copy(&self, to: &Path) -> Result<(), StoreFault> {
-        std::fs::create_dir_all(to).map_err(crate::rocks::fault::file("copying the store"))?;
-        self.inner.engine.copy(&to.join(crate::rocks::DATABASE))
+        std::fs::create_dir_all(to).map_err(crate::rocks::fault::filesystem_error("copying the store"))?;
+        self.inner.engine.copy(&to.join(crate::rocks::DATABASE_DIRECTORY))
     }
 
-    /// Returns the number of database syncs so far.
+    /// Returns how many times the database has been synced to disk.
     #[must_use]
-    pub fn syncs(&self) -> u64 {
-        self.inner.engine.syncs()
+    pub fn sync_count(&self) -> u64 {
+        self.inner.engine.sync_count()
     }
 
     /// Returns the free space on the store's disk, in bytes.
@@ -223,25 +224,25 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreFault::Io`].
-    pub fn held(&self) -> Result<MemoryUsage, StoreFault> {
-        self.inner.engine.held()
+    pub fn memory_usage(&self) -> Result<MemoryUsage, StoreFault> {
+        self.inner.engine.memory_usage()
     }
 
-    fn freeze_with(&self, index: u64, read: Arc<dyn Read>) -> Result<Arc<dyn Frozen>, StoreFault> {
+    fn wrap_frozen(&self, index: u64, database: Arc<dyn Read>) -> Result<Arc<dyn Frozen>, StoreFault> {
         let barrier = Arc::clone(&self.inner.barrier);
-        let generation = generation(&*read, &barrier)?;
+        let generation = read_generation(&*database, &barrier)?;
         Ok(Arc::new(FrozenState {
             index,
-            read,
+            database,
             barrier,
             generation,
         }))
     }
 }
 
-/// Returns the active generation of a database, or 0 if it is empty.
-fn generation(read: &(impl Read + ?Sized), barrier: &Barrier) -> Result<u32, StoreFault> {
-    let Some(sealed) = read.get(Space::Local, keys::GENERATION)? else {
+/// Reads the number of the active generation of the state from a database. Returns 0 if none is stored.
+fn read_generation(database: &(impl Read + ?Sized), barrier: &Barrier) -> Result<u32, StoreFault> {
+    let Some(sealed) = database.get(Space::Local, keys::GENERATION)? else {
         return Ok(0);
     };
     let bytes = barrier.open(Space::Local, keys::GENERATION, &sealed)?;
@@ -253,7 +254,7 @@ fn generation(read: &(impl Read + ?Sized), barrier: &Barrier) -> Result<u32, Sto
 }
 
 impl Storage for Store {
-    fn load(&self) -> Result<Loaded, StoreFault> {
+    fn load(&self) -> Result<StoredLogState, StoreFault> {
         let last = self.inner.engine.last(Space::Log, &keys::index(0), keys::INDEX_END)?;
         let last = match last {
             Some((key, sealed)) => {
@@ -262,7 +263,7 @@ impl Storage for Store {
             }
             None => None,
         };
-        Ok(Loaded {
+        Ok(StoredLogState {
             vote: self.slot(Slot::Vote)?,
             committed: self.slot(Slot::Committed)?,
             purged: self.slot(Slot::Purged)?,
@@ -274,7 +275,7 @@ impl Storage for Store {
         Ok(self.inner.get(Space::Local, &keys::slot(slot))?.map(Bytes::from))
     }
 
-    fn submit(&self, ops: Vec<LogOp>, durability: Durability, done: Done) {
+    fn submit(&self, ops: Vec<LogOp>, durability: Durability, done: CompletionCallback) {
         match ops.into_iter().map(|op| self.inner.log_op(op)).collect() {
             Ok(ops) => self.inner.engine.submit(ops, durability, done),
             Err(fault) => done(Err(fault)),
@@ -292,7 +293,7 @@ impl Storage for Store {
             let index = keys::index_of(&key).ok_or(StoreFault::Corrupt { what: "log", kind: 0 })?;
             if entries
                 .last()
-                .is_some_and(|(before, _)| before.checked_add(1) != Some(index))
+                .is_some_and(|(previous_index, _)| previous_index.checked_add(1) != Some(index))
             {
                 return Err(StoreFault::Corrupt {
                     what: "log order",
@@ -307,16 +308,16 @@ impl Storage for Store {
     fn applied(&self) -> Result<Option<Bytes>, StoreFault> {
         let generation = *self.inner.generation.read();
         RecordReader {
-            read: &*self.inner.engine,
+            database: &*self.inner.engine,
             barrier: &self.inner.barrier,
             generation,
-            recent: None,
+            cache: None,
         }
         .applied()
     }
 
     fn view(&self) -> Box<dyn View + '_> {
-        // Apply has its own cache of records.
+        // The code that applies the log has its own cache of records.
         Box::new(self.uncached_view())
     }
 
@@ -328,19 +329,19 @@ impl Storage for Store {
         for (key, value) in changes.records {
             let key = keys::record(generation, &key);
             ops.push(match value {
-                Some(value) => inner.put(space, key, &value)?,
+                Some(value) => inner.encrypted_put(space, key, &value)?,
                 None => Op::Delete { space, key },
             });
         }
         for (name, value) in changes.names {
             let key = inner.name_key(generation, &name)?;
             ops.push(match value {
-                Some(value) => inner.put(space, key, &join_named(&name.name, &value)?)?,
+                Some(value) => inner.encrypted_put(space, key, &encode_name_entry(&name.name, &value)?)?,
                 None => Op::Delete { space, key },
             });
         }
         for (index, value) in chain {
-            ops.push(inner.put(Space::Chain, keys::index(*index), value)?);
+            ops.push(inner.encrypted_put(Space::Chain, keys::index(*index), value)?);
             if let Some(old) = index
                 .checked_sub(CHAIN_KEPT)
                 .filter(|old| !old.is_multiple_of(CHAIN_STRIDE))
@@ -351,10 +352,10 @@ impl Storage for Store {
                 });
             }
         }
-        ops.push(inner.put(space, keys::applied(generation), &applied)?);
-        let committing = inner.recent.commit(ops.iter().filter_map(state_key));
+        ops.push(inner.encrypted_put(space, keys::applied(generation), &applied)?);
+        let commit_guard = inner.state_cache.begin_commit(ops.iter().filter_map(state_key));
         inner.engine.write(ops)?;
-        committing.done();
+        commit_guard.finish();
         Ok(())
     }
 
@@ -367,28 +368,28 @@ impl Storage for Store {
     }
 
     fn freeze(&self, index: u64) -> Result<Arc<dyn Frozen>, StoreFault> {
-        self.freeze_with(index, self.inner.engine.freeze(index)?)
+        self.wrap_frozen(index, self.inner.engine.freeze(index)?)
     }
 
-    fn frozen(&self) -> Result<Vec<Arc<dyn Frozen>>, StoreFault> {
+    fn frozen_states(&self) -> Result<Vec<Arc<dyn Frozen>>, StoreFault> {
         self.inner
             .engine
-            .frozen()?
+            .frozen_states()?
             .into_iter()
-            .map(|(index, read)| self.freeze_with(index, read))
+            .map(|(index, database)| self.wrap_frozen(index, database))
             .collect()
     }
 
-    fn forget_frozen(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault> {
-        self.inner.engine.forget_frozen(upto, except)
+    fn delete_frozen_states(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault> {
+        self.inner.engine.remove_frozen_states(upto, except)
     }
 
     fn stage(&self) -> Result<Box<dyn Staging>, StoreFault> {
         Ok(Box::new(StagedState::begin(Arc::clone(&self.inner))?))
     }
 
-    fn writable(&self, kind: WriteKind) -> Result<(), StoreFault> {
-        self.inner.writable(kind)
+    fn check_writable(&self, kind: WriteKind) -> Result<(), StoreFault> {
+        self.inner.check_free_space(kind)
     }
 }
 

@@ -8,22 +8,22 @@ use symbolon_consensus::{Record, StoreFault, View};
 use crate::barrier::Barrier;
 use crate::engine::{Pair, Read, Space};
 use crate::keys;
-use crate::state_cache::AsOf;
+use crate::state_cache::CacheHandle;
 
-/// How many names are read in one batch while a parent is listed.
+/// The number of name index entries that are read in one batch when the names under a parent are listed.
 const NAMES_PER_READ: usize = 1024;
 
-/// Reads and decrypts the records of one generation of the state.
+/// A reader that decrypts the records of one generation of the replicated state.
 pub(crate) struct RecordReader<'a, R: ?Sized> {
-    pub(crate) read: &'a R,
+    pub(crate) database: &'a R,
     pub(crate) barrier: &'a Barrier,
     pub(crate) generation: u32,
-    /// The cache of the newest state, if `read` sees that state.
-    pub(crate) recent: Option<AsOf<'a>>,
+    /// The handle to the record cache, if `database` shows the newest state.
+    pub(crate) cache: Option<CacheHandle<'a>>,
 }
 
 impl<R: Read + ?Sized> RecordReader<'_, R> {
-    fn unseal(&self, pair: Pair) -> Result<Record, StoreFault> {
+    fn decrypt_record(&self, pair: Pair) -> Result<Record, StoreFault> {
         let (key, sealed) = pair;
         let value = self.barrier.open(Space::State, &key, &sealed)?;
         let key = key.get(keys::RECORD_PREFIX_BYTES..).unwrap_or_default().to_vec();
@@ -31,25 +31,25 @@ impl<R: Read + ?Sized> RecordReader<'_, R> {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreFault> {
-        self.opened(keys::record(self.generation, key))
+        self.get_decrypted(keys::record(self.generation, key))
     }
 
-    fn opened(&self, key: Vec<u8>) -> Result<Option<Bytes>, StoreFault> {
-        if let Some(cached) = self.recent.and_then(|recent| recent.get(&key)) {
+    fn get_decrypted(&self, key: Vec<u8>) -> Result<Option<Bytes>, StoreFault> {
+        if let Some(cached) = self.cache.and_then(|cache| cache.get(&key)) {
             return Ok(Some(cached));
         }
-        let Some(sealed) = self.read.get(Space::State, &key)? else {
+        let Some(sealed) = self.database.get(Space::State, &key)? else {
             return Ok(None);
         };
         let value = Bytes::from(self.barrier.open(Space::State, &key, &sealed)?);
-        if let Some(recent) = self.recent {
-            recent.keep(key, &value);
+        if let Some(cache) = self.cache {
+            cache.insert(key, &value);
         }
         Ok(Some(value))
     }
 
     pub(crate) fn applied(&self) -> Result<Option<Bytes>, StoreFault> {
-        self.opened(keys::applied(self.generation))
+        self.get_decrypted(keys::applied(self.generation))
     }
 
     pub(crate) fn scan(
@@ -65,15 +65,15 @@ impl<R: Read + ?Sized> RecordReader<'_, R> {
             Some(after) => first.max(keys::after(&keys::record(self.generation, after))),
             None => first,
         };
-        let pairs = self.read.scan(Space::State, &from, &until, limit, bytes_max)?;
-        pairs.into_iter().map(|pair| self.unseal(pair)).collect()
+        let pairs = self.database.scan(Space::State, &from, &until, limit, bytes_max)?;
+        pairs.into_iter().map(|pair| self.decrypt_record(pair)).collect()
     }
 
-    pub(crate) fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, StoreFault> {
-        let hashed = self.barrier.name(kind, parent, name)?;
-        let key = keys::name(self.generation, kind, &self.barrier.parent(kind, parent)?, &hashed);
-        let opened = self.opened(key)?;
-        opened.map(|opened| Ok(split_named(&opened)?.1)).transpose()
+    pub(crate) fn get_by_name(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, StoreFault> {
+        let name_hash = self.barrier.name(kind, parent, name)?;
+        let key = keys::name(self.generation, kind, &self.barrier.parent(kind, parent)?, &name_hash);
+        let entry = self.get_decrypted(key)?;
+        entry.map(|entry| Ok(decode_name_entry(&entry)?.1)).transpose()
     }
 
     pub(crate) fn names(
@@ -86,31 +86,32 @@ impl<R: Read + ?Sized> RecordReader<'_, R> {
         let prefix = keys::names_prefix(self.generation, kind, &self.barrier.parent(kind, parent)?);
         let until = keys::after_prefix(&prefix);
         let mut from = prefix;
-        // The disk orders by hash, which differs from node to node; what is returned must not.
-        let mut lowest: BTreeMap<Vec<u8>, Bytes> = BTreeMap::new();
+        // Entries on disk are ordered by hash, which differs from node to node. Sort by name, so that all nodes return
+        // the same result.
+        let mut first_names: BTreeMap<Vec<u8>, Bytes> = BTreeMap::new();
         loop {
             let pairs = self
-                .read
+                .database
                 .scan(Space::State, &from, &until, NAMES_PER_READ, usize::MAX)?;
             let Some((last, _)) = pairs.last() else { break };
             from = keys::after(last);
             for (key, sealed) in pairs {
-                let opened = self.barrier.open(Space::State, &key, &sealed)?;
-                let (name, value) = split_named(&opened)?;
+                let entry = self.barrier.open(Space::State, &key, &sealed)?;
+                let (name, value) = decode_name_entry(&entry)?;
                 if after.is_none_or(|after| name > after) {
-                    lowest.insert(name.to_vec(), value);
+                    first_names.insert(name.to_vec(), value);
                 }
-                if lowest.len() > limit {
-                    lowest.pop_last();
+                if first_names.len() > limit {
+                    first_names.pop_last();
                 }
             }
         }
-        Ok(lowest.into_iter().collect())
+        Ok(first_names.into_iter().collect())
     }
 }
 
-/// Encodes the plaintext that is stored for a name: `length u32 ‖ name ‖ value`.
-pub(crate) fn join_named(name: &[u8], value: &[u8]) -> Result<Vec<u8>, StoreFault> {
+/// Encodes the plaintext of an entry in the name index: `length u32 ‖ name ‖ value`.
+pub(crate) fn encode_name_entry(name: &[u8], value: &[u8]) -> Result<Vec<u8>, StoreFault> {
     let length = u32::try_from(name.len()).map_err(|_| StoreFault::TooLarge {
         what: "name",
         bytes: name.len(),
@@ -122,7 +123,7 @@ pub(crate) fn join_named(name: &[u8], value: &[u8]) -> Result<Vec<u8>, StoreFaul
     Ok(out)
 }
 
-fn split_named(bytes: &[u8]) -> Result<(&[u8], Bytes), StoreFault> {
+fn decode_name_entry(bytes: &[u8]) -> Result<(&[u8], Bytes), StoreFault> {
     let split = || {
         let (length, rest) = bytes.split_first_chunk::<4>()?;
         rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)
@@ -131,12 +132,13 @@ fn split_named(bytes: &[u8]) -> Result<(&[u8], Bytes), StoreFault> {
     Ok((name, Bytes::copy_from_slice(value)))
 }
 
-/// A consistent view of the applied records. Cheap; holds back compaction while it lives, so it should not live long.
+/// A consistent view of the applied records. It is cheap to create, but should be dropped soon because it holds back
+/// compaction.
 pub struct StoreView<'a> {
-    pub(crate) read: Box<dyn Read + 'a>,
+    pub(crate) database: Box<dyn Read + 'a>,
     pub(crate) barrier: &'a Barrier,
     pub(crate) generation: u32,
-    pub(crate) recent: Option<AsOf<'a>>,
+    pub(crate) cache: Option<CacheHandle<'a>>,
 }
 
 impl std::fmt::Debug for StoreView<'_> {
@@ -159,10 +161,10 @@ impl StoreView<'_> {
 
     fn records(&self) -> RecordReader<'_, dyn Read + '_> {
         RecordReader {
-            read: &*self.read,
+            database: &*self.database,
             barrier: self.barrier,
             generation: self.generation,
-            recent: self.recent,
+            cache: self.cache,
         }
     }
 }
@@ -177,7 +179,7 @@ impl View for StoreView<'_> {
     }
 
     fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, StoreFault> {
-        self.records().name_get(kind, parent, name)
+        self.records().get_by_name(kind, parent, name)
     }
 
     fn names(

@@ -1,4 +1,4 @@
-//! The audit log: its tree, its durability, and what it detects when it is opened.
+//! Tests the audit log: its Merkle tree, its durability, and the damage that it detects when it is opened.
 
 use std::time::Duration;
 
@@ -34,11 +34,11 @@ async fn roots_and_proofs_are_those_of_the_tree_over_the_leaves() {
     }
     let root = log.root(size).unwrap();
     for index in [0, 1, 255, 256, 511, 700, size - 1] {
-        let path = log.inclusion(index, size).unwrap();
+        let path = log.inclusion_proof(index, size).unwrap();
         verify_inclusion(&leaf_hash(&leaf(index)), index, size, &path, &root).unwrap();
     }
     for old in [1, 255, 256, 257, 1000] {
-        let path = log.consistency(old, size).unwrap();
+        let path = log.consistency_proof(old, size).unwrap();
         verify_consistency(old, size, &tree(old).root(), &root, &path).unwrap();
     }
     assert_eq!(log.verify().unwrap(), root);
@@ -89,11 +89,11 @@ async fn old_leaves_are_forgotten_by_whole_tiles_and_every_root_and_proof_stays(
         "of a tile that is not full"
     );
     for index in [0, 255, 511, 512, size - 1] {
-        let path = log.inclusion(index, size).unwrap();
+        let path = log.inclusion_proof(index, size).unwrap();
         verify_inclusion(&leaf_hash(&leaf(index)), index, size, &path, &root).unwrap();
     }
     for old in [1, 300, 512, 1_000] {
-        let path = log.consistency(old, size).unwrap();
+        let path = log.consistency_proof(old, size).unwrap();
         verify_consistency(old, size, &tree(old).root(), &root, &path).unwrap();
     }
     assert_eq!(log.verify().unwrap(), root);
@@ -104,7 +104,7 @@ async fn leaves_that_are_forgotten_while_they_are_read_are_no_gap() {
     let disk = MemoryDisk::new();
     let log = open_in_memory(&disk, 1).audit().unwrap();
     append(&log, 0, 65_536).await;
-    let reading = {
+    let reader = {
         let log = log.clone();
         std::thread::spawn(move || {
             while log.kept_from() < 65_280 {
@@ -118,10 +118,10 @@ async fn leaves_that_are_forgotten_while_they_are_read_are_no_gap() {
     for until in (256..65_536).step_by(256) {
         log.forget(until).await.unwrap();
     }
-    reading.join().unwrap();
+    reader.join().unwrap();
 }
 
-/// The last leaf tells where the log ends.
+/// The last leaf records where the log ends.
 #[tokio::test]
 async fn the_newest_leaf_is_never_forgotten() {
     let disk = MemoryDisk::new();
@@ -182,11 +182,11 @@ async fn leaves_that_were_not_synced_are_not_in_the_log_after_a_crash() {
     let log = store.audit().unwrap();
     append(&log, 0, 5).await;
     disk.set_sync_delay(Duration::from_millis(50));
-    let waiting = log.append(&[leaf(5)]).unwrap();
+    let pending = log.append(&[leaf(5)]).unwrap();
     assert_eq!(log.size(), 5, "not durable yet");
     assert_eq!(log.root(6), Err(AuditFault::BeyondEnd { size: 5 }));
     disk.crash();
-    assert_eq!(waiting.durable().await, Err(StoreFault::Stopped));
+    assert_eq!(pending.durable().await, Err(StoreFault::Stopped));
     assert_eq!(open_in_memory(&disk, 1).audit().unwrap().size(), 5);
 }
 
@@ -228,8 +228,8 @@ async fn a_failed_sync_stops_the_log_and_says_so() {
     let log = open_in_memory(&disk, 1).audit().unwrap();
     append(&log, 0, 2).await;
     disk.set_syncs_fail(true);
-    let failed = log.append(&[leaf(2)]).unwrap().durable().await;
-    assert!(matches!(failed, Err(StoreFault::Io { .. })), "{failed:?}");
+    let result = log.append(&[leaf(2)]).unwrap().durable().await;
+    assert!(matches!(result, Err(StoreFault::Io { .. })), "{result:?}");
     assert!(log.append(&[leaf(3)]).is_err());
     assert_eq!(log.size(), 2);
 }
@@ -239,10 +239,10 @@ async fn a_full_disk_refuses_leaves_and_takes_them_again() {
     let disk = MemoryDisk::new();
     let log = open_in_memory(&disk, 1).audit().unwrap();
     append(&log, 0, 2).await;
-    disk.set_reserve_used(true);
+    disk.set_only_reserve_left(true);
     assert!(matches!(log.append(&[leaf(2)]), Err(StoreFault::DiskFull { .. })));
     assert!(matches!(log.write(&[leaf(2)]), Err(StoreFault::DiskFull { .. })));
-    disk.set_reserve_used(false);
+    disk.set_only_reserve_left(false);
     append(&log, 2, 1).await;
 }
 
@@ -259,19 +259,22 @@ async fn a_checkpoint_of_another_history_is_noticed_when_the_log_is_opened() {
     };
     log.save_checkpoint(&saved).await.unwrap();
     assert_eq!(store.audit().unwrap().checkpoint().unwrap(), Some(saved));
-    let lie = SavedCheckpoint {
+    let false_checkpoint = SavedCheckpoint {
         size: 2,
         root: [0; 32],
         note: "note".into(),
     };
-    log.save_checkpoint(&lie).await.unwrap();
+    log.save_checkpoint(&false_checkpoint).await.unwrap();
     assert_eq!(
         store.audit().unwrap_err(),
         AuditFault::CheckpointContradicts { size: 3, checkpoint: 2 }
     );
-    let beyond = SavedCheckpoint { size: 4, ..lie };
+    let past_end = SavedCheckpoint {
+        size: 4,
+        ..false_checkpoint
+    };
     assert_eq!(
-        log.save_checkpoint(&beyond).await,
+        log.save_checkpoint(&past_end).await,
         Err(AuditFault::BeyondEnd { size: 3 })
     );
 }
@@ -281,21 +284,21 @@ async fn on_rocksdb_groups_of_appends_share_syncs_and_survive() {
     let directory = tempfile::tempdir().unwrap();
     let store = open(directory.path(), 1);
     let log = store.audit().unwrap();
-    let before = store.syncs();
-    let waiting: Vec<_> = (0..1000).map(|n| log.append(&[leaf(n)]).unwrap()).collect();
-    for appended in waiting {
+    let before = store.sync_count();
+    let pending: Vec<_> = (0..1000).map(|n| log.append(&[leaf(n)]).unwrap()).collect();
+    for appended in pending {
         appended.durable().await.unwrap();
     }
-    let syncs = store.syncs() - before;
+    let syncs = store.sync_count() - before;
     assert!(syncs < 500, "1,000 appends took {syncs} syncs");
     assert_eq!(log.root(1000).unwrap(), tree(1000).root());
     assert!(log.disk_bytes().unwrap() > 0);
-    let before = store.syncs();
+    let before = store.sync_count();
     for n in 1000..1100 {
         log.write(&[leaf(n)]).unwrap();
     }
     log.sync().await.unwrap();
-    assert_eq!(store.syncs() - before, 1, "a hundred writes that nobody waits for");
+    assert_eq!(store.sync_count() - before, 1, "a hundred writes that nobody waits for");
     drop((log, store));
     let store = open(directory.path(), 1);
     assert_eq!(store.audit().unwrap().verify().unwrap(), tree(1100).root());
@@ -308,19 +311,19 @@ async fn leaves_that_can_wait_share_the_next_sync_or_get_their_own() {
     let log = store.audit().unwrap();
 
     // Nothing else is written, so the leaf gets its own sync, and is not reported as durable before it.
-    let before = store.syncs();
+    let before = store.sync_count();
     log.append_soon(&[leaf(0)]).unwrap().durable().await.unwrap();
-    assert_eq!((store.syncs() - before, log.size()), (1, 1));
+    assert_eq!((store.sync_count() - before, log.size()), (1, 1));
 
-    let before = store.syncs();
+    let before = store.sync_count();
     for pair in 0..50 {
-        let waiting = log.append_soon(&[leaf(1 + 2 * pair)]).unwrap();
+        let pending = log.append_soon(&[leaf(1 + 2 * pair)]).unwrap();
         // Lets the store write the first leaf alone.
         tokio::time::sleep(Duration::from_millis(1)).await;
         append(&log, 2 + 2 * pair, 1).await;
-        waiting.durable().await.unwrap();
+        pending.durable().await.unwrap();
     }
-    let syncs = store.syncs() - before;
+    let syncs = store.sync_count() - before;
     assert!(syncs < 90, "50 pairs of appends took {syncs} syncs");
     assert_eq!(log.verify().unwrap(), tree(101).root());
 }

@@ -1,40 +1,49 @@
-//! A member that boots with an old disk, on RocksDB. Acknowledged writes stay, because the member asks where the log
-//! stands before it takes part; without that they are lost.
+//! Tests, on RocksDB, a member that boots from an outdated copy of its disk. Acknowledged writes survive because the
+//! member asks the others for their term and log end before it takes part. Without that step, the writes are lost.
 
-use crate::common::{Keys, Net, Word, eventually, leader, members, open, propose, put, settings, start_with};
+use crate::common::{
+    KeyValueMachine, Net, PasswordGuard, eventually, leader, members, open, propose, put, settings, start_with,
+};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_consensus::{Consensus, ProposeError, Storage, TermAndLogEnd};
 use symbolon_store::Store;
 
-/// Long enough for several elections.
-const WHILE: Duration = Duration::from_secs(4);
+/// A wait that is long enough for several elections.
+const ELECTION_WAIT: Duration = Duration::from_secs(4);
 
 async fn boot(net: &Net, node: u64, store: &Store, awaits_admission: bool) -> Consensus {
     let mut settings = settings(node);
     settings.awaits_admission = awaits_admission;
-    start_with(net, settings, store, Box::new(Keys::default()), Arc::new(Word(b"word"))).await
+    start_with(
+        net,
+        settings,
+        store,
+        Box::new(KeyValueMachine::default()),
+        Arc::new(PasswordGuard(b"word")),
+    )
+    .await
 }
 
-/// Tells `booted` where the others' logs stand, and admits it.
+/// Admits `booted`, with the highest term and log end that `others` report.
 async fn admit(booted: &Consensus, others: &[&Consensus]) {
-    let mut heard = TermAndLogEnd::default();
+    let mut highest = TermAndLogEnd::default();
     for other in others {
-        heard = heard.max(other.standpoint().await.unwrap());
+        highest = highest.max(other.term_and_log_end().await.unwrap());
     }
-    booted.admit(heard).await.unwrap();
+    booted.admit(highest).await.unwrap();
 }
 
-fn copy(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
-        let place = to.join(entry.file_name());
+        let destination = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &place);
+            copy_directory(&entry.path(), &destination);
         } else {
-            std::fs::copy(entry.path(), place).unwrap();
+            std::fs::copy(entry.path(), destination).unwrap();
         }
     }
 }
@@ -44,22 +53,23 @@ async fn stop(net: &Net, member: Consensus) {
     member.shutdown().await;
 }
 
-struct Rolled {
+/// A cluster in which one follower's disk was rolled back to before a write that it had acknowledged.
+struct RolledBackCluster {
     net: Net,
     _directories: Vec<tempfile::TempDir>,
-    /// Down; its disk has the write.
+    /// The ID of the former leader. It is down, and its disk has the write.
     leader: u64,
     leader_path: std::path::PathBuf,
-    /// Up, but it was cut off when the write was made.
-    behind: Consensus,
-    /// This member acknowledged the write; then its disk was put back to before it.
-    rolled_path: std::path::PathBuf,
-    rolled: u64,
+    /// The member that is running, but was partitioned when the write was made.
+    lagging: Consensus,
+    /// The store directory of the member that acknowledged the write and was then rolled back.
+    rolled_back_path: std::path::PathBuf,
+    rolled_back_id: u64,
 }
 
-/// A write that the leader and one follower acknowledge. Then the follower's disk is put back, and the leader goes
-/// down.
-async fn rolled_back() -> Rolled {
+/// Starts a cluster and makes a write that the leader and one follower acknowledge. Then rolls back that follower's
+/// disk and stops the leader.
+async fn cluster_after_rollback() -> RolledBackCluster {
     let net = Net::default();
     let directories: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     let path = |node: u64| directories[usize::try_from(node).unwrap() - 1].path().join("db");
@@ -68,43 +78,47 @@ async fn rolled_back() -> Rolled {
         running.push(boot(&net, node, &open(&path(node), node), false).await);
     }
     running[0].initialize(members(&[1, 2, 3])).await.unwrap();
-    let all: Vec<&Consensus> = running.iter().collect();
-    let first = propose(&all, put("a", "before")).await.unwrap();
+    let all_members: Vec<&Consensus> = running.iter().collect();
+    let first = propose(&all_members, put("a", "before")).await.unwrap();
     eventually("everybody has applied", || {
-        all.iter().all(|m| m.progress().applied() >= first.index)
+        all_members
+            .iter()
+            .all(|member| member.progress().applied() >= first.index)
     })
     .await;
-    let leads = leader(&all).await;
-    drop(all);
+    let leader_id = leader(&all_members).await;
+    drop(all_members);
 
-    // The follower stops cleanly; this copy of its disk is put back later.
-    let rolled = (1..=3).find(|node| *node != leads).unwrap();
-    let at = running.iter().position(|m| m.node() == rolled).unwrap();
-    stop(&net, running.remove(at)).await;
-    // Opening waits until the stopped member has let go of its files, which may not change while they are copied.
-    drop(open(&path(rolled), rolled));
+    // The follower stops cleanly. This copy of its disk is restored later.
+    let follower_id = (1..=3).find(|node| *node != leader_id).unwrap();
+    let position = running.iter().position(|member| member.node() == follower_id).unwrap();
+    stop(&net, running.remove(position)).await;
+    // Opening waits until the stopped member has released its files, which must not change while they are copied.
+    drop(open(&path(follower_id), follower_id));
     let backup = directories[0].path().join("backup");
-    copy(&path(rolled), &backup);
+    copy_directory(&path(follower_id), &backup);
 
-    let back = boot(&net, rolled, &open(&path(rolled), rolled), false).await;
-    let behind = (1..=3).find(|node| *node != leads && *node != rolled).unwrap();
-    net.isolate(behind, &[leads, rolled]);
-    let one = running.iter().find(|m| m.node() == leads).unwrap();
-    propose(&[one, &back], put("a", "acknowledged")).await.unwrap();
+    let restarted = boot(&net, follower_id, &open(&path(follower_id), follower_id), false).await;
+    let lagging_id = (1..=3).find(|node| *node != leader_id && *node != follower_id).unwrap();
+    net.isolate(lagging_id, &[leader_id, follower_id]);
+    let leader_member = running.iter().find(|member| member.node() == leader_id).unwrap();
+    propose(&[leader_member, &restarted], put("a", "acknowledged"))
+        .await
+        .unwrap();
 
-    stop(&net, back).await;
-    drop(open(&path(rolled), rolled));
-    std::fs::remove_dir_all(path(rolled)).unwrap();
-    copy(&backup, &path(rolled));
-    let at = running.iter().position(|m| m.node() == leads).unwrap();
-    stop(&net, running.remove(at)).await;
+    stop(&net, restarted).await;
+    drop(open(&path(follower_id), follower_id));
+    std::fs::remove_dir_all(path(follower_id)).unwrap();
+    copy_directory(&backup, &path(follower_id));
+    let position = running.iter().position(|member| member.node() == leader_id).unwrap();
+    stop(&net, running.remove(position)).await;
     net.heal();
-    Rolled {
-        leader: leads,
-        leader_path: path(leads),
-        rolled,
-        rolled_path: path(rolled),
-        behind: running.remove(0),
+    RolledBackCluster {
+        leader: leader_id,
+        leader_path: path(leader_id),
+        rolled_back_id: follower_id,
+        rolled_back_path: path(follower_id),
+        lagging: running.remove(0),
         net,
         _directories: directories,
     }
@@ -112,39 +126,41 @@ async fn rolled_back() -> Rolled {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_was_put_back_does_not_make_an_acknowledged_write_disappear() {
-    let case = rolled_back().await;
-    let store = open(&case.rolled_path, case.rolled);
-    let rolled = boot(&case.net, case.rolled, &store, true).await;
-    tokio::time::sleep(WHILE).await;
-    let term = rolled.status().term;
+    let case = cluster_after_rollback().await;
+    let store = open(&case.rolled_back_path, case.rolled_back_id);
+    let rolled_back = boot(&case.net, case.rolled_back_id, &store, true).await;
+    tokio::time::sleep(ELECTION_WAIT).await;
+    let term = rolled_back.status().term;
     // The member that was cut off may still name its old leader, which is down.
-    let both = [case.behind.node(), case.rolled];
-    for member in [&case.behind, &rolled] {
-        let leads = member.leader().is_some_and(|leader| both.contains(&leader));
-        assert!(!leads, "two that lack the write elected a leader");
+    let outdated_ids = [case.lagging.node(), case.rolled_back_id];
+    for member in [&case.lagging, &rolled_back] {
+        let outdated_member_leads = member.leader().is_some_and(|leader| outdated_ids.contains(&leader));
+        assert!(!outdated_member_leads, "two that lack the write elected a leader");
     }
     assert!(matches!(
-        rolled.propose(put("a", "later")).await,
+        rolled_back.propose(put("a", "later")).await,
         Err(ProposeError::NotLeader { .. })
     ));
     assert_eq!(
-        rolled.status().term,
+        rolled_back.status().term,
         term,
         "a member that waits does not stand for election"
     );
 
     // The old leader, which has the write, comes back and waits as well; then both hear from all others.
     let leader_store = open(&case.leader_path, case.leader);
-    let back = boot(&case.net, case.leader, &leader_store, true).await;
-    let for_rolled = [&case.behind, &back];
-    let for_back = [&case.behind, &rolled];
-    admit(&rolled, &for_rolled).await;
-    admit(&back, &for_back).await;
-    let after = propose(&[&case.behind, &rolled, &back], put("b", "1")).await.unwrap();
+    let old_leader = boot(&case.net, case.leader, &leader_store, true).await;
+    let peers_of_rolled_back = [&case.lagging, &old_leader];
+    let peers_of_old_leader = [&case.lagging, &rolled_back];
+    admit(&rolled_back, &peers_of_rolled_back).await;
+    admit(&old_leader, &peers_of_old_leader).await;
+    let write = propose(&[&case.lagging, &rolled_back, &old_leader], put("b", "1"))
+        .await
+        .unwrap();
     eventually("the others have applied", || {
-        [&case.behind, &rolled, &back]
+        [&case.lagging, &rolled_back, &old_leader]
             .iter()
-            .all(|m| m.progress().applied() >= after.index)
+            .all(|member| member.progress().applied() >= write.index)
     })
     .await;
     assert_eq!(store.view().get(b"a").unwrap().unwrap(), "acknowledged");
@@ -154,11 +170,11 @@ async fn a_disk_that_was_put_back_does_not_make_an_acknowledged_write_disappear(
 /// Proves that the test above can fail: a member that trusts its disk loses the write.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_wait_the_acknowledged_write_is_lost() {
-    let case = rolled_back().await;
-    let store = open(&case.rolled_path, case.rolled);
-    let rolled = boot(&case.net, case.rolled, &store, false).await;
-    let after = propose(&[&case.behind, &rolled], put("b", "1")).await.unwrap();
-    eventually("it has applied", || rolled.progress().applied() >= after.index).await;
+    let case = cluster_after_rollback().await;
+    let store = open(&case.rolled_back_path, case.rolled_back_id);
+    let rolled_back = boot(&case.net, case.rolled_back_id, &store, false).await;
+    let write = propose(&[&case.lagging, &rolled_back], put("b", "1")).await.unwrap();
+    eventually("it has applied", || rolled_back.progress().applied() >= write.index).await;
     assert_eq!(store.view().get(b"a").unwrap().unwrap(), "before");
 }
 
@@ -172,13 +188,13 @@ async fn all_three_come_up_again_after_they_were_down_at_once() {
             running.push(boot(&net, node, &open(directory.path(), node), true).await);
         }
         for booted in &running {
-            let others: Vec<_> = running.iter().filter(|m| m.node() != booted.node()).collect();
+            let others: Vec<_> = running.iter().filter(|member| member.node() != booted.node()).collect();
             admit(booted, &others).await;
             // The others may already know of the first one's term; then this fails, which is fine.
             let _ = booted.initialize(members(&[1, 2, 3])).await;
         }
-        let all: Vec<&Consensus> = running.iter().collect();
-        let reply = propose(&all, put("a", &round.to_string())).await.unwrap().reply;
+        let all_members: Vec<&Consensus> = running.iter().collect();
+        let reply = propose(&all_members, put("a", &round.to_string())).await.unwrap().reply;
         assert_eq!(reply, if round == 0 { "new" } else { "replaced" });
         for member in running {
             stop(&net, member).await;
@@ -189,16 +205,16 @@ async fn all_three_come_up_again_after_they_were_down_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_lacks_what_it_heard_of_vouches_only_for_one_that_has_it() {
     let net = Net::default();
-    let folder = tempfile::tempdir().unwrap();
-    let booted = boot(&net, 1, &open(folder.path(), 1), true).await;
-    assert!(!booted.vouches(Some((9, 9))), "it does not take part yet");
-    let heard = TermAndLogEnd {
+    let directory = tempfile::tempdir().unwrap();
+    let booted = boot(&net, 1, &open(directory.path(), 1), true).await;
+    assert!(!booted.counts_for_admission(Some((9, 9))), "it does not take part yet");
+    let reported = TermAndLogEnd {
         term: 1,
         last: Some((1, 5)),
     };
-    booted.admit(heard).await.unwrap();
-    assert!(!booted.vouches(None) && !booted.vouches(Some((1, 4))));
-    assert!(booted.vouches(Some((1, 5))));
+    booted.admit(reported).await.unwrap();
+    assert!(!booted.counts_for_admission(None) && !booted.counts_for_admission(Some((1, 4))));
+    assert!(booted.counts_for_admission(Some((1, 5))));
     stop(&net, booted).await;
 }
 

@@ -1,4 +1,5 @@
-//! Crashes, bad disks and partitions, on disks in memory and virtual time. One seed gives one history.
+//! Tests crashes, failing disks and partitions, with in-memory disks and virtual time. The same seed always gives the
+//! same history.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use crate::common::{self, Net, eventually, leader, members, open_in_memory, prop
 use symbolon_consensus::{Consensus, ProposeError, Runtime, Storage, StoreFault};
 use symbolon_store::{MemoryDisk, Store};
 
-/// Runs on one thread, with paused time and one seed.
+/// Runs a future deterministically: on one thread, with paused time, and with randomness from `seed`.
 fn simulate<T>(seed: u64, run: impl Future<Output = T>) -> T {
     let _seeded = Runtime::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -19,14 +20,14 @@ fn simulate<T>(seed: u64, run: impl Future<Output = T>) -> T {
     runtime.block_on(run)
 }
 
-struct Three {
+struct TestCluster {
     net: Net,
     disks: Vec<MemoryDisk>,
     stores: Vec<Store>,
     members: Vec<Consensus>,
 }
 
-async fn three() -> Three {
+async fn start_cluster() -> TestCluster {
     let net = Net::default();
     net.set_delay(Duration::from_millis(1));
     let disks: Vec<_> = (0..3).map(|_| MemoryDisk::new()).collect();
@@ -38,7 +39,7 @@ async fn three() -> Three {
         stores.push(store);
     }
     running[0].initialize(members(&[1, 2, 3])).await.unwrap();
-    Three {
+    TestCluster {
         net,
         disks,
         stores,
@@ -46,40 +47,45 @@ async fn three() -> Three {
     }
 }
 
-impl Three {
-    fn all(&self) -> Vec<&Consensus> {
+impl TestCluster {
+    fn member_refs(&self) -> Vec<&Consensus> {
         self.members.iter().collect()
     }
 
-    /// Drops the unsynced writes of node `at` (from 0), and restarts it.
-    async fn crash(&mut self, at: usize) {
-        let node = u64::try_from(at).unwrap() + 1;
+    /// Drops the unsynced writes of the node at `position` (counted from 0), and restarts it.
+    async fn crash(&mut self, position: usize) {
+        let node = u64::try_from(position).unwrap() + 1;
         let member = self.net.leave(node).unwrap();
-        self.disks[at].crash();
+        self.disks[position].crash();
         member.shutdown().await;
-        self.stores[at] = open_in_memory(&self.disks[at], node);
-        self.members[at] = start(&self.net, node, &self.stores[at]).await;
+        self.stores[position] = open_in_memory(&self.disks[position], node);
+        self.members[position] = start(&self.net, node, &self.stores[position]).await;
     }
 }
 
 #[test]
 fn acknowledged_writes_survive_the_crash_of_any_one_member() {
-    for at in 0..3 {
-        simulate(7 + u64::try_from(at).unwrap(), async move {
-            let mut three = three().await;
+    for position in 0..3 {
+        simulate(7 + u64::try_from(position).unwrap(), async move {
+            let mut cluster = start_cluster().await;
             for n in 0..20 {
-                propose(&three.all(), put(&format!("k{n}"), "v")).await.unwrap();
+                propose(&cluster.member_refs(), put(&format!("k{n}"), "v"))
+                    .await
+                    .unwrap();
                 if n == 10 {
-                    three.crash(at).await;
+                    cluster.crash(position).await;
                 }
             }
-            three.crash(at).await;
-            let last = propose(&three.all(), put("last", "v")).await.unwrap();
+            cluster.crash(position).await;
+            let last = propose(&cluster.member_refs(), put("last", "v")).await.unwrap();
             eventually("all applied", || {
-                three.members.iter().all(|m| m.progress().applied() >= last.index)
+                cluster
+                    .members
+                    .iter()
+                    .all(|member| member.progress().applied() >= last.index)
             })
             .await;
-            for store in &three.stores {
+            for store in &cluster.stores {
                 for n in 0..20 {
                     assert!(
                         store.view().get(format!("k{n}").as_bytes()).unwrap().is_some(),
@@ -94,38 +100,48 @@ fn acknowledged_writes_survive_the_crash_of_any_one_member() {
 #[test]
 fn acknowledged_writes_survive_a_crash_of_all_members_at_once() {
     simulate(3, async {
-        let mut three = three().await;
+        let mut cluster = start_cluster().await;
         for n in 0..20 {
-            propose(&three.all(), put(&format!("k{n}"), "v")).await.unwrap();
+            propose(&cluster.member_refs(), put(&format!("k{n}"), "v"))
+                .await
+                .unwrap();
         }
-        crash_all(&mut three).await;
-        propose(&three.all(), put("last", "v")).await.unwrap();
-        assert_eq!(lost(&three).await, 0);
+        crash_all(&mut cluster).await;
+        propose(&cluster.member_refs(), put("last", "v")).await.unwrap();
+        assert_eq!(count_lost_writes(&cluster).await, 0);
     });
 }
 
-async fn crash_all(three: &mut Three) {
-    let old: Vec<_> = (1..=3).map(|node| three.net.leave(node).unwrap()).collect();
-    for disk in &three.disks {
+async fn crash_all(cluster: &mut TestCluster) {
+    let old: Vec<_> = (1..=3).map(|node| cluster.net.leave(node).unwrap()).collect();
+    for disk in &cluster.disks {
         disk.crash();
     }
     for member in old {
         member.shutdown().await;
     }
-    for (at, node) in (1..=3u64).enumerate() {
-        three.stores[at] = open_in_memory(&three.disks[at], node);
-        three.members[at] = start(&three.net, node, &three.stores[at]).await;
+    for (position, node) in (1..=3u64).enumerate() {
+        cluster.stores[position] = open_in_memory(&cluster.disks[position], node);
+        cluster.members[position] = start(&cluster.net, node, &cluster.stores[position]).await;
     }
 }
 
-/// How many of 20 acknowledged writes are gone.
-async fn lost(three: &Three) -> usize {
-    let applied = three.members.iter().map(|m| m.progress().accepted()).max().unwrap();
+/// Counts how many of the 20 acknowledged writes are missing.
+async fn count_lost_writes(cluster: &TestCluster) -> usize {
+    let applied = cluster
+        .members
+        .iter()
+        .map(|member| member.progress().accepted())
+        .max()
+        .unwrap();
     eventually("all applied", || {
-        three.members.iter().all(|m| m.progress().applied() >= applied)
+        cluster
+            .members
+            .iter()
+            .all(|member| member.progress().applied() >= applied)
     })
     .await;
-    let view = three.stores[0].view();
+    let view = cluster.stores[0].view();
     (0..20)
         .filter(|n| view.get(format!("k{n}").as_bytes()).unwrap().is_none())
         .count()
@@ -136,87 +152,101 @@ async fn lost(three: &Three) -> usize {
 #[test]
 fn with_skipped_syncs_acknowledged_writes_are_lost() {
     simulate(3, async {
-        let mut three = three().await;
-        propose(&three.all(), put("first", "v")).await.unwrap();
-        for disk in &three.disks {
+        let mut cluster = start_cluster().await;
+        propose(&cluster.member_refs(), put("first", "v")).await.unwrap();
+        for disk in &cluster.disks {
             disk.set_syncs_skipped(true);
         }
         for n in 0..20 {
-            propose(&three.all(), put(&format!("k{n}"), "v")).await.unwrap();
+            propose(&cluster.member_refs(), put(&format!("k{n}"), "v"))
+                .await
+                .unwrap();
         }
-        crash_all(&mut three).await;
-        propose(&three.all(), put("last", "v")).await.unwrap();
-        assert!(lost(&three).await > 0, "the build that skips syncs must lose writes");
+        crash_all(&mut cluster).await;
+        propose(&cluster.member_refs(), put("last", "v")).await.unwrap();
+        assert!(
+            count_lost_writes(&cluster).await > 0,
+            "the build that skips syncs must lose writes"
+        );
     });
 }
 
 #[test]
 fn a_member_whose_sync_fails_stops_and_the_others_go_on() {
     simulate(11, async {
-        let mut three = three().await;
-        propose(&three.all(), put("a", "1")).await.unwrap();
-        let leads = usize::try_from(leader(&three.all()).await).unwrap() - 1;
-        let bad = (leads + 1) % 3;
-        three.disks[bad].set_syncs_fail(true);
-        propose(&three.all(), put("a", "2")).await.unwrap();
-        eventually("it stops", || !three.members[bad].status().running).await;
+        let mut cluster = start_cluster().await;
+        propose(&cluster.member_refs(), put("a", "1")).await.unwrap();
+        let leader_position = usize::try_from(leader(&cluster.member_refs()).await).unwrap() - 1;
+        let failing = (leader_position + 1) % 3;
+        cluster.disks[failing].set_syncs_fail(true);
+        propose(&cluster.member_refs(), put("a", "2")).await.unwrap();
+        eventually("it stops", || !cluster.members[failing].status().running).await;
         assert!(matches!(
-            three.members[bad].fault(),
+            cluster.members[failing].fault(),
             Some(StoreFault::Io {
                 operation: "syncing",
                 ..
             })
         ));
-        let refused = three.members[bad].propose(put("a", "3")).await;
+        let result = cluster.members[failing].propose(put("a", "3")).await;
         assert!(
-            matches!(refused, Err(ProposeError::Fatal { fault: Some(_) })),
-            "{refused:?}"
+            matches!(result, Err(ProposeError::Fatal { fault: Some(_) })),
+            "{result:?}"
         );
 
-        three.disks[bad].set_syncs_fail(false);
-        three.crash(bad).await;
-        let last = propose(&three.all(), put("a", "4")).await.unwrap();
-        eventually("it is back", || three.members[bad].progress().applied() >= last.index).await;
-        assert_eq!(three.stores[bad].view().get(b"a").unwrap().unwrap(), "4");
+        cluster.disks[failing].set_syncs_fail(false);
+        cluster.crash(failing).await;
+        let last = propose(&cluster.member_refs(), put("a", "4")).await.unwrap();
+        eventually("it is back", || {
+            cluster.members[failing].progress().applied() >= last.index
+        })
+        .await;
+        assert_eq!(cluster.stores[failing].view().get(b"a").unwrap().unwrap(), "4");
     });
 }
 
 #[test]
 fn a_full_disk_refuses_proposals_by_name_and_takes_them_again_when_freed() {
     simulate(12, async {
-        let three = three().await;
-        propose(&three.all(), put("a", "1")).await.unwrap();
-        let leads = usize::try_from(leader(&three.all()).await).unwrap() - 1;
-        three.disks[leads].set_reserve_used(true);
-        let refused = three.members[leads].propose(put("a", "2")).await;
+        let cluster = start_cluster().await;
+        propose(&cluster.member_refs(), put("a", "1")).await.unwrap();
+        let leader_position = usize::try_from(leader(&cluster.member_refs()).await).unwrap() - 1;
+        cluster.disks[leader_position].set_only_reserve_left(true);
+        let result = cluster.members[leader_position].propose(put("a", "2")).await;
         assert!(
-            matches!(refused, Err(ProposeError::NoRoom(StoreFault::DiskFull { .. }))),
-            "{refused:?}"
+            matches!(result, Err(ProposeError::NoRoom(StoreFault::DiskFull { .. }))),
+            "{result:?}"
         );
-        three.disks[leads].set_reserve_used(false);
-        assert_eq!(propose(&three.all(), put("a", "3")).await.unwrap().reply, "replaced");
+        cluster.disks[leader_position].set_only_reserve_left(false);
+        assert_eq!(
+            propose(&cluster.member_refs(), put("a", "3")).await.unwrap().reply,
+            "replaced"
+        );
     });
 }
 
 #[test]
 fn a_follower_with_a_full_disk_falls_behind_without_stopping() {
     simulate(13, async {
-        let three = three().await;
-        let first = propose(&three.all(), put("a", "1")).await.unwrap();
-        let leads = usize::try_from(leader(&three.all()).await).unwrap() - 1;
-        let full = (leads + 1) % 3;
+        let cluster = start_cluster().await;
+        let first = propose(&cluster.member_refs(), put("a", "1")).await.unwrap();
+        let leader_position = usize::try_from(leader(&cluster.member_refs()).await).unwrap() - 1;
+        let full = (leader_position + 1) % 3;
         eventually("all have it", || {
-            three.members.iter().all(|m| m.progress().applied() >= first.index)
+            cluster
+                .members
+                .iter()
+                .all(|member| member.progress().applied() >= first.index)
         })
         .await;
-        three.disks[full].set_reserve_used(true);
-        let last = propose(&three.all(), put("a", "2")).await.unwrap();
+        cluster.disks[full].set_only_reserve_left(true);
+        let last = propose(&cluster.member_refs(), put("a", "2")).await.unwrap();
         tokio::time::sleep(Duration::from_secs(3)).await;
-        assert!(three.members[full].status().running);
-        assert!(three.members[full].progress().applied() < last.index);
-        three.disks[full].set_reserve_used(false);
+        assert!(cluster.members[full].status().running);
+        assert!(cluster.members[full].progress().applied() < last.index);
+        cluster.disks[full].set_only_reserve_left(false);
         eventually("it catches up", || {
-            three.members[full].progress().applied() >= last.index
+            cluster.members[full].progress().applied() >= last.index
         })
         .await;
     });
@@ -225,90 +255,96 @@ fn a_follower_with_a_full_disk_falls_behind_without_stopping() {
 #[test]
 fn a_proposal_of_an_isolated_leader_is_unknown_and_overwritten() {
     simulate(14, async {
-        let three = three().await;
-        propose(&three.all(), put("a", "1")).await.unwrap();
-        let old = leader(&three.all()).await;
-        let others: Vec<u64> = (1..=3).filter(|node| *node != old).collect();
-        let old_member = three.members[usize::try_from(old).unwrap() - 1].clone();
+        let cluster = start_cluster().await;
+        propose(&cluster.member_refs(), put("a", "1")).await.unwrap();
+        let old_leader = leader(&cluster.member_refs()).await;
+        let others: Vec<u64> = (1..=3).filter(|node| *node != old_leader).collect();
+        let old_member = cluster.members[usize::try_from(old_leader).unwrap() - 1].clone();
         let progress = old_member.progress();
         let applied = progress.applied();
-        three.net.isolate(old, &others);
+        cluster.net.isolate(old_leader, &others);
 
-        let asked = tokio::spawn({
+        let proposal = tokio::spawn({
             let old_member = old_member.clone();
             async move { old_member.propose(put("lost", "x")).await }
         });
         eventually("accepted, not applied", || progress.accepted() > applied).await;
         let sample = progress.sample();
-        assert!(!old_member.all_unapplied(sample, |entry| entry.kind != common::KIND_PUT));
-        assert!(old_member.all_unapplied(sample, |entry| entry.payload.starts_with(b"lost")));
+        assert!(!old_member.all_unapplied_satisfy(sample, |entry| entry.kind != common::KIND_PUT));
+        assert!(old_member.all_unapplied_satisfy(sample, |entry| entry.payload.starts_with(b"lost")));
 
-        let rest: Vec<&Consensus> = three.all().into_iter().filter(|m| m.node() != old).collect();
-        let kept = propose(&rest, put("a", "2")).await.unwrap();
-        three.net.heal();
+        let other_members: Vec<&Consensus> = cluster
+            .member_refs()
+            .into_iter()
+            .filter(|member| member.node() != old_leader)
+            .collect();
+        let committed = propose(&other_members, put("a", "2")).await.unwrap();
+        cluster.net.heal();
         let reached = progress.wait_applied(sample, Duration::from_secs(10)).await;
         assert!(
             reached.is_ok(),
             "a cut lowers the target of those who waited: {reached:?}"
         );
-        assert_eq!(asked.await.unwrap(), Err(ProposeError::Unknown));
-        eventually("healed", || progress.applied() >= kept.index).await;
-        let store = &three.stores[usize::try_from(old).unwrap() - 1];
+        assert_eq!(proposal.await.unwrap(), Err(ProposeError::Unknown));
+        eventually("healed", || progress.applied() >= committed.index).await;
+        let store = &cluster.stores[usize::try_from(old_leader).unwrap() - 1];
         assert_eq!(store.view().get(b"lost").unwrap(), None);
         assert_eq!(store.view().get(b"a").unwrap().unwrap(), "2");
-        assert_eq!(old_member.chain_at(kept.index).unwrap(), Some(kept.chain));
+        assert_eq!(old_member.chain_at(committed.index).unwrap(), Some(committed.chain));
     });
 }
 
 #[test]
 fn an_isolated_member_does_not_depose_the_leader_when_it_returns() {
     simulate(15, async {
-        let three = three().await;
-        propose(&three.all(), put("a", "1")).await.unwrap();
-        let leads = leader(&three.all()).await;
-        let away = (1..=3).find(|node| *node != leads).unwrap();
-        let others: Vec<u64> = (1..=3).filter(|node| *node != away).collect();
-        let term = three.members[0].status().term;
-        three.net.isolate(away, &others);
+        let cluster = start_cluster().await;
+        propose(&cluster.member_refs(), put("a", "1")).await.unwrap();
+        let leader_id = leader(&cluster.member_refs()).await;
+        let isolated = (1..=3).find(|node| *node != leader_id).unwrap();
+        let others: Vec<u64> = (1..=3).filter(|node| *node != isolated).collect();
+        let term = cluster.members[0].status().term;
+        cluster.net.isolate(isolated, &others);
         tokio::time::sleep(Duration::from_secs(20)).await;
-        three.net.heal();
+        cluster.net.heal();
         tokio::time::sleep(Duration::from_secs(5)).await;
-        assert_eq!(leader(&three.all()).await, leads);
+        assert_eq!(leader(&cluster.member_refs()).await, leader_id);
         assert!(
-            three.members.iter().all(|m| m.status().term == term),
+            cluster.members.iter().all(|member| member.status().term == term),
             "pre-vote keeps the term"
         );
     });
 }
 
 async fn history(seed_note: &'static str) -> Vec<String> {
-    let mut three = three().await;
-    let mut seen = Vec::new();
+    let mut cluster = start_cluster().await;
+    let mut events = Vec::new();
     let start = tokio::time::Instant::now();
     for n in 0..30 {
-        let done = propose(&three.all(), put(&format!("k{n}"), seed_note)).await.unwrap();
-        seen.push(format!(
+        let write = propose(&cluster.member_refs(), put(&format!("k{n}"), seed_note))
+            .await
+            .unwrap();
+        events.push(format!(
             "{:?} {} {} {:x?}",
             start.elapsed(),
-            done.index,
-            done.term,
-            &done.chain[..4]
+            write.index,
+            write.term,
+            &write.chain[..4]
         ));
         if n % 10 == 5 {
-            let leads = usize::try_from(leader(&three.all()).await).unwrap() - 1;
-            three.crash(leads).await;
+            let leader_position = usize::try_from(leader(&cluster.member_refs()).await).unwrap() - 1;
+            cluster.crash(leader_position).await;
         }
     }
-    seen
+    events
 }
 
 #[test]
 fn one_seed_gives_one_history_and_another_seed_another() {
     let first = simulate(42, history("x"));
-    let again = simulate(42, history("x"));
-    let other = simulate(43, history("x"));
-    assert_eq!(first, again);
-    assert_ne!(first, other);
+    let same_seed = simulate(42, history("x"));
+    let other_seed = simulate(43, history("x"));
+    assert_eq!(first, same_seed);
+    assert_ne!(first, other_seed);
 }
 
 #[test]

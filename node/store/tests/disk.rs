@@ -1,4 +1,4 @@
-//! What is readable on the disk, and which key opens the rest.
+//! Tests which data is readable on disk, and which key decrypts the rest.
 
 use std::path::Path;
 
@@ -10,15 +10,15 @@ use symbolon_store::{LocalOp, Store, StoreFault};
 
 const VALUE: &str = "a-value-that-nobody-may-find-on-disk";
 const LEAF: &str = "a-leaf-that-nobody-may-find-on-disk";
-const OWN: &str = "an-own-record-that-nobody-may-find";
+const LOCAL_RECORD: &str = "an-own-record-that-nobody-may-find";
 
-/// Every byte of every file under `path`.
-fn raw(path: &Path) -> Vec<u8> {
+/// Returns the concatenated contents of all files under `path`.
+fn read_all_files(path: &Path) -> Vec<u8> {
     let mut bytes = Vec::new();
     for entry in std::fs::read_dir(path).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            bytes.extend(raw(&path));
+            bytes.extend(read_all_files(&path));
         } else {
             bytes.extend(std::fs::read(&path).unwrap());
         }
@@ -26,17 +26,18 @@ fn raw(path: &Path) -> Vec<u8> {
     bytes
 }
 
-fn found(needle: &[u8], haystack: &[u8]) -> bool {
+fn contains_bytes(needle: &[u8], haystack: &[u8]) -> bool {
     haystack.windows(needle.len()).any(|window| window == needle)
 }
 
-/// A store with one of everything, closed.
-async fn filled(path: &Path) {
+/// Creates a store with one record, one audit leaf and one node-local record, and closes it.
+async fn create_filled_store(path: &Path) {
     let net = Net::default();
     let store = open(path, 1);
     let member = start(&net, 1, &store).await;
     member.initialize(members(&[1])).await.unwrap();
-    // The application also adds each key to the name index. Only there it is secret; record keys are in the clear.
+    // The state machine also adds each key to the name index. The key is encrypted only there; record keys are
+    // plaintext.
     propose(&[&member], put("record-key-in-the-clear", VALUE))
         .await
         .unwrap();
@@ -48,8 +49,11 @@ async fn filled(path: &Path) {
         .durable()
         .await
         .unwrap();
-    let own = vec![LocalOp::Put(b"own".to_vec(), Bytes::from_static(OWN.as_bytes()))];
-    store.local().write(own, Durability::Synced).await.unwrap();
+    let local_ops = vec![LocalOp::Put(
+        b"own".to_vec(),
+        Bytes::from_static(LOCAL_RECORD.as_bytes()),
+    )];
+    store.local().write(local_ops, Durability::Synced).await.unwrap();
     net.leave(1);
     member.shutdown().await;
 }
@@ -57,15 +61,15 @@ async fn filled(path: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_value_leaf_or_own_record_is_found_on_disk() {
     let directory = tempfile::tempdir().unwrap();
-    filled(directory.path()).await;
+    create_filled_store(directory.path()).await;
     // Open and close the store again, so that its files are rewritten from the log.
     drop(open(directory.path(), 1));
-    let bytes = raw(directory.path());
-    for secret in [VALUE, LEAF, OWN] {
-        assert!(!found(secret.as_bytes(), &bytes), "{secret}");
+    let bytes = read_all_files(directory.path());
+    for secret in [VALUE, LEAF, LOCAL_RECORD] {
+        assert!(!contains_bytes(secret.as_bytes(), &bytes), "{secret}");
     }
     assert!(
-        found(b"record-key-in-the-clear", &bytes),
+        contains_bytes(b"record-key-in-the-clear", &bytes),
         "the scan finds what is there in the clear"
     );
 }
@@ -90,9 +94,9 @@ fn no_name_is_found_on_disk() {
     drop(view);
     drop(store);
     drop(open(directory.path(), 1));
-    let bytes = raw(directory.path());
-    assert!(!found(b"a-name-nobody", &bytes));
-    assert!(!found(b"a-parent-nobody", &bytes));
+    let bytes = read_all_files(directory.path());
+    assert!(!contains_bytes(b"a-name-nobody", &bytes));
+    assert!(!contains_bytes(b"a-parent-nobody", &bytes));
 }
 
 #[test]
@@ -122,23 +126,23 @@ fn too_little_free_space_is_refused_by_name() {
     let mut options = options(1);
     options.reserve_bytes = u64::MAX;
     let store = Store::open(directory.path(), options).unwrap();
-    let refused = symbolon_consensus::Storage::writable(&store, WriteKind::New);
+    let result = symbolon_consensus::Storage::check_writable(&store, WriteKind::New);
     assert!(
         matches!(
-            refused,
+            result,
             Err(StoreFault::DiskFull {
                 reserve_bytes: u64::MAX,
                 ..
             })
         ),
-        "{refused:?}"
+        "{result:?}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_changed_byte_in_a_file_is_noticed() {
     let directory = tempfile::tempdir().unwrap();
-    filled(directory.path()).await;
+    create_filled_store(directory.path()).await;
     let wal = std::fs::read_dir(directory.path().join("db"))
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -158,19 +162,19 @@ async fn a_backup_is_put_back_as_it_was() {
     let directory = tempfile::tempdir().unwrap();
     let store = directory.path().join("store");
     let copy = directory.path().join("copy");
-    let back = directory.path().join("back");
-    filled(&store).await;
+    let restored_path = directory.path().join("back");
+    create_filled_store(&store).await;
     backup(&store, &copy).unwrap();
-    restore(&copy, &back).unwrap();
-    assert!(!found(VALUE.as_bytes(), &raw(&copy)));
-    let restored = open(&back, 1);
+    restore(&copy, &restored_path).unwrap();
+    assert!(!contains_bytes(VALUE.as_bytes(), &read_all_files(&copy)));
+    let restored = open(&restored_path, 1);
     assert_eq!(
         restored.reader().get(b"record-key-in-the-clear").unwrap().unwrap(),
         VALUE
     );
     assert_eq!(restored.reader().names(NAME_KIND, PARENT, None, 9).unwrap().len(), 1);
     assert_eq!(restored.audit().unwrap().leaves(0, 9).unwrap(), [LEAF.as_bytes()]);
-    assert_eq!(restored.local().get(b"own").unwrap().unwrap(), OWN);
+    assert_eq!(restored.local().get(b"own").unwrap().unwrap(), LOCAL_RECORD);
     // Changes to the restored store do not affect the backup.
     drop(restored);
     restore(&copy, &directory.path().join("again")).unwrap();

@@ -1,4 +1,4 @@
-//! The tests of this crate as one program, because each program is linked with everything below it.
+//! Builds this crate's integration tests as one binary, because each test binary has to link all dependencies.
 #![allow(
     clippy::arithmetic_side_effects,
     clippy::expect_used,

@@ -1,12 +1,12 @@
-//! Snapshots: marked, vouched for, transferred, refused.
+//! Tests how snapshots are marked, vouched for, transferred and rejected.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::common::{
-    KIND_MARK, Keys, MANY, NAME_KIND, Net, PARENT, Word, certainly, eventually, many, mark, members, open,
-    open_in_memory, propose, put, settings, start, start_with,
+    BULK_RECORDS, KIND_MARK, KeyValueMachine, NAME_KIND, Net, PARENT, PasswordGuard, bulk_write, eventually, members,
+    open, open_in_memory, propose, propose_until_known, put, settings, snapshot_mark, start, start_with,
 };
 use bytes::Bytes;
 use symbolon_consensus::frame::Refusal;
@@ -18,19 +18,20 @@ use symbolon_consensus::{
 };
 use symbolon_store::{MemoryDisk, Store};
 
-/// The index of a fake member, which sends what a test tells it to.
-const UPSTART: u64 = 9;
+/// The ID of a fake member, in whose name the tests send forged frames.
+const FAKE_MEMBER: u64 = 9;
 
-struct Two {
+/// A cluster of three members, of which only the first two are running.
+struct PartialCluster {
     net: Net,
     _directories: Vec<tempfile::TempDir>,
-    third: tempfile::TempDir,
+    third_directory: tempfile::TempDir,
     members: Vec<Consensus>,
     stores: Vec<Store>,
 }
 
-/// Two of three members run.
-async fn two() -> Two {
+/// Starts two of the cluster's three members.
+async fn start_two_members() -> PartialCluster {
     let net = Net::default();
     let directories: Vec<_> = (0..2).map(|_| tempfile::tempdir().unwrap()).collect();
     let stores: Vec<_> = (1..).zip(&directories).map(|(node, d)| open(d.path(), node)).collect();
@@ -39,42 +40,42 @@ async fn two() -> Two {
         running.push(start(&net, node, store).await);
     }
     running[0].initialize(members(&[1, 2, 3])).await.unwrap();
-    Two {
+    PartialCluster {
         net,
         _directories: directories,
-        third: tempfile::tempdir().unwrap(),
+        third_directory: tempfile::tempdir().unwrap(),
         members: running,
         stores,
     }
 }
 
-/// The two hold `records` records, and have purged their log up to a snapshot.
-async fn two_ahead(records: usize) -> Two {
-    let two = two().await;
-    go_ahead(&two, records).await;
-    two
+/// Starts two members, writes `records` records, and purges their logs up to a snapshot.
+async fn start_two_with_snapshot(records: usize) -> PartialCluster {
+    let cluster = start_two_members().await;
+    write_and_snapshot(&cluster, records).await;
+    cluster
 }
 
-async fn go_ahead(two: &Two, records: usize) {
-    let all: Vec<&Consensus> = two.members.iter().collect();
+async fn write_and_snapshot(cluster: &PartialCluster, records: usize) {
+    let all_members: Vec<&Consensus> = cluster.members.iter().collect();
     let mut tasks = tokio::task::JoinSet::new();
-    certainly(&all, put("first", "value")).await;
+    propose_until_known(&all_members, put("first", "value")).await;
     for n in 0..records {
-        let running = two.members.clone();
+        let running = cluster.members.clone();
         tasks.spawn(async move {
-            let all: Vec<&Consensus> = running.iter().collect();
-            certainly(&all, put(&format!("key-{n:05}"), &"v".repeat(500))).await
+            let all_members: Vec<&Consensus> = running.iter().collect();
+            propose_until_known(&all_members, put(&format!("key-{n:05}"), &"v".repeat(500))).await
         });
     }
-    while let Some(done) = tasks.join_next().await {
-        done.unwrap();
+    while let Some(result) = tasks.join_next().await {
+        result.unwrap();
     }
-    let marked = certainly(&all, mark()).await;
+    let marked = propose_until_known(&all_members, snapshot_mark()).await;
     for n in 0..10 {
-        certainly(&all, put("after", &n.to_string())).await;
+        propose_until_known(&all_members, put("after", &n.to_string())).await;
     }
-    for member in &two.members {
-        let mut marks = member.marks();
+    for member in &cluster.members {
+        let mut marks = member.watch_snapshot_marks();
         let described = marks.wait_for(|meta| meta.as_ref().is_some_and(|meta| meta.index == marked.index));
         tokio::time::timeout(Duration::from_secs(60), described)
             .await
@@ -87,83 +88,93 @@ async fn go_ahead(two: &Two, records: usize) {
     }
 }
 
-/// The third member takes part, then hears nothing while the others continue. Returns it, and term and index of its
-/// last entry.
-async fn left_behind(
-    two: &Two,
+/// Starts the third member, lets it catch up, and then isolates it while the others continue. Returns the member, and
+/// the term and index of its last entry.
+async fn start_lagging_member(
+    cluster: &PartialCluster,
     store: &Store,
     machine: Box<dyn StateMachine>,
-    guard: Arc<Checks>,
+    guard: Arc<AgreementGuard>,
 ) -> (Consensus, (u64, u64)) {
-    let third = start_with(&two.net, settings(3), store, machine, guard).await;
-    let all: Vec<&Consensus> = two.members.iter().collect();
+    let third = start_with(&cluster.net, settings(3), store, machine, guard).await;
+    let all_members: Vec<&Consensus> = cluster.members.iter().collect();
     loop {
-        let put = certainly(&all, put("first", "value")).await;
+        let put = propose_until_known(&all_members, put("first", "value")).await;
         eventually("the third has it", || third.progress().applied() >= put.index).await;
-        two.net.isolate(3, &[1, 2]);
+        cluster.net.isolate(3, &[1, 2]);
         if third.status().last == put.index {
-            go_ahead(two, 5).await;
+            write_and_snapshot(cluster, 5).await;
             return (third, (put.term, put.index));
         }
-        two.net.heal();
+        cluster.net.heal();
     }
 }
 
-/// Accepts a snapshot with the right word, but lets it replace a state only once `agreed` is set.
+/// A snapshot guard that accepts the right password, but lets a snapshot replace the state only once `agreed` is set.
 #[derive(Default)]
-struct Checks {
+struct AgreementGuard {
     agreed: AtomicBool,
-    asked: Mutex<Vec<u64>>,
+    queried_indices: Mutex<Vec<u64>>,
 }
 
-impl SnapshotGuard for Checks {
+impl SnapshotGuard for AgreementGuard {
     fn accept(&self, meta: &SnapshotMeta, evidence: &[u8]) -> Result<(), SnapshotRefused> {
-        Word(b"word").accept(meta, evidence)
+        PasswordGuard(b"word").accept(meta, evidence)
     }
 
     fn evidence(&self, meta: &SnapshotMeta, to: u64) -> Option<Bytes> {
-        Word(b"word").evidence(meta, to)
+        PasswordGuard(b"word").evidence(meta, to)
     }
 
-    fn replaceable(&self, applied: u64) -> bool {
-        self.asked.lock().unwrap().push(applied);
+    fn may_replace_state(&self, applied: u64) -> bool {
+        self.queried_indices.lock().unwrap().push(applied);
         self.agreed.load(Ordering::SeqCst)
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_agree_on_the_state_root_of_a_mark() {
-    let two = two_ahead(200).await;
-    let metas: Vec<_> = two
+    let cluster = start_two_with_snapshot(200).await;
+    let metas: Vec<_> = cluster
         .members
         .iter()
-        .map(|m| m.marks().borrow().clone().unwrap())
+        .map(|member| member.watch_snapshot_marks().borrow().clone().unwrap())
         .collect();
     assert_eq!(metas[0], metas[1]);
     // "after" was written after the mark.
     assert_eq!(metas[0].records, 201);
-    assert_eq!(two.members[0].chain_at(metas[0].index).unwrap(), Some(metas[0].chain));
+    assert_eq!(
+        cluster.members[0].chain_at(metas[0].index).unwrap(),
+        Some(metas[0].chain)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_lags_behind_the_log_takes_over_a_snapshot() {
-    let two = two_ahead(3000).await;
-    let store = open(two.third.path(), 3);
-    let keys = Keys::default();
+    let cluster = start_two_with_snapshot(3000).await;
+    let store = open(cluster.third_directory.path(), 3);
+    let keys = KeyValueMachine::default();
     let applied = Arc::clone(&keys.applied);
     let restored = Arc::clone(&keys.restored);
-    let third = start_with(&two.net, settings(3), &store, Box::new(keys), Arc::new(Word(b"word"))).await;
-    let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
+    let third = start_with(
+        &cluster.net,
+        settings(3),
+        &store,
+        Box::new(keys),
+        Arc::new(PasswordGuard(b"word")),
+    )
+    .await;
+    let last = propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
     eventually("the third has caught up", || third.progress().applied() >= last.index).await;
 
-    let mark = two.members[0].marks().borrow().clone().unwrap();
+    let mark = cluster.members[0].watch_snapshot_marks().borrow().clone().unwrap();
     assert_eq!(*restored.lock().unwrap(), [0, mark.index]);
     assert!(
         *applied.lock().unwrap().first().unwrap() > mark.index,
         "entries in the snapshot are not applied again"
     );
     assert_eq!(third.chain_at(last.index).unwrap(), Some(last.chain));
-    let (ours, theirs) = (store.view(), two.stores[0].view());
+    let (ours, theirs) = (store.view(), cluster.stores[0].view());
     assert_eq!(
         ours.scan(b"", None, usize::MAX).unwrap(),
         theirs.scan(b"", None, usize::MAX).unwrap()
@@ -179,68 +190,68 @@ async fn a_member_that_lags_behind_the_log_takes_over_a_snapshot() {
     drop((ours, theirs));
 
     // The installed snapshot survives a restart, and the member can pass it on.
-    two.net.leave(3);
+    cluster.net.leave(3);
     third.shutdown().await;
     drop((third, store));
-    let store = open(two.third.path(), 3);
+    let store = open(cluster.third_directory.path(), 3);
     assert_eq!(store.view().get(b"key-00017").unwrap().unwrap(), "v".repeat(500));
-    let third = start(&two.net, 3, &store).await;
+    let third = start(&cluster.net, 3, &store).await;
     eventually("it is where it was", || third.progress().applied() >= last.index).await;
     eventually("its snapshot is known", || third.status().snapshot == Some(mark.index)).await;
 }
 
-/// Loses its power as soon as a snapshot has replaced its state.
-struct CutOff {
+/// A state machine that simulates a power cut as soon as a snapshot has replaced its state.
+struct PowerCutMachine {
     disk: MemoryDisk,
-    cut: Arc<AtomicBool>,
+    started: Arc<AtomicBool>,
 }
 
-impl StateMachine for CutOff {
+impl StateMachine for PowerCutMachine {
     fn apply(&mut self, records: &mut dyn RecordsMut, entry: Committed<'_>) -> Result<Outcome, Fatal> {
-        Keys::default().apply(records, entry)
+        KeyValueMachine::default().apply(records, entry)
     }
 
     fn published(&mut self, _applied: u64) {}
 
     fn restored(&mut self, _records: &dyn View, _index: u64) -> Result<(), Fatal> {
         // The first call comes from the start itself.
-        if self.cut.swap(true, Ordering::SeqCst) {
+        if self.started.swap(true, Ordering::SeqCst) {
             self.disk.crash();
         }
         Ok(())
     }
 
     fn names_of(&self, key: &[u8], value: &[u8]) -> Vec<(u8, Vec<u8>, Vec<u8>, Bytes)> {
-        Keys::default().names_of(key, value)
+        KeyValueMachine::default().names_of(key, value)
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_power_cut_right_after_a_snapshot_replaced_the_state_does_not_keep_a_member_from_starting() {
-    let (two, disk) = (two_ahead(5).await, MemoryDisk::new());
-    let third = start(&two.net, 3, &open_in_memory(&disk, 3)).await;
+    let (cluster, disk) = (start_two_with_snapshot(5).await, MemoryDisk::new());
+    let third = start(&cluster.net, 3, &open_in_memory(&disk, 3)).await;
     eventually("it has a snapshot", || third.status().snapshot.is_some()).await;
-    two.net.leave(3);
+    cluster.net.leave(3);
     third.shutdown().await;
     drop(third);
-    go_ahead(&two, 5).await;
+    write_and_snapshot(&cluster, 5).await;
 
-    let cut_off = CutOff {
+    let machine = PowerCutMachine {
         disk: disk.clone(),
-        cut: Arc::default(),
+        started: Arc::default(),
     };
     let store = open_in_memory(&disk, 3);
-    let word = Arc::new(Word(b"word"));
-    let third = start_with(&two.net, settings(3), &store, Box::new(cut_off), word).await;
+    let guard = Arc::new(PasswordGuard(b"word"));
+    let third = start_with(&cluster.net, settings(3), &store, Box::new(machine), guard).await;
     eventually("the power is cut", || !third.status().running).await;
-    two.net.leave(3);
+    cluster.net.leave(3);
     third.shutdown().await;
     drop((third, store));
 
-    let third = start(&two.net, 3, &open_in_memory(&disk, 3)).await;
-    let mark = two.members[0].status().snapshot;
+    let third = start(&cluster.net, 3, &open_in_memory(&disk, 3)).await;
+    let mark = cluster.members[0].status().snapshot;
     eventually("it has the newest snapshot", || third.status().snapshot == mark).await;
-    let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
+    let last = propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
     eventually("it has caught up", || third.progress().applied() >= last.index).await;
 }
 
@@ -251,75 +262,78 @@ async fn large_entries_are_purged_behind_a_mark_although_they_are_few() {
     let store = open(directory.path(), 1);
     let mut settings = settings(1);
     (settings.log_kept, settings.log_bytes_kept) = (10_000, 1024 * 1024);
-    let alone = start_with(
+    let member = start_with(
         &net,
         settings,
         &store,
-        Box::new(Keys::default()),
-        Arc::new(Word(b"word")),
+        Box::new(KeyValueMachine::default()),
+        Arc::new(PasswordGuard(b"word")),
     )
     .await;
-    alone.initialize(members(&[1])).await.unwrap();
+    member.initialize(members(&[1])).await.unwrap();
     let mut marked = 0;
     for n in 0..2 {
         for _ in 0..40 {
-            propose(&[&alone], put(&n.to_string(), &"v".repeat(60 * 1024)))
+            propose(&[&member], put(&n.to_string(), &"v".repeat(60 * 1024)))
                 .await
                 .unwrap();
         }
-        marked = propose(&[&alone], mark()).await.unwrap().index;
-        let mut marks = alone.marks();
+        marked = propose(&[&member], snapshot_mark()).await.unwrap().index;
+        let mut marks = member.watch_snapshot_marks();
         let described = marks.wait_for(|meta| meta.as_ref().is_some_and(|meta| meta.index == marked));
         tokio::time::timeout(Duration::from_secs(60), described)
             .await
             .unwrap()
             .unwrap();
-        alone.adopt_mark().await.unwrap();
+        member.adopt_mark().await.unwrap();
     }
     // At least everything more than a mebibyte before the first mark.
     eventually("the log is purged", || {
-        alone.status().purged.is_some_and(|upto| upto > 20)
+        member.status().purged.is_some_and(|upto| upto > 20)
     })
     .await;
-    assert!(alone.status().purged.unwrap() < marked - 10, "what is recent stays");
+    assert!(member.status().purged.unwrap() < marked - 10, "what is recent stays");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn marks_are_committed_while_all_disks_are_full() {
     let net = Net::default();
     let disks = [MemoryDisk::new(), MemoryDisk::new()];
-    let mut both = Vec::new();
+    let mut running = Vec::new();
     for (node, disk) in (1..).zip(&disks) {
         let mut settings = settings(node);
-        settings.vital = &[KIND_MARK];
+        settings.vital_kinds = &[KIND_MARK];
         let store = open_in_memory(disk, node);
-        both.push(
+        running.push(
             start_with(
                 &net,
                 settings,
                 &store,
-                Box::new(Keys::default()),
-                Arc::new(Word(b"word")),
+                Box::new(KeyValueMachine::default()),
+                Arc::new(PasswordGuard(b"word")),
             )
             .await,
         );
     }
-    both[0].initialize(members(&[1, 2])).await.unwrap();
-    let all: Vec<&Consensus> = both.iter().collect();
-    certainly(&all, put("a", "1")).await;
+    running[0].initialize(members(&[1, 2])).await.unwrap();
+    let all_members: Vec<&Consensus> = running.iter().collect();
+    propose_until_known(&all_members, put("a", "1")).await;
     for disk in &disks {
-        disk.set_reserve_used(true);
+        disk.set_only_reserve_left(true);
     }
-    let leading = *all.iter().find(|m| m.leader() == Some(m.node())).unwrap();
-    let no_room = |refused| matches!(refused, Err(ProposeError::NoRoom(_)));
-    assert!(no_room(leading.propose(put("a", "2")).await));
+    let leader_member = *all_members
+        .iter()
+        .find(|member| member.leader() == Some(member.node()))
+        .unwrap();
+    let is_no_room = |result| matches!(result, Err(ProposeError::NoRoom(_)));
+    assert!(is_no_room(leader_member.propose(put("a", "2")).await));
     let large = Payload {
         bytes: vec![0; VITAL_BYTES_MAX + 1].into(),
-        ..mark()
+        ..snapshot_mark()
     };
-    assert!(no_room(leading.propose(large).await));
-    let marked = leading.propose(mark()).await.unwrap();
-    for member in all {
+    assert!(is_no_room(leader_member.propose(large).await));
+    let marked = leader_member.propose(snapshot_mark()).await.unwrap();
+    for member in all_members {
         let progress = member.progress();
         progress
             .wait_index(marked.index, Duration::from_secs(60))
@@ -328,41 +342,43 @@ async fn marks_are_committed_while_all_disks_are_full() {
     }
 }
 
-/// Each of them is accepted although only the reserve is left; too many together would use that up.
+/// Each mark is accepted although only the disk's reserve is left, but too many of them would use up the reserve.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_follower_accepts_all_marks_of_an_honest_leader() {
     let (net, disk) = (Net::default(), MemoryDisk::new());
     let member = start(&net, 1, &open_in_memory(&disk, 1)).await;
-    member.initialize(members(&[1, UPSTART])).await.unwrap();
-    disk.set_reserve_used(true);
-    let mut taken = 0;
+    member.initialize(members(&[1, FAKE_MEMBER])).await.unwrap();
+    disk.set_only_reserve_left(true);
+    let mut accepted = 0;
     let attempts = u64::from(VITAL_KIB_BURST) * 2;
     for index in 1..=attempts {
         let previous = if index == 1 { (0, 0) } else { (1, index - 1) };
-        let reply = member.receive(UPSTART, append(9, UPSTART, previous, (1, index))).await;
+        let reply = member
+            .receive(FAKE_MEMBER, append(9, FAKE_MEMBER, previous, (1, index)))
+            .await;
         match refusal(reply).unwrap() {
-            None => taken += 1,
-            Some(refused) => {
-                assert_eq!(refused, Refusal::NoRoom);
+            None => accepted += 1,
+            Some(reason) => {
+                assert_eq!(reason, Refusal::NoRoom);
                 break;
             }
         }
     }
-    assert!(taken >= VITAL_KIB_BURST, "{taken} were taken");
-    assert!(u64::from(taken) < attempts, "there was no end");
-    assert_eq!(member.status().last, u64::from(taken));
+    assert!(accepted >= VITAL_KIB_BURST, "{accepted} were taken");
+    assert!(u64::from(accepted) < attempts, "there was no end");
+    assert_eq!(member.status().last, u64::from(accepted));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_nobody_vouches_for_is_refused_and_changes_nothing() {
-    let two = two_ahead(50).await;
-    let store = open(two.third.path(), 3);
+    let cluster = start_two_with_snapshot(50).await;
+    let store = open(cluster.third_directory.path(), 3);
     let third = start_with(
-        &two.net,
+        &cluster.net,
         settings(3),
         &store,
-        Box::new(Keys::default()),
-        Arc::new(Word(b"other")),
+        Box::new(KeyValueMachine::default()),
+        Arc::new(PasswordGuard(b"other")),
     )
     .await;
     eventually("a refusal", || third.last_snapshot_refusal().is_some()).await;
@@ -373,90 +389,90 @@ async fn a_snapshot_that_nobody_vouches_for_is_refused_and_changes_nothing() {
     assert_eq!(third.progress().applied(), 0);
     assert!(store.view().scan(b"", None, 10).unwrap().is_empty());
     assert!(third.status().running);
-    // The two go on without it.
-    certainly(&two.members.iter().collect::<Vec<_>>(), put("on", "x")).await;
+    // The other two members continue without the third.
+    propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("on", "x")).await;
 }
 
-/// A key-value application that neither applies entries nor indexes names until it is allowed to.
-struct Hesitant {
-    keys: Keys,
-    asked: Arc<AtomicBool>,
-    may: Arc<AtomicBool>,
+/// A key-value state machine that blocks before it applies entries or indexes names, until `may_proceed` is set.
+struct BlockingMachine {
+    inner: KeyValueMachine,
+    blocked: Arc<AtomicBool>,
+    may_proceed: Arc<AtomicBool>,
 }
 
-impl StateMachine for Hesitant {
+impl StateMachine for BlockingMachine {
     fn apply(&mut self, records: &mut dyn RecordsMut, entry: Committed<'_>) -> Result<Outcome, Fatal> {
         self.wait();
-        self.keys.apply(records, entry)
+        self.inner.apply(records, entry)
     }
 
     fn published(&mut self, applied: u64) {
-        self.keys.published(applied);
+        self.inner.published(applied);
     }
 
     fn restored(&mut self, records: &dyn View, index: u64) -> Result<(), Fatal> {
-        self.keys.restored(records, index)
+        self.inner.restored(records, index)
     }
 
     fn names_of(&self, key: &[u8], value: &[u8]) -> Vec<(u8, Vec<u8>, Vec<u8>, Bytes)> {
         self.wait();
-        self.keys.names_of(key, value)
+        self.inner.names_of(key, value)
     }
 }
 
-impl Hesitant {
+impl BlockingMachine {
     fn wait(&self) {
-        while !self.may.load(Ordering::SeqCst) {
-            self.asked.store(true, Ordering::SeqCst);
+        while !self.may_proceed.load(Ordering::SeqCst) {
+            self.blocked.store(true, Ordering::SeqCst);
             std::thread::sleep(Duration::from_millis(1));
         }
     }
 }
 
-/// A third member that has received and checked a whole snapshot from its leader. It installs the snapshot once the
-/// returned flag is set.
-async fn about_to_take_over(two: &Two) -> (Store, Consensus, Arc<AtomicBool>) {
-    let store = open(two.third.path(), 3);
-    let asked = Arc::new(AtomicBool::new(false));
-    let may = Arc::new(AtomicBool::new(false));
-    let hesitant = Hesitant {
-        keys: Keys::default(),
-        asked: Arc::clone(&asked),
-        may: Arc::clone(&may),
+/// Starts the third member and waits until it has received and checked a whole snapshot from its leader. The member
+/// installs the snapshot once the returned flag is set.
+async fn start_paused_before_install(cluster: &PartialCluster) -> (Store, Consensus, Arc<AtomicBool>) {
+    let store = open(cluster.third_directory.path(), 3);
+    let blocked = Arc::new(AtomicBool::new(false));
+    let may_proceed = Arc::new(AtomicBool::new(false));
+    let machine = BlockingMachine {
+        inner: KeyValueMachine::default(),
+        blocked: Arc::clone(&blocked),
+        may_proceed: Arc::clone(&may_proceed),
     };
-    let word = Arc::new(Word(b"word"));
-    let third = start_with(&two.net, settings(3), &store, Box::new(hesitant), word).await;
-    eventually("the snapshot is there", || asked.load(Ordering::SeqCst)).await;
-    (store, third, may)
+    let guard = Arc::new(PasswordGuard(b"word"));
+    let third = start_with(&cluster.net, settings(3), &store, Box::new(machine), guard).await;
+    eventually("the snapshot is there", || blocked.load(Ordering::SeqCst)).await;
+    (store, third, may_proceed)
 }
 
 /// The leader sends a whole snapshot, which is checked, and offers another one while the member indexes the names of
 /// the first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_offer_while_a_snapshot_comes_into_force_is_refused_and_changes_nothing() {
-    let two = two_ahead(50).await;
-    let (store, third, may) = about_to_take_over(&two).await;
+    let cluster = start_two_with_snapshot(50).await;
+    let (store, third, may_proceed) = start_paused_before_install(&cluster).await;
     let leader = third.leader().unwrap();
     let term = third.status().term;
     let reply = third.receive(leader, offer(term, leader, b"word")).await;
-    may.store(true, Ordering::SeqCst);
-    let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
+    may_proceed.store(true, Ordering::SeqCst);
+    let last = propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
     eventually("the third has caught up", || third.progress().applied() >= last.index).await;
     let scan = |store: &Store| store.view().scan(b"", None, usize::MAX).unwrap();
-    assert_eq!(scan(&store), scan(&two.stores[0]));
+    assert_eq!(scan(&store), scan(&cluster.stores[0]));
     assert_eq!(refusal(reply).unwrap(), Some(Refusal::Snapshot));
 }
 
 /// A leader that missed the answer to its snapshot offers it again, and sends nothing else until then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_snapshot_answer_was_lost_continues_after_the_next_offer() {
-    let two = two_ahead(50).await;
-    let (_store, third, may) = about_to_take_over(&two).await;
-    two.net.mute(3, &[1, 2]);
-    may.store(true, Ordering::SeqCst);
+    let cluster = start_two_with_snapshot(50).await;
+    let (_store, third, may_proceed) = start_paused_before_install(&cluster).await;
+    cluster.net.mute(3, &[1, 2]);
+    may_proceed.store(true, Ordering::SeqCst);
     eventually("it is in force", || third.progress().applied() > 0).await;
-    two.net.heal();
-    let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
+    cluster.net.heal();
+    let last = propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
     eventually("the third has caught up", || third.progress().applied() >= last.index).await;
     assert_eq!(third.chain_at(last.index).unwrap(), Some(last.chain));
 }
@@ -465,26 +481,39 @@ async fn a_member_whose_snapshot_answer_was_lost_continues_after_the_next_offer(
 /// them: afterwards, the member's heads would not show it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_replaces_a_state_only_once_the_others_agree_with_it() {
-    let two = two().await;
-    let store = open(two.third.path(), 3);
-    let checks = Arc::new(Checks::default());
-    let (third, _) = left_behind(&two, &store, Box::new(Keys::default()), Arc::clone(&checks)).await;
+    let cluster = start_two_members().await;
+    let store = open(cluster.third_directory.path(), 3);
+    let guard = Arc::new(AgreementGuard::default());
+    let (third, _) = start_lagging_member(
+        &cluster,
+        &store,
+        Box::new(KeyValueMachine::default()),
+        Arc::clone(&guard),
+    )
+    .await;
     let before = store.view().scan(b"", None, usize::MAX).unwrap();
     let applied = third.progress().applied();
-    two.net.heal();
+    cluster.net.heal();
     eventually("a refusal, or none", || {
         third.last_snapshot_refusal().is_some() || third.progress().applied() > applied
     })
     .await;
-    let refused = third.last_snapshot_refusal();
+    let last_refusal = third.last_snapshot_refusal();
     assert!(
-        matches!(refused, Some(SnapshotRefused::Unsettled { applied: of, .. }) if of == applied),
-        "{refused:?}"
+        matches!(last_refusal, Some(SnapshotRefused::Unsettled { applied: refused_at, .. }) if refused_at == applied),
+        "{last_refusal:?}"
     );
-    assert!(checks.asked.lock().unwrap().iter().all(|asked| *asked == applied));
+    assert!(
+        guard
+            .queried_indices
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|index| *index == applied)
+    );
     assert_eq!(store.view().scan(b"", None, usize::MAX).unwrap(), before);
-    checks.agreed.store(true, Ordering::SeqCst);
-    let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
+    guard.agreed.store(true, Ordering::SeqCst);
+    let last = propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
     eventually("the third has caught up", || third.progress().applied() >= last.index).await;
     assert_eq!(third.chain_at(last.index).unwrap(), Some(last.chain));
 }
@@ -493,17 +522,17 @@ async fn a_snapshot_replaces_a_state_only_once_the_others_agree_with_it() {
 /// snapshot, the log gets a hole.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_of_an_earlier_term_replaces_uncommitted_entries_of_a_later_one() {
-    let two = two().await;
-    let store = open(two.third.path(), 3);
-    let checks = Arc::new(Checks::default());
-    checks.agreed.store(true, Ordering::SeqCst);
-    let (third, last) = left_behind(&two, &store, Box::new(Keys::default()), checks).await;
+    let cluster = start_two_members().await;
+    let store = open(cluster.third_directory.path(), 3);
+    let guard = Arc::new(AgreementGuard::default());
+    guard.agreed.store(true, Ordering::SeqCst);
+    let (third, last) = start_lagging_member(&cluster, &store, Box::new(KeyValueMachine::default()), guard).await;
     let term = third.status().term + 3;
-    let frame = append(term, UPSTART, last, (term, last.1 + 1));
-    assert_eq!(refusal(third.receive(UPSTART, frame).await).unwrap(), None);
+    let frame = append(term, FAKE_MEMBER, last, (term, last.1 + 1));
+    assert_eq!(refusal(third.receive(FAKE_MEMBER, frame).await).unwrap(), None);
     assert_eq!(third.status().last, last.1 + 1);
-    two.net.heal();
-    let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
+    cluster.net.heal();
+    let last = propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("last", "x")).await;
     eventually("the third has caught up, or ended", || {
         third.progress().applied() >= last.index || !third.status().running
     })
@@ -511,12 +540,12 @@ async fn a_snapshot_of_an_earlier_term_replaces_uncommitted_entries_of_a_later_o
     assert!(third.status().running);
     assert_eq!(third.chain_at(last.index).unwrap(), Some(last.chain));
 
-    two.net.leave(3);
+    cluster.net.leave(3);
     third.shutdown().await;
     drop((third, store));
-    let store = open(two.third.path(), 3);
-    let third = start(&two.net, 3, &store).await;
-    let last = certainly(&two.members.iter().collect::<Vec<_>>(), put("last", "y")).await;
+    let store = open(cluster.third_directory.path(), 3);
+    let third = start(&cluster.net, 3, &store).await;
+    let last = propose_until_known(&cluster.members.iter().collect::<Vec<_>>(), put("last", "y")).await;
     eventually("it goes on", || third.progress().applied() >= last.index).await;
 }
 
@@ -524,16 +553,18 @@ async fn a_snapshot_of_an_earlier_term_replaces_uncommitted_entries_of_a_later_o
 /// stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_cannot_offer_a_snapshot_after_its_own_entries() {
-    let two = two().await;
-    let store = open(two.third.path(), 3);
-    let checks = Arc::new(Checks::default());
-    checks.agreed.store(true, Ordering::SeqCst);
-    let (third, last) = left_behind(&two, &store, Box::new(Keys::default()), checks).await;
+    let cluster = start_two_members().await;
+    let store = open(cluster.third_directory.path(), 3);
+    let guard = Arc::new(AgreementGuard::default());
+    guard.agreed.store(true, Ordering::SeqCst);
+    let (third, last) = start_lagging_member(&cluster, &store, Box::new(KeyValueMachine::default()), guard).await;
     let term = third.status().term + 3;
     let mut previous = last;
-    for on in 1..6 {
-        let next = (term, last.1 + on);
-        let reply = third.receive(UPSTART, append(term, UPSTART, previous, next)).await;
+    for offset in 1..6 {
+        let next = (term, last.1 + offset);
+        let reply = third
+            .receive(FAKE_MEMBER, append(term, FAKE_MEMBER, previous, next))
+            .await;
         assert_eq!(refusal(reply).unwrap(), None);
         previous = next;
     }
@@ -541,12 +572,12 @@ async fn a_leader_cannot_offer_a_snapshot_after_its_own_entries() {
         (last.1 + 3, Some(Refusal::Snapshot)),
         (last.1 + 30, Some(Refusal::Snapshot)),
     ] {
-        let offered = offer_empty(term, UPSTART, (last.0, index), b"word");
-        assert_eq!(refusal(third.receive(UPSTART, offered).await).unwrap(), None);
-        let reply = third.receive(UPSTART, last_chunk()).await;
+        let offered = offer_empty(term, FAKE_MEMBER, (last.0, index), b"word");
+        assert_eq!(refusal(third.receive(FAKE_MEMBER, offered).await).unwrap(), None);
+        let reply = third.receive(FAKE_MEMBER, last_chunk()).await;
         assert_eq!(refusal(reply).unwrap(), expected, "at {index}");
     }
-    let ended = tokio::time::timeout(Duration::from_millis(100), third.ended()).await;
+    let ended = tokio::time::timeout(Duration::from_millis(100), third.wait_until_stopped()).await;
     assert!(ended.is_err(), "the member ended");
     assert_eq!(third.status().last, previous.1);
 }
@@ -554,32 +585,32 @@ async fn a_leader_cannot_offer_a_snapshot_after_its_own_entries() {
 /// openraft stops on a snapshot that is older than the committed entries, which are known before they are applied.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_snapshot_that_entries_have_overtaken_is_refused_though_they_are_not_applied_yet() {
-    let two = two().await;
-    let store = open(two.third.path(), 3);
-    let asked = Arc::new(AtomicBool::new(false));
-    let may = Arc::new(AtomicBool::new(true));
-    let hesitant = Hesitant {
-        keys: Keys::default(),
-        asked: Arc::clone(&asked),
-        may: Arc::clone(&may),
+    let cluster = start_two_members().await;
+    let store = open(cluster.third_directory.path(), 3);
+    let blocked = Arc::new(AtomicBool::new(false));
+    let may_proceed = Arc::new(AtomicBool::new(true));
+    let machine = BlockingMachine {
+        inner: KeyValueMachine::default(),
+        blocked: Arc::clone(&blocked),
+        may_proceed: Arc::clone(&may_proceed),
     };
-    let (third, last) = left_behind(&two, &store, Box::new(hesitant), Arc::default()).await;
+    let (third, last) = start_lagging_member(&cluster, &store, Box::new(machine), Arc::default()).await;
     let term = third.status().term + 3;
-    may.store(false, Ordering::SeqCst);
-    let first = append(term, UPSTART, last, (term, last.1 + 1));
-    assert_eq!(refusal(third.receive(UPSTART, first).await).unwrap(), None);
-    let offered = offer_empty(term, UPSTART, (last.0, last.1 + 3), b"word");
-    assert_eq!(refusal(third.receive(UPSTART, offered).await).unwrap(), None);
-    for on in 1..6 {
-        let previous = (term, last.1 + on);
-        let next = (term, last.1 + on + 1);
-        let frame = append_committed(term, UPSTART, previous, next, previous);
-        assert_eq!(refusal(third.receive(UPSTART, frame).await).unwrap(), None);
+    may_proceed.store(false, Ordering::SeqCst);
+    let first = append(term, FAKE_MEMBER, last, (term, last.1 + 1));
+    assert_eq!(refusal(third.receive(FAKE_MEMBER, first).await).unwrap(), None);
+    let offered = offer_empty(term, FAKE_MEMBER, (last.0, last.1 + 3), b"word");
+    assert_eq!(refusal(third.receive(FAKE_MEMBER, offered).await).unwrap(), None);
+    for offset in 1..6 {
+        let previous = (term, last.1 + offset);
+        let next = (term, last.1 + offset + 1);
+        let frame = append_committed(term, FAKE_MEMBER, previous, next, previous);
+        assert_eq!(refusal(third.receive(FAKE_MEMBER, frame).await).unwrap(), None);
     }
-    eventually("an entry waits to be applied", || asked.load(Ordering::SeqCst)).await;
-    let replied = third.receive(UPSTART, last_chunk()).await;
-    let ended = tokio::time::timeout(Duration::from_millis(100), third.ended()).await;
-    may.store(true, Ordering::SeqCst);
+    eventually("an entry waits to be applied", || blocked.load(Ordering::SeqCst)).await;
+    let replied = third.receive(FAKE_MEMBER, last_chunk()).await;
+    let ended = tokio::time::timeout(Duration::from_millis(100), third.wait_until_stopped()).await;
+    may_proceed.store(true, Ordering::SeqCst);
     assert_eq!(refusal(replied).unwrap(), Some(Refusal::Snapshot));
     assert!(matches!(
         third.last_snapshot_refusal(),
@@ -590,16 +621,16 @@ async fn a_snapshot_that_entries_have_overtaken_is_refused_though_they_are_not_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_of_another_incarnation_is_refused() {
-    let two = two_ahead(5).await;
-    let store = open(two.third.path(), 3);
+    let cluster = start_two_with_snapshot(5).await;
+    let store = open(cluster.third_directory.path(), 3);
     let mut settings = settings(3);
     settings.incarnation = 1;
     let third = start_with(
-        &two.net,
+        &cluster.net,
         settings,
         &store,
-        Box::new(Keys::default()),
-        Arc::new(Word(b"word")),
+        Box::new(KeyValueMachine::default()),
+        Arc::new(PasswordGuard(b"word")),
     )
     .await;
     eventually("a refusal", || third.last_snapshot_refusal().is_some()).await;
@@ -611,13 +642,13 @@ async fn a_snapshot_of_another_incarnation_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_kept_states_stay_on_disk() {
-    let two = two_ahead(5).await;
-    let all: Vec<&Consensus> = two.members.iter().collect();
+    let cluster = start_two_with_snapshot(5).await;
+    let all_members: Vec<&Consensus> = cluster.members.iter().collect();
     for round in 0..3 {
-        certainly(&all, put("round", &round.to_string())).await;
-        let marked = certainly(&all, mark()).await;
-        for member in &all {
-            let mut marks = member.marks();
+        propose_until_known(&all_members, put("round", &round.to_string())).await;
+        let marked = propose_until_known(&all_members, snapshot_mark()).await;
+        for member in &all_members {
+            let mut marks = member.watch_snapshot_marks();
             marks
                 .wait_for(|meta| meta.as_ref().is_some_and(|meta| meta.index >= marked.index))
                 .await
@@ -626,15 +657,15 @@ async fn only_the_kept_states_stay_on_disk() {
             eventually("adopted", || member.status().snapshot == Some(marked.index)).await;
         }
     }
-    let kept = |n: usize| {
-        std::fs::read_dir(two._directories[n].path().join("marks"))
+    let frozen_count = |n: usize| {
+        std::fs::read_dir(cluster._directories[n].path().join("marks"))
             .unwrap()
             .count()
     };
-    eventually("old states are gone", || kept(0) == 1 && kept(1) == 1).await;
+    eventually("old states are gone", || frozen_count(0) == 1 && frozen_count(1) == 1).await;
 }
 
-/// Each mark keeps a state and reads all of it: a node that sets many marks must not fill the others' disks.
+/// Each mark freezes a state and reads all of it. A node that sets many marks must not fill the other nodes' disks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn marks_that_follow_each_other_closely_keep_few_states() {
     let net = Net::default();
@@ -646,25 +677,27 @@ async fn marks_that_follow_each_other_closely_keep_few_states() {
         let value = "v".repeat(8_000);
         propose(&[&member], put(&format!("key-{n:05}"), &value)).await.unwrap();
     }
-    let marking = (0..200).map(|_| {
+    let mark_tasks = (0..200).map(|_| {
         let member = member.clone();
-        tokio::spawn(async move { member.propose(mark()).await })
+        tokio::spawn(async move { member.propose(snapshot_mark()).await })
     });
-    let marking: Vec<_> = marking.collect();
-    let mut most = 0;
-    for one in marking {
-        one.await.unwrap().unwrap();
-        most = most.max(store.frozen().unwrap().len());
+    let mark_tasks: Vec<_> = mark_tasks.collect();
+    let mut max_frozen = 0;
+    for task in mark_tasks {
+        task.await.unwrap().unwrap();
+        max_frozen = max_frozen.max(store.frozen_states().unwrap().len());
     }
-    assert!(most <= 4, "{most} states are kept at once");
+    assert!(max_frozen <= 4, "{max_frozen} states are kept at once");
 
     // Later marks are still described.
     let mut described = false;
     for _ in 0..50 {
-        let index = propose(&[&member], mark()).await.unwrap().index;
-        let mut marks = member.marks();
-        let it = marks.wait_for(|meta| meta.as_ref().is_some_and(|meta| meta.index == index));
-        described = tokio::time::timeout(Duration::from_millis(500), it).await.is_ok();
+        let index = propose(&[&member], snapshot_mark()).await.unwrap().index;
+        let mut marks = member.watch_snapshot_marks();
+        let description = marks.wait_for(|meta| meta.as_ref().is_some_and(|meta| meta.index == index));
+        described = tokio::time::timeout(Duration::from_millis(500), description)
+            .await
+            .is_ok();
         if described {
             break;
         }
@@ -680,19 +713,21 @@ async fn a_member_stops_without_waiting_until_a_mark_is_described() {
     let store = open(directory.path(), 1);
     let member = start(&net, 1, &store).await;
     member.initialize(members(&[1])).await.unwrap();
-    propose(&[&member], many()).await.unwrap();
-    let marked = propose(&[&member], mark()).await.unwrap();
-    let described = member.marks();
+    propose(&[&member], bulk_write()).await.unwrap();
+    let marked = propose(&[&member], snapshot_mark()).await.unwrap();
+    let marks = member.watch_snapshot_marks();
     member.shutdown().await;
-    assert_eq!(*described.borrow(), None, "the member waited for it");
+    assert_eq!(*marks.borrow(), None, "the member waited for it");
 
     drop((member, net.leave(1), store));
     let store = open(directory.path(), 1);
     let member = start(&net, 1, &store).await;
-    let mut described = member.marks();
-    let again = described.wait_for(|meta| meta.as_ref().is_some_and(|meta| meta.index == marked.index));
-    let again = tokio::time::timeout(Duration::from_secs(60), again).await.unwrap();
-    assert_eq!(again.unwrap().as_ref().unwrap().records, u64::from(MANY));
+    let mut marks = member.watch_snapshot_marks();
+    let description = marks.wait_for(|meta| meta.as_ref().is_some_and(|meta| meta.index == marked.index));
+    let description = tokio::time::timeout(Duration::from_secs(60), description)
+        .await
+        .unwrap();
+    assert_eq!(description.unwrap().as_ref().unwrap().records, u64::from(BULK_RECORDS));
 }
 
 #[test]

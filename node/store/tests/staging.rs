@@ -1,4 +1,5 @@
-//! Snapshots being written into a store: the state in force changes at once and as a whole, to what was checked.
+//! Tests staging a snapshot in a store. The active state is replaced atomically, and with exactly the data that was
+//! checked.
 
 use crate::common;
 use bytes::Bytes;
@@ -11,7 +12,7 @@ fn record(value: &'static str) -> Record {
     (b"record".to_vec(), Bytes::from_static(value.as_bytes()))
 }
 
-fn in_force(store: &Store) -> Option<Bytes> {
+fn active_record(store: &Store) -> Option<Bytes> {
     store.reader().get(b"record").unwrap()
 }
 
@@ -19,7 +20,7 @@ fn install(staging: Box<dyn Staging>) {
     staging.install(5, CHAIN, Bytes::from_static(b"applied")).unwrap();
 }
 
-fn nobody_writes_into_what_was_checked(store: &Store) {
+fn assert_staging_is_isolated(store: &Store) {
     let checked = Bytes::from_static(b"checked");
     let mut first = store.stage().unwrap();
     first.put(&[record("checked")]).unwrap();
@@ -29,31 +30,35 @@ fn nobody_writes_into_what_was_checked(store: &Store) {
         second.put(&[record("made up")]).unwrap();
     }
     install(first);
-    assert_eq!(in_force(store), Some(checked.clone()));
+    assert_eq!(active_record(store), Some(checked.clone()));
     if let Ok(second) = &mut second {
         second.put(&[record("made up")]).unwrap();
     }
-    assert_eq!(in_force(store), Some(checked.clone()));
-    let refused = second.map(drop);
-    assert_eq!(in_force(store), Some(checked.clone()), "cleared with what came second");
-    assert_eq!(refused, Err(StoreFault::Staging));
-    // The next snapshot can begin, also after one that was dropped.
+    assert_eq!(active_record(store), Some(checked.clone()));
+    let second_result = second.map(drop);
+    assert_eq!(
+        active_record(store),
+        Some(checked.clone()),
+        "cleared with what came second"
+    );
+    assert_eq!(second_result, Err(StoreFault::Staging));
+    // The next snapshot can be staged, even after one that was dropped.
     for _ in 0..2 {
         let mut next = store.stage().unwrap();
         next.put(&[record("next")]).unwrap();
-        assert_eq!(in_force(store), Some(checked.clone()));
+        assert_eq!(active_record(store), Some(checked.clone()));
     }
     let mut last = store.stage().unwrap();
     last.put(&[record("last")]).unwrap();
     install(last);
-    assert_eq!(in_force(store), Some(Bytes::from_static(b"last")));
+    assert_eq!(active_record(store), Some(Bytes::from_static(b"last")));
 }
 
 #[test]
 fn a_second_snapshot_is_not_written_into_one_that_was_checked_nor_into_the_state_in_force() {
     let directory = tempfile::tempdir().unwrap();
-    nobody_writes_into_what_was_checked(&common::open(directory.path(), 1));
-    nobody_writes_into_what_was_checked(&common::open_in_memory(&MemoryDisk::new(), 1));
+    assert_staging_is_isolated(&common::open(directory.path(), 1));
+    assert_staging_is_isolated(&common::open_in_memory(&MemoryDisk::new(), 1));
 }
 
 #[test]

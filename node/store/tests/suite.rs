@@ -1,4 +1,4 @@
-//! openraft's storage suite, over both stores.
+//! Runs openraft's storage test suite against the RocksDB store and the in-memory store.
 
 use crate::common;
 use std::sync::Arc;

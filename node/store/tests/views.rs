@@ -1,4 +1,4 @@
-//! Readers get the same records from the cache as from the database.
+//! Tests that readers get the same records from the cache as from the database.
 
 use crate::common;
 use std::collections::{BTreeMap, VecDeque};
@@ -72,13 +72,13 @@ fn a_view_sees_each_record_as_it_was_when_the_view_was_taken() {
             }
             _ if views.is_empty() => {}
             _ => {
-                let at = usize::try_from(rng.next_u32()).unwrap() % views.len();
-                let (view, state) = &views[at];
+                let position = usize::try_from(rng.next_u32()).unwrap() % views.len();
+                let (view, state) = &views[position];
                 let number = rng.next_u32() % KEYS;
                 let expected = state.get(&number).cloned();
                 assert_eq!(view.get(&key(number)).unwrap(), expected, "round {round}");
-                let named = view.name_get(common::NAME_KIND, common::PARENT, &key(number));
-                assert_eq!(named.unwrap(), expected, "round {round}, by name");
+                let by_name = view.name_get(common::NAME_KIND, common::PARENT, &key(number));
+                assert_eq!(by_name.unwrap(), expected, "round {round}, by name");
             }
         }
     }
@@ -89,39 +89,39 @@ fn a_view_sees_each_record_as_it_was_when_the_view_was_taken() {
 fn readers_beside_a_writer_see_whole_commits_and_none_go_back() {
     let directory = tempfile::tempdir().unwrap();
     let store = common::open(directory.path(), 1);
-    let ended = AtomicBool::new(false);
+    let writer_done = AtomicBool::new(false);
     let newest = [const { AtomicU32::new(0) }; 2];
     let reader = |newest: &AtomicU32| {
-        let (mut last, mut seen) = (0, 0);
-        while !ended.load(Ordering::Relaxed) {
+        let (mut last, mut commits_seen) = (0, 0);
+        while !writer_done.load(Ordering::Relaxed) {
             let view = store.reader();
             let first = view.get(&key(0)).unwrap();
             let second = view.get(&key(1)).unwrap();
             assert_eq!(first, second, "half a commit");
             let value = first.map_or(0, |bytes| u32::from_be_bytes(bytes.as_ref().try_into().unwrap()));
             assert!(value >= last, "{value} after {last}");
-            seen += u32::from(value > last);
+            commits_seen += u32::from(value > last);
             last = value;
             newest.store(last, Ordering::Relaxed);
         }
-        seen
+        commits_seen
     };
-    let seen = std::thread::scope(|scope| {
+    let commits_seen = std::thread::scope(|scope| {
         let readers = newest.each_ref().map(|newest| scope.spawn(move || reader(newest)));
         for round in 1..=10_000u32 {
             let value = Some(Bytes::copy_from_slice(&round.to_be_bytes()));
             commit(&store, &BTreeMap::from([(0, value.clone()), (1, value)]));
             // Now and then, wait until both readers have seen the same commit: the first caches what it reads, and the
             // second gets it from the cache. Do not wait for a reader that has panicked.
-            let unseen = || newest.iter().any(|newest| newest.load(Ordering::Relaxed) < round);
-            while round % 16 == 0 && unseen() && !readers.iter().any(|reader| reader.is_finished()) {
+            let reader_lags = || newest.iter().any(|newest| newest.load(Ordering::Relaxed) < round);
+            while round % 16 == 0 && reader_lags() && !readers.iter().any(|reader| reader.is_finished()) {
                 std::thread::yield_now();
             }
         }
-        ended.store(true, Ordering::Relaxed);
+        writer_done.store(true, Ordering::Relaxed);
         readers.map(|reader| reader.join().unwrap())
     });
-    assert!(seen.iter().all(|seen| *seen > 0), "{seen:?}");
+    assert!(commits_seen.iter().all(|count| *count > 0), "{count:?}");
 }
 
 #[test]
@@ -131,10 +131,10 @@ fn each_seeded_bug_is_found_by_its_test_here() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_readers_of_an_own_record_see_the_last_write() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let stores = [
         common::open_in_memory(&MemoryDisk::new(), 1),
-        common::open(folder.path(), 1),
+        common::open(directory.path(), 1),
     ];
     for store in stores {
         let local = store.local();

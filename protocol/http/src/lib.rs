@@ -26,42 +26,43 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
-use crate::address::inner;
+use crate::address::classify_internal;
 
 /// The timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for the whole request, including the response body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The time and size limits for the body of the response to a POST.
+/// The timeout for reading the body of the response to a POST.
 const POST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum size of the body of the response to a POST, in bytes.
 const POST_RESPONSE_BYTES_MAX: usize = 4_096;
 
 /// A GET request for a document.
 #[derive(Debug, Clone, Copy)]
-pub struct Get<'a> {
-    /// The document's URL. Plain HTTP is accepted only if `inner` is set.
+pub struct GetRequest<'a> {
+    /// The document's URL. Plain HTTP is accepted only if `allow_internal` is set.
     pub url: &'a str,
-    /// The value of `Authorization`, if the server asks for one.
+    /// The value of the `Authorization` header, if the server requires one.
     pub authorization: Option<&'a str>,
     /// Whether the host may be this machine, or on a private network.
-    pub inner: bool,
+    pub allow_internal: bool,
     /// The maximum size of the document, in bytes.
     pub bytes_max: usize,
 }
 
 /// The reason why a request failed. Each message names the host or URL.
 #[derive(Debug, thiserror::Error)]
-pub enum Failed {
+pub enum RequestError {
     /// The URL is invalid, or its scheme is not allowed.
-    #[error("{0} is no https:// address")]
-    Url(String),
+    #[error("{0} is not a valid https:// URL")]
+    InvalidUrl(String),
     /// The name resolves to an internal address that the caller did not allow.
     #[error("{host} leads to {address}, which is {kind}")]
-    Inside {
+    ForbiddenAddress {
         /// The host name.
         host: String,
-        /// The address that it resolves to.
+        /// The internal address that the host name resolves to.
         address: IpAddr,
         /// The kind of internal address.
         kind: &'static str,
@@ -69,38 +70,39 @@ pub enum Failed {
     /// The connection could not be established.
     #[error("{host} cannot be reached: {why}")]
     Unreachable {
-        /// The host.
+        /// The host that could not be reached.
         host: String,
-        /// The cause.
+        /// The description of the underlying error.
         why: String,
     },
     /// The server responded with an unexpected status. Redirects are not followed.
     #[error("{host} answers {status}{to}")]
     Status {
-        /// The host.
+        /// The host that responded.
         host: String,
         /// The HTTP status.
         status: StatusCode,
-        /// The end of the message that names the redirect target; empty if there is none.
+        /// The suffix of the error message that names the redirect target. It is empty if the response is not a
+        /// redirect.
         to: String,
         /// The delay that the response's `Retry-After` header asks for.
         retry_after: Option<Duration>,
     },
     /// The connection broke, or the document is too large.
-    #[error("the answer of {host} did not arrive whole: {why}")]
-    Cut {
-        /// The host.
+    #[error("the response from {host} is incomplete: {why}")]
+    IncompleteResponse {
+        /// The host whose response is incomplete.
         host: String,
-        /// The cause.
+        /// The description of the underlying error.
         why: String,
     },
     /// The request to this host timed out.
     #[error("{0} did not answer in time")]
-    Late(String),
+    TimedOut(String),
 }
 
 /// Parses `Retry-After`, which holds seconds or a date (RFC 9110, 10.2.3).
-fn retry_after(header: &HeaderValue) -> Option<Duration> {
+fn parse_retry_after(header: &HeaderValue) -> Option<Duration> {
     let text = header.to_str().ok()?.trim();
     let until_date = || {
         httpdate::parse_http_date(text)
@@ -117,8 +119,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 /// Fetches a document, through the proxy in `HTTPS_PROXY` if one is set.
 ///
 /// # Errors
-/// [`Failed`].
-pub async fn get(get: Get<'_>) -> Result<Bytes, Failed> {
+/// [`RequestError`].
+pub async fn get(get: GetRequest<'_>) -> Result<Bytes, RequestError> {
     fetch_with_timeout(get, None).await
 }
 
@@ -129,48 +131,52 @@ type JsonBody<'a> = (String, &'a [(&'a str, String)]);
 /// success. Returns the body of the response if it is short.
 ///
 /// # Errors
-/// [`Failed`].
-pub async fn post(url: &str, json: String, headers: &[(&str, String)]) -> Result<Bytes, Failed> {
-    let target = Get {
+/// [`RequestError`].
+pub async fn post(url: &str, json: String, headers: &[(&str, String)]) -> Result<Bytes, RequestError> {
+    let target = GetRequest {
         url,
         authorization: None,
-        inner: true,
+        allow_internal: true,
         bytes_max: 0,
     };
     fetch_with_timeout(target, Some((json, headers))).await
 }
 
-async fn fetch_with_timeout(get: Get<'_>, post_body: Option<JsonBody<'_>>) -> Result<Bytes, Failed> {
-    let uri: Uri = get.url.parse().map_err(|_| Failed::Url(get.url.to_owned()))?;
+async fn fetch_with_timeout(get: GetRequest<'_>, post_body: Option<JsonBody<'_>>) -> Result<Bytes, RequestError> {
+    let uri: Uri = get
+        .url
+        .parse()
+        .map_err(|_| RequestError::InvalidUrl(get.url.to_owned()))?;
     let host = uri.host().unwrap_or_default().to_owned();
-    let secure = match uri.scheme_str() {
+    let use_tls = match uri.scheme_str() {
         Some("https") => true,
-        Some("http") if get.inner => false,
-        _ => return Err(Failed::Url(get.url.to_owned())),
+        Some("http") if get.allow_internal => false,
+        _ => return Err(RequestError::InvalidUrl(get.url.to_owned())),
     };
-    match tokio::time::timeout(REQUEST_TIMEOUT, fetch(get, post_body, &uri, &host, secure)).await {
+    match tokio::time::timeout(REQUEST_TIMEOUT, fetch(get, post_body, &uri, &host, use_tls)).await {
         Ok(result) => result,
-        Err(_) => Err(Failed::Late(host)),
+        Err(_) => Err(RequestError::TimedOut(host)),
     }
 }
 
 async fn fetch(
-    get: Get<'_>,
+    get: GetRequest<'_>,
     post_body: Option<JsonBody<'_>>,
     uri: &Uri,
     host: &str,
-    secure: bool,
-) -> Result<Bytes, Failed> {
-    let unreachable = |cause: String| Failed::Unreachable {
+    use_tls: bool,
+) -> Result<Bytes, RequestError> {
+    let unreachable = |cause: String| RequestError::Unreachable {
         host: host.to_owned(),
         why: cause,
     };
-    let stream = connect(uri, host, secure, get.inner).await?;
+    let stream = connect(uri, host, use_tls, get.allow_internal).await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| unreachable(error.to_string()))?;
     // The task finishes with the response, which also reports any failure.
     tokio::spawn(async move { drop(connection.await) });
+
     let authority = uri.authority().map_or(host, |authority| authority.as_str());
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let mut request = Request::get(path)
@@ -195,7 +201,8 @@ async fn fetch(
         .fold(request, |request, (name, value)| request.header(*name, value))
         .body(Full::<Bytes>::from(json))
         .map_err(|error| unreachable(error.to_string()))?;
-    let truncated = |cause: String| Failed::Cut {
+
+    let truncated = |cause: String| RequestError::IncompleteResponse {
         host: host.to_owned(),
         why: cause,
     };
@@ -204,7 +211,7 @@ async fn fetch(
         .await
         .map_err(|error| truncated(error.to_string()))?;
     if is_post && response.status().is_success() {
-        // The request was accepted, whatever becomes of the answer's body.
+        // The request was accepted, so a failure to read the response body is ignored.
         let body = tokio::time::timeout(
             POST_RESPONSE_TIMEOUT,
             Limited::new(response.into_body(), POST_RESPONSE_BYTES_MAX).collect(),
@@ -216,31 +223,38 @@ async fn fetch(
             .map(|body| body.to_bytes())
             .unwrap_or_default());
     }
+
     if response.status() != StatusCode::OK {
-        let to = response.headers().get(LOCATION).and_then(|to| to.to_str().ok());
-        return Err(Failed::Status {
+        let location = response
+            .headers()
+            .get(LOCATION)
+            .and_then(|location| location.to_str().ok());
+        return Err(RequestError::Status {
             host: host.to_owned(),
             status: response.status(),
-            retry_after: response.headers().get(http::header::RETRY_AFTER).and_then(retry_after),
-            to: to.map_or_else(String::new, |to| format!(", and points to {to}")),
+            retry_after: response
+                .headers()
+                .get(http::header::RETRY_AFTER)
+                .and_then(parse_retry_after),
+            to: location.map_or_else(String::new, |location| format!(", and points to {location}")),
         });
     }
     let body = Limited::new(response.into_body(), get.bytes_max).collect().await;
     Ok(body.map_err(|error| truncated(error.to_string()))?.to_bytes())
 }
 
-async fn connect(uri: &Uri, host: &str, secure: bool, may_be_inner: bool) -> Result<Box<dyn Stream>, Failed> {
-    let unreachable = |cause: String| Failed::Unreachable {
+async fn connect(uri: &Uri, host: &str, use_tls: bool, allow_internal: bool) -> Result<Box<dyn Stream>, RequestError> {
+    let unreachable = |cause: String| RequestError::Unreachable {
         host: host.to_owned(),
         why: cause,
     };
     let bare_host = host.trim_start_matches('[').trim_end_matches(']');
-    let port = uri.port_u16().unwrap_or(if secure { 443 } else { 80 });
-    let stream = match Matcher::from_env().intercept(uri).filter(|_| secure) {
+    let port = uri.port_u16().unwrap_or(if use_tls { 443 } else { 80 });
+    let stream = match Matcher::from_env().intercept(uri).filter(|_| use_tls) {
         Some(proxy) => {
             // The proxy resolves names, but a literal IP address is still checked here.
             if let Ok(address) = bare_host.parse() {
-                filter_addresses(host, vec![SocketAddr::new(address, port)], may_be_inner)?;
+                filter_addresses(host, vec![SocketAddr::new(address, port)], allow_internal)?;
             }
             let mut tunnel = Tunnel::new(proxy.uri().clone(), HttpConnector::new());
             if let Some(credentials) = proxy.basic_auth() {
@@ -248,7 +262,7 @@ async fn connect(uri: &Uri, host: &str, secure: bool, may_be_inner: bool) -> Res
             }
             let target: Uri = format!("https://{host}:{port}/")
                 .parse()
-                .map_err(|_| Failed::Url(uri.to_string()))?;
+                .map_err(|_| RequestError::InvalidUrl(uri.to_string()))?;
             let tunneled = tunnel.call(target).await;
             tunneled
                 .map_err(|error| unreachable(format!("through {}: {error}", proxy.uri())))?
@@ -257,16 +271,17 @@ async fn connect(uri: &Uri, host: &str, secure: bool, may_be_inner: bool) -> Res
         None => {
             let resolved = tokio::net::lookup_host((bare_host, port)).await;
             let resolved = resolved.map_err(|error| unreachable(error.to_string()))?.collect();
-            dial(&filter_addresses(host, resolved, may_be_inner)?)
+            dial(&filter_addresses(host, resolved, allow_internal)?)
                 .await
                 .map_err(unreachable)?
         }
     };
-    if !secure {
+
+    if !use_tls {
         return Ok(Box::new(stream));
     }
     let name = ServerName::try_from(bare_host.to_owned()).map_err(|error| unreachable(error.to_string()))?;
-    let tls_stream = TlsConnector::from(Arc::new(tls().map_err(unreachable)?))
+    let tls_stream = TlsConnector::from(Arc::new(tls_client_config().map_err(unreachable)?))
         .connect(name, stream)
         .await;
     let tls_stream = tls_stream.map_err(|error| {
@@ -281,15 +296,19 @@ async fn connect(uri: &Uri, host: &str, secure: bool, may_be_inner: bool) -> Res
 }
 
 /// Returns the resolved addresses of `host` that may be dialled, or an error if all are forbidden.
-fn filter_addresses(host: &str, resolved: Vec<SocketAddr>, may_be_inner: bool) -> Result<Vec<SocketAddr>, Failed> {
+fn filter_addresses(
+    host: &str,
+    resolved: Vec<SocketAddr>,
+    allow_internal: bool,
+) -> Result<Vec<SocketAddr>, RequestError> {
     let (mut allowed, mut rejection) = (Vec::new(), None);
     for address in resolved {
-        match inner(address.ip()) {
-            Some(kind) if !(may_be_inner && kind.may_be_allowed()) => {
-                rejection = Some(Failed::Inside {
+        match classify_internal(address.ip()) {
+            Some(kind) if !(allow_internal && kind.may_be_allowed()) => {
+                rejection = Some(RequestError::ForbiddenAddress {
                     host: host.to_owned(),
                     address: address.ip(),
-                    kind: kind.name(),
+                    kind: kind.description(),
                 });
             }
             _ => allowed.push(address),
@@ -337,7 +356,7 @@ pub fn system_certificates() -> Vec<CertificateDer<'static>> {
 ///
 /// # Errors
 /// A message, if the crypto provider cannot be used.
-pub fn tls() -> Result<ClientConfig, String> {
+pub fn tls_client_config() -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted_certificates());
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -353,14 +372,14 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// Nothing is dialled here: the addresses are text.
+    /// This test opens no connection: it only classifies addresses.
     #[test]
     fn a_name_that_leads_inside_is_refused_unless_that_was_meant() {
-        let judge = |addresses: &[&str], inner| {
+        let count_allowed = |addresses: &[&str], allow_internal| {
             let resolved = addresses.iter().map(|text| SocketAddr::new(text.parse().unwrap(), 443));
-            filter_addresses("issuer.example", resolved.collect(), inner).map(|allowed| allowed.len())
+            filter_addresses("issuer.example", resolved.collect(), allow_internal).map(|allowed| allowed.len())
         };
-        for (addresses, outside, inside) in [
+        for (addresses, allowed_by_default, allowed_if_internal) in [
             (&["203.0.113.7"][..], true, true),
             (&["127.0.0.1"], false, true),
             (&["10.0.0.7"], false, true),
@@ -369,66 +388,80 @@ mod tests {
             (&["fd00:ec2::254"], false, false),
             (&["224.0.0.1"], false, false),
         ] {
-            assert_eq!(judge(addresses, false).is_ok(), outside, "{addresses:?}");
-            assert_eq!(judge(addresses, true).is_ok(), inside, "{addresses:?}");
+            assert_eq!(
+                count_allowed(addresses, false).is_ok(),
+                allowed_by_default,
+                "{addresses:?}"
+            );
+            assert_eq!(
+                count_allowed(addresses, true).is_ok(),
+                allowed_if_internal,
+                "{addresses:?}"
+            );
         }
         // Of several addresses, only the public ones are dialled.
-        assert_eq!(judge(&["10.0.0.7", "203.0.113.7"], false).unwrap(), 1);
-        let message = judge(&["10.0.0.7"], false).unwrap_err().to_string();
+        assert_eq!(count_allowed(&["10.0.0.7", "203.0.113.7"], false).unwrap(), 1);
+        let message = count_allowed(&["10.0.0.7"], false).unwrap_err().to_string();
         assert_eq!(message, "issuer.example leads to 10.0.0.7, which is a private network");
     }
 
     #[tokio::test]
     async fn only_secure_addresses_are_asked_unless_the_host_may_be_inner() {
         for url in ["http://issuer.example/keys", "ftp://issuer.example/", "issuer"] {
-            let get = Get {
+            let get = GetRequest {
                 url,
                 authorization: None,
-                inner: false,
+                allow_internal: false,
                 bytes_max: 1,
             };
-            assert!(matches!(super::get(get).await, Err(Failed::Url(_))), "{url}");
+            assert!(
+                matches!(super::get(get).await, Err(RequestError::InvalidUrl(_))),
+                "{url}"
+            );
         }
     }
 
-    /// Fetches from a local server that sends `answer` verbatim.
-    async fn fetch_from_stub(answer: &'static str) -> Result<Bytes, Failed> {
+    /// Fetches from a local server that sends `response` verbatim.
+    async fn fetch_from_stub(response: &'static str) -> Result<Bytes, RequestError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/keys", listener.local_addr().unwrap());
-        let serving = async {
+        let server = async {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut request = [0; 1024];
             assert_ne!(stream.read(&mut request).await.unwrap(), 0);
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            stream.write_all(response.as_bytes()).await.unwrap();
             stream.shutdown().await.unwrap();
         };
-        let get = super::get(Get {
+        let get = super::get(GetRequest {
             url: &url,
             authorization: None,
-            inner: true,
+            allow_internal: true,
             bytes_max: 4,
         });
-        tokio::join!(get, serving).0
+        tokio::join!(get, server).0
     }
 
     #[tokio::test]
     async fn a_document_arrives_whole_or_not_at_all_and_from_nowhere_else() {
-        let whole = fetch_from_stub("HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nkeys").await;
-        assert_eq!(whole.unwrap(), "keys");
-        for answer in [
+        let complete = fetch_from_stub("HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nkeys").await;
+        assert_eq!(complete.unwrap(), "keys");
+        for response in [
             "HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nkeys!",
             "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nkey",
         ] {
             assert!(
-                matches!(fetch_from_stub(answer).await, Err(Failed::Cut { .. })),
-                "{answer}"
+                matches!(
+                    fetch_from_stub(response).await,
+                    Err(RequestError::IncompleteResponse { .. })
+                ),
+                "{response}"
             );
         }
-        let moved = "HTTP/1.1 302 Found\r\nlocation: http://elsewhere.invalid/\r\ncontent-length: 0\r\n\r\n";
-        let told = fetch_from_stub(moved).await.unwrap_err().to_string();
+        let redirect = "HTTP/1.1 302 Found\r\nlocation: http://elsewhere.invalid/\r\ncontent-length: 0\r\n\r\n";
+        let message = fetch_from_stub(redirect).await.unwrap_err().to_string();
         assert!(
-            told.ends_with("answers 302 Found, and points to http://elsewhere.invalid/"),
-            "{told}"
+            message.ends_with("answers 302 Found, and points to http://elsewhere.invalid/"),
+            "{message}"
         );
     }
 }

@@ -1,28 +1,28 @@
-//! A bounded pool of slots, such as for connections, with a total limit and a limit for each source. A newcomer always
-//! gets a slot. If its source is at its limit, that source's oldest slot is evicted. Otherwise, if the pool is full,
-//! the oldest slot of the source with the most slots is evicted. A flood therefore evicts itself: an honest sender
-//! finishes before as many others have arrived as there are slots.
+//! A bounded pool of slots, such as for connections, with a total limit and a limit for each owner. A new occupant
+//! always gets a slot. If its owner is at its limit, that owner's oldest slot is evicted. Otherwise, if the pool is
+//! full, the oldest slot of the owner with the most slots is evicted. A flood of connections therefore evicts its own
+//! slots, while an honest sender finishes before enough others have arrived to fill the pool.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The owner of a slot.
+/// The party against whose limit a slot, such as a connection, is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SlotOwner {
-    /// Clients at this address.
+    /// All clients at this IP address.
     Source(IpAddr),
-    /// A registered key.
+    /// The client with this registered key.
     Key([u8; 32]),
-    /// Another node.
+    /// The node with this index.
     Node(u16),
 }
 
 impl SlotOwner {
-    /// Returns the owner for an address. IPv6 addresses are grouped by /64 network, because the owner of one address
-    /// has all 2^64 of its network.
-    pub fn at(address: IpAddr) -> Self {
+    /// Returns the slot owner for a client's IP address. IPv6 addresses are grouped by /64 network, because whoever has
+    /// one address has all 2^64 of its network.
+    pub fn from_address(address: IpAddr) -> Self {
         Self::Source(match address.to_canonical() {
             IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & !u128::from(u64::MAX))),
             v4 => v4,
@@ -45,13 +45,13 @@ struct Shared<T> {
 struct PoolState<T> {
     next_number: u64,
     total: usize,
-    /// The occupants by owner, oldest first.
+    /// The occupants of the slots, by owner and then by slot number, which puts the oldest first.
     by_owner: BTreeMap<SlotOwner, BTreeMap<u64, T>>,
 }
 
 /// A guard for one occupied slot. Dropping it frees the slot.
 #[derive(Debug)]
-pub struct Admitted<T> {
+pub struct SlotGuard<T> {
     pool: Arc<Shared<T>>,
     owner: SlotOwner,
     number: u64,
@@ -74,12 +74,12 @@ impl<T> SlotPool<T> {
     }
 
     /// Returns the number of occupied slots.
-    pub fn taken(&self) -> usize {
+    pub fn occupied_count(&self) -> usize {
         lock(&self.0.state).total
     }
 
-    /// Returns all occupants.
-    pub fn all(&self) -> Vec<T>
+    /// Returns the occupants of all slots.
+    pub fn occupants(&self) -> Vec<T>
     where
         T: Clone,
     {
@@ -87,11 +87,12 @@ impl<T> SlotPool<T> {
         state.by_owner.values().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    /// Admits a new occupant. Returns its slot and the occupant that it evicts, if any, which the caller must stop.
+    /// Gives a slot to `occupant`. Returns the slot's guard and the occupant that was evicted to make room, if any,
+    /// which the caller must stop.
     #[must_use]
-    pub fn enter(&self, owner: SlotOwner, occupant: T) -> (Admitted<T>, Option<T>) {
+    pub fn admit(&self, owner: SlotOwner, occupant: T) -> (SlotGuard<T>, Option<T>) {
         let mut state = lock(&self.0.state);
-        let displaced = if state.by_owner.get(&owner).map_or(0, BTreeMap::len) >= self.0.per_owner_max {
+        let evicted = if state.by_owner.get(&owner).map_or(0, BTreeMap::len) >= self.0.per_owner_max {
             state.evict_oldest(owner)
         } else if state.total >= self.0.total_max {
             state
@@ -105,7 +106,7 @@ impl<T> SlotPool<T> {
         state.total += 1;
         state.by_owner.entry(owner).or_default().insert(number, occupant);
         let pool = Arc::clone(&self.0);
-        (Admitted { pool, owner, number }, displaced)
+        (SlotGuard { pool, owner, number }, evicted)
     }
 }
 
@@ -139,7 +140,7 @@ impl<T> PoolState<T> {
     }
 }
 
-impl<T> Drop for Admitted<T> {
+impl<T> Drop for SlotGuard<T> {
     fn drop(&mut self) {
         // The occupant is dropped after the lock is released.
         let _occupant = lock(&self.pool.state).release(self.owner, self.number);
@@ -151,25 +152,29 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    fn at(last: u8) -> SlotOwner {
-        SlotOwner::at(IpAddr::from([10, 0, 0, last]))
+    fn owner_at(last: u8) -> SlotOwner {
+        SlotOwner::from_address(IpAddr::from([10, 0, 0, last]))
     }
 
     #[test]
     fn when_full_the_source_with_most_places_loses_its_oldest() {
         let pool = SlotPool::new(3, 3);
-        let mut places = Vec::new();
+        let mut slots = Vec::new();
         let mut enter = |owner, name: &'static str| {
-            let (place, displaced) = pool.enter(owner, name);
-            places.push(place);
-            assert!(pool.taken() <= 3);
+            let (slot, displaced) = pool.admit(owner, name);
+            slots.push(slot);
+            assert!(pool.occupied_count() <= 3);
             displaced
         };
-        assert_eq!(enter(at(1), "honest"), None);
-        assert_eq!(enter(at(2), "first"), None);
-        assert_eq!(enter(at(2), "second"), None);
-        assert_eq!(enter(at(2), "third"), Some("first"), "one of few was displaced by many");
-        assert_eq!(enter(at(3), "late"), Some("second"));
+        assert_eq!(enter(owner_at(1), "honest"), None);
+        assert_eq!(enter(owner_at(2), "first"), None);
+        assert_eq!(enter(owner_at(2), "second"), None);
+        assert_eq!(
+            enter(owner_at(2), "third"),
+            Some("first"),
+            "one of few was displaced by many"
+        );
+        assert_eq!(enter(owner_at(3), "late"), Some("second"));
     }
 
     #[test]
@@ -177,42 +182,46 @@ mod tests {
         // Not simply the source with the greatest address.
         for order in [[1, 2, 3, 4], [4, 3, 2, 1], [2, 4, 1, 3]] {
             let pool = SlotPool::new(3, 3);
-            let mut places = Vec::new();
-            let left: Vec<Option<u8>> = order
+            let mut slots = Vec::new();
+            let evicted: Vec<Option<u8>> = order
                 .iter()
                 .map(|last| {
-                    let (place, displaced) = pool.enter(at(*last), *last);
-                    places.push(place);
+                    let (slot, displaced) = pool.admit(owner_at(*last), *last);
+                    slots.push(slot);
                     displaced
                 })
                 .collect();
-            assert_eq!(left, [None, None, None, Some(order[0])]);
+            assert_eq!(evicted, [None, None, None, Some(order[0])]);
         }
     }
 
     #[test]
     fn a_source_at_its_limit_displaces_its_own() {
         let pool = SlotPool::new(10, 2);
-        let entered = [(1, 'a'), (1, 'b'), (2, 'c'), (1, 'd')].map(|(owner, name)| pool.enter(at(owner), name));
-        assert_eq!(entered.map(|(_, displaced)| displaced), [None, None, None, Some('a')]);
+        let admissions =
+            [(1, 'a'), (1, 'b'), (2, 'c'), (1, 'd')].map(|(owner, name)| pool.admit(owner_at(owner), name));
+        assert_eq!(
+            admissions.map(|(_, displaced)| displaced),
+            [None, None, None, Some('a')]
+        );
     }
 
     #[test]
     fn a_dropped_place_is_freed_once() {
         let pool = SlotPool::new(2, 1);
-        let (first, _) = pool.enter(at(1), ());
-        let (second, displaced) = pool.enter(at(1), ());
+        let (first, _) = pool.admit(owner_at(1), ());
+        let (second, displaced) = pool.admit(owner_at(1), ());
         assert_eq!(displaced, Some(()));
         drop(first);
-        assert_eq!(pool.taken(), 1, "the first had lost its place to the second");
+        assert_eq!(pool.occupied_count(), 1, "the first had lost its place to the second");
         drop(second);
-        assert_eq!(pool.taken(), 0);
+        assert_eq!(pool.occupied_count(), 0);
         assert!(lock(&pool.0.state).by_owner.is_empty(), "who is gone is forgotten");
     }
 
     #[test]
     fn addresses_of_one_ipv6_network_count_as_one_source() {
-        let owner_at = |text: &str| SlotOwner::at(text.parse().unwrap());
+        let owner_at = |text: &str| SlotOwner::from_address(text.parse().unwrap());
         assert_eq!(owner_at("2001:db8::1"), owner_at("2001:db8::ffff:1"));
         assert_ne!(owner_at("2001:db8::1"), owner_at("2001:db8:0:1::1"));
         assert_eq!(owner_at("::ffff:10.0.0.1"), owner_at("10.0.0.1"));

@@ -11,7 +11,7 @@ use symbolon_wire::v1;
 const IDENTITY_CLAIM_BYTES_MAX: usize = 1024;
 /// Maximum length in bytes of a job's name, without its issuer's name.
 const NAME_BYTES_MAX: usize = 256;
-/// Maximum length in bytes of the text about a job's token in an audit entry.
+/// Maximum length in bytes of the summary of a job's claims in an audit entry.
 pub const NOTE_BYTES_MAX: usize = 768;
 
 /// A job, such as a CI run, as identified by its OIDC token.
@@ -22,15 +22,16 @@ pub struct Job {
     /// A display name such as `github:acme/shop`. Another owner may get this name later, so no permission depends on
     /// it.
     pub name: String,
-    /// The job's groups, which are its permanent ids as policies name them: `github:repository_id=1296269`.
+    /// The job's groups as policies name them. Each is built from a permanent id in the token, such as
+    /// `github:repository_id=1296269`.
     pub groups: Vec<String>,
-    /// All claims of its token.
+    /// All claims of the job's OIDC token, as names and values.
     pub claims: Arc<[(String, String)]>,
-    /// The claims that audit entries show.
-    pub note: String,
+    /// The summary of the job's claims for audit entries, as `claim=value` pairs separated by spaces.
+    pub audit_note: String,
 }
 
-/// An identifying claim is missing or unusable.
+/// The error for a token in which a claim that identifies the job is missing or unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the claim '{0}', which identifies the job, is missing, empty or too long")]
 pub struct MissingIdentityClaim(pub String);
@@ -40,7 +41,7 @@ impl Job {
     ///
     /// # Errors
     /// [`MissingIdentityClaim`].
-    pub fn of(issuer: &v1::SetIssuer, claims: BTreeMap<String, String>) -> Result<Self, MissingIdentityClaim> {
+    pub fn from_claims(issuer: &v1::SetIssuer, claims: BTreeMap<String, String>) -> Result<Self, MissingIdentityClaim> {
         let is_usable = |text: &&String| {
             !text.is_empty()
                 && text.len() <= IDENTITY_CLAIM_BYTES_MAX
@@ -54,20 +55,22 @@ impl Job {
                 .ok_or_else(|| MissingIdentityClaim(name.clone()))?;
             identity_claims.push((name.as_str(), value.as_str()));
         }
-        // Jobs that outsiders can start have groups of their own, so a policy must name these explicitly.
-        let by_outsiders = issuer
+        // Jobs that outside contributors can start have separate groups, which a policy must name explicitly.
+        let open_to_outsiders = issuer
             .outside
             .iter()
-            .any(|outside| claims.get(&outside.claim) == Some(&outside.text));
+            .any(|condition| claims.get(&condition.claim) == Some(&condition.text));
         #[cfg(feature = "sabotage")]
-        let by_outsiders = by_outsiders && !symbolon_sabotage::Bug::OutsidersLetIn.on();
+        let open_to_outsiders = open_to_outsiders && !symbolon_sabotage::Bug::OutsidersLetIn.on();
         let mut groups = Vec::with_capacity(2 * identity_claims.len());
         for (claim, value) in &identity_claims {
-            groups.push(group(&issuer.name, claim, value, true));
-            if !by_outsiders {
-                groups.push(group(&issuer.name, claim, value, false));
+            groups.push(group_name(&issuer.name, claim, value, true));
+            if !open_to_outsiders {
+                groups.push(group_name(&issuer.name, claim, value, false));
             }
         }
+
+        // The principal id is a hash of the issuer's id and the identifying claims.
         let fields: Vec<&[u8]> = [b"symbolon/v1/job", issuer.id.as_ref()]
             .into_iter()
             .chain(
@@ -78,6 +81,7 @@ impl Job {
             .collect();
         let mut id = [0; 16];
         id.copy_from_slice(sha256(&enc(&fields)).first_chunk::<16>().unwrap_or(&[0; 16]));
+
         let display_name = claims.get(&issuer.named).filter(is_usable).map(String::as_str);
         let display_name = display_name
             .or(identity_claims.first().map(|(_, value)| *value))
@@ -93,7 +97,7 @@ impl Job {
             id: PrincipalId(id),
             name: format!("{}:{}", issuer.name, truncate_text(display_name, NAME_BYTES_MAX)),
             groups,
-            note,
+            audit_note: note,
             claims: claims.into_iter().collect(),
         })
     }
@@ -104,20 +108,20 @@ fn truncate_text(text: &str, bytes_max: usize) -> &str {
 }
 
 /// The marker in the names of groups that also include jobs that outside contributors can start.
-const BY_ANYONE: &str = ":by-anyone:";
+const OUTSIDE_CONTRIBUTOR_MARKER: &str = ":by-anyone:";
 
 /// Returns whether outside contributors can start the job with these groups.
 #[must_use]
 pub fn is_open_to_outside_contributors(groups: &[String]) -> bool {
-    groups.iter().all(|group| group.contains(BY_ANYONE))
+    groups.iter().all(|group| group.contains(OUTSIDE_CONTRIBUTOR_MARKER))
 }
 
-/// Returns the name, as policies use it, of the group of all jobs with this claim. Jobs that outside contributors can
-/// start are only in the groups that are marked for them.
+/// Returns the name, as policies use it, of the group of all jobs whose `claim` has `value`. If `include_outsiders` is
+/// set, the group also includes jobs that outside contributors can start. Such jobs are in no other groups.
 #[must_use]
-pub fn group(issuer: &str, claim: &str, value: &str, also_by_outsiders: bool) -> String {
-    match also_by_outsiders {
-        true => format!("{issuer}{BY_ANYONE}{claim}={value}"),
+pub fn group_name(issuer: &str, claim: &str, value: &str, include_outsiders: bool) -> String {
+    match include_outsiders {
+        true => format!("{issuer}{OUTSIDE_CONTRIBUTOR_MARKER}{claim}={value}"),
         false => format!("{issuer}:{claim}={value}"),
     }
 }

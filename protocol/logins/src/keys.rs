@@ -10,17 +10,17 @@ use crate::token::decoding_key;
 /// Maximum size of a key set, in bytes.
 pub const KEYS_BYTES_MAX: usize = 256 * 1024;
 
-/// Why a key set cannot be used.
+/// The reason why an issuer's JSON Web Key Set cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BadKeys {
-    /// Not the JSON of a key set.
-    #[error("this is no key set: a JSON object with a list of 'keys'")]
-    Form,
+pub enum KeySetError {
+    /// The document is not a JSON object with a list of `keys`.
+    #[error("invalid key set: expected a JSON object with a list of 'keys'")]
+    Malformed,
     /// None of the set's keys can verify signatures.
-    #[error("none of the {0} keys there can check signatures")]
-    None(usize),
-    /// More keys than any issuer has.
-    #[error("{0} keys there can check signatures; at most {ISSUER_KEYS_MAX} are allowed")]
+    #[error("none of the {0} keys in the key set can verify signatures")]
+    NoUsableKeys(usize),
+    /// The set has more signature keys than the limit allows.
+    #[error("the key set has {0} keys that can verify signatures; at most {ISSUER_KEYS_MAX} are allowed")]
     TooMany(usize),
 }
 
@@ -35,10 +35,13 @@ const KEY_TYPE_MEMBERS: [(&str, &[&str]); 3] = [
 /// keys, encryption keys, types that this build does not know, and keys that are too short or too long.
 ///
 /// # Errors
-/// [`BadKeys`].
-pub fn read(json: &[u8]) -> Result<Vec<v1::IssuerKey>, BadKeys> {
-    let set: Value = serde_json::from_slice(json).map_err(|_| BadKeys::Form)?;
-    let published = set.get("keys").and_then(Value::as_array).ok_or(BadKeys::Form)?;
+/// [`KeySetError`].
+pub fn parse_key_set(json: &[u8]) -> Result<Vec<v1::IssuerKey>, KeySetError> {
+    let set: Value = serde_json::from_slice(json).map_err(|_| KeySetError::Malformed)?;
+    let published = set
+        .get("keys")
+        .and_then(Value::as_array)
+        .ok_or(KeySetError::Malformed)?;
     let mut keys: Vec<v1::IssuerKey> = published
         .iter()
         .filter_map(Value::as_object)
@@ -47,9 +50,9 @@ pub fn read(json: &[u8]) -> Result<Vec<v1::IssuerKey>, BadKeys> {
     keys.sort_unstable_by(|a, b| (&a.id, &a.jwk).cmp(&(&b.id, &b.jwk)));
     keys.dedup();
     match keys.len() {
-        0 => Err(BadKeys::None(published.len())),
+        0 => Err(KeySetError::NoUsableKeys(published.len())),
         1..=ISSUER_KEYS_MAX => Ok(keys),
-        count => Err(BadKeys::TooMany(count)),
+        count => Err(KeySetError::TooMany(count)),
     }
 }
 

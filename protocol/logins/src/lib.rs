@@ -2,7 +2,7 @@
 //! SPIFFE). This crate parses such tokens and the keys that sign them. `node/custody/` decides whether a token admits
 //! its job.
 //!
-//! It is pure: no IO, no clock, no randomness.
+//! The crate does no IO, and uses neither a clock nor randomness.
 #![forbid(unsafe_code)]
 
 pub mod job;

@@ -6,21 +6,21 @@ use symbolon_crypto::sign::SigningKey;
 use symbolon_wire::v1;
 
 /// A key with which a test issuer signs tokens.
-pub struct PlatformKey {
+pub struct IssuerSigningKey {
     id: String,
     key: SigningKey,
 }
 
-impl PlatformKey {
+impl IssuerSigningKey {
     /// Wraps a signing key with its key id.
     #[must_use]
     pub fn new(id: &str, key: SigningKey) -> Self {
         Self { id: id.to_owned(), key }
     }
 
-    /// Returns the key set that an issuer with only this key publishes.
+    /// Returns the JSON Web Key Set that an issuer with only this key would publish.
     #[must_use]
-    pub fn published(&self) -> String {
+    pub fn key_set_json(&self) -> String {
         let point = self.key.verifying_key().spki();
         let (x, y) = point.split_at(point.len() - 32);
         let (_, x) = x.split_at(x.len() - 32);
@@ -34,8 +34,8 @@ impl PlatformKey {
 
     /// Returns the public key.
     #[must_use]
-    pub fn public(&self) -> v1::IssuerKey {
-        let keys = crate::keys::read(self.published().as_bytes()).expect("a key set");
+    pub fn public_key(&self) -> v1::IssuerKey {
+        let keys = crate::keys::parse_key_set(self.key_set_json().as_bytes()).expect("a key set");
         keys.into_iter().next().expect("one key")
     }
 
@@ -43,12 +43,12 @@ impl PlatformKey {
     #[must_use]
     pub fn token(&self, claims: &str) -> String {
         let header = format!(r#"{{"alg":"ES256","typ":"JWT","kid":"{}"}}"#, self.id);
-        self.signed(&header, claims)
+        self.token_with_header(&header, claims)
     }
 
     /// Returns a signed token with this header and these claims.
     #[must_use]
-    pub fn signed(&self, header: &str, claims: &str) -> String {
+    pub fn token_with_header(&self, header: &str, claims: &str) -> String {
         let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
         let signature = URL_SAFE_NO_PAD.encode(self.key.sign(message.as_bytes()));
         format!("{message}.{signature}")

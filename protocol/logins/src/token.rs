@@ -30,25 +30,25 @@ const ALGORITHMS: [(&str, Algorithm); 9] = [
 
 /// The reason why a token cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BadToken {
+pub enum TokenParseError {
     /// The token exceeds the size limit.
     #[error("it has {0} bytes; at most {TOKEN_BYTES_MAX} are allowed")]
     TooLong(usize),
     /// The token does not have three dot-separated parts.
     #[error("it is no token: it has not three parts, with dots between them")]
-    Parts,
+    WrongPartCount,
     /// A part is not valid base64, is not a JSON object, or contains the same name twice.
     #[error("{0} is no JSON object, or names a claim twice")]
-    Form(&'static str),
+    MalformedPart(&'static str),
     /// The token is signed with an algorithm that is not accepted.
     #[error("it is signed with {0}; only public-key signatures count: RS256, ES256, EdDSA and their like")]
-    Algorithm(String),
+    UnsupportedAlgorithm(String),
     /// The header has `crit`, which requires extensions that this build does not support.
     #[error("its header has 'crit', whose demands this build does not know")]
-    Critical,
-    /// A claim is missing, or has another type.
+    CriticalHeader,
+    /// A required claim is missing, or a claim has the wrong type.
     #[error("the claim '{name}' {what}")]
-    Claim {
+    InvalidClaim {
         /// The claim's name.
         name: &'static str,
         /// The description of the problem.
@@ -89,47 +89,51 @@ impl<'a> Token<'a> {
     /// Parses a token, ignoring surrounding whitespace.
     ///
     /// # Errors
-    /// [`BadToken`].
-    pub fn read(text: &'a str) -> Result<Self, BadToken> {
+    /// [`TokenParseError`].
+    pub fn parse(text: &'a str) -> Result<Self, TokenParseError> {
         let text = text.trim();
         if text.len() > TOKEN_BYTES_MAX {
-            return Err(BadToken::TooLong(text.len()));
+            return Err(TokenParseError::TooLong(text.len()));
         }
         let parts: Vec<&str> = text.split('.').collect();
         let [header, claims, _signature] = parts.as_slice() else {
-            return Err(BadToken::Parts);
+            return Err(TokenParseError::WrongPartCount);
         };
         let header = decode_object(header, "its header")?;
         let claims = decode_object(claims, "its content")?;
+
         if header.contains_key("crit") {
-            return Err(BadToken::Critical);
+            return Err(TokenParseError::CriticalHeader);
         }
         let algorithm_name = header.get("alg").and_then(Claim::text).unwrap_or_default();
         let algorithm = ALGORITHMS.iter().find(|(name, _)| *name == algorithm_name);
-        let (_, algorithm) = algorithm.ok_or_else(|| BadToken::Algorithm(algorithm_name.chars().take(16).collect()))?;
+        let (_, algorithm) = algorithm
+            .ok_or_else(|| TokenParseError::UnsupportedAlgorithm(algorithm_name.chars().take(16).collect()))?;
+
         let time = |name| match claims.get(name) {
             None => Ok(None),
             Some(Claim::Number(seconds)) => Ok(Some(*seconds)),
-            Some(_) => Err(BadToken::Claim {
+            Some(_) => Err(TokenParseError::InvalidClaim {
                 name,
                 what: "is no time in seconds",
             }),
         };
-        let missing = |name| BadToken::Claim {
+        let missing = |name| TokenParseError::InvalidClaim {
             name,
             what: "is missing",
         };
         let text_of = |name| match claims.get(name) {
             None => Err(missing(name)),
             Some(Claim::Text(text)) if !text.is_empty() => Ok(text.clone()),
-            Some(_) => Err(BadToken::Claim {
+            Some(_) => Err(TokenParseError::InvalidClaim {
                 name,
                 what: "is no text",
             }),
         };
+
         let mut flat_claims = BTreeMap::new();
         if !flatten("", &claims, &mut flat_claims) {
-            return Err(BadToken::Form("its content"));
+            return Err(TokenParseError::MalformedPart("its content"));
         }
         let subject = text_of("sub")?;
         // SPIFFE tokens need no `iss`: their issuer is the trust domain.
@@ -165,11 +169,11 @@ impl<'a> Token<'a> {
         let Some(key) = decoding_key(&key.jwk) else {
             return false;
         };
-        let mut only_signature = Validation::new(self.algorithm);
-        only_signature.required_spec_claims.clear();
-        only_signature.validate_exp = false;
-        only_signature.validate_aud = false;
-        jsonwebtoken::decode::<IgnoredAny>(self.text, &key, &only_signature).is_ok()
+        let mut validation = Validation::new(self.algorithm);
+        validation.required_spec_claims.clear();
+        validation.validate_exp = false;
+        validation.validate_aud = false;
+        jsonwebtoken::decode::<IgnoredAny>(self.text, &key, &validation).is_ok()
     }
 }
 
@@ -180,40 +184,42 @@ pub(crate) fn decoding_key(jwk: &str) -> Option<DecodingKey> {
 }
 
 /// Returns the token's only audience. Kubernetes and SPIFFE write it as a list.
-fn only_audience(claims: &BTreeMap<String, Claim>) -> Result<String, BadToken> {
-    let invalid = |what| BadToken::Claim { name: "aud", what };
+fn only_audience(claims: &BTreeMap<String, Claim>) -> Result<String, TokenParseError> {
+    let invalid = |what| TokenParseError::InvalidClaim { name: "aud", what };
     let audience = claims.get("aud").ok_or(invalid("is missing"))?;
-    let only = match audience {
+    let single_audience = match audience {
         Claim::List(audiences) => match audiences.as_slice() {
             [only] => only,
             _ => return Err(invalid("names not exactly one audience")),
         },
         single => single,
     };
-    only.text().map(str::to_owned).ok_or(invalid("is no text"))
+    single_audience.text().map(str::to_owned).ok_or(invalid("is no text"))
 }
 
-fn decode_object(part: &str, what: &'static str) -> Result<BTreeMap<String, Claim>, BadToken> {
-    let bytes = URL_SAFE_NO_PAD.decode(part).map_err(|_| BadToken::Form(what))?;
+fn decode_object(part: &str, part_name: &'static str) -> Result<BTreeMap<String, Claim>, TokenParseError> {
+    let bytes = URL_SAFE_NO_PAD
+        .decode(part)
+        .map_err(|_| TokenParseError::MalformedPart(part_name))?;
     match serde_json::from_slice(&bytes) {
         Ok(Claim::Object(claims)) => Ok(claims),
-        _ => Err(BadToken::Form(what)),
+        _ => Err(TokenParseError::MalformedPart(part_name)),
     }
 }
 
 /// Flattens nested claims into `output`. Returns `false` if two values get the same name.
-fn flatten(above: &str, claims: &BTreeMap<String, Claim>, output: &mut BTreeMap<String, String>) -> bool {
+fn flatten(prefix: &str, claims: &BTreeMap<String, Claim>, output: &mut BTreeMap<String, String>) -> bool {
     claims.iter().all(|(name, claim)| {
-        let name = match above {
+        let name = match prefix {
             "" => name.clone(),
-            above => format!("{above}/{name}"),
+            prefix => format!("{prefix}/{name}"),
         };
         let text = match claim {
             Claim::Text(text) => text.clone(),
             Claim::Number(number) => number.to_string(),
             Claim::Bool(flag) => flag.to_string(),
             Claim::Object(nested) => return flatten(&name, nested, output),
-            // A tag holds one value, so each member of a list gets its own: `groups[deployers]`.
+            // A Cedar tag holds one value, so each member of a list gets its own tag: `groups[deployers]`.
             Claim::List(members) if name != "aud" => {
                 for member in members.iter().filter_map(Claim::text) {
                     output
@@ -228,7 +234,7 @@ fn flatten(above: &str, claims: &BTreeMap<String, Claim>, output: &mut BTreeMap<
     })
 }
 
-/// A JSON value. An object with a duplicate name is rejected.
+/// The JSON value of a claim. Parsing it rejects an object that has a duplicate name.
 #[derive(Debug, Clone, PartialEq)]
 enum Claim {
     Text(String),
@@ -278,7 +284,7 @@ impl<'de> Visitor<'de> for ClaimVisitor {
     }
 
     fn visit_f64<E>(self, number: f64) -> Result<Claim, E> {
-        // 2^53: above it, a float skips whole numbers.
+        // The limit is 2^53, above which a float cannot represent every integer.
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,

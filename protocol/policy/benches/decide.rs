@@ -17,7 +17,8 @@ const RISKS: [&str; 5] = [
     r#"unless { resource in Folder::"clinic/patients" }"#,
 ];
 
-/// `total` policies, of which `matching` are for agent 0 reading below `team-0`.
+/// Generates the sources of `total` policies, of which `matching` let the group `team-0` read in `prod/team-0`, or
+/// forbid it.
 fn sources(total: usize, matching: usize) -> Vec<Source> {
     let mut texts = vec![String::new(); SOURCES];
     for number in 0..total {
@@ -45,7 +46,7 @@ fn sources(total: usize, matching: usize) -> Vec<Source> {
         .collect()
 }
 
-fn set(total: usize, matching: usize) -> PolicySet {
+fn policy_set(total: usize, matching: usize) -> PolicySet {
     PolicySet::compile(&sources(total, matching)).expect("compiles")
 }
 
@@ -82,7 +83,7 @@ fn decide(c: &mut Criterion) {
     let mut group = c.benchmark_group("decide");
     for total in [50, 1_000, 10_000] {
         for matching in [0, 1, 3, 5] {
-            let set = set(total, matching);
+            let set = policy_set(total, matching);
             assert_eq!(set.decide(&request).allowed(), matching > 0);
             group.bench_function(
                 BenchmarkId::new(format!("{total} policies"), format!("{matching} candidates")),
@@ -115,9 +116,9 @@ fn decide(c: &mut Criterion) {
 fn compile(c: &mut Criterion) {
     let mut group = c.benchmark_group("compile");
     group.sample_size(10);
-    group.bench_function("1000 policies", |b| b.iter(|| set(1_000, 3)));
+    group.bench_function("1000 policies", |b| b.iter(|| policy_set(1_000, 3)));
     group.bench_function("one file of 100 changed", |b| {
-        let before = set(1_000, 3);
+        let before = policy_set(1_000, 3);
         let mut after = sources(1_000, 3);
         after.first_mut().expect("not empty").text.push('\n');
         b.iter(|| before.recompile(&after, u32::MAX).expect("compiles"));

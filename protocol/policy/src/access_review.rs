@@ -1,5 +1,5 @@
-//! Lists the policies that concern a principal before it makes a request, while the context is unknown. People who
-//! review access see from it who may do what.
+//! Lists the policies that may apply to a principal, without a concrete request and its context. Access reviews use the
+//! list to see who may do what.
 
 use cedar_policy::{EntityTypeName, Policy, PrincipalConstraint, ResourceConstraint};
 
@@ -8,17 +8,17 @@ use crate::decision::{DecisionError, PolicyRef};
 use crate::evaluate::PreparedRequest;
 use crate::request::{Action, Context, Principal, PrincipalKind, Request, Resource};
 use crate::schema::EntityKind;
-use crate::set::{PolicySet, scope_text};
+use crate::set::{PolicySet, describe_resource_scope};
 
-/// A policy that concerns a principal and an action.
+/// A policy that may apply to a given principal and action, as listed for an access review.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// The policy.
+    /// The policy's id, effect and position in its source file.
     pub policy: PolicyRef,
-    /// The resource of its scope, described for people.
+    /// A human-readable description of the resources in the policy's scope.
     pub resource: String,
-    /// Whether the policy also depends on the unknown context, such as the time or the source address. If no resource
-    /// was given: whether it has any condition.
+    /// Whether the policy also depends on the context of a request, such as the time or the source address. If the
+    /// query named no resource, this is true for any policy that has a condition.
     pub conditional: bool,
 }
 
@@ -45,63 +45,67 @@ impl PolicySet {
                 local: None,
             },
         };
-        let rule = |policy: &Policy, reference: &PolicyRef, conditional| Rule {
+        let to_rule = |policy: &Policy, reference: &PolicyRef, conditional| Rule {
             policy: reference.clone(),
-            resource: scope_text(policy),
+            resource: describe_resource_scope(policy),
             conditional,
         };
         if resource.is_none() {
-            let matching = self.index.regardless_of_resource(&request, usize::MAX);
-            let matching = matching.iter().filter_map(|number| self.member(*number));
+            let matching = self.index.candidates_for_any_resource(&request, usize::MAX);
+            let matching = matching.iter().filter_map(|number| self.policy_by_number(*number));
             return Ok(matching
-                .filter(|member| entity_types_match(&member.policy, &request, false))
-                .map(|member| {
-                    rule(
-                        &member.policy,
-                        &member.reference,
-                        member.policy.has_non_scope_constraint(),
+                .filter(|checked| entity_types_match(&checked.policy, &request, false))
+                .map(|checked| {
+                    to_rule(
+                        &checked.policy,
+                        &checked.reference,
+                        checked.policy.has_non_scope_constraint(),
                     )
                 })
                 .collect());
         }
+
         request.check()?;
-        let build = |error: crate::evaluate::BuildError| DecisionError::Build {
+        let to_decision_error = |error: crate::evaluate::BuildError| DecisionError::Build {
             message: error.to_string(),
         };
-        let prepared = PreparedRequest::new(&request, AttributeSet::ALL).map_err(build)?;
+        let prepared = PreparedRequest::new(&request, AttributeSet::ALL).map_err(to_decision_error)?;
         let is_satisfied = prepared.evaluator();
         let mut rules = Vec::new();
         for number in self.index.candidates(&request) {
-            let Some(member) = self.member(number) else { continue };
+            let Some(checked) = self.policy_by_number(number) else {
+                continue;
+            };
             // A job's claims are also unknown in advance, like the context.
             let may_depend_on_claims =
-                request.principal.kind == PrincipalKind::Job && member.policy.has_non_scope_constraint();
-            let conditional = member.needs.uses_context() || may_depend_on_claims;
+                request.principal.kind == PrincipalKind::Job && checked.policy.has_non_scope_constraint();
+            let conditional = checked.used_attributes.uses_context() || may_depend_on_claims;
             let applies = match conditional {
-                true => entity_types_match(&member.policy, &request, true),
-                false => is_satisfied(&member.expression).map_err(|message| DecisionError::Policy {
-                    policy: member.reference.clone(),
+                true => entity_types_match(&checked.policy, &request, true),
+                false => is_satisfied(&checked.expression).map_err(|message| DecisionError::Policy {
+                    policy: checked.reference.clone(),
                     message,
                 })?,
             };
             if applies {
-                rules.push(rule(&member.policy, &member.reference, conditional));
+                rules.push(to_rule(&checked.policy, &checked.reference, conditional));
             }
         }
         Ok(rules)
     }
 }
 
-/// Checks the part of a scope that the index ignores: it indexes `is … in …` by its `in` alone.
+/// Returns whether the request's entities have the types that the policy's `is … in …` constraints require. The index
+/// does not check this, because it uses only the `in` part.
 fn entity_types_match(policy: &Policy, request: &Request<'_>, with_resource: bool) -> bool {
-    let is = |name: &EntityTypeName, kind| EntityKind::of(name) == Some(kind);
-    let principal = match policy.principal_constraint() {
-        PrincipalConstraint::IsIn(name, _) => is(&name, request.principal.kind.entity()),
+    let is_kind = |name: &EntityTypeName, kind| EntityKind::from_type_name(name) == Some(kind);
+    let principal_matches = match policy.principal_constraint() {
+        PrincipalConstraint::IsIn(name, _) => is_kind(&name, request.principal.kind.entity()),
         _ => true,
     };
-    let resource = match policy.resource_constraint() {
-        ResourceConstraint::IsIn(name, _) if with_resource => is(&name, request.resource.entity().0),
+    let resource_matches = match policy.resource_constraint() {
+        ResourceConstraint::IsIn(name, _) if with_resource => is_kind(&name, request.resource.entity().0),
         _ => true,
     };
-    principal && resource
+    principal_matches && resource_matches
 }

@@ -4,7 +4,7 @@
 
 use cedar_policy_core::ast::{Expr, ExprKind, Var};
 
-/// An attribute of the schema.
+/// An attribute of a principal, resource or context that the Cedar schema declares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Attribute {
     Id,
@@ -100,10 +100,10 @@ impl AttributeSet {
     pub(crate) const ALL: Self = Self(u32::MAX);
 
     /// Returns the attributes that `expression` may read: each one that it names, on any object. Returns all attributes
-    /// if it uses `context` for anything other than reading an attribute. Entities need no such rule, since all other
+    /// if it uses `context` for anything other than reading an attribute. Entities need no such rule, because all other
     /// operations on them only read their type, id or ancestors.
-    pub(crate) fn of(expression: &Expr) -> Self {
-        let mut needs = Self::NONE;
+    pub(crate) fn used_by(expression: &Expr) -> Self {
+        let mut used = Self::NONE;
         let mut context_uses = 0_usize;
         let mut context_reads = 0_usize;
         for part in expression.subexpressions() {
@@ -119,21 +119,17 @@ impl AttributeSet {
             context_reads += usize::from(matches!(object.expr_kind(), ExprKind::Var(Var::Context)));
             let is_named = |attribute: &Attribute| names.iter().any(|name| name.as_str() == attribute.name());
             for attribute in Attribute::ALL.into_iter().filter(is_named) {
-                needs = needs.and(Self::bit(attribute));
+                used = used.union(Self::bit(attribute));
             }
         }
-        if context_uses == context_reads {
-            needs
-        } else {
-            Self::ALL
-        }
+        if context_uses == context_reads { used } else { Self::ALL }
     }
 
     const fn bit(attribute: Attribute) -> Self {
         Self(1 << attribute as u32)
     }
 
-    pub(crate) const fn and(self, other: Self) -> Self {
+    pub(crate) const fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
@@ -142,7 +138,7 @@ impl AttributeSet {
         self.0 >> Attribute::LogTime as u32 != 0
     }
 
-    pub(crate) const fn has(self, attribute: Attribute) -> bool {
+    pub(crate) const fn contains(self, attribute: Attribute) -> bool {
         self.0 & Self::bit(attribute).0 != 0
     }
 }
@@ -154,14 +150,14 @@ mod tests {
     use cedar_policy::Policy;
     use std::collections::BTreeSet;
 
-    fn needs(condition: &str) -> AttributeSet {
+    fn used_attributes(condition: &str) -> AttributeSet {
         let text = format!("permit(principal, action, resource) when {{ {condition} }};");
-        AttributeSet::of(&Policy::parse(None, text).expect("parses").as_ref().condition())
+        AttributeSet::used_by(&Policy::parse(None, text).expect("parses").as_ref().condition())
     }
 
     fn set_of(attributes: &[Attribute]) -> AttributeSet {
         attributes.iter().fold(AttributeSet::NONE, |set, attribute| {
-            set.and(AttributeSet::bit(*attribute))
+            set.union(AttributeSet::bit(*attribute))
         })
     }
 
@@ -182,31 +178,37 @@ mod tests {
 
     #[test]
     fn a_policy_needs_the_attributes_that_it_names() {
-        assert_eq!(needs("true"), AttributeSet::NONE);
-        assert_eq!(needs("principal in Group::\"ops\""), AttributeSet::NONE);
-        assert_eq!(needs("context.logHour > 7"), set_of(&[Attribute::LogHour]));
-        assert_eq!(needs("context has cas && context.cas"), set_of(&[Attribute::Cas]));
+        assert_eq!(used_attributes("true"), AttributeSet::NONE);
+        assert_eq!(used_attributes("principal in Group::\"ops\""), AttributeSet::NONE);
+        assert_eq!(used_attributes("context.logHour > 7"), set_of(&[Attribute::LogHour]));
         assert_eq!(
-            needs("principal.owner == \"a\" || resource.path like \"b*\""),
+            used_attributes("context has cas && context.cas"),
+            set_of(&[Attribute::Cas])
+        );
+        assert_eq!(
+            used_attributes("principal.owner == \"a\" || resource.path like \"b*\""),
             set_of(&[Attribute::Owner, Attribute::Path])
         );
         assert_eq!(
-            needs("(if true then principal else principal).purpose == \"\""),
+            used_attributes("(if true then principal else principal).purpose == \"\""),
             set_of(&[Attribute::Purpose])
         );
-        assert_eq!(needs("context has sourceRegion.x"), set_of(&[Attribute::SourceRegion]));
+        assert_eq!(
+            used_attributes("context has sourceRegion.x"),
+            set_of(&[Attribute::SourceRegion])
+        );
     }
 
     #[test]
     fn a_policy_that_takes_its_context_as_a_whole_needs_all_of_it() {
-        for whole in [
+        for condition in [
             "context == {}",
             "[context].contains({})",
             "{a: context}.a.logHour > 7",
             "(if true then context else context).logHour > 7",
             "context.logHour > 7 && context == context",
         ] {
-            assert_eq!(needs(whole), AttributeSet::ALL, "{whole}");
+            assert_eq!(used_attributes(condition), AttributeSet::ALL, "{condition}");
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use cedar_policy_core::ast::{BinaryOp, Expr, ExprKind, Literal, Var};
 
-/// Describes how long ago a policy expired, if `expression` requires `context.logTime < …` and that no longer holds.
+/// Describes how long ago a policy expired, if `expression` requires `context.logTime < …` and that time has passed.
 pub(crate) fn describe_expiry(expression: &Expr, log_time_ms: u64) -> Option<String> {
     expression.subexpressions().find_map(|part| {
         let ExprKind::BinaryApp {
@@ -18,11 +18,11 @@ pub(crate) fn describe_expiry(expression: &Expr, log_time_ms: u64) -> Option<Str
             return None;
         };
         let is_time = attr == "logTime" && matches!(expr.expr_kind(), ExprKind::Var(Var::Context));
-        let ExprKind::Lit(Literal::Long(end)) = arg2.expr_kind() else {
+        let ExprKind::Lit(Literal::Long(expiry_ms)) = arg2.expr_kind() else {
             return None;
         };
-        let since_ms = log_time_ms.checked_sub(u64::try_from(*end).ok().filter(|_| is_time)?)?;
-        Some(match since_ms / 86_400_000 {
+        let elapsed_ms = log_time_ms.checked_sub(u64::try_from(*expiry_ms).ok().filter(|_| is_time)?)?;
+        Some(match elapsed_ms / 86_400_000 {
             0 => "it has ended, less than a day ago".to_owned(),
             1 => "it ended a day ago".to_owned(),
             days => format!("it ended {days} days ago"),
@@ -30,44 +30,45 @@ pub(crate) fn describe_expiry(expression: &Expr, log_time_ms: u64) -> Option<Str
     })
 }
 
-/// Describes the first claim for which `expression` requires another value than the job has.
+/// Describes the first claim whose value in the job's token differs from the value that `expression` requires.
 pub(crate) fn describe_claim_mismatch(expression: &Expr, claims: &[(String, String)]) -> Option<String> {
     expression.subexpressions().find_map(|part| {
         let found = |name: &str| claims.iter().find(|(claim, _)| claim == name).map(|(_, found)| found);
-        let (name, wanted, is_match) = match part.expr_kind() {
+        let (name, required, is_match) = match part.expr_kind() {
             ExprKind::BinaryApp {
                 op: BinaryOp::Eq,
                 arg1,
                 arg2,
             } => {
-                let comparison = claim(arg1).zip(literal(arg2));
-                let (name, wanted) = comparison.or_else(|| claim(arg2).zip(literal(arg1)))?;
+                let comparison = claim_name(arg1).zip(string_literal(arg2));
+                let (name, required) = comparison.or_else(|| claim_name(arg2).zip(string_literal(arg1)))?;
                 (
                     name,
-                    wanted.to_owned(),
-                    found(name).is_some_and(|found| found == wanted) || found(&format!("{name}[{wanted}]")).is_some(),
+                    required.to_owned(),
+                    found(name).is_some_and(|value| value == required)
+                        || found(&format!("{name}[{required}]")).is_some(),
                 )
             }
             ExprKind::Like { expr, pattern } => {
-                let name = claim(expr)?;
-                let is_match = found(name).is_some_and(|found| pattern.wildcard_match(found));
+                let name = claim_name(expr)?;
+                let is_match = found(name).is_some_and(|value| pattern.wildcard_match(value));
                 (name, pattern.to_string(), is_match)
             }
             _ => return None,
         };
         match found(name) {
             _ if is_match => None,
-            Some(found) => Some(format!("the job's {name} is {found}, not {wanted}")),
+            Some(value) => Some(format!("the job's {name} is {value}, not {required}")),
             None if claims.iter().any(|(claim, _)| claim.starts_with(&format!("{name}["))) => {
-                Some(format!("the job's list {name} lacks {wanted}"))
+                Some(format!("the job's list {name} lacks {required}"))
             }
-            None => Some(format!("the job has no {name}; {wanted} is needed")),
+            None => Some(format!("the job has no {name}; {required} is needed")),
         }
     })
 }
 
 /// Returns the name of the claim in `principal.getTag("claim")`.
-fn claim(expression: &Expr) -> Option<&str> {
+fn claim_name(expression: &Expr) -> Option<&str> {
     let ExprKind::BinaryApp {
         op: BinaryOp::GetTag,
         arg1,
@@ -76,11 +77,11 @@ fn claim(expression: &Expr) -> Option<&str> {
     else {
         return None;
     };
-    let of_principal = matches!(arg1.expr_kind(), ExprKind::Var(Var::Principal));
-    literal(arg2).filter(|_| of_principal)
+    let is_principal_tag = matches!(arg1.expr_kind(), ExprKind::Var(Var::Principal));
+    string_literal(arg2).filter(|_| is_principal_tag)
 }
 
-fn literal(expression: &Expr) -> Option<&str> {
+fn string_literal(expression: &Expr) -> Option<&str> {
     match expression.expr_kind() {
         ExprKind::Lit(Literal::String(text)) => Some(text),
         _ => None,

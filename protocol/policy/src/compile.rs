@@ -26,36 +26,37 @@ use crate::limits::{
 };
 use crate::position::{LineIndex, SourcePosition};
 use crate::request::{Action, check_path, is_valid_name};
-use crate::scan::{ScanError, Statement, is_deceptive, statements};
-use crate::schema::{EntityKind, Vocabulary};
+use crate::scan::{ScanError, Statement, is_deceptive, split_statements};
+use crate::schema::{EntityKind, SchemaLevel};
 use crate::set::Source;
 
-/// How far a policy may look from `principal`, `action`, `resource` and `context`: at their attributes and ancestors,
-/// no further. Attributes of an entity that a policy names literally would be missing at evaluation.
+/// The maximum depth of entity dereferences in a policy. A policy may read the attributes and ancestors of `principal`,
+/// `action`, `resource` and `context`, but no further. The attributes of an entity that a policy names literally would
+/// be missing at evaluation.
 const DEREFERENCE_LEVEL: u32 = 1;
 
 /// A policy that has passed every check.
 pub(crate) struct CheckedPolicy {
     pub(crate) policy: Policy,
-    /// Scope and condition as one expression, built once instead of for each request.
+    /// The policy's scope and condition as one expression, which is built once instead of for each request.
     pub(crate) expression: Expr,
-    pub(crate) needs: AttributeSet,
+    pub(crate) used_attributes: AttributeSet,
     pub(crate) reference: PolicyRef,
-    /// The policy's `@points`, if it is a risk rule.
+    /// The points that the policy adds to the risk score (its `@points`), if it is a risk rule.
     pub(crate) points: Option<u32>,
     /// The text of the policy's `@alert`, or the policy's id if that annotation has no usable text.
     pub(crate) alert: Option<Arc<str>>,
-    place: SourcePosition,
+    position: SourcePosition,
 }
 
 impl CheckedPolicy {
     /// Returns the policy's position in its source.
-    pub(crate) fn place(&self) -> &SourcePosition {
-        &self.place
+    pub(crate) fn position(&self) -> &SourcePosition {
+        &self.position
     }
 }
 
-/// The policies of a source, and the hash of the name and text from which they were compiled.
+/// The validated policies of one source file, and the hash of the name and text from which they were compiled.
 #[derive(Clone)]
 pub(crate) struct CheckedSource {
     text_hash: [u8; 32],
@@ -63,8 +64,8 @@ pub(crate) struct CheckedSource {
 }
 
 impl CheckedSource {
-    /// Returns whether it was compiled from a source with this name and text.
-    pub(crate) fn is_from(&self, name: &str, text: &str) -> bool {
+    /// Returns whether these policies were compiled from a source file with this name and text.
+    pub(crate) fn is_compiled_from(&self, name: &str, text: &str) -> bool {
         self.text_hash == text_hash(name, text)
     }
 }
@@ -73,7 +74,7 @@ fn text_hash(name: &str, text: &str) -> [u8; 32] {
     FieldHash::new(name).field(text.as_bytes()).finish()
 }
 
-/// Checked sources by name.
+/// The validated source files of a policy set, by name.
 pub(crate) type CheckedSources = BTreeMap<String, CheckedSource>;
 
 /// A parsed policy, with the data needed to locate problems in it.
@@ -84,31 +85,35 @@ struct ParsedPolicy<'a> {
     start: usize,
 }
 
-/// Checks sources, ordered by name, against a vocabulary. Reuses sources from `known` that have the same name and text.
-pub(crate) fn check(
-    ordered: &[&Source],
-    known: &CheckedSources,
-    vocabulary: Vocabulary,
+/// Parses and validates source files, which must be sorted by name, against the schema of a feature level. A file that
+/// is in `cached` with the same name and text is not checked again.
+pub(crate) fn compile_sources(
+    sorted_sources: &[&Source],
+    cached: &CheckedSources,
+    schema_level: SchemaLevel,
 ) -> Result<CheckedSources, CompileError> {
-    let lines: Vec<LineIndex<'_>> = ordered
+    let lines: Vec<LineIndex<'_>> = sorted_sources
         .iter()
         .map(|source| LineIndex::new(&source.name, &source.text))
         .collect();
     let mut checked_sources = CheckedSources::new();
-    let mut count = 0;
+    let mut policy_count = 0;
     let mut newly_parsed: Vec<ParsedPolicy<'_>> = Vec::new();
     let mut problems = Vec::new();
-    for (source, lines) in ordered.iter().zip(&lines) {
+    for (source, lines) in sorted_sources.iter().zip(&lines) {
         let text_hash = text_hash(&source.name, &source.text);
-        let checked = match known.get(&source.name).filter(|known| known.text_hash == text_hash) {
-            Some(known) => {
-                count += known.policies.len();
-                known.clone()
+        let checked = match cached
+            .get(&source.name)
+            .filter(|previous| previous.text_hash == text_hash)
+        {
+            Some(previous) => {
+                policy_count += previous.policies.len();
+                previous.clone()
             }
             None => {
                 let statements = scan(lines)?;
-                count += statements.len();
-                if count > POLICIES_MAX {
+                policy_count += statements.len();
+                if policy_count > POLICIES_MAX {
                     return Err(CompileError::PoliciesTooMany {
                         file: source.name.clone(),
                     });
@@ -119,29 +124,30 @@ pub(crate) fn check(
                 CheckedSource { text_hash, policies }
             }
         };
-        if count > POLICIES_MAX {
+        if policy_count > POLICIES_MAX {
             return Err(CompileError::PoliciesTooMany {
                 file: source.name.clone(),
             });
         }
         checked_sources.insert(source.name.clone(), checked);
     }
+
     if let Some(problems) = Problems::new(problems) {
         return Err(CompileError::Syntax(problems));
     }
     check_ids(&checked_sources)?;
     for policy in &newly_parsed {
         check_literals(&policy.checked)?;
-        if vocabulary >= Vocabulary::FromLevel9 {
+        if schema_level >= SchemaLevel::FromLevel9 {
             check_points(&policy.checked)?;
         }
-        if vocabulary == Vocabulary::FromLevel6
-            || vocabulary > Vocabulary::FromLevel6 && policy.checked.points.is_none()
+        if schema_level == SchemaLevel::FromLevel6
+            || schema_level > SchemaLevel::FromLevel6 && policy.checked.points.is_none()
         {
             check_not_all_jobs(&policy.checked)?;
         }
     }
-    validate(&newly_parsed, vocabulary)?;
+    validate(&newly_parsed, schema_level)?;
     Ok(checked_sources)
 }
 
@@ -187,18 +193,24 @@ pub(crate) fn check_and_sort_sources(sources: &[Source]) -> Result<Vec<&Source>,
 }
 
 fn scan<'a>(lines: &LineIndex<'a>) -> Result<Vec<Statement<'a>>, CompileError> {
-    statements(lines.text()).map_err(|error| match error {
-        ScanError::Deceptive { at, character } => CompileError::DeceptiveCharacter {
-            place: lines.place(at),
+    split_statements(lines.text()).map_err(|error| match error {
+        ScanError::DeceptiveCharacter { at, character } => CompileError::DeceptiveCharacter {
+            place: lines.position(at),
             character,
         },
-        ScanError::Template { at } => CompileError::Template { place: lines.place(at) },
-        ScanError::Nested { at } => CompileError::NestedTooDeeply { place: lines.place(at) },
-        ScanError::Deep { at } => CompileError::TooDeep { place: lines.place(at) },
+        ScanError::Template { at } => CompileError::Template {
+            place: lines.position(at),
+        },
+        ScanError::NestedTooDeeply { at } => CompileError::NestedTooDeeply {
+            place: lines.position(at),
+        },
+        ScanError::TooDeep { at } => CompileError::TooDeep {
+            place: lines.position(at),
+        },
     })
 }
 
-/// Parses the statements. Adds Cedar's errors to `problems`.
+/// Parses the statements of one source file into policies. Adds Cedar's syntax errors to `problems`.
 fn parse<'a>(
     lines: &'a LineIndex<'a>,
     statements: &[Statement<'_>],
@@ -208,14 +220,14 @@ fn parse<'a>(
     for (index, Statement { text, start }) in statements.iter().enumerate() {
         match Policy::parse(None, text) {
             Ok(policy) => {
-                let checked = Arc::new(build_checked_policy(policy, index + 1, lines.place(*start))?);
+                let checked = Arc::new(build_checked_policy(policy, index + 1, lines.position(*start))?);
                 parsed.push(ParsedPolicy {
                     checked,
                     lines,
                     start: *start,
                 });
             }
-            Err(errors) => problems.extend(errors.iter().map(|error| problem(error, lines, *start))),
+            Err(errors) => problems.extend(errors.iter().map(|error| to_problem(error, lines, *start))),
         }
     }
     Ok(parsed)
@@ -239,8 +251,8 @@ fn build_checked_policy(policy: Policy, number: usize, place: SourcePosition) ->
         note,
     };
     let expression = policy.as_ref().condition();
-    let is_risk_rule =
-        effect == Effect::Permit && matches!(policy.action_constraint(), ActionConstraint::Eq(uid) if is_risk(&uid));
+    let is_risk_rule = effect == Effect::Permit
+        && matches!(policy.action_constraint(), ActionConstraint::Eq(uid) if is_risk_action(&uid));
     let points = policy.annotation("points").and_then(|text| text.parse().ok());
     // Earlier builds accept any text there.
     let alert = annotation_text(&policy, "alert", POLICY_NOTE_BYTES_MAX, &place)
@@ -249,15 +261,15 @@ fn build_checked_policy(policy: Policy, number: usize, place: SourcePosition) ->
         points: points.filter(|points| is_risk_rule && (1..=RISK_MAX).contains(points)),
         alert,
         policy,
-        needs: AttributeSet::of(&expression),
+        used_attributes: AttributeSet::used_by(&expression),
         expression,
         reference,
-        place,
+        position: place,
     })
 }
 
-/// Returns the value of an annotation that explanations show, if the policy has it. It must be a single line of limited
-/// length.
+/// Returns the text of an annotation, such as `@id` or `@note`, if the policy has it. Explanations show this text, so
+/// it must be a single, non-empty line of at most `bytes_max` bytes.
 fn annotation_text(
     policy: &Policy,
     annotation: &'static str,
@@ -282,20 +294,20 @@ fn check_ids(sources: &CheckedSources) -> Result<(), CompileError> {
         if let Some(first) = seen.insert(id.to_lowercase(), policy) {
             return Err(CompileError::IdDuplicate {
                 id: id.to_string(),
-                first: first.place.clone(),
-                second: policy.place.clone(),
+                first: first.position.clone(),
+                second: policy.position.clone(),
             });
         }
     }
     Ok(())
 }
 
-/// Refuses entities that no request can contain, above all folders with a trailing slash or a wildcard: a `forbid` on
-/// one would protect nothing.
+/// Rejects a policy that names an entity that no request can contain, such as a folder with a trailing slash or a
+/// wildcard. A `forbid` on such an entity would protect nothing.
 fn check_literals(checked: &CheckedPolicy) -> Result<(), CompileError> {
     for uid in checked.policy.entity_literals() {
         let id = uid.id().unescaped();
-        match EntityKind::of(uid.type_name()) {
+        match EntityKind::from_type_name(uid.type_name()) {
             Some(EntityKind::Secret | EntityKind::Folder) => {
                 let defect = match check_path(id) {
                     Err(defect) => LiteralDefect::Path(defect),
@@ -303,14 +315,14 @@ fn check_literals(checked: &CheckedPolicy) -> Result<(), CompileError> {
                     Ok(()) => continue,
                 };
                 return Err(CompileError::ImpossiblePath {
-                    place: checked.place.clone(),
+                    place: checked.position.clone(),
                     entity: uid.to_string(),
                     defect,
                 });
             }
             Some(_) if !is_valid_name(id) => {
                 return Err(CompileError::ImpossibleName {
-                    place: checked.place.clone(),
+                    place: checked.position.clone(),
                     entity: uid.to_string(),
                 });
             }
@@ -321,7 +333,7 @@ fn check_literals(checked: &CheckedPolicy) -> Result<(), CompileError> {
     Ok(())
 }
 
-fn is_risk(uid: &EntityUid) -> bool {
+fn is_risk_action(uid: &EntityUid) -> bool {
     uid.type_name().basename() == "Action" && uid.id().unescaped() == Action::Risk.name()
 }
 
@@ -330,12 +342,12 @@ fn check_points(checked: &CheckedPolicy) -> Result<(), CompileError> {
     let is_meant_as_risk_rule = checked.policy.annotation("points").is_some()
         || match checked.policy.action_constraint() {
             ActionConstraint::Any => false,
-            ActionConstraint::Eq(uid) => is_risk(&uid),
-            ActionConstraint::In(uids) => uids.iter().any(is_risk),
+            ActionConstraint::Eq(uid) => is_risk_action(&uid),
+            ActionConstraint::In(uids) => uids.iter().any(is_risk_action),
         };
     match is_meant_as_risk_rule && checked.points.is_none() {
         true => Err(CompileError::Points {
-            place: checked.place.clone(),
+            place: checked.position.clone(),
         }),
         false => Ok(()),
     }
@@ -344,26 +356,27 @@ fn check_points(checked: &CheckedPolicy) -> Result<(), CompileError> {
 /// Rejects a `permit` for all jobs, because anybody can start a job on a public CI platform.
 fn check_not_all_jobs(checked: &CheckedPolicy) -> Result<(), CompileError> {
     let scope = checked.policy.principal_constraint();
-    let all_jobs = matches!(&scope, PrincipalConstraint::Is(kind) if EntityKind::of(kind) == Some(EntityKind::Job));
-    match all_jobs && checked.reference.effect == Effect::Permit {
+    let is_for_all_jobs =
+        matches!(&scope, PrincipalConstraint::Is(kind) if EntityKind::from_type_name(kind) == Some(EntityKind::Job));
+    match is_for_all_jobs && checked.reference.effect == Effect::Permit {
         true => Err(CompileError::AllJobs {
-            place: checked.place.clone(),
+            place: checked.position.clone(),
         }),
         false => Ok(()),
     }
 }
 
-fn validate(parsed: &[ParsedPolicy<'_>], vocabulary: Vocabulary) -> Result<(), CompileError> {
+fn validate(parsed: &[ParsedPolicy<'_>], schema_level: SchemaLevel) -> Result<(), CompileError> {
     let mut cedar_set = CedarSet::new();
     let mut by_id = HashMap::new();
     let mut problems = Vec::new();
     for policy in parsed {
         by_id.insert(&*policy.checked.reference.id, policy);
         if let Err(error) = cedar_set.add(policy.checked.policy.clone()) {
-            problems.push(problem(&error, policy.lines, policy.start));
+            problems.push(to_problem(&error, policy.lines, policy.start));
         }
     }
-    let validator = vocabulary.validator();
+    let validator = schema_level.validator();
     let result = validator.validate_with_level(&cedar_set, ValidationMode::Strict, DEREFERENCE_LEVEL);
     // An invalid policy often causes warnings as well, so they are reported only if there is no error.
     let mut diagnostics: Vec<(&PolicyId, &dyn Diagnostic)> = result
@@ -381,7 +394,7 @@ fn validate(parsed: &[ParsedPolicy<'_>], vocabulary: Vocabulary) -> Result<(), C
         let id: &str = id.as_ref();
         // Cedar can only name policies that were added above. The fallback ensures that no problem is lost even so.
         if let Some(policy) = by_id.get(id).copied().or(parsed.first()) {
-            problems.push(problem(diagnostic, policy.lines, policy.start));
+            problems.push(to_problem(diagnostic, policy.lines, policy.start));
         }
     }
     Problems::new(problems).map_or(Ok(()), |problems| Err(CompileError::Invalid(problems)))
@@ -389,13 +402,13 @@ fn validate(parsed: &[ParsedPolicy<'_>], vocabulary: Vocabulary) -> Result<(), C
 
 /// Converts a Cedar diagnostic to a problem with its position, which is the beginning of the policy if Cedar gives
 /// none.
-fn problem(diagnostic: &dyn Diagnostic, lines: &LineIndex<'_>, start: usize) -> Problem {
+fn to_problem(diagnostic: &dyn Diagnostic, lines: &LineIndex<'_>, start: usize) -> Problem {
     let offset = diagnostic
         .labels()
         .and_then(|mut labels| labels.next())
         .map_or(0, |label| label.offset());
     Problem {
-        place: lines.place(start + offset),
+        place: lines.position(start + offset),
         message: diagnostic.to_string(),
         help: diagnostic.help().map(|help| help.to_string()),
     }

@@ -9,9 +9,9 @@ use crate::request::InputDefect;
 /// Whether a policy permits or forbids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Effect {
-    /// Allows what nothing forbids.
+    /// The policy allows a request, unless another policy forbids it.
     Permit,
-    /// Denies, even if another policy permits.
+    /// The policy denies a request, even if another policy permits it.
     Forbid,
 }
 
@@ -34,7 +34,7 @@ pub struct PolicyRef {
     pub file: Arc<str>,
     /// The line on which the policy begins, starting at 1.
     pub line: u32,
-    /// Whether it permits or forbids.
+    /// Whether the policy permits or forbids.
     pub effect: Effect,
     /// The policy's `@note`: a text from its author for the people whom it affects.
     pub note: Option<Arc<str>>,
@@ -46,16 +46,16 @@ impl fmt::Display for PolicyRef {
     }
 }
 
-/// Why a request was allowed or not. All but [`Reason::Allowed`] are denials.
+/// The reason for a decision. All variants except [`Reason::Allowed`] are denials.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
-    /// At least one policy permits, none forbids, none failed.
+    /// At least one policy permits the request, none forbids it, and none failed to evaluate.
     Allowed,
-    /// At least one policy forbids.
+    /// At least one policy forbids the request.
     Forbid,
     /// No policy forbids, but at least one that may apply could not be evaluated, or the request is malformed.
     EvaluationError,
-    /// No policy permits: the default.
+    /// No policy permits the request, so it is denied by default.
     NoPolicy,
 }
 
@@ -65,12 +65,12 @@ pub enum DecisionError {
     /// A policy whose scope matches could not be evaluated.
     #[error("{policy}   (evaluation failed: {message})")]
     Policy {
-        /// The policy.
+        /// The policy that could not be evaluated.
         policy: PolicyRef,
         /// Cedar's error message.
         message: String,
     },
-    /// An operator has suspended this access, as the text describes. No policy was evaluated.
+    /// An operator has suspended the principal's access, so no policy was evaluated. The text describes the suspension.
     #[error("{0}")]
     Suspended(String),
     /// The request is malformed; no policy was evaluated.
@@ -87,9 +87,9 @@ pub enum DecisionError {
 /// A policy that would have permitted the request, except for one mismatch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NearMiss {
-    /// The policy.
+    /// The policy that almost permitted the request.
     pub policy: PolicyRef,
-    /// The mismatch.
+    /// The reason why the policy did not apply.
     pub miss: Miss,
 }
 
@@ -98,14 +98,14 @@ pub struct NearMiss {
 pub enum Miss {
     /// The scope matches, but the `when` or `unless` condition is not met.
     Condition,
-    /// The condition is not met, for this known reason: the policy has expired, or a claim of a job's token does not
-    /// match.
+    /// The policy's condition is not met, and the text says why: the policy has expired, or a claim of a job's token
+    /// does not match.
     Because(String),
-    /// Principal and action match, but it is for another resource, described here for people.
+    /// The policy matches the principal and the action, but is for another resource, which the text describes.
     Resource(String),
 }
 
-/// The answer to one request. Only [`PolicySet::decide`](crate::PolicySet::decide) makes one.
+/// The authorization decision for one request. Only [`PolicySet::decide`](crate::PolicySet::decide) creates one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "a decision that nobody looks at protects nothing"]
 pub struct Decision {
@@ -115,7 +115,7 @@ pub struct Decision {
     pub(crate) nearest: Vec<NearMiss>,
     pub(crate) risks: Option<Vec<(u32, PolicyRef)>>,
     pub(crate) alerts: Vec<Arc<str>>,
-    pub(crate) heeds_approvals: bool,
+    pub(crate) depends_on_approvals: bool,
     pub(crate) set_hash: [u8; 32],
     pub(crate) inputs_digest: [u8; 32],
 }
@@ -140,13 +140,13 @@ impl Decision {
         &self.determining
     }
 
-    /// Returns the risk rules that apply, with their points.
+    /// Returns the risk rules that match the request, each with the points that it adds to the risk score.
     #[must_use]
     pub fn risks(&self) -> &[(u32, PolicyRef)] {
         self.risks.as_deref().unwrap_or_default()
     }
 
-    /// Returns `context.risk`, if a policy has used it.
+    /// Returns the request's risk score (`context.risk`), if a policy has used it.
     #[must_use]
     pub fn risk(&self) -> Option<u32> {
         Some(RISK_MAX.min(self.risks.as_ref()?.iter().map(|(points, _)| points).sum()))
@@ -167,7 +167,7 @@ impl Decision {
         ))
     }
 
-    /// Returns the `@alert` of each determining policy, and of each risk rule that applies.
+    /// Returns the `@alert` texts of the policies that determined the decision, and of the risk rules that match.
     #[must_use]
     pub fn alerts(&self) -> &[Arc<str>] {
         &self.alerts
@@ -176,7 +176,7 @@ impl Decision {
     /// Returns whether approvals might change the decision.
     #[must_use]
     pub fn heeds_approvals(&self) -> bool {
-        self.heeds_approvals
+        self.depends_on_approvals
     }
 
     /// Returns the errors that occurred. Any error denies the request.
@@ -192,7 +192,7 @@ impl Decision {
         &self.nearest
     }
 
-    /// Returns the [`PolicySet::hash`](crate::PolicySet::hash) of the set that decided.
+    /// Returns the [`PolicySet::hash`](crate::PolicySet::hash) of the policy set that made the decision.
     #[must_use]
     pub fn set_hash(&self) -> &[u8; 32] {
         &self.set_hash
@@ -204,7 +204,8 @@ impl Decision {
         &self.inputs_digest
     }
 
-    /// Explains the decision to people, with one line per policy and never with a value:
+    /// Returns a human-readable explanation of the decision, with one line per policy. It never contains a secret's
+    /// value. For example:
     ///
     /// ```text
     /// forbid "office-hours"  policies/billing.cedar:14   (allowed 07:00-19:00 UTC)

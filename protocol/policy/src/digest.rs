@@ -1,6 +1,7 @@
-//! SHA-256 over `enc(label, x1..xk)`: for each field `u32be(length) ‖ bytes` (`docs/specs/fragment.md`, "Encodings").
+//! Computes SHA-256 over `enc(label, x1..xk)`, which encodes each field as `u32be(length) ‖ bytes`
+//! (`docs/specs/fragment.md`, "Encodings").
 //!
-//! Implemented here, so that this crate does not depend on `crypto`.
+//! It is implemented here so that this crate does not depend on `crypto`.
 
 use sha2::{Digest as _, Sha256};
 

@@ -9,7 +9,7 @@ use crate::limits::{
 use crate::position::SourcePosition;
 use crate::request::PathDefect;
 
-/// Why sources cannot be compiled to a policy set.
+/// The reason why source files cannot be compiled to a policy set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
     /// A policy uses `@points` or the action `risk`, but is not a valid risk rule.
@@ -20,7 +20,7 @@ pub enum CompileError {
         /// The policy's position.
         place: SourcePosition,
     },
-    /// Too many sources.
+    /// The set has too many source files.
     #[error("{count} sources; at most {SOURCES_MAX} make a set")]
     SourcesTooMany {
         /// The number of sources.
@@ -29,9 +29,9 @@ pub enum CompileError {
     /// A source has an invalid name.
     #[error("{name:?} cannot name a source: the name {defect}")]
     SourceName {
-        /// The name.
+        /// The invalid name of the source file.
         name: String,
-        /// What is wrong with it.
+        /// The reason why the name is invalid.
         defect: SourceNameDefect,
     },
     /// Two sources have names that are equal, or differ only in case.
@@ -53,16 +53,17 @@ pub enum CompileError {
     /// All sources together are too long.
     #[error("the sources have more than {SET_BYTES_MAX} bytes together, passed in {file}")]
     SetTooLong {
-        /// The source that exceeds the limit, in the order of names.
+        /// The name of the source file at which the total size exceeds the limit, counting in the order of names.
         file: String,
     },
-    /// Too many policies.
+    /// The set has too many policies.
     #[error("more than {POLICIES_MAX} policies, passed in {file}")]
     PoliciesTooMany {
-        /// The source that exceeds the limit, in the order of names.
+        /// The name of the source file at which the number of policies exceeds the limit, counting in the order of
+        /// names.
         file: String,
     },
-    /// A character that is invisible or reorders text.
+    /// A source file contains a character that is invisible or reorders text.
     #[error("{place}: the character U+{:04X} hides or reorders text; remove it", u32::from(*character))]
     DeceptiveCharacter {
         /// The character's position.
@@ -70,21 +71,21 @@ pub enum CompileError {
         /// The offending character.
         character: char,
     },
-    /// Brackets nested too deeply.
+    /// A policy's brackets are nested too deeply.
     #[error("{place}: more than {NESTING_MAX} brackets are open here; split the policy")]
     NestedTooDeeply {
-        /// Where the limit is exceeded.
+        /// The position at which the nesting limit is exceeded.
         place: SourcePosition,
     },
-    /// An expression nested too deeply.
+    /// A policy's expression is nested too deeply.
     #[error(
         "{place}: the expression is deeper than {DEPTH_MAX} operators here; split the policy, or use a set: [\"a\", \"b\"].contains(…)"
     )]
     TooDeep {
-        /// Where the limit is exceeded.
+        /// The position at which the depth limit is exceeded.
         place: SourcePosition,
     },
-    /// A template; the log holds static policies only.
+    /// A policy is a Cedar template (it has a slot such as `?principal`), but only static policies can be stored.
     #[error("{place}: a slot makes this a template; write the entity out")]
     Template {
         /// The position of the template slot.
@@ -122,9 +123,9 @@ pub enum CompileError {
     ImpossiblePath {
         /// The policy's position.
         place: SourcePosition,
-        /// The entity, as written.
+        /// The secret or folder, as the policy writes it.
         entity: String,
-        /// What is wrong with its path.
+        /// The reason why the entity's path is invalid.
         defect: LiteralDefect,
     },
     /// A `permit` applies to every job of any OIDC issuer.
@@ -141,14 +142,15 @@ pub enum CompileError {
     ImpossibleName {
         /// The policy's position.
         place: SourcePosition,
-        /// The entity, as written.
+        /// The principal, group or tenant, as the policy writes it.
         entity: String,
     },
 }
 
 impl CompileError {
-    /// Returns the message for records that must be identical on all nodes. It omits Cedar's help, which differs
-    /// between processes: among equally similar names, Cedar suggests the one that a hash map returns first.
+    /// Returns the error message for replicated records, which must be identical on all nodes. It omits Cedar's help
+    /// text, which differs between processes: among equally similar names, Cedar suggests the one that a hash map
+    /// returns first.
     #[must_use]
     pub fn recorded(&self) -> String {
         match self {
@@ -183,21 +185,21 @@ impl CompileError {
     }
 }
 
-/// What is wrong with a source's name.
+/// The reason why the name of a policy source file is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SourceNameDefect {
-    /// Too long.
+    /// The name exceeds the length limit.
     #[error("is longer than {SOURCE_NAME_BYTES_MAX} bytes")]
     TooLong,
-    /// Not a canonical path.
+    /// The name is not a canonical path.
     #[error("{0}")]
     Path(PathDefect),
 }
 
-/// What is wrong with a path that a policy names.
+/// The reason why a path that a policy names is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LiteralDefect {
-    /// Not a canonical path.
+    /// The path is not canonical.
     #[error("{0}")]
     Path(PathDefect),
     /// The path contains a `*`, but names do not support wildcards.

@@ -28,7 +28,7 @@ use crate::schema::{EntityKind, action_uid};
 /// Milliseconds in an hour.
 const HOUR_MS: u64 = 3_600_000;
 
-/// The Cedar function that parses an address.
+/// The name of the Cedar extension function that parses an IP address.
 #[expect(
     clippy::expect_used,
     reason = "the name is a constant; every test that reads a secret uses it"
@@ -36,13 +36,13 @@ const HOUR_MS: u64 = 3_600_000;
 static IP_FUNCTION: LazyLock<Name> =
     LazyLock::new(|| Name::parse_unqualified_name("ip").expect("ip is a Cedar identifier"));
 
-/// A request ready for evaluation.
+/// A request and its entities, converted to Cedar's types and ready for evaluation.
 pub(crate) struct PreparedRequest {
     request: CedarRequest,
     entities: Entities,
 }
 
-/// Cedar rejects the converted request. This should never happen; if it does, the request is denied.
+/// The error when Cedar rejects a converted request. This should never happen. If it does, the request is denied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BuildError {
     #[error("{0}")]
@@ -54,19 +54,19 @@ pub(crate) enum BuildError {
 }
 
 impl PreparedRequest {
-    /// Converts a request for policies that use no attributes other than `needs`.
+    /// Converts a request to Cedar's types. It includes only `used_attributes`, so policies must not read any others.
     ///
     /// # Errors
-    /// [`BuildError`], for a request that has not been checked.
-    pub(crate) fn new(request: &Request<'_>, needs: AttributeSet) -> Result<Self, BuildError> {
-        let principal = principal_entity(request, needs);
-        let resource = resource_entity(&request.resource, needs);
-        let known = |uid: &EntityUID| EntityUIDEntry::known(uid.clone(), None);
-        let cedar = CedarRequest::new_unchecked(
-            known(principal.uid()),
-            known(&action_uid(request.action)),
-            known(resource.uid()),
-            Some(context(request, needs)?),
+    /// [`BuildError`], which can occur if the request has not been validated.
+    pub(crate) fn new(request: &Request<'_>, used_attributes: AttributeSet) -> Result<Self, BuildError> {
+        let principal = principal_entity(request, used_attributes);
+        let resource = resource_entity(&request.resource, used_attributes);
+        let known_entry = |uid: &EntityUID| EntityUIDEntry::known(uid.clone(), None);
+        let cedar_request = CedarRequest::new_unchecked(
+            known_entry(principal.uid()),
+            known_entry(&action_uid(request.action)),
+            known_entry(resource.uid()),
+            Some(context(request, used_attributes)?),
         );
         // Every ancestor is a direct parent, so the transitive closure is already complete.
         let entities = Entities::from_entities(
@@ -77,7 +77,7 @@ impl PreparedRequest {
         )
         .map_err(|error| BuildError::Entities(Box::new(error)))?;
         Ok(Self {
-            request: cedar,
+            request: cedar_request,
             entities,
         })
     }
@@ -98,8 +98,8 @@ impl PreparedRequest {
         );
     }
 
-    /// Returns a function that evaluates a policy on this request: whether its scope and condition match, or Cedar's
-    /// error.
+    /// Returns a function that evaluates a policy's expression on this request. The function returns whether the scope
+    /// and condition match, or Cedar's error message.
     pub(crate) fn evaluator(&self) -> impl Fn(&Expr) -> Result<bool, String> {
         let evaluator = Evaluator::new(self.request.clone(), &self.entities, Extensions::all_available());
         let no_slots = SlotEnv::new();
@@ -113,11 +113,11 @@ impl PreparedRequest {
     }
 }
 
-fn principal_entity(request: &Request<'_>, needs: AttributeSet) -> Entity {
+fn principal_entity(request: &Request<'_>, used_attributes: AttributeSet) -> Entity {
     let principal = &request.principal;
     let mut attributes = Vec::new();
     let mut add = |attribute: Attribute, value: &dyn Fn() -> Value| {
-        if needs.has(attribute) {
+        if used_attributes.contains(attribute) {
             attributes.push((attribute.name().into(), value().into()));
         }
     };
@@ -132,10 +132,10 @@ fn principal_entity(request: &Request<'_>, needs: AttributeSet) -> Entity {
     Entity::new_with_attr_partial_value(uid, attributes, HashSet::new(), groups.collect(), tags)
 }
 
-fn resource_entity(resource: &Resource<'_>, needs: AttributeSet) -> Entity {
+fn resource_entity(resource: &Resource<'_>, used_attributes: AttributeSet) -> Entity {
     let (kind, id) = resource.entity();
     let path = match resource {
-        Resource::Secret { path, .. } | Resource::Folder { path, .. } if needs.has(Attribute::Path) => {
+        Resource::Secret { path, .. } | Resource::Folder { path, .. } if used_attributes.contains(Attribute::Path) => {
             Some((Attribute::Path.name().into(), Value::from(*path).into()))
         }
         _ => None,
@@ -144,17 +144,18 @@ fn resource_entity(resource: &Resource<'_>, needs: AttributeSet) -> Entity {
     Entity::new_with_attr_partial_value(kind.uid(id), path, HashSet::new(), parents.collect(), [])
 }
 
-fn context(request: &Request<'_>, needs: AttributeSet) -> Result<Context, BuildError> {
+fn context(request: &Request<'_>, used_attributes: AttributeSet) -> Result<Context, BuildError> {
     use Attribute::{
         Cas, ClientKey, LocalHour, LocalTime, LocalWeekday, LogHour, LogTime, LogWeekday, SourceAddress, SourceRegion,
         TlsGroup,
     };
     let mut attributes = BTreeMap::new();
     let mut add = |attribute: Attribute, value: &dyn Fn() -> Value| {
-        if needs.has(attribute) {
+        if used_attributes.contains(attribute) {
             attributes.insert(attribute.name().into(), value());
         }
     };
+
     let log_ms = request.context.log_time_ms;
     add(LogTime, &|| number(log_ms));
     add(LogHour, &|| number(hour(log_ms)));
@@ -162,6 +163,7 @@ fn context(request: &Request<'_>, needs: AttributeSet) -> Result<Context, BuildE
     if let Some(cas) = request.write_cas() {
         add(Cas, &|| Value::from(cas));
     }
+
     if let Some(Local {
         time_ms,
         source,
@@ -173,8 +175,8 @@ fn context(request: &Request<'_>, needs: AttributeSet) -> Result<Context, BuildE
         add(LocalTime, &|| number(time_ms));
         add(LocalHour, &|| number(hour(time_ms)));
         add(LocalWeekday, &|| number(weekday(time_ms)));
-        if needs.has(SourceAddress) {
-            let address = address(&source.to_canonical().to_string())?;
+        if used_attributes.contains(SourceAddress) {
+            let address = ip_value(&source.to_canonical().to_string())?;
             add(SourceAddress, &|| address.clone());
         }
         if let Some(region) = region {
@@ -183,7 +185,8 @@ fn context(request: &Request<'_>, needs: AttributeSet) -> Result<Context, BuildE
         add(TlsGroup, &|| Value::from(tls_group));
         add(ClientKey, &|| Value::from(hex::encode(client_key)));
     }
-    if let Some(rights) = request.rights() {
+
+    if let Some(rights) = request.approval_context() {
         match rights.approving {
             Some(approving) => {
                 add(Attribute::ApprovedAction, &|| Value::from(approving.action));
@@ -218,7 +221,7 @@ fn number(number: u64) -> Value {
     Value::from(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-fn address(text: &str) -> Result<Value, BuildError> {
+fn ip_value(text: &str) -> Result<Value, BuildError> {
     let function = Extensions::all_available()
         .func(&IP_FUNCTION)
         .map_err(|_| BuildError::NoAddresses)?;

@@ -1,4 +1,4 @@
-//! Slicing: finds the policies that may apply to a request without looking at the others.
+//! An index that finds the policies that may apply to a request without looking at the others (policy slicing).
 //!
 //! Each policy is indexed by the actions, the principal and the resource of its scope. A lookup combines the request's
 //! action with each key of its principal (any, its kind, itself, its groups) and each key of its resource (any, its
@@ -36,17 +36,18 @@ enum ScopeKey {
 /// An index of policies by action and principal, then by resource.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// Numbers of the entities that scopes name.
+    /// The numbers assigned to the entities that policy scopes name, by entity type and id.
     entities: HashMap<EntityKind, HashMap<Box<str>, u32>>,
     entities_count: u32,
     by_principal: HashMap<(Action, ScopeKey), BTreeMap<ScopeKey, Vec<PolicyNumber>>>,
-    /// The `permit` policies for any principal. They do not apply to jobs.
+    /// The `permit` policies whose scope matches any principal. They do not apply to jobs that log in with an OIDC
+    /// token.
     permits_for_all: HashSet<PolicyNumber>,
 }
 
 impl Index {
-    /// Adds a policy. A scope with a type or action unknown to the schema can match no request and is left out;
-    /// validation has already refused it.
+    /// Adds a policy to the index. A policy whose scope has a type or action unknown to the schema can match no
+    /// request, and is omitted. Validation has already rejected such policies.
     pub(crate) fn add(&mut self, number: PolicyNumber, policy: &Policy) {
         let principal = match policy.principal_constraint() {
             PrincipalConstraint::Any => Some(ScopeKey::Any),
@@ -87,15 +88,15 @@ impl Index {
     }
 
     fn entity_key(&mut self, uid: &EntityUid) -> Option<ScopeKey> {
-        let kind = EntityKind::of(uid.type_name())?;
-        let next = self.entities_count;
+        let kind = EntityKind::from_type_name(uid.type_name())?;
+        let next_number = self.entities_count;
         let number = *self
             .entities
             .entry(kind)
             .or_default()
             .entry(uid.id().unescaped().into())
-            .or_insert(next);
-        if number == next {
+            .or_insert(next_number);
+        if number == next_number {
             self.entities_count += 1;
         }
         Some(ScopeKey::Entity(number))
@@ -182,8 +183,9 @@ impl Index {
         numbers
     }
 
-    /// Returns up to `count_max` policies whose action and principal may match, for any resource, in a fixed order.
-    pub(crate) fn regardless_of_resource(&self, request: &Request<'_>, count_max: usize) -> Vec<PolicyNumber> {
+    /// Returns up to `count_max` policies whose scope may match the request's action and principal, whatever their
+    /// resource is. The order is deterministic.
+    pub(crate) fn candidates_for_any_resource(&self, request: &Request<'_>, count_max: usize) -> Vec<PolicyNumber> {
         let principals = self.principal_keys(request);
         let mut numbers: Vec<PolicyNumber> = self
             .policies_for(request.action, &principals)
@@ -199,5 +201,5 @@ impl Index {
 }
 
 fn kind_key(type_name: &EntityTypeName) -> Option<ScopeKey> {
-    EntityKind::of(type_name).map(ScopeKey::Kind)
+    EntityKind::from_type_name(type_name).map(ScopeKey::Kind)
 }

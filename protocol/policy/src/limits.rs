@@ -1,4 +1,4 @@
-//! Every limit of this crate, with its reason. Input that exceeds a limit is refused, never truncated.
+//! All limits of this crate, each with its reason. Input that exceeds a limit is rejected, never truncated.
 
 /// The highest risk score. A greater sum of points is capped at this value.
 pub const RISK_MAX: u32 = 100;
@@ -13,8 +13,8 @@ pub const SOURCE_BYTES_MAX: usize = 256 * 1024;
 /// starts. Cedar's validation takes up to 1.5 µs a byte, so a few seconds at most.
 pub const SET_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Maximum number of policies in one set. Each takes some 5 KiB of memory and 0.3 ms to check. Decisions do not slow
-/// down with the number.
+/// Maximum number of policies in one set. Each takes about 5 KiB of memory and 0.3 ms to check. A larger set does not
+/// slow down decisions.
 pub const POLICIES_MAX: usize = 10_000;
 
 /// Maximum length in bytes of a source's name, which is a path such as `policies/billing.cedar`.
@@ -35,7 +35,7 @@ pub const NESTING_MAX: usize = 32;
 /// sizes would decide differently. A test checks and evaluates the deepest policies on `STACK_BYTES_MIN`.
 pub const DEPTH_MAX: usize = 64;
 
-/// Minimum free stack in bytes where policies are compiled or evaluated. Threads have 2 MiB by default.
+/// Minimum free stack space, in bytes, of a thread that compiles or evaluates policies. Threads have 2 MiB by default.
 pub const STACK_BYTES_MIN: usize = 512 * 1024;
 
 /// Maximum number of problems that one compile error lists. After a hundred, people fix some and try again.
@@ -55,10 +55,11 @@ pub const PATH_SEGMENTS_MAX: usize = 64;
 /// Maximum number of groups of one principal. Each is one more ancestor to look up and to build.
 pub const GROUPS_MAX: usize = 64;
 
-/// Maximum number of policies listed as 'nearest' when no policy permits a request. People would not read more.
+/// Maximum number of near misses (policies that almost matched) that are listed when no policy permits a request.
+/// People would not read more.
 pub const NEAREST_MAX: usize = 3;
 
-/// Maximum number of policies examined to find the nearest ones, so that denying a request costs about as much as
+/// Maximum number of policies that are examined to find near misses, so that denying a request costs about as much as
 /// allowing it.
 pub const NEAREST_SCAN_MAX: usize = 64;
 

@@ -3,14 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// A position in a source. Shown as `policies/billing.cedar:14:3`.
+/// A position in a policy source file. It is displayed as `policies/billing.cedar:14:3`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SourcePosition {
-    /// The source's name.
+    /// The name of the source file.
     pub file: Arc<str>,
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub line: u32,
-    /// Column in characters, from 1.
+    /// The column in characters, starting at 1.
     pub column: u32,
 }
 
@@ -24,8 +24,8 @@ impl fmt::Display for SourcePosition {
 pub(crate) struct LineIndex<'a> {
     file: Arc<str>,
     text: &'a str,
-    /// Byte offset at which each line starts, ascending; never empty.
-    starts: Vec<usize>,
+    /// The byte offset at which each line starts, in ascending order. The list is never empty.
+    line_starts: Vec<usize>,
 }
 
 impl<'a> LineIndex<'a> {
@@ -36,7 +36,7 @@ impl<'a> LineIndex<'a> {
         Self {
             file: Arc::from(file),
             text,
-            starts,
+            line_starts: starts,
         }
     }
 
@@ -44,14 +44,14 @@ impl<'a> LineIndex<'a> {
         self.text
     }
 
-    pub(crate) fn place(&self, offset: usize) -> SourcePosition {
-        let line = self.starts.partition_point(|start| *start <= offset);
+    pub(crate) fn position(&self, offset: usize) -> SourcePosition {
+        let line = self.line_starts.partition_point(|start| *start <= offset);
         let start = line
             .checked_sub(1)
-            .and_then(|index| self.starts.get(index))
+            .and_then(|index| self.line_starts.get(index))
             .copied()
             .unwrap_or(0);
-        let before = self
+        let preceding_chars = self
             .text
             .get(start..offset)
             .map_or(offset - start, |text| text.chars().count());
@@ -59,7 +59,7 @@ impl<'a> LineIndex<'a> {
         SourcePosition {
             file: Arc::clone(&self.file),
             line: saturate(line),
-            column: saturate(before + 1),
+            column: saturate(preceding_chars + 1),
         }
     }
 }
@@ -71,10 +71,10 @@ mod tests {
     #[test]
     fn columns_count_characters_and_lines_start_at_one() {
         let lines = LineIndex::new("f", "ab\nπρός x\n");
-        assert_eq!(lines.place(0).to_string(), "f:1:1");
-        assert_eq!(lines.place(2).to_string(), "f:1:3");
-        assert_eq!(lines.place(3).to_string(), "f:2:1");
-        assert_eq!(lines.place("ab\nπρός ".len()).to_string(), "f:2:6");
-        assert_eq!(lines.place(1_000).line, 3);
+        assert_eq!(lines.position(0).to_string(), "f:1:1");
+        assert_eq!(lines.position(2).to_string(), "f:1:3");
+        assert_eq!(lines.position(3).to_string(), "f:2:1");
+        assert_eq!(lines.position("ab\nπρός ".len()).to_string(), "f:2:6");
+        assert_eq!(lines.position(1_000).line, 3);
     }
 }

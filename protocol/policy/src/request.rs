@@ -12,7 +12,7 @@ use crate::limits::{GROUPS_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, PATH_SEGMENTS_MA
 use crate::scan::is_deceptive;
 use crate::schema::EntityKind;
 
-/// Label of the digest over a decision's inputs.
+/// The domain separation label of the hash over a decision's inputs.
 const INPUTS_LABEL: &str = "symbolon/v1/policy/inputs";
 
 /// The kinds of principal; each is an entity type of the schema.
@@ -24,9 +24,9 @@ pub enum PrincipalKind {
     Workload,
     /// A person who operates the cluster.
     Operator,
-    /// A perimeter broker.
+    /// A gateway, which manages database accounts for leases and password rotation.
     Gateway,
-    /// A cluster member.
+    /// A node of the cluster.
     Node,
     /// An unregistered job that an OIDC token identifies. Only a policy that names one of its groups can permit it
     /// anything.
@@ -59,7 +59,7 @@ pub struct Principal<'a> {
     /// The principal's name, a SPIFFE ID: `principal.name` and, except for a job, the id of its entity. It is compared
     /// byte for byte, without wildcards.
     pub name: &'a str,
-    /// The names of its groups: `principal in Group::"…"`.
+    /// The names of the principal's groups: `principal in Group::"…"`.
     pub groups: &'a [String],
     /// The person or team that is responsible for the principal: `principal.owner`.
     pub owner: &'a str,
@@ -70,7 +70,8 @@ pub struct Principal<'a> {
 }
 
 impl Principal<'_> {
-    /// Returns the id of the principal's Cedar entity. A job uses its id, because its name can pass to another job.
+    /// Returns the id of the principal's Cedar entity, which is normally its name. A job uses its principal id instead,
+    /// because its name can pass to another job.
     pub(crate) fn entity_id(&self) -> Cow<'_, str> {
         match self.kind {
             PrincipalKind::Job => hex::encode(self.id).into(),
@@ -79,32 +80,33 @@ impl Principal<'_> {
     }
 }
 
-/// An action of the schema. [`Action::at_apply`] says which ones are decided from the log.
+/// An action that policies can permit or forbid. [`Action::at_apply`] tells which actions are decided when the log is
+/// applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Action {
-    /// Obtain a secret's value: release a fragment.
+    /// Read a secret's value, for which each node releases its fragment.
     Read,
-    /// See that an entry exists. Checked for the folder, and again for each entry shown.
+    /// See that a secret or folder exists. This is checked for the listed folder, and again for each entry shown.
     List,
     /// See a secret's versions, times and authors.
     ReadMetadata,
-    /// See policies, their history and decisions about others.
+    /// See the policies, their history, and decisions about other principals.
     ReadPolicy,
     /// See audit records.
     ReadAudit,
     /// See the cluster's health.
     ReadStatus,
-    /// Store a version of a secret, the first included.
+    /// Store a new version of a secret, including its first.
     Write,
     /// Change a secret's metadata and settings.
     WriteMetadata,
     /// Hide a secret's versions from readers.
     Delete,
-    /// Show hidden versions again.
+    /// Make deleted versions of a secret visible again.
     Undelete,
     /// Destroy versions permanently.
     Destroy,
-    /// Approve what another principal does.
+    /// Approve another principal's request for access.
     Approve,
     /// A pseudo-action that nobody performs: its policies add points to `context.risk`.
     Risk,
@@ -159,7 +161,7 @@ impl Action {
     }
 
     /// Returns whether the schema has this action for this kind of principal and resource.
-    pub(crate) const fn applies(self, principal: EntityKind, resource: EntityKind) -> bool {
+    pub(crate) const fn is_valid_for(self, principal: EntityKind, resource: EntityKind) -> bool {
         let by_node = matches!(principal, EntityKind::Node);
         let by_job = matches!(principal, EntityKind::Job);
         match self {
@@ -194,14 +196,14 @@ impl Action {
 /// The resource of a request. Paths are canonical: segments joined by single slashes, without one at either end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
-    /// A secret, existing or not, in its folders and its tenant.
+    /// A secret, which need not exist. Its ancestors are its folders and its tenant.
     Secret {
         /// The tenant's name.
         tenant: &'a str,
         /// The secret's path inside the tenant.
         path: &'a str,
     },
-    /// A folder, in those above it and in its tenant.
+    /// A folder of secrets. Its ancestors are the folders above it and its tenant.
     Folder {
         /// The tenant's name.
         tenant: &'a str,
@@ -220,16 +222,16 @@ pub enum Resource<'a> {
 /// The context of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
-    /// Log time at the index of the decision, ms since 1970: `context.logTime`, `logHour`, `logWeekday`.
+    /// The log time at the log index of the decision, in ms since 1970: `context.logTime`, `logHour`, `logWeekday`.
     pub log_time_ms: u64,
-    /// For a write: whether it is a check-and-set, `context.cas`. All other decisions ignore it. If it is missing, a
+    /// Whether a write is a check-and-set: `context.cas`. Decisions about other actions ignore it. If it is missing, a
     /// policy that uses it fails, which denies the request.
     pub cas: Option<bool>,
     /// The context that only the answering node knows. If it is missing, a policy that uses it fails, which denies the
     /// request.
     pub local: Option<Local<'a>>,
-    /// The context for approvals and risk, which feature level 9 adds. `None` where the log is applied below that
-    /// level.
+    /// The context for approvals and risk scores, which feature level 9 adds. It is `None` when the log is applied at a
+    /// lower level.
     pub rights: Option<Rights<'a>>,
 }
 
@@ -238,10 +240,10 @@ pub struct Context<'a> {
 pub struct Rights<'a> {
     /// The number of people who have approved the request: `context.approvals`.
     pub approvals: u32,
-    /// The approval that is being given, for [`Action::Approve`].
+    /// The details of the approval that the principal wants to give, if the action is [`Action::Approve`].
     pub approving: Option<Approving<'a>>,
-    /// The purpose that the client states: `context.statedPurpose`. This field and the next two are used only together
-    /// with [`Local`].
+    /// The purpose that the client states: `context.statedPurpose`. This field, `platform` and `secrets` are used only
+    /// if the request has a [`Local`] context.
     pub purpose: &'a str,
     /// The groups of the job whose OIDC token was presented on the connection: `context.platform`.
     pub platform: &'a [String],
@@ -263,11 +265,11 @@ pub struct Approving<'a> {
 /// The context that only the answering node knows about a request and its connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Local<'a> {
-    /// The node's clock, ms since 1970: `context.localTime`, `localHour`, `localWeekday`.
+    /// The time on the node's own clock, in ms since 1970: `context.localTime`, `localHour`, `localWeekday`.
     pub time_ms: u64,
     /// The peer's address: `context.sourceAddress`. An IPv4-mapped IPv6 address is shown to policies as IPv4.
     pub source: IpAddr,
-    /// The region of that address, if the node knows it: `context.sourceRegion`.
+    /// The region of the peer's address, if the node knows it: `context.sourceRegion`.
     pub region: Option<&'a str>,
     /// The connection's key exchange group: `context.tlsGroup`.
     pub tls_group: &'a str,
@@ -282,13 +284,14 @@ pub struct Request<'a> {
     pub principal: Principal<'a>,
     /// The requested action.
     pub action: Action,
-    /// The resource on which it acts.
+    /// The resource on which the action is performed.
     pub resource: Resource<'a>,
-    /// The context of a request.
+    /// The request's context, such as its time.
     pub context: Context<'a>,
 }
 
-/// Why a request is malformed. This is the caller's fault; the request is denied without evaluating any policy.
+/// The reason why a request is malformed. This is the caller's fault, and the request is denied without evaluating any
+/// policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InputDefect {
     /// The principal's name is empty, too long, or has a hidden character.
@@ -297,7 +300,7 @@ pub enum InputDefect {
     /// A group's name is empty, too long, or has a hidden character.
     #[error("a group's name is empty, longer than {NAME_BYTES_MAX} bytes, or has a hidden character")]
     GroupName,
-    /// Too many groups.
+    /// The principal is in too many groups.
     #[error("the principal is in more than {GROUPS_MAX} groups")]
     GroupsTooMany,
     /// The tenant's name is empty, too long, or has a hidden character.
@@ -314,25 +317,25 @@ pub enum InputDefect {
     TimeOutOfRange,
 }
 
-/// What is wrong with a path.
+/// The reason why a path is not canonical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathDefect {
     /// The path is empty.
     #[error("is empty")]
     Empty,
-    /// Longer than [`PATH_BYTES_MAX`].
+    /// The path is longer than [`PATH_BYTES_MAX`].
     #[error("is longer than {PATH_BYTES_MAX} bytes")]
     TooLong,
-    /// More segments than [`PATH_SEGMENTS_MAX`].
+    /// The path has more segments than [`PATH_SEGMENTS_MAX`].
     #[error("has more than {PATH_SEGMENTS_MAX} segments")]
     TooDeep,
-    /// A slash at the beginning, at the end, or twice.
+    /// The path has a slash at its beginning or end, or two slashes in a row.
     #[error("has an empty segment: a slash first, last, or twice")]
     EmptySegment,
-    /// `.` or `..`.
+    /// The path has the segment `.` or `..`.
     #[error("has the segment `.` or `..`")]
     DotSegment,
-    /// A control character, or another hidden one.
+    /// The path contains a control character or another invisible character.
     #[error("has a hidden character")]
     HiddenCharacter,
 }
@@ -367,7 +370,7 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 }
 
 /// Returns the folders that contain `path`, nearest first: `a/b/c` gives `a/b` and `a`.
-pub(crate) fn folders_above(path: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn ancestor_folders(path: &str) -> impl Iterator<Item = &str> {
     path.rmatch_indices('/').filter_map(|(at, _)| path.get(..at))
 }
 
@@ -388,7 +391,7 @@ impl Resource<'_> {
             Self::Tenant { .. } | Self::Cluster => (None, None),
         };
         path.into_iter()
-            .flat_map(folders_above)
+            .flat_map(ancestor_folders)
             .map(|folder| (EntityKind::Folder, folder))
             .chain(tenant.map(|tenant| (EntityKind::Tenant, tenant)))
     }
@@ -426,7 +429,7 @@ impl<'a> Request<'a> {
     }
 
     /// Returns the context for approvals and risk, without the node-local attributes if the decision may not use them.
-    pub(crate) fn rights(&self) -> Option<Rights<'a>> {
+    pub(crate) fn approval_context(&self) -> Option<Rights<'a>> {
         let complete = self.context.rights?;
         let replicated = Rights {
             approvals: complete.approvals,
@@ -444,7 +447,7 @@ impl<'a> Request<'a> {
     /// Checks that the request is well formed.
     ///
     /// # Errors
-    /// The first defect.
+    /// Returns the first [`InputDefect`] that is found.
     pub(crate) fn check(&self) -> Result<(), InputDefect> {
         if !is_valid_name(self.principal.name) {
             return Err(InputDefect::PrincipalName);
@@ -458,7 +461,7 @@ impl<'a> Request<'a> {
         self.resource.check()?;
         if !self
             .action
-            .applies(self.principal.kind.entity(), self.resource.entity().0)
+            .is_valid_for(self.principal.kind.entity(), self.resource.entity().0)
         {
             return Err(InputDefect::NotApplicable);
         }
@@ -506,6 +509,7 @@ impl<'a> Request<'a> {
                 hash.field(name.as_bytes()).field(value.as_bytes());
             }
         }
+
         let (resource_kind, resource_id) = self.resource.entity();
         let tenant = match self.resource {
             Resource::Secret { tenant, .. } | Resource::Folder { tenant, .. } => tenant,
@@ -519,6 +523,7 @@ impl<'a> Request<'a> {
         if let Some(cas) = self.write_cas() {
             hash.field(b"cas").number(u64::from(cas));
         }
+
         match self.local_context() {
             None => {
                 hash.field(b"");
@@ -540,7 +545,8 @@ impl<'a> Request<'a> {
                 hash.field(tls_group.as_bytes()).field(client_key);
             }
         }
-        if let Some(rights) = self.rights().filter(|rights| *rights != Rights::default()) {
+
+        if let Some(rights) = self.approval_context().filter(|rights| *rights != Rights::default()) {
             hash.field(b"rights")
                 .number(rights.approvals.into())
                 .field(rights.purpose.as_bytes());

@@ -1,4 +1,4 @@
-//! One pass over a source's text before Cedar sees it: splits it into statements and limits their depth.
+//! Scans a source's text before Cedar sees it, to split it into statements and limit their depth.
 //!
 //! Cedar's parser, validator, evaluator and destructors recurse over a policy's tree, so text of unbounded depth could
 //! exhaust the stack. This pass does not recurse and takes linear time. It follows Cedar's lexical rules (comments end
@@ -12,7 +12,7 @@
 
 use crate::limits::{DEPTH_MAX, NESTING_MAX};
 
-/// One statement of a source: from its first token to its `;`.
+/// One policy statement in a source file, from its first token to its `;`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Statement<'a> {
     pub(crate) text: &'a str,
@@ -20,17 +20,17 @@ pub(crate) struct Statement<'a> {
     pub(crate) start: usize,
 }
 
-/// Why a text is refused before Cedar sees it. Offsets are in bytes of the source.
+/// The reason why a source file is rejected before Cedar parses it. Each `at` is a byte offset in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ScanError {
-    /// A control character, or one that hides or reorders text.
-    Deceptive { at: usize, character: char },
-    /// A slot, as in `?principal`.
+    /// The text contains a control character, or one that hides or reorders text.
+    DeceptiveCharacter { at: usize, character: char },
+    /// The text contains a template slot, such as `?principal`.
     Template { at: usize },
-    /// More than `NESTING_MAX` brackets open.
-    Nested { at: usize },
-    /// Deeper than `DEPTH_MAX`.
-    Deep { at: usize },
+    /// More than `NESTING_MAX` brackets are open.
+    NestedTooDeeply { at: usize },
+    /// An expression is deeper than `DEPTH_MAX`.
+    TooDeep { at: usize },
 }
 
 /// Returns whether a character is a control character, is invisible, or reorders text.
@@ -42,27 +42,27 @@ pub fn is_deceptive(character: char) -> bool {
             | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
 }
 
-/// Splits `text` into statements.
+/// Splits Cedar policy text into statements, and checks their characters and depth.
 ///
 /// # Errors
-/// The first defect found; hidden characters are looked for first.
-pub(crate) fn statements(text: &str) -> Result<Vec<Statement<'_>>, ScanError> {
+/// Returns the first defect that is found. Hidden characters are checked first.
+pub(crate) fn split_statements(text: &str) -> Result<Vec<Statement<'_>>, ScanError> {
     if let Some((at, character)) = text
         .char_indices()
         .find(|(_, c)| is_deceptive(*c) && !matches!(c, '\n' | '\r' | '\t'))
     {
-        return Err(ScanError::Deceptive { at, character });
+        return Err(ScanError::DeceptiveCharacter { at, character });
     }
     let mut scanned = Vec::new();
-    let mut lexer = Lexer { text, at: 0 };
+    let mut lexer = Lexer { text, offset: 0 };
     let mut start = None;
     let mut tracker = DepthTracker::default();
-    while let Some((token, at)) = lexer.token() {
+    while let Some((token, at)) = lexer.next_token() {
         let statement_start = *start.get_or_insert(at);
         match token {
             Token::Slot => return Err(ScanError::Template { at }),
             Token::End => {
-                scanned.extend(text.get(statement_start..lexer.at).map(|text| Statement {
+                scanned.extend(text.get(statement_start..lexer.offset).map(|text| Statement {
                     text,
                     start: statement_start,
                 }));
@@ -71,8 +71,8 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Statement<'_>>, ScanError> {
             }
             Token::Open => tracker.open(at)?,
             Token::Close => tracker.close(at)?,
-            Token::Comma => tracker.current.comma(),
-            Token::Chain => tracker.current.chain(),
+            Token::Comma => tracker.current.start_next_element(),
+            Token::Chain => tracker.current.add_chain_token(),
             Token::Operator => tracker.current.operators += 1,
             Token::Atom => {}
         }
@@ -88,30 +88,30 @@ pub(crate) fn statements(text: &str) -> Result<Vec<Statement<'_>>, ScanError> {
     Ok(scanned)
 }
 
-/// The depth of one bracket level, as read so far.
+/// The counters that measure the depth of the expression inside one pair of brackets, as far as it has been read.
 #[derive(Clone, Copy, Default)]
 struct BracketLevel {
     /// The number of chain tokens (`if`, `&&` and the like) since the last comma.
-    chain: usize,
-    /// The number of other operators since the last chain token.
+    chain_tokens: usize,
+    /// The number of operators since the last chain token (`if`, `&&` and the like).
     operators: usize,
-    /// The depth of the deepest bracket since the last chain token.
-    inside: usize,
-    /// The greatest `operators + inside` since the last comma.
+    /// The depth of the deepest nested bracket since the last chain token (`if`, `&&` and the like).
+    nested_depth: usize,
+    /// The greatest depth of an operand (`operators + nested_depth`) since the last comma.
     max_operand_depth: usize,
-    /// The greatest depth before the last comma.
+    /// The greatest depth of the comma-separated elements before the current one.
     max_element_depth: usize,
 }
 
 impl BracketLevel {
-    fn chain(&mut self) {
-        self.max_operand_depth = self.max_operand_depth.max(self.operators + self.inside);
+    fn add_chain_token(&mut self) {
+        self.max_operand_depth = self.max_operand_depth.max(self.operators + self.nested_depth);
         self.operators = 0;
-        self.inside = 0;
-        self.chain += 1;
+        self.nested_depth = 0;
+        self.chain_tokens += 1;
     }
 
-    fn comma(&mut self) {
+    fn start_next_element(&mut self) {
         *self = Self {
             max_element_depth: self.depth(),
             ..Self::default()
@@ -120,7 +120,7 @@ impl BracketLevel {
 
     fn depth(&self) -> usize {
         self.max_element_depth
-            .max(self.chain + self.max_operand_depth.max(self.operators + self.inside))
+            .max(self.chain_tokens + self.max_operand_depth.max(self.operators + self.nested_depth))
     }
 }
 
@@ -133,7 +133,7 @@ struct DepthTracker {
 impl DepthTracker {
     fn open(&mut self, at: usize) -> Result<(), ScanError> {
         if self.outer.len() >= NESTING_MAX {
-            return Err(ScanError::Nested { at });
+            return Err(ScanError::NestedTooDeeply { at });
         }
         self.outer.push(std::mem::take(&mut self.current));
         Ok(())
@@ -141,16 +141,16 @@ impl DepthTracker {
 
     fn close(&mut self, at: usize) -> Result<(), ScanError> {
         self.check(at)?;
-        let inside = self.current.depth() + 1;
+        let nested_depth = self.current.depth() + 1;
         // If the bracket was never opened, a new level starts; Cedar refuses the text.
         self.current = self.outer.pop().unwrap_or_default();
-        self.current.inside = self.current.inside.max(inside);
+        self.current.nested_depth = self.current.nested_depth.max(nested_depth);
         Ok(())
     }
 
     fn check(&self, at: usize) -> Result<(), ScanError> {
         if self.current.depth() > DEPTH_MAX {
-            Err(ScanError::Deep { at })
+            Err(ScanError::TooDeep { at })
         } else {
             Ok(())
         }
@@ -162,29 +162,29 @@ enum Token {
     Open,
     Close,
     Comma,
-    /// `;`
+    /// The `;` that ends a statement.
     End,
-    /// `if`, `&&` and the like, which may repeat along a path at one level.
+    /// A keyword or operator that can be chained any number of times without brackets, such as `if` or `&&`.
     Chain,
-    /// Any other operator.
+    /// An operator that is not a [`Token::Chain`], such as `==` or `like`.
     Operator,
-    /// `?`
+    /// The `?` that begins a template slot.
     Slot,
-    /// Names, numbers, strings, and everything else that adds no depth.
+    /// A name, number, string, or any other token that adds no depth.
     Atom,
 }
 
 struct Lexer<'a> {
     text: &'a str,
     /// Byte offset of the text that is still unread.
-    at: usize,
+    offset: usize,
 }
 
 impl Lexer<'_> {
     /// Returns the next token and the offset of its first byte.
-    fn token(&mut self) -> Option<(Token, usize)> {
+    fn next_token(&mut self) -> Option<(Token, usize)> {
         self.skip_blanks();
-        let at = self.at;
+        let at = self.offset;
         let rest = self.text.get(at..)?;
         let first = rest.chars().next()?;
         let (token, length) = match first {
@@ -207,16 +207,16 @@ impl Lexer<'_> {
             _ if first.is_ascii() => (Token::Operator, 1),
             _ => (Token::Atom, first.len_utf8()),
         };
-        self.at = at + length;
+        self.offset = at + length;
         Some((token, at))
     }
 
     /// Skips white space and comments.
     fn skip_blanks(&mut self) {
-        while let Some(rest) = self.text.get(self.at..) {
+        while let Some(rest) = self.text.get(self.offset..) {
             let blank = rest.len() - rest.trim_start().len();
             let comment = rest.get(blank..).filter(|rest| rest.starts_with("//"));
-            self.at += blank + comment.map_or(0, |rest| rest.find(['\n', '\r']).unwrap_or(rest.len()));
+            self.offset += blank + comment.map_or(0, |rest| rest.find(['\n', '\r']).unwrap_or(rest.len()));
             if comment.is_none() {
                 return;
             }
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     fn texts(source: &str) -> Vec<&str> {
-        statements(source)
+        split_statements(source)
             .expect("scans")
             .into_iter()
             .map(|statement| statement.text)
@@ -287,23 +287,23 @@ mod tests {
     #[test]
     fn offsets_point_into_the_source() {
         let source = "  // é\n permit(a);";
-        let statement = statements(source).expect("scans")[0];
+        let statement = split_statements(source).expect("scans")[0];
         assert_eq!(&source[statement.start..], "permit(a);");
     }
 
     #[test]
     fn slots_are_seen_outside_strings_only() {
         assert_eq!(
-            statements("permit(principal == ?principal);"),
+            split_statements("permit(principal == ?principal);"),
             Err(ScanError::Template { at: 20 })
         );
-        assert!(statements("@note(\"why?\") permit(a);").is_ok());
+        assert!(split_statements("@note(\"why?\") permit(a);").is_ok());
     }
 
     #[test]
     fn brackets_ten_thousand_deep_are_refused_at_the_limit() {
         let source = format!("permit(a) when {{ {}true", "(".repeat(10_000));
-        assert!(matches!(statements(&source), Err(ScanError::Nested { at }) if at < 100));
+        assert!(matches!(split_statements(&source), Err(ScanError::NestedTooDeeply { at }) if at < 100));
     }
 
     #[test]
@@ -320,7 +320,7 @@ mod tests {
         ] {
             let source = format!("permit(a) when {{ {head}{} }};", link.repeat(10_000));
             assert!(
-                matches!(statements(&source), Err(ScanError::Deep { at }) if at < 3_000),
+                matches!(split_statements(&source), Err(ScanError::TooDeep { at }) if at < 3_000),
                 "{link}"
             );
         }
@@ -330,8 +330,8 @@ mod tests {
     fn brackets_and_chains_add_up() {
         let source = format!("permit(a) when {{ {}", "a && b && c == (".repeat(25));
         assert!(matches!(
-            statements(&format!("{source}{}}};", ")".repeat(25))),
-            Err(ScanError::Deep { .. })
+            split_statements(&format!("{source}{}}};", ")".repeat(25))),
+            Err(ScanError::TooDeep { .. })
         ));
     }
 
@@ -356,7 +356,10 @@ mod tests {
             '\u{202e}', '\u{2066}', '\u{200b}', '\u{feff}', '\u{0}', '\u{1b}', '\u{7f}',
         ] {
             let source = format!("// {character}\npermit(a);");
-            assert_eq!(statements(&source), Err(ScanError::Deceptive { at: 3, character }));
+            assert_eq!(
+                split_statements(&source),
+                Err(ScanError::DeceptiveCharacter { at: 3, character })
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The vocabulary: `schema/symbolon.cedarschema`, parsed once, and the names in it as Rust types.
+//! The Cedar schema `schema/symbolon.cedarschema`, which is parsed once, and Rust types for the names in it.
 
 use std::sync::LazyLock;
 
@@ -11,7 +11,7 @@ use crate::request::Action;
 /// one is added.
 pub const SCHEMA_VERSION: u16 = 1;
 
-/// The schema's text, for people and editors.
+/// The text of the Cedar schema, for people to read and for editors to load.
 pub const SCHEMA_TEXT: &str = include_str!("../schema/symbolon.cedarschema");
 
 /// A type of entity that the schema declares.
@@ -64,7 +64,7 @@ impl EntityKind {
         }
     }
 
-    pub(crate) fn of(type_name: &EntityTypeName) -> Option<Self> {
+    pub(crate) fn from_type_name(type_name: &EntityTypeName) -> Option<Self> {
         Self::ALL
             .into_iter()
             .find(|kind| type_name.namespace_components().next().is_none() && type_name.basename() == kind.name())
@@ -107,12 +107,13 @@ pub(crate) fn action_uid(action: Action) -> EntityUID {
     ACTION_UIDS[action as usize].clone()
 }
 
-/// The marker for lines of the schema that builds of earlier feature levels do not know.
+/// The comment that marks a line of the schema as added at a feature level. Builds of earlier levels do not know such
+/// lines.
 const FROM_LEVEL_MARKER: &str = "// from feature level ";
 
-/// Returns the schema text for a feature level. While that level is current, every build must check policies as the
-/// oldest builds do.
-pub(crate) fn text_at(level: u32) -> String {
+/// Returns the schema text without the lines that were added after feature level `level`. While the cluster is at that
+/// level, every build must check policies as the oldest builds do.
+pub(crate) fn schema_text_at_level(level: u32) -> String {
     let first_level = |line: &str| {
         let (_, first_level) = line.split_once(FROM_LEVEL_MARKER)?;
         first_level.split(' ').next()?.parse::<u32>().ok()
@@ -135,25 +136,25 @@ fn build_validator(text: &str) -> Validator {
 /// The validator that policies must pass before they are stored.
 pub(crate) static VALIDATOR: LazyLock<Validator> = LazyLock::new(|| build_validator(SCHEMA_TEXT));
 
-static VALIDATOR_LEVEL_1: LazyLock<Validator> = LazyLock::new(|| build_validator(&text_at(1)));
+static VALIDATOR_LEVEL_1: LazyLock<Validator> = LazyLock::new(|| build_validator(&schema_text_at_level(1)));
 
-static VALIDATOR_LEVEL_2: LazyLock<Validator> = LazyLock::new(|| build_validator(&text_at(2)));
+static VALIDATOR_LEVEL_2: LazyLock<Validator> = LazyLock::new(|| build_validator(&schema_text_at_level(2)));
 
-static VALIDATOR_LEVEL_6: LazyLock<Validator> = LazyLock::new(|| build_validator(&text_at(6)));
+static VALIDATOR_LEVEL_6: LazyLock<Validator> = LazyLock::new(|| build_validator(&schema_text_at_level(6)));
 
-/// The vocabulary against which policies are checked at a feature level.
+/// The version of the schema against which policies are checked, which depends on the cluster's feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Vocabulary {
-    First,
+pub(crate) enum SchemaLevel {
+    Initial,
     FromLevel2,
     FromLevel6,
     FromLevel9,
 }
 
-impl Vocabulary {
-    pub(crate) fn at(level: u32) -> Self {
+impl SchemaLevel {
+    pub(crate) fn for_feature_level(level: u32) -> Self {
         match level {
-            0..=1 => Self::First,
+            0..=1 => Self::Initial,
             2..=5 => Self::FromLevel2,
             6..=8 => Self::FromLevel6,
             _ => Self::FromLevel9,
@@ -162,7 +163,7 @@ impl Vocabulary {
 
     pub(crate) fn validator(self) -> &'static Validator {
         match self {
-            Self::First => &VALIDATOR_LEVEL_1,
+            Self::Initial => &VALIDATOR_LEVEL_1,
             Self::FromLevel2 => &VALIDATOR_LEVEL_2,
             Self::FromLevel6 => &VALIDATOR_LEVEL_6,
             Self::FromLevel9 => &VALIDATOR,
@@ -212,7 +213,7 @@ mod tests {
         for action in Action::ALL {
             for principal in principals {
                 for resource in EntityKind::ALL {
-                    if action.applies(*principal, resource) {
+                    if action.is_valid_for(*principal, resource) {
                         known.push((
                             action.name().to_owned(),
                             principal.name().to_owned(),
@@ -238,7 +239,7 @@ mod tests {
             let uid = kind.uid("x");
             assert_eq!(uid.to_string(), format!("{}::\"x\"", kind.name()));
             let public: cedar_policy::EntityUid = uid.into();
-            assert_eq!(EntityKind::of(public.type_name()), Some(kind));
+            assert_eq!(EntityKind::from_type_name(public.type_name()), Some(kind));
         }
         for action in Action::ALL {
             assert_eq!(action_uid(action).to_string(), format!("Action::\"{}\"", action.name()));

@@ -1,4 +1,4 @@
-//! A validated, immutable and indexed set of policies, and the decision.
+//! A validated, immutable and indexed set of policies, which decides requests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use cedar_policy::{Policy, ResourceConstraint};
 
 use crate::attributes::{Attribute, AttributeSet};
 use crate::claims::{describe_claim_mismatch, describe_expiry};
-use crate::compile::{CheckedPolicy, CheckedSources, check, check_and_sort_sources};
+use crate::compile::{CheckedPolicy, CheckedSources, check_and_sort_sources, compile_sources};
 use crate::decision::{Decision, DecisionError, Effect, Miss, NearMiss, PolicyRef, Reason};
 use crate::digest::FieldHash;
 use crate::error::CompileError;
@@ -16,9 +16,9 @@ use crate::index::{Index, PolicyNumber};
 use crate::limits::{NEAREST_MAX, NEAREST_SCAN_MAX};
 use crate::position::SourcePosition;
 use crate::request::{Action, InputDefect, PrincipalKind, Request};
-use crate::schema::{EntityKind, Vocabulary};
+use crate::schema::{EntityKind, SchemaLevel};
 
-/// Label of a set's hash.
+/// The domain separation label of a policy set's hash.
 const SET_LABEL: &str = "symbolon/v1/policy/set";
 
 /// One file of policies, as stored in the log: Cedar text, in which each policy may carry `@id("…")` and `@note("…")`.
@@ -33,7 +33,7 @@ pub struct Source {
 /// An entity that a policy names literally.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
-    /// The position of the policy.
+    /// The position of the policy that names the entity.
     pub place: SourcePosition,
     /// The entity's type, such as `Group`.
     pub kind: &'static str,
@@ -46,10 +46,10 @@ pub struct Name {
 /// The empty set denies everything.
 pub struct PolicySet {
     sources: CheckedSources,
-    /// The vocabulary against which the sources were checked.
-    vocabulary: Vocabulary,
+    /// The version of the schema against which the source files were checked.
+    schema_level: SchemaLevel,
     /// The policies of all sources in order; a policy's number is its index here.
-    members: Vec<Arc<CheckedPolicy>>,
+    policies: Vec<Arc<CheckedPolicy>>,
     pub(crate) index: Index,
     hash: [u8; 32],
     counts_secrets: bool,
@@ -62,8 +62,8 @@ impl PolicySet {
     pub fn empty() -> Self {
         Self {
             sources: CheckedSources::new(),
-            vocabulary: Vocabulary::at(u32::MAX),
-            members: Vec::new(),
+            schema_level: SchemaLevel::for_feature_level(u32::MAX),
+            policies: Vec::new(),
             counts_secrets: false,
             has_alerts: false,
             index: Index::default(),
@@ -79,59 +79,61 @@ impl PolicySet {
         Self::compile_at(sources, u32::MAX)
     }
 
-    /// Like `compile`, but with the vocabulary of a feature level, so that nodes with different builds accept the same
-    /// policies.
+    /// Compiles the sources like `compile`, but against the schema of feature level `level`, so that nodes with
+    /// different builds accept the same policies.
     ///
     /// # Errors
-    /// As `compile`.
+    /// Returns the same errors as `compile`.
     pub fn compile_at(sources: &[Source], level: u32) -> Result<Self, CompileError> {
         Self::empty().recompile(sources, level)
     }
 
-    /// Like [`compile_at`](Self::compile_at), but does not check a source again if this set has it with the same name,
-    /// text and vocabulary. The cost then depends on the size of the change.
+    /// Compiles the sources like [`compile_at`](Self::compile_at), but does not check a source again if this set has
+    /// already checked the same name and text against the same schema. The cost then depends on the size of the change.
     ///
     /// # Errors
-    /// As `compile`.
+    /// Returns the same errors as `compile`.
     pub fn recompile(&self, sources: &[Source], level: u32) -> Result<Self, CompileError> {
-        let ordered = check_and_sort_sources(sources)?;
-        let vocabulary = Vocabulary::at(level);
+        let sorted_sources = check_and_sort_sources(sources)?;
+        let schema_level = SchemaLevel::for_feature_level(level);
         let no_sources = CheckedSources::new();
-        let known = if vocabulary == self.vocabulary {
+        let cached = if schema_level == self.schema_level {
             &self.sources
         } else {
             &no_sources
         };
-        let sources = check(&ordered, known, vocabulary)?;
-        let members: Vec<Arc<CheckedPolicy>> = sources.values().flat_map(|source| &source.policies).cloned().collect();
+        let sources = compile_sources(&sorted_sources, cached, schema_level)?;
+        let policies: Vec<Arc<CheckedPolicy>> = sources.values().flat_map(|source| &source.policies).cloned().collect();
         let mut index = Index::default();
-        for (number, member) in (0..).zip(&members) {
-            index.add(number, &member.policy);
+        for (number, checked) in (0..).zip(&policies) {
+            index.add(number, &checked.policy);
         }
         let mut hash = FieldHash::new(SET_LABEL);
-        for Source { name, text } in ordered {
+        for Source { name, text } in sorted_sources {
             hash.field(name.as_bytes()).field(text.as_bytes());
         }
         Ok(Self {
-            counts_secrets: members.iter().any(|member| member.needs.has(Attribute::Secrets)),
-            has_alerts: members.iter().any(|member| member.alert.is_some()),
+            counts_secrets: policies
+                .iter()
+                .any(|policy| policy.used_attributes.contains(Attribute::Secrets)),
+            has_alerts: policies.iter().any(|policy| policy.alert.is_some()),
             sources,
-            vocabulary,
-            members,
+            schema_level,
+            policies,
             index,
             hash: hash.finish(),
         })
     }
 
-    /// Returns the names of its sources.
+    /// Returns the names of the set's source files.
     pub fn source_names(&self) -> impl Iterator<Item = &str> {
         self.sources.keys().map(String::as_str)
     }
 
-    /// Returns whether the source of this name has this text; `None` if there is no such source.
+    /// Returns whether the source file `name` has exactly this text, or `None` if the set has no such file.
     #[must_use]
     pub fn has_source(&self, name: &str, text: &str) -> Option<bool> {
-        self.sources.get(name).map(|source| source.is_from(name, text))
+        self.sources.get(name).map(|source| source.is_compiled_from(name, text))
     }
 
     /// Returns `SHA-256(enc("symbolon/v1/policy/set", name, text, …))`, with the sources sorted by name.
@@ -142,34 +144,36 @@ impl PolicySet {
 
     /// Returns every entity that a policy names literally, so that its author can be warned if no such name can exist.
     pub fn names(&self) -> impl Iterator<Item = Name> {
-        self.members.iter().flat_map(|member| {
-            member.policy.entity_literals().into_iter().filter_map(|uid| {
+        self.policies.iter().flat_map(|checked| {
+            checked.policy.entity_literals().into_iter().filter_map(|uid| {
                 Some(Name {
-                    place: member.place().clone(),
-                    kind: EntityKind::of(uid.type_name())?.name(),
+                    place: checked.position().clone(),
+                    kind: EntityKind::from_type_name(uid.type_name())?.name(),
                     id: uid.id().unescaped().to_owned(),
                 })
             })
         })
     }
 
-    /// Returns the policies that use the region from which a request comes, which no node knows.
+    /// Returns the policies that use `context.sourceRegion`, the region from which a request comes. No node knows that
+    /// region.
     pub fn asking_for_region(&self) -> impl Iterator<Item = &PolicyRef> {
-        let uses_region = |member: &&Arc<CheckedPolicy>| {
-            member.needs != AttributeSet::ALL && member.needs.has(Attribute::SourceRegion)
+        let uses_region = |policy: &&Arc<CheckedPolicy>| {
+            policy.used_attributes != AttributeSet::ALL && policy.used_attributes.contains(Attribute::SourceRegion)
         };
-        self.members.iter().filter(uses_region).map(|member| &member.reference)
+        self.policies.iter().filter(uses_region).map(|policy| &policy.reference)
     }
 
     /// Returns the policies that use `context.approvals`.
     pub fn asking_for_approvals(&self) -> impl Iterator<Item = &PolicyRef> {
-        self.members
+        self.policies
             .iter()
-            .filter(|member| member.needs.has(Attribute::Approvals))
-            .map(|member| &member.reference)
+            .filter(|policy| policy.used_attributes.contains(Attribute::Approvals))
+            .map(|policy| &policy.reference)
     }
 
-    /// Returns whether any policy uses `context.secrets`.
+    /// Returns whether any policy uses `context.secrets`, the number of different secrets that a client has requested
+    /// in this hour.
     #[must_use]
     pub fn counts_secrets(&self) -> bool {
         self.counts_secrets
@@ -181,7 +185,7 @@ impl PolicySet {
         self.has_alerts
     }
 
-    /// Returns whether a policy names one of these groups of jobs. A job that no policy names can do nothing.
+    /// Returns whether any policy's scope names one of a job's `groups`. A job that no policy names can do nothing.
     #[must_use]
     pub fn names_job(&self, groups: &[String]) -> bool {
         self.index.mentions_any_group(groups)
@@ -190,18 +194,18 @@ impl PolicySet {
     /// Returns the number of policies.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.members.len()
+        self.policies.len()
     }
 
     /// Returns whether there is no policy, so that everything is denied.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.members.is_empty()
+        self.policies.is_empty()
     }
 
     /// Returns the policies, in the order of files and lines.
     pub fn policies(&self) -> impl Iterator<Item = &PolicyRef> {
-        self.members.iter().map(|member| &member.reference)
+        self.policies.iter().map(|policy| &policy.reference)
     }
 
     fn default_denial(&self, request: &Request<'_>) -> Decision {
@@ -214,11 +218,11 @@ impl PolicySet {
             inputs_digest: request.digest(),
             risks: None,
             alerts: Vec::new(),
-            heeds_approvals: false,
+            depends_on_approvals: false,
         }
     }
 
-    /// Denies a request because of a suspension, regardless of the policies.
+    /// Returns a denial for a request whose access is suspended, without evaluating any policy.
     pub fn suspend(&self, request: &Request<'_>, reason: String) -> Decision {
         Decision {
             reason: Reason::Forbid,
@@ -227,17 +231,22 @@ impl PolicySet {
         }
     }
 
-    /// Converts a request for policies that use the attributes in `needs`. If they use the risk, it is computed first.
+    /// Converts a request to Cedar's types, for policies that read `used_attributes`. If they read the risk score, this
+    /// first evaluates the risk rules and records the results in `decision`.
     fn prepare(
         &self,
         request: &Request<'_>,
-        mut needs: AttributeSet,
+        mut used_attributes: AttributeSet,
         decision: &mut Decision,
     ) -> Result<PreparedRequest, BuildError> {
-        decision.heeds_approvals = needs.has(Attribute::Approvals);
-        if !needs.has(Attribute::Risk) || request.local_context().and(request.rights()).is_none() {
-            return PreparedRequest::new(request, needs);
+        decision.depends_on_approvals = used_attributes.contains(Attribute::Approvals);
+        if !used_attributes.contains(Attribute::Risk)
+            || request.local_context().and(request.approval_context()).is_none()
+        {
+            return PreparedRequest::new(request, used_attributes);
         }
+
+        // Evaluate the risk rules, which are the policies for the pseudo-action `risk`.
         let risk_request = Request {
             action: Action::Risk,
             ..*request
@@ -246,12 +255,12 @@ impl PolicySet {
         let rules = || {
             candidates
                 .iter()
-                .filter_map(|number| self.member(*number))
+                .filter_map(|number| self.policy_by_number(*number))
                 .filter_map(|rule| Some((rule.points?, rule)))
         };
-        needs = rules().fold(needs, |needs, (_, rule)| needs.and(rule.needs));
-        decision.heeds_approvals = needs.has(Attribute::Approvals);
-        let mut prepared = PreparedRequest::new(&risk_request, needs)?;
+        used_attributes = rules().fold(used_attributes, |used, (_, rule)| used.union(rule.used_attributes));
+        decision.depends_on_approvals = used_attributes.contains(Attribute::Approvals);
+        let mut prepared = PreparedRequest::new(&risk_request, used_attributes)?;
         let is_satisfied = prepared.evaluator();
         let risks = decision.risks.insert(Vec::new());
         for (points, rule) in rules() {
@@ -274,7 +283,7 @@ impl PolicySet {
 
     /// Decides a request. It is denied unless a policy permits it, none forbids it, and none that may apply fails.
     ///
-    /// Pure: the same request and set give the same decision on every node, explanation included.
+    /// The same request and set give the same decision and explanation on every node.
     pub fn decide(&self, request: &Request<'_>) -> Decision {
         let mut decision = self.default_denial(request);
         if let Err(defect) = request.check() {
@@ -282,11 +291,12 @@ impl PolicySet {
         }
         let candidates = self.index.candidates(request);
         if candidates.is_empty() {
-            decision.nearest = self.nearest(request, &candidates);
+            decision.nearest = self.near_misses(request, &candidates);
             return decision;
         }
-        let members = || candidates.iter().filter_map(|number| self.member(*number));
-        let needs = members().fold(AttributeSet::NONE, |needs, member| needs.and(member.needs));
+
+        let candidate_policies = || candidates.iter().filter_map(|number| self.policy_by_number(*number));
+        let needs = candidate_policies().fold(AttributeSet::NONE, |needs, member| needs.union(member.used_attributes));
         let prepared = match self.prepare(request, needs, &mut decision) {
             Ok(prepared) => prepared,
             Err(error) => {
@@ -297,12 +307,13 @@ impl PolicySet {
                 return decision;
             }
         };
+
         let mut permitting = Vec::new();
         let mut forbidding = Vec::new();
         let is_satisfied = prepared.evaluator();
         for CheckedPolicy {
             expression, reference, ..
-        } in members()
+        } in candidate_policies()
         {
             match (is_satisfied(expression), reference.effect) {
                 (Ok(true), Effect::Permit) => permitting.push(reference.clone()),
@@ -320,6 +331,7 @@ impl PolicySet {
                 }
             }
         }
+
         if !forbidding.is_empty() {
             decision.reason = Reason::Forbid;
             decision.determining = forbidding;
@@ -329,59 +341,59 @@ impl PolicySet {
             decision.reason = Reason::Allowed;
             decision.determining = permitting;
         } else {
-            decision.nearest = self.nearest(request, &candidates);
+            decision.nearest = self.near_misses(request, &candidates);
         }
-        let alerting =
-            members().filter(|member| member.alert.is_some() && decision.determining.contains(&member.reference));
+        let alerting = candidate_policies()
+            .filter(|policy| policy.alert.is_some() && decision.determining.contains(&policy.reference));
         decision
             .alerts
-            .extend(alerting.filter_map(|member| member.alert.clone()));
+            .extend(alerting.filter_map(|policy| policy.alert.clone()));
         decision
     }
 
-    pub(crate) fn member(&self, number: PolicyNumber) -> Option<&CheckedPolicy> {
-        self.members.get(usize::try_from(number).ok()?).map(AsRef::as_ref)
+    pub(crate) fn policy_by_number(&self, number: PolicyNumber) -> Option<&CheckedPolicy> {
+        self.policies.get(usize::try_from(number).ok()?).map(AsRef::as_ref)
     }
 
-    /// Returns the near misses: first the policies that fail only because of their condition, then those that fail only
-    /// because of the resource.
-    fn nearest(&self, request: &Request<'_>, candidates: &[PolicyNumber]) -> Vec<NearMiss> {
+    /// Returns the policies that almost permitted a request: first those that fail only because of their condition,
+    /// then those that are only for another resource.
+    fn near_misses(&self, request: &Request<'_>, candidates: &[PolicyNumber]) -> Vec<NearMiss> {
         let permits = |number: &PolicyNumber| {
-            self.member(*number)
-                .filter(|member| member.reference.effect == Effect::Permit)
+            self.policy_by_number(*number)
+                .filter(|policy| policy.reference.effect == Effect::Permit)
         };
-        let unmet = candidates.iter().filter_map(permits).map(|member| NearMiss {
-            policy: member.reference.clone(),
-            miss: describe_expiry(&member.expression, request.context.log_time_ms)
+        let unmet_conditions = candidates.iter().filter_map(permits).map(|policy| NearMiss {
+            policy: policy.reference.clone(),
+            miss: describe_expiry(&policy.expression, request.context.log_time_ms)
                 .or_else(|| match request.principal.kind {
-                    PrincipalKind::Job => describe_claim_mismatch(&member.expression, request.principal.claims),
+                    PrincipalKind::Job => describe_claim_mismatch(&policy.expression, request.principal.claims),
                     _ => None,
                 })
                 .map_or(Miss::Condition, Miss::Because),
         });
-        let other_resources = self.index.regardless_of_resource(request, NEAREST_SCAN_MAX);
+        let other_resources = self.index.candidates_for_any_resource(request, NEAREST_SCAN_MAX);
         let other_resources = other_resources
             .iter()
             .filter(|number| !candidates.contains(number))
             .filter_map(permits)
-            .map(|member| NearMiss {
-                policy: member.reference.clone(),
-                miss: Miss::Resource(scope_text(&member.policy)),
+            .map(|checked| NearMiss {
+                policy: checked.reference.clone(),
+                miss: Miss::Resource(describe_resource_scope(&checked.policy)),
             });
-        unmet.chain(other_resources).take(NEAREST_MAX).collect()
+        unmet_conditions.chain(other_resources).take(NEAREST_MAX).collect()
     }
 }
 
 impl fmt::Debug for PolicySet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PolicySet")
-            .field("policies", &self.members.len())
+            .field("policies", &self.policies.len())
             .finish_non_exhaustive()
     }
 }
 
-/// Describes a policy's resource scope for people.
-pub(crate) fn scope_text(policy: &Policy) -> String {
+/// Returns a human-readable description of the resources in a policy's scope.
+pub(crate) fn describe_resource_scope(policy: &Policy) -> String {
     match policy.resource_constraint() {
         ResourceConstraint::Any => "every resource".to_owned(),
         ResourceConstraint::Is(kind) => format!("every {kind}"),

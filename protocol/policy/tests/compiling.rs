@@ -5,16 +5,16 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use symbolon_policy::{CompileError, LiteralDefect, PathDefect, PolicySet, Source, SourceNameDefect, limits};
 
-const FINE: &str = r#"permit(principal is Agent, action == Action::"read", resource in Folder::"prod");"#;
+const VALID_POLICY: &str = r#"permit(principal is Agent, action == Action::"read", resource in Folder::"prod");"#;
 
-fn named(name: &str) -> Source {
+fn source_named(name: &str) -> Source {
     Source {
         name: name.to_owned(),
-        text: FINE.to_owned(),
+        text: VALID_POLICY.to_owned(),
     }
 }
 
-/// The place and message of the first problem that Cedar reports.
+/// Returns the location and the message of the first problem that Cedar reports.
 fn first_problem(error: &CompileError) -> (String, String) {
     match error {
         CompileError::Syntax(problems) | CompileError::Invalid(problems) => {
@@ -25,12 +25,12 @@ fn first_problem(error: &CompileError) -> (String, String) {
     }
 }
 
-fn invalid(text: &str, place: &str, message_part: &str) {
+fn assert_invalid(text: &str, place: &str, message_part: &str) {
     let error = refusal(text);
     assert!(matches!(error, CompileError::Invalid(_)), "{error}");
-    let (at, message) = first_problem(&error);
+    let (actual_place, message) = first_problem(&error);
     assert!(message.contains(message_part), "{message}");
-    assert_eq!(at, format!("policies/test.cedar:{place}"), "{message}");
+    assert_eq!(actual_place, format!("policies/test.cedar:{place}"), "{message}");
 }
 
 #[test]
@@ -69,12 +69,12 @@ fn a_missing_semicolon() {
 
 #[test]
 fn an_unknown_entity_type() {
-    invalid(r#"permit(principal == User::"x", action, resource);"#, "1:21", "User");
+    assert_invalid(r#"permit(principal == User::"x", action, resource);"#, "1:21", "User");
 }
 
 #[test]
 fn an_unknown_action() {
-    invalid(
+    assert_invalid(
         r#"permit(principal, action == Action::"raed", resource);"#,
         "1:29",
         "raed",
@@ -99,7 +99,7 @@ fn an_unknown_attribute_with_cedars_help() {
 
 #[test]
 fn a_comparison_of_unlike_types() {
-    invalid(
+    assert_invalid(
         r#"permit(principal, action == Action::"read", resource) when { context.localHour == "7" };"#,
         "1:62",
         "not compatible",
@@ -109,14 +109,14 @@ fn a_comparison_of_unlike_types() {
 #[test]
 fn local_time_in_a_policy_that_may_apply_to_a_write() {
     let text = |action: &str| format!("permit(principal, {action}, resource)\nwhen {{ context.localHour >= 7 }};");
-    invalid(&text(r#"action == Action::"write""#), "2:8", "localHour");
-    invalid(&text("action"), "2:8", "localHour");
+    assert_invalid(&text(r#"action == Action::"write""#), "2:8", "localHour");
+    assert_invalid(&text("action"), "2:8", "localHour");
     compile(&text(r#"action in [Action::"read", Action::"list"]"#));
 }
 
 #[test]
 fn a_region_that_is_not_asked_for_first() {
-    invalid(
+    assert_invalid(
         r#"permit(principal, action == Action::"read", resource) when { context.sourceRegion == "eu" };"#,
         "1:62",
         "sourceRegion",
@@ -125,7 +125,7 @@ fn a_region_that_is_not_asked_for_first() {
 
 #[test]
 fn an_attribute_of_an_entity_written_out() {
-    invalid(
+    assert_invalid(
         r#"permit(principal, action == Action::"read", resource) when { Agent::"x".owner == "y" };"#,
         "1:62",
         "entity literal",
@@ -134,23 +134,23 @@ fn an_attribute_of_an_entity_written_out() {
 
 #[test]
 fn a_policy_that_can_never_apply() {
-    invalid(
+    assert_invalid(
         r#"permit(principal is Node, action == Action::"read", resource);"#,
         "1:1",
         "",
     );
-    invalid(
+    assert_invalid(
         r#"forbid(principal, action == Action::"read", resource is Folder);"#,
         "1:1",
         "",
     );
-    invalid("forbid(principal, action, resource) when { false };", "1:1", "");
+    assert_invalid("forbid(principal, action, resource) when { false };", "1:1", "");
 }
 
 #[test]
 fn a_name_that_mixes_scripts_to_look_like_another() {
     // The last o of `bot` is Cyrillic.
-    invalid(
+    assert_invalid(
         "permit(principal == Agent::\"billing-b\u{43e}t\", action, resource);",
         "1:1",
         "mixed scripts",
@@ -173,11 +173,11 @@ fn a_second_policy_of_the_same_id_names_both_places() {
     let error = PolicySet::compile(&[
         Source {
             name: "b.cedar".to_owned(),
-            text: format!("{FINE}\n @id(\"x\") {FINE}"),
+            text: format!("{VALID_POLICY}\n @id(\"x\") {VALID_POLICY}"),
         },
         Source {
             name: "a.cedar".to_owned(),
-            text: format!("@id(\"x\") {FINE}"),
+            text: format!("@id(\"x\") {VALID_POLICY}"),
         },
     ]);
     let Err(CompileError::IdDuplicate { id, first, second }) = error else {
@@ -190,13 +190,15 @@ fn a_second_policy_of_the_same_id_names_both_places() {
 
 #[test]
 fn policy_ids_that_differ_in_case_only() {
-    let error = refusal(&format!("@id(\"Office-Hours\") {FINE} @id(\"office-hours\") {FINE}"));
+    let error = refusal(&format!(
+        "@id(\"Office-Hours\") {VALID_POLICY} @id(\"office-hours\") {VALID_POLICY}"
+    ));
     assert!(matches!(error, CompileError::IdDuplicate { .. }), "{error}");
 }
 
 #[test]
 fn an_id_that_takes_the_place_of_an_unnamed_policy() {
-    let error = refusal(&format!("{FINE} @id(\"policies/test.cedar#1\") {FINE}"));
+    let error = refusal(&format!("{VALID_POLICY} @id(\"policies/test.cedar#1\") {VALID_POLICY}"));
     assert!(matches!(error, CompileError::IdDuplicate { .. }), "{error}");
 }
 
@@ -204,7 +206,7 @@ fn an_id_that_takes_the_place_of_an_unnamed_policy() {
 fn an_id_or_note_that_does_not_fit_a_line() {
     for text in ["", "a\\nb", "\\u{202e}", &"x".repeat(300)] {
         for annotation in ["id", "note"] {
-            let error = refusal(&format!("@{annotation}(\"{text}\") {FINE}"));
+            let error = refusal(&format!("@{annotation}(\"{text}\") {VALID_POLICY}"));
             assert!(
                 matches!(error, CompileError::Annotation { annotation: named, .. } if named == annotation),
                 "{error}"
@@ -215,7 +217,10 @@ fn an_id_or_note_that_does_not_fit_a_line() {
 
 #[test]
 fn source_names_that_differ_in_case_only() {
-    let error = PolicySet::compile(&[named("policies/Billing.cedar"), named("policies/billing.cedar")]);
+    let error = PolicySet::compile(&[
+        source_named("policies/Billing.cedar"),
+        source_named("policies/billing.cedar"),
+    ]);
     assert!(matches!(error, Err(CompileError::SourceDuplicate { .. })));
 }
 
@@ -227,7 +232,7 @@ fn a_source_name_that_is_no_path() {
         ("a/../b", PathDefect::DotSegment),
         ("a\nb", PathDefect::HiddenCharacter),
     ] {
-        let error = PolicySet::compile(&[named(name)]).expect_err("refused");
+        let error = PolicySet::compile(&[source_named(name)]).expect_err("refused");
         assert_eq!(
             error,
             CompileError::SourceName {
@@ -236,7 +241,7 @@ fn a_source_name_that_is_no_path() {
             }
         );
     }
-    let error = PolicySet::compile(&[named(&"x".repeat(limits::SOURCE_NAME_BYTES_MAX + 1))]);
+    let error = PolicySet::compile(&[source_named(&"x".repeat(limits::SOURCE_NAME_BYTES_MAX + 1))]);
     assert!(matches!(
         error,
         Err(CompileError::SourceName {
@@ -284,7 +289,7 @@ fn a_principal_without_a_name() {
 
 #[test]
 fn another_cluster() {
-    invalid(
+    assert_invalid(
         r#"permit(principal, action == Action::"readStatus", resource == Cluster::"that");"#,
         "1:63",
         "that",
@@ -293,7 +298,7 @@ fn another_cluster() {
 
 #[test]
 fn a_hidden_character_in_a_comment() {
-    let error = refusal(&format!("// \u{202e}\n{FINE}"));
+    let error = refusal(&format!("// \u{202e}\n{VALID_POLICY}"));
     assert!(
         matches!(&error, CompileError::DeceptiveCharacter { place, character: '\u{202e}' } if place.column == 4),
         "{error}"
@@ -333,7 +338,9 @@ fn sources_and_sets_beyond_the_limits_are_refused() {
         Err(CompileError::SourceTooLong { .. })
     ));
 
-    let many: Vec<Source> = (0..=limits::SOURCES_MAX).map(|n| named(&format!("{n}"))).collect();
+    let many: Vec<Source> = (0..=limits::SOURCES_MAX)
+        .map(|n| source_named(&format!("{n}")))
+        .collect();
     assert!(matches!(
         PolicySet::compile(&many),
         Err(CompileError::SourcesTooMany { .. })
@@ -373,36 +380,40 @@ fn thousands_of_problems_are_cut_and_counted() {
 
 #[test]
 fn the_order_of_sources_changes_nothing() {
-    let sources = [named("a.cedar"), named("b.cedar"), named("c/d.cedar")];
+    let sources = [
+        source_named("a.cedar"),
+        source_named("b.cedar"),
+        source_named("c/d.cedar"),
+    ];
     let mut reversed = sources.clone();
     reversed.reverse();
-    let one = PolicySet::compile(&sources).expect("compiles");
-    let other = PolicySet::compile(&reversed).expect("compiles");
-    assert_eq!(one.hash(), other.hash());
-    assert!(one.policies().eq(other.policies()));
+    let forward_set = PolicySet::compile(&sources).expect("compiles");
+    let reversed_set = PolicySet::compile(&reversed).expect("compiles");
+    assert_eq!(forward_set.hash(), reversed_set.hash());
+    assert!(forward_set.policies().eq(reversed_set.policies()));
 }
 
 #[test]
 fn the_hash_covers_names_and_texts() {
     let hash = |sources: &[Source]| PolicySet::compile(sources).expect("compiles").hash();
-    let base = hash(&[named("a.cedar")]);
-    assert_ne!(base, hash(&[named("b.cedar")]));
-    assert_ne!(base, hash(&[named("a.cedar"), named("b.cedar")]));
+    let base = hash(&[source_named("a.cedar")]);
+    assert_ne!(base, hash(&[source_named("b.cedar")]));
+    assert_ne!(base, hash(&[source_named("a.cedar"), source_named("b.cedar")]));
     assert_ne!(
         base,
         hash(&[Source {
             name: "a.cedar".to_owned(),
-            text: format!("{FINE}\n")
+            text: format!("{VALID_POLICY}\n")
         }])
     );
 }
 
 #[test]
 fn policies_are_named_by_file_and_line() {
-    let set = compile(&format!("// header\n\n@id(\"one\")\n{FINE}\n{FINE}"));
-    let shown: Vec<String> = set.policies().map(ToString::to_string).collect();
+    let set = compile(&format!("// header\n\n@id(\"one\")\n{VALID_POLICY}\n{VALID_POLICY}"));
+    let descriptions: Vec<String> = set.policies().map(ToString::to_string).collect();
     assert_eq!(
-        shown,
+        descriptions,
         [
             r#"permit "one"  policies/test.cedar:3"#,
             r#"permit "policies/test.cedar#2"  policies/test.cedar:5"#
@@ -413,7 +424,7 @@ fn policies_are_named_by_file_and_line() {
 
 #[test]
 fn the_deepest_policy_that_is_accepted_is_decided_on_a_small_stack() {
-    let worst: Vec<String> = [
+    let deepest_policies: Vec<String> = [
         ("1", " + 1", " > 0"),
         ("true", " && true", ""),
         ("context.localHour == 1", " || context.localHour == 1", ""),
@@ -439,9 +450,9 @@ fn the_deepest_policy_that_is_accepted_is_decided_on_a_small_stack() {
         })
     })
     .collect();
-    assert_eq!(worst.len(), 4);
-    for text in worst {
-        let decide = move || common::Ask::default().of(&compile(&text));
+    assert_eq!(deepest_policies.len(), 4);
+    for text in deepest_policies {
+        let decide = move || common::TestRequest::default().decide(&compile(&text));
         let thread = std::thread::Builder::new()
             .stack_size(limits::STACK_BYTES_MIN)
             .spawn(decide)
@@ -461,14 +472,14 @@ fn a_real_file_with_comments_strings_and_annotations_is_read_as_cedar_reads_it()
         forbid(principal, action == Action::"read", resource == Secret::"prod/a;b");
     "#;
     let set = compile(text);
-    let whole: cedar_policy::PolicySet = text.parse().expect("parses");
-    assert_eq!(set.len(), whole.num_of_policies());
+    let cedar_set: cedar_policy::PolicySet = text.parse().expect("parses");
+    assert_eq!(set.len(), cedar_set.num_of_policies());
     assert_eq!(source(text).text, text);
 }
 
 #[test]
 fn recompiling_a_change_equals_compiling_everything() {
-    let text = |id: &str| format!("@id(\"{id}\") {FINE}");
+    let text = |id: &str| format!("@id(\"{id}\") {VALID_POLICY}");
     let file = |name: &str, text: String| Source {
         name: name.to_owned(),
         text,
@@ -481,34 +492,37 @@ fn recompiling_a_change_equals_compiling_everything() {
         file("c", text("3")),
         file("d", text("1")),
     ];
-    let again = before.recompile(&after, u32::MAX).expect("compiles");
-    let anew = PolicySet::compile(&after).expect("compiles");
-    assert_eq!(again.hash(), anew.hash());
-    assert!(again.policies().eq(anew.policies()));
-    assert_eq!(common::Ask::default().of(&again), common::Ask::default().of(&anew));
+    let recompiled = before.recompile(&after, u32::MAX).expect("compiles");
+    let from_scratch = PolicySet::compile(&after).expect("compiles");
+    assert_eq!(recompiled.hash(), from_scratch.hash());
+    assert!(recompiled.policies().eq(from_scratch.policies()));
+    assert_eq!(
+        common::TestRequest::default().decide(&recompiled),
+        common::TestRequest::default().decide(&from_scratch)
+    );
 }
 
 #[test]
 fn a_new_vocabulary_checks_all_sources_again() {
-    let asks = source(r#"forbid(principal, action == Action::"write", resource) unless { context.cas };"#);
-    let before = PolicySet::compile_at(std::slice::from_ref(&asks), 2).expect("compiles");
-    assert!(before.recompile(std::slice::from_ref(&asks), 2).is_ok());
-    let refused = before.recompile(&[asks], 1).unwrap_err().to_string();
-    assert!(refused.contains("cas"), "{refused}");
+    let cas_policy = source(r#"forbid(principal, action == Action::"write", resource) unless { context.cas };"#);
+    let before = PolicySet::compile_at(std::slice::from_ref(&cas_policy), 2).expect("compiles");
+    assert!(before.recompile(std::slice::from_ref(&cas_policy), 2).is_ok());
+    let message = before.recompile(&[cas_policy], 1).unwrap_err().to_string();
+    assert!(message.contains("cas"), "{message}");
 }
 
 #[test]
 fn reused_sources_count_for_ids_and_limits() {
-    let kept = Source {
+    let reused = Source {
         name: "a".to_owned(),
-        text: format!("@id(\"x\") {FINE}"),
+        text: format!("@id(\"x\") {VALID_POLICY}"),
     };
-    let before = PolicySet::compile(std::slice::from_ref(&kept)).expect("compiles");
+    let before = PolicySet::compile(std::slice::from_ref(&reused)).expect("compiles");
     let added = Source {
         name: "b".to_owned(),
-        text: format!("\n@id(\"X\") {FINE}"),
+        text: format!("\n@id(\"X\") {VALID_POLICY}"),
     };
-    let Err(CompileError::IdDuplicate { first, second, .. }) = before.recompile(&[added, kept.clone()], u32::MAX)
+    let Err(CompileError::IdDuplicate { first, second, .. }) = before.recompile(&[added, reused.clone()], u32::MAX)
     else {
         panic!("accepted, or refused otherwise")
     };
@@ -521,18 +535,18 @@ fn reused_sources_count_for_ids_and_limits() {
         text: ";".repeat(limits::POLICIES_MAX),
     };
     assert!(matches!(
-        before.recompile(&[many, kept], u32::MAX),
+        before.recompile(&[many, reused], u32::MAX),
         Err(CompileError::PoliciesTooMany { .. })
     ));
 }
 
 #[test]
 fn feature_level_1_uses_the_first_vocabulary() {
-    let asks = source(r#"forbid(principal, action == Action::"write", resource) unless { context.cas };"#);
-    assert!(PolicySet::compile(std::slice::from_ref(&asks)).is_ok());
-    assert!(PolicySet::compile_at(std::slice::from_ref(&asks), 2).is_ok());
-    let refused = PolicySet::compile_at(&[asks], 1).unwrap_err().to_string();
-    assert!(refused.contains("cas"), "{refused}");
+    let cas_policy = source(r#"forbid(principal, action == Action::"write", resource) unless { context.cas };"#);
+    assert!(PolicySet::compile(std::slice::from_ref(&cas_policy)).is_ok());
+    assert!(PolicySet::compile_at(std::slice::from_ref(&cas_policy), 2).is_ok());
+    let message = PolicySet::compile_at(&[cas_policy], 1).unwrap_err().to_string();
+    assert!(message.contains("cas"), "{message}");
     let plain = source(r#"permit(principal, action == Action::"write", resource) when { context.logHour > 6 };"#);
     assert!(PolicySet::compile_at(&[plain], 1).is_ok());
 }
@@ -547,17 +561,17 @@ fn only_policies_on_writes_can_use_context_cas() {
 
 #[test]
 fn a_text_moved_to_another_name_is_checked_under_that_name() {
-    let before = PolicySet::compile(&[named("a")]).expect("compiles");
-    let after = before.recompile(&[named("b")], u32::MAX).expect("compiles");
+    let before = PolicySet::compile(&[source_named("a")]).expect("compiles");
+    let after = before.recompile(&[source_named("b")], u32::MAX).expect("compiles");
     assert_eq!(
         after.policies().next().map(ToString::to_string).as_deref(),
         Some(r#"permit "b#1"  b:1"#)
     );
 }
 
-/// Pieces of valid policies and, less often, of broken ones.
+/// Generates pieces of valid policies and, less often, of broken ones.
 fn piece() -> impl Strategy<Value = &'static str> {
-    let whole = vec![
+    let valid = vec![
         "permit(principal, action, resource);",
         "forbid(principal, action, resource) when { context.logTime > 0 };",
         "permit(principal == Agent::\"a;b\", action, resource) unless { context.logTime > 0 };",
@@ -580,7 +594,7 @@ fn piece() -> impl Strategy<Value = &'static str> {
         "\u{3000}",
         "é",
     ];
-    prop_oneof![9 => select(whole), 1 => select(broken)]
+    prop_oneof![9 => select(valid), 1 => select(broken)]
 }
 
 proptest! {
@@ -589,8 +603,8 @@ proptest! {
     #[test]
     fn text_is_split_like_cedar_does(pieces in prop::collection::vec(piece(), 0..12)) {
         let text = pieces.concat();
-        let whole = text.parse::<cedar_policy::PolicySet>();
-        match (PolicySet::compile(&[source(&text)]), whole) {
+        let cedar_result = text.parse::<cedar_policy::PolicySet>();
+        match (PolicySet::compile(&[source(&text)]), cedar_result) {
             (Ok(ours), Ok(cedars)) => prop_assert_eq!(ours.len(), cedars.num_of_policies()),
             // Cedar may accept text that this crate refuses for other reasons (ids, warnings), but never the reverse.
             (Err(CompileError::Syntax(problems)), Ok(_)) => prop_assert!(false, "{} refused: {}", text, problems),

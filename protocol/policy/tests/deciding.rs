@@ -1,11 +1,11 @@
 //! Tests which requests are allowed or denied, and why.
 
-use crate::common::{self, Ask, compile, night, noon};
+use crate::common::{self, TestRequest, compile, night, noon};
 use symbolon_policy::{
     Action, DecisionError, InputDefect, Miss, PathDefect, PolicySet, PrincipalKind, Reason, Resource,
 };
 
-const OFFICE: &str = r#"
+const OFFICE_HOURS: &str = r#"
 @id("billing-readers")
 permit(principal in Group::"billing", action == Action::"read", resource in Folder::"prod/stripe");
 
@@ -19,16 +19,16 @@ fn the_empty_set_denies_every_action_to_everyone() {
     let set = PolicySet::empty();
     for action in Action::ALL {
         for kind in common::KINDS {
-            let decision = Ask {
+            let decision = TestRequest {
                 kind,
                 action,
-                ..Ask::default()
+                ..TestRequest::default()
             }
-            .of(&set);
+            .decide(&set);
             assert!(!decision.allowed(), "{kind:?} {action:?}");
         }
     }
-    assert_eq!(Ask::default().of(&set).reason(), Reason::NoPolicy);
+    assert_eq!(TestRequest::default().decide(&set).reason(), Reason::NoPolicy);
     assert!(set.is_empty());
 }
 
@@ -41,20 +41,24 @@ fn a_set_compiled_from_no_source_is_the_empty_set() {
 
 #[test]
 fn office_hours_allow_by_day_and_forbid_by_night() {
-    let set = compile(OFFICE);
-    let ask = Ask {
+    let set = compile(OFFICE_HOURS);
+    let request = TestRequest {
         groups: &["billing"],
         path: "prod/stripe/key",
-        ..Ask::default()
+        ..TestRequest::default()
     };
-    let day = Ask {
+    let day = TestRequest {
         local: noon(),
-        ..ask.clone()
+        ..request.clone()
     }
-    .of(&set);
+    .decide(&set);
     assert!(day.allowed());
     assert_eq!(day.explain(), [r#"permit "billing-readers"  policies/test.cedar:2"#]);
-    let night = Ask { local: night(), ..ask }.of(&set);
+    let night = TestRequest {
+        local: night(),
+        ..request
+    }
+    .decide(&set);
     assert_eq!(night.reason(), Reason::Forbid);
     assert_eq!(
         night.explain(),
@@ -69,20 +73,20 @@ fn forbid_wins_over_any_number_of_permits() {
            permit(principal is Agent, action == Action::"read", resource in Folder::"prod");
            @id("stop") forbid(principal, action == Action::"read", resource == Secret::"prod/stripe/key");"#,
     );
-    let decision = Ask {
+    let decision = TestRequest {
         path: "prod/stripe/key",
-        ..Ask::default()
+        ..TestRequest::default()
     }
-    .of(&set);
+    .decide(&set);
     assert_eq!(decision.reason(), Reason::Forbid);
     assert_eq!(decision.determining().len(), 1);
     assert_eq!(&*decision.determining()[0].id, "stop");
     assert!(
-        Ask {
+        TestRequest {
             path: "prod/stripe/other",
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
 }
@@ -93,7 +97,7 @@ fn all_permits_that_apply_are_named_in_the_order_of_the_file() {
         r#"@id("z") permit(principal, action, resource is Secret);
            @id("a") permit(principal is Agent, action == Action::"read", resource);"#,
     );
-    let decision = Ask::default().of(&set);
+    let decision = TestRequest::default().decide(&set);
     let ids: Vec<&str> = decision.determining().iter().map(|policy| &*policy.id).collect();
     assert_eq!(ids, ["z", "a"]);
 }
@@ -105,7 +109,7 @@ fn an_overflow_in_a_permit_denies_although_another_permits() {
            @id("overflow") permit(principal, action == Action::"read", resource)
            when { context.logTime * 9223372036854775807 > 0 };"#,
     );
-    let decision = Ask::default().of(&set);
+    let decision = TestRequest::default().decide(&set);
     assert_eq!(decision.reason(), Reason::EvaluationError);
     assert!(decision.determining().is_empty());
     assert!(
@@ -122,7 +126,7 @@ fn an_overflow_in_a_forbid_denies_although_cedar_would_skip_it() {
            forbid(principal, action == Action::"read", resource)
            when { context.logTime * 9223372036854775807 > 0 };"#,
     );
-    assert_eq!(Ask::default().of(&set).reason(), Reason::EvaluationError);
+    assert_eq!(TestRequest::default().decide(&set).reason(), Reason::EvaluationError);
 }
 
 #[test]
@@ -133,33 +137,33 @@ fn a_failing_policy_denies_only_in_its_scope() {
            when { context.logTime * 9223372036854775807 > 0 };"#,
     );
     assert!(
-        Ask {
+        TestRequest {
             path: "test/key",
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
     assert!(
-        !Ask {
+        !TestRequest {
             path: "prod/key",
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
 }
 
 #[test]
 fn a_policy_that_needs_local_circumstances_denies_where_there_are_none() {
-    let set = compile(OFFICE);
-    let ask = Ask {
+    let set = compile(OFFICE_HOURS);
+    let request = TestRequest {
         groups: &["billing"],
         path: "prod/stripe/key",
         local: None,
-        ..Ask::default()
+        ..TestRequest::default()
     };
-    let decision = ask.of(&set);
+    let decision = request.decide(&set);
     assert_eq!(decision.reason(), Reason::EvaluationError);
     assert!(matches!(&decision.errors()[0], DecisionError::Policy { policy, .. } if &*policy.id == "office-hours"));
 }
@@ -168,11 +172,11 @@ fn a_policy_that_needs_local_circumstances_denies_where_there_are_none() {
 fn a_policy_that_needs_no_local_circumstances_is_decided_without_them() {
     let set = compile(r#"permit(principal, action == Action::"read", resource);"#);
     assert!(
-        Ask {
+        TestRequest {
             local: None,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
 }
@@ -180,20 +184,20 @@ fn a_policy_that_needs_no_local_circumstances_is_decided_without_them() {
 #[test]
 fn local_circumstances_never_enter_the_decision_on_a_write() {
     let set = compile(r#"permit(principal, action == Action::"write", resource) when { !(context has localHour) };"#);
-    let by_day = Ask {
+    let by_day = TestRequest {
         action: Action::Write,
         local: noon(),
-        ..Ask::default()
+        ..TestRequest::default()
     }
-    .of(&set);
-    let alone = Ask {
+    .decide(&set);
+    let without_local = TestRequest {
         action: Action::Write,
         local: None,
-        ..Ask::default()
+        ..TestRequest::default()
     }
-    .of(&set);
+    .decide(&set);
     assert!(by_day.allowed());
-    assert_eq!(by_day, alone);
+    assert_eq!(by_day, without_local);
 }
 
 #[test]
@@ -202,25 +206,25 @@ fn log_time_decides_writes() {
         r#"permit(principal, action == Action::"write", resource)
            when { context.logHour >= 7 && context.logHour < 19 && context.logWeekday <= 5 };"#,
     );
-    let at = |log_time_ms| {
-        Ask {
+    let allowed_at = |log_time_ms| {
+        TestRequest {
             action: Action::Write,
             log_time_ms,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     };
     const HOUR: u64 = 3_600_000;
     // 1 January 1970 was a Thursday.
-    assert!(!at(7 * HOUR - 1));
-    assert!(at(7 * HOUR));
-    assert!(at(19 * HOUR - 1));
-    assert!(!at(19 * HOUR));
-    assert!(at((24 + 12) * HOUR), "Friday");
-    assert!(!at((48 + 12) * HOUR), "Saturday");
-    assert!(!at((72 + 12) * HOUR), "Sunday");
-    assert!(at((96 + 12) * HOUR), "Monday");
+    assert!(!allowed_at(7 * HOUR - 1));
+    assert!(allowed_at(7 * HOUR));
+    assert!(allowed_at(19 * HOUR - 1));
+    assert!(!allowed_at(19 * HOUR));
+    assert!(allowed_at((24 + 12) * HOUR), "Friday");
+    assert!(!allowed_at((48 + 12) * HOUR), "Saturday");
+    assert!(!allowed_at((72 + 12) * HOUR), "Sunday");
+    assert!(allowed_at((96 + 12) * HOUR), "Monday");
 }
 
 #[test]
@@ -230,13 +234,13 @@ fn a_policy_can_refuse_writes_that_do_not_state_the_version_that_they_follow() {
            forbid(principal, action == Action::"write", resource in Folder::"prod") unless { context.cas };"#,
     );
     let write = |path, cas| {
-        Ask {
+        TestRequest {
             action: Action::Write,
             path,
             cas,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
     };
     assert!(write("prod/key", Some(true)).allowed());
     assert!(!write("prod/key", Some(false)).allowed());
@@ -247,25 +251,25 @@ fn a_policy_can_refuse_writes_that_do_not_state_the_version_that_they_follow() {
         symbolon_policy::Reason::EvaluationError,
         "what is not known denies"
     );
-    let delete = Ask {
+    let delete = TestRequest {
         action: Action::Delete,
         cas: Some(false),
-        ..Ask::default()
+        ..TestRequest::default()
     };
-    assert!(delete.of(&set).allowed());
-    let asked = |ask: Ask<'_>| *ask.of(&set).inputs_digest();
-    let stated = write("prod/key", Some(true));
-    let plain = write("prod/key", Some(false));
-    assert_ne!(stated.inputs_digest(), plain.inputs_digest());
-    let (one, other) = (Some(true), Some(false));
+    assert!(delete.decide(&set).allowed());
+    let digest_of = |request: TestRequest<'_>| *request.decide(&set).inputs_digest();
+    let with_cas = write("prod/key", Some(true));
+    let without_cas = write("prod/key", Some(false));
+    assert_ne!(with_cas.inputs_digest(), without_cas.inputs_digest());
+    let (cas_on, cas_off) = (Some(true), Some(false));
     assert_eq!(
-        asked(Ask {
-            cas: one,
-            ..Ask::default()
+        digest_of(TestRequest {
+            cas: cas_on,
+            ..TestRequest::default()
         }),
-        asked(Ask {
-            cas: other,
-            ..Ask::default()
+        digest_of(TestRequest {
+            cas: cas_off,
+            ..TestRequest::default()
         }),
         "a read has nothing to state"
     );
@@ -277,22 +281,22 @@ fn a_source_network_decides_reads_and_mapped_addresses_are_ipv4() {
         r#"permit(principal, action == Action::"read", resource)
            when { context.sourceAddress.isInRange(ip("10.0.0.0/8")) };"#,
     );
-    let from = |source: &str| {
+    let allowed_from = |source: &str| {
         let local = noon().map(|local| common::LocalFacts {
             source: source.parse().expect("an address"),
             ..local
         });
-        Ask {
+        TestRequest {
             local,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     };
-    assert!(from("10.1.2.3"));
-    assert!(from("::ffff:10.1.2.3"));
-    assert!(!from("11.1.2.3"));
-    assert!(!from("2001:db8::1"));
+    assert!(allowed_from("10.1.2.3"));
+    assert!(allowed_from("::ffff:10.1.2.3"));
+    assert!(!allowed_from("11.1.2.3"));
+    assert!(!allowed_from("2001:db8::1"));
 }
 
 #[test]
@@ -302,13 +306,13 @@ fn a_region_must_be_asked_for_before_it_is_used() {
            when { context has sourceRegion && context.sourceRegion == "eu" };"#,
     );
     let unknown = noon().map(|local| common::LocalFacts { region: None, ..local });
-    assert!(Ask::default().of(&guarded).allowed());
+    assert!(TestRequest::default().decide(&guarded).allowed());
     assert_eq!(
-        Ask {
+        TestRequest {
             local: unknown,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&guarded)
+        .decide(&guarded)
         .reason(),
         Reason::NoPolicy
     );
@@ -327,19 +331,19 @@ fn owner_purpose_id_and_part_of_a_name_can_be_asked_for() {
            };"#,
     );
     assert!(
-        Ask {
+        TestRequest {
             path: "prod/key",
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
     assert!(
-        !Ask {
+        !TestRequest {
             path: "test/key",
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
 }
@@ -353,11 +357,11 @@ fn no_permit_is_explained_by_the_nearest_policies() {
            @id("other-kind") permit(principal is Operator, action == Action::"read", resource);
            @id("a-forbid") forbid(principal, action == Action::"read", resource in Folder::"test");"#,
     );
-    let decision = Ask {
+    let decision = TestRequest {
         path: "prod/github/key",
-        ..Ask::default()
+        ..TestRequest::default()
     }
-    .of(&set);
+    .decide(&set);
     assert_eq!(decision.reason(), Reason::NoPolicy);
     let near: Vec<(&str, &Miss)> = decision
         .nearest()
@@ -381,106 +385,114 @@ fn the_nearest_policies_are_few() {
     let policies: String = (0..200)
         .map(|n| format!("permit(principal, action == Action::\"read\", resource == Secret::\"other/{n}\");\n"))
         .collect();
-    let decision = Ask::default().of(&compile(&policies));
+    let decision = TestRequest::default().decide(&compile(&policies));
     assert_eq!(decision.nearest().len(), symbolon_policy::limits::NEAREST_MAX);
 }
 
 #[test]
 fn requests_outside_the_schema_are_always_denied() {
     let set = compile("permit(principal, action, resource);");
-    let defect = |ask: Ask<'_>| ask.of(&set).errors().first().cloned();
-    let refused = Some(DecisionError::Input(InputDefect::NotApplicable));
+    let defect = |request: TestRequest<'_>| request.decide(&set).errors().first().cloned();
+    let not_applicable = Some(DecisionError::Input(InputDefect::NotApplicable));
     let folder = Resource::Folder {
         tenant: "acme",
         path: "prod",
     };
     assert_eq!(
-        defect(Ask {
+        defect(TestRequest {
             kind: PrincipalKind::Node,
-            ..Ask::default()
+            ..TestRequest::default()
         }),
-        refused
+        not_applicable
     );
     assert_eq!(
-        defect(Ask {
+        defect(TestRequest {
             resource: Some(folder),
-            ..Ask::default()
+            ..TestRequest::default()
         }),
-        refused
+        not_applicable
     );
     assert_eq!(
-        defect(Ask {
+        defect(TestRequest {
             resource: Some(Resource::Cluster),
-            ..Ask::default()
+            ..TestRequest::default()
         }),
-        refused
+        not_applicable
     );
-    let status = Ask {
+    let status = TestRequest {
         kind: PrincipalKind::Node,
         action: Action::ReadStatus,
         resource: Some(Resource::Cluster),
-        ..Ask::default()
+        ..TestRequest::default()
     };
-    assert!(status.of(&set).allowed());
+    assert!(status.decide(&set).allowed());
 }
 
 #[test]
 fn a_malformed_request_is_denied_whatever_the_policies_say() {
     let set = compile("permit(principal, action, resource);");
-    let denied = |ask: Ask<'_>, defect: InputDefect| {
-        let decision = ask.of(&set);
+    let assert_denied = |request: TestRequest<'_>, defect: InputDefect| {
+        let decision = request.decide(&set);
         assert_eq!(decision.reason(), Reason::EvaluationError);
         assert_eq!(decision.errors(), [DecisionError::Input(defect)]);
     };
-    let path = |path: &str, defect| denied(Ask { path, ..Ask::default() }, InputDefect::Path(defect));
-    path("", PathDefect::Empty);
-    path("/prod", PathDefect::EmptySegment);
-    path("prod/", PathDefect::EmptySegment);
-    path("prod//key", PathDefect::EmptySegment);
-    path("prod/../test", PathDefect::DotSegment);
-    path("./prod", PathDefect::DotSegment);
-    path("prod/\u{202e}yek", PathDefect::HiddenCharacter);
-    path(&"a/".repeat(200), PathDefect::TooDeep);
-    path(&"a".repeat(1_025), PathDefect::TooLong);
-    denied(
-        Ask {
+    let assert_bad_path = |assert_bad_path: &str, defect| {
+        assert_denied(
+            TestRequest {
+                path: assert_bad_path,
+                ..TestRequest::default()
+            },
+            InputDefect::Path(defect),
+        )
+    };
+    assert_bad_path("", PathDefect::Empty);
+    assert_bad_path("/prod", PathDefect::EmptySegment);
+    assert_bad_path("prod/", PathDefect::EmptySegment);
+    assert_bad_path("prod//key", PathDefect::EmptySegment);
+    assert_bad_path("prod/../test", PathDefect::DotSegment);
+    assert_bad_path("./prod", PathDefect::DotSegment);
+    assert_bad_path("prod/\u{202e}yek", PathDefect::HiddenCharacter);
+    assert_bad_path(&"a/".repeat(200), PathDefect::TooDeep);
+    assert_bad_path(&"a".repeat(1_025), PathDefect::TooLong);
+    assert_denied(
+        TestRequest {
             name: "",
-            ..Ask::default()
+            ..TestRequest::default()
         },
         InputDefect::PrincipalName,
     );
-    denied(
-        Ask {
+    assert_denied(
+        TestRequest {
             name: "spiffe://acme/\n",
-            ..Ask::default()
+            ..TestRequest::default()
         },
         InputDefect::PrincipalName,
     );
-    denied(
-        Ask {
+    assert_denied(
+        TestRequest {
             groups: &["billing", ""],
-            ..Ask::default()
+            ..TestRequest::default()
         },
         InputDefect::GroupName,
     );
-    denied(
-        Ask {
+    assert_denied(
+        TestRequest {
             groups: &["g"; 65],
-            ..Ask::default()
+            ..TestRequest::default()
         },
         InputDefect::GroupsTooMany,
     );
-    denied(
-        Ask {
+    assert_denied(
+        TestRequest {
             tenant: "",
-            ..Ask::default()
+            ..TestRequest::default()
         },
         InputDefect::TenantName,
     );
-    denied(
-        Ask {
+    assert_denied(
+        TestRequest {
             log_time_ms: u64::MAX,
-            ..Ask::default()
+            ..TestRequest::default()
         },
         InputDefect::TimeOutOfRange,
     );
@@ -488,64 +500,64 @@ fn a_malformed_request_is_denied_whatever_the_policies_say() {
 
 #[test]
 fn the_inputs_digest_changes_with_every_input_and_the_set_hash_with_every_byte() {
-    let set = compile(OFFICE);
-    let base = Ask::default().of(&set);
-    let other_local = |change: fn(common::LocalFacts) -> common::LocalFacts| Ask {
+    let set = compile(OFFICE_HOURS);
+    let base = TestRequest::default().decide(&set);
+    let other_local = |change: fn(common::LocalFacts) -> common::LocalFacts| TestRequest {
         local: noon().map(change),
-        ..Ask::default()
+        ..TestRequest::default()
     };
     let changed = [
-        Ask {
+        TestRequest {
             kind: PrincipalKind::Workload,
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             id: [8; 16],
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             name: "spiffe://acme/other",
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             groups: &["billing"],
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             groups: &["bill", "ing"],
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             owner: "other",
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             purpose: "other",
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             action: Action::List,
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             path: "other",
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             tenant: "other",
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             resource: Some(Resource::Cluster),
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             log_time_ms: 1,
-            ..Ask::default()
+            ..TestRequest::default()
         },
-        Ask {
+        TestRequest {
             local: None,
-            ..Ask::default()
+            ..TestRequest::default()
         },
         other_local(|local| common::LocalFacts { time_ms: 1, ..local }),
         other_local(|local| common::LocalFacts {
@@ -566,14 +578,17 @@ fn the_inputs_digest_changes_with_every_input_and_the_set_hash_with_every_byte()
             ..local
         }),
     ];
-    let mut digests: Vec<[u8; 32]> = changed.iter().map(|ask| *ask.of(&set).inputs_digest()).collect();
+    let mut digests: Vec<[u8; 32]> = changed
+        .iter()
+        .map(|request| *request.decide(&set).inputs_digest())
+        .collect();
     digests.push(*base.inputs_digest());
     let count = digests.len();
     digests.sort_unstable();
     digests.dedup();
     assert_eq!(digests.len(), count);
     assert_eq!(*base.set_hash(), set.hash());
-    assert_ne!(compile(&format!("{OFFICE} ")).hash(), set.hash());
+    assert_ne!(compile(&format!("{OFFICE_HOURS} ")).hash(), set.hash());
 }
 
 #[test]

@@ -1,17 +1,27 @@
 //! Tests that names are compared byte for byte: no wildcards, no prefixes, no similar names.
 
-use crate::common::{Ask, compile};
+use crate::common::{TestRequest, compile};
 use symbolon_policy::{Action, PolicySet, Resource};
 
 fn may_read(set: &PolicySet, path: &str) -> bool {
-    Ask { path, ..Ask::default() }.of(set).allowed()
+    TestRequest {
+        path,
+        ..TestRequest::default()
+    }
+    .decide(set)
+    .allowed()
 }
 
-fn is_called(name_in_policy: &str, name: &str) -> bool {
+fn name_matches(name_in_policy: &str, name: &str) -> bool {
     let set = compile(&format!(
         "permit(principal == Agent::\"{name_in_policy}\", action == Action::\"read\", resource);"
     ));
-    Ask { name, ..Ask::default() }.of(&set).allowed()
+    TestRequest {
+        name,
+        ..TestRequest::default()
+    }
+    .decide(&set)
+    .allowed()
 }
 
 #[test]
@@ -40,12 +50,12 @@ fn a_forbid_on_a_folder_holds_for_the_folder_itself_when_it_is_listed() {
     );
     let may_list = |path: &str| {
         let resource = Some(Resource::Folder { tenant: "acme", path });
-        Ask {
+        TestRequest {
             action: Action::List,
             resource,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     };
     assert!(may_list("prod"));
@@ -70,25 +80,25 @@ fn a_secret_and_a_folder_of_one_path_are_two_things() {
 #[test]
 fn a_tenant_holds_its_own_and_no_other() {
     let set = compile(r#"permit(principal, action, resource in Tenant::"acme");"#);
-    let of = |tenant| {
-        Ask {
+    let allowed_in = |tenant| {
+        TestRequest {
             tenant,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     };
-    assert!(of("acme"));
-    assert!(!of("acme2"));
-    assert!(!of("ACME"));
+    assert!(allowed_in("acme"));
+    assert!(!allowed_in("acme2"));
+    assert!(!allowed_in("ACME"));
     let root = Some(Resource::Tenant { name: "acme" });
     assert!(
-        Ask {
+        TestRequest {
             action: Action::List,
             resource: root,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
 }
@@ -107,35 +117,35 @@ fn wildcards_in_principal_names_are_letters() {
         "a b",
         "[a-z]",
     ] {
-        assert!(is_called(name, name), "{name}");
-        assert!(!is_called(name, "spiffe://acme/billing-bot"), "{name}");
+        assert!(name_matches(name, name), "{name}");
+        assert!(!name_matches(name, "spiffe://acme/billing-bot"), "{name}");
     }
-    assert!(!is_called("spiffe://acme/*", "spiffe://acme/billing"));
-    assert!(!is_called("+", "a"));
-    assert!(!is_called("a/b", "a"));
+    assert!(!name_matches("spiffe://acme/*", "spiffe://acme/billing"));
+    assert!(!name_matches("+", "a"));
+    assert!(!name_matches("a/b", "a"));
 }
 
 #[test]
 fn a_wildcard_in_a_principals_name_matches_no_other() {
-    assert!(!is_called("spiffe://acme/billing-bot", "*"));
-    assert!(!is_called("spiffe://acme/billing-bot", "spiffe://acme/*"));
+    assert!(!name_matches("spiffe://acme/billing-bot", "*"));
+    assert!(!name_matches("spiffe://acme/billing-bot", "spiffe://acme/*"));
     // Nor does it act as a wildcard in `like`, where only the policy's text is a pattern.
     let set = compile(
         r#"permit(principal is Agent, action == Action::"read", resource) when { principal.name like "spiffe://acme/*" };"#,
     );
     assert!(
-        !Ask {
+        !TestRequest {
             name: "*",
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
 }
 
 #[test]
 fn names_that_look_alike_are_others() {
-    for other in [
+    for lookalike in [
         "spiffe://acme/Billing-bot",
         "spiffe://acme/billing-bot ",
         " spiffe://acme/billing-bot",
@@ -146,51 +156,51 @@ fn names_that_look_alike_are_others() {
         "spiffe://acme/billing-bot\u{200b}",
         "spiffe://acme/billing-bot\0",
     ] {
-        assert!(!is_called("spiffe://acme/billing-bot", other), "{other:?}");
+        assert!(!name_matches("spiffe://acme/billing-bot", lookalike), "{lookalike:?}");
     }
-    assert!(is_called("spiffe://acme/billing-bot", "spiffe://acme/billing-bot"));
+    assert!(name_matches("spiffe://acme/billing-bot", "spiffe://acme/billing-bot"));
 }
 
 #[test]
 fn one_name_in_two_unicode_forms_is_two_names() {
-    assert!(!is_called("caf\u{e9}", "cafe\u{301}"));
-    assert!(is_called("caf\u{e9}", "caf\u{e9}"));
+    assert!(!name_matches("caf\u{e9}", "cafe\u{301}"));
+    assert!(name_matches("caf\u{e9}", "caf\u{e9}"));
 }
 
 #[test]
 fn a_group_is_not_a_principal_of_its_name() {
     let set = compile(r#"permit(principal == Agent::"billing", action == Action::"read", resource);"#);
     assert!(
-        !Ask {
+        !TestRequest {
             groups: &["billing"],
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
     let set =
         compile(r#"permit(principal in Group::"spiffe://acme/billing-bot", action == Action::"read", resource);"#);
-    assert!(!Ask::default().of(&set).allowed());
+    assert!(!TestRequest::default().decide(&set).allowed());
 }
 
 #[test]
 fn kinds_of_one_name_are_different_principals() {
     let set =
         compile(r#"permit(principal == Workload::"spiffe://acme/billing-bot", action == Action::"read", resource);"#);
-    assert!(!Ask::default().of(&set).allowed());
+    assert!(!TestRequest::default().decide(&set).allowed());
     assert!(
-        Ask {
+        TestRequest {
             kind: symbolon_policy::PrincipalKind::Workload,
-            ..Ask::default()
+            ..TestRequest::default()
         }
-        .of(&set)
+        .decide(&set)
         .allowed()
     );
 }
 
 #[test]
 fn a_quote_in_a_name_stays_in_the_name() {
-    assert!(is_called(r#"a\"b"#, "a\"b"));
-    assert!(is_called(r"a\\b", r"a\b"));
-    assert!(!is_called("ab", "a\"b"));
+    assert!(name_matches(r#"a\"b"#, "a\"b"));
+    assert!(name_matches(r"a\\b", r"a\b"));
+    assert!(!name_matches("ab", "a\"b"));
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use crate::common::{self, Ask, KINDS, LocalFacts, noon, source};
+use crate::common::{self, KINDS, LocalFacts, TestRequest, noon, source};
 use cedar_policy::{Authorizer, Context, Decision, Effect, Entities, EntityUid, PolicySet as Whole, Request, Schema};
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use symbolon_policy::{Action, DecisionError, PolicySet, Reason, Resource, SCHEMA_TEXT};
 
 /// The actions that all nodes decide from the log, listed here independently of the code under test.
-const APPLIED: [Action; 5] = [
+const REPLICATED_ACTIONS: [Action; 5] = [
     Action::Write,
     Action::WriteMetadata,
     Action::Delete,
@@ -39,8 +39,8 @@ const TENANTS: [&str; 2] = ["acme", "prod"];
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| Schema::from_cedarschema_str(SCHEMA_TEXT).expect("valid").0);
 
-/// The actions that clients ask for; nodes decide the others on the way.
-fn asked_for() -> Vec<Action> {
+/// Returns the actions that clients can request. Nodes evaluate the other actions internally.
+fn client_actions() -> Vec<Action> {
     Action::ALL
         .into_iter()
         .filter(|action| !matches!(action, Action::Approve | Action::Risk))
@@ -60,7 +60,7 @@ fn principal_scope() -> impl Strategy<Value = String> {
 }
 
 fn action_scope() -> impl Strategy<Value = String> {
-    let names: Vec<&str> = asked_for().into_iter().map(Action::name).collect();
+    let names: Vec<&str> = client_actions().into_iter().map(Action::name).collect();
     let many = names.clone();
     prop_oneof![
         2 => Just("action".to_owned()),
@@ -86,7 +86,7 @@ fn resource_scope() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Conditions that are met, are not met, or fail, depending on the request.
+/// Generates conditions that are true, false or fail to evaluate, depending on the request.
 fn condition() -> impl Strategy<Value = &'static str> {
     select(vec![
         "",
@@ -125,11 +125,11 @@ fn policy() -> impl Strategy<Value = String> {
 }
 
 #[derive(Clone, Debug)]
-struct Question {
-    ask: Ask<'static>,
+struct GeneratedRequest {
+    request: TestRequest<'static>,
 }
 
-fn question() -> impl Strategy<Value = Question> {
+fn generated_request() -> impl Strategy<Value = GeneratedRequest> {
     let groups = select(vec![
         &[][..],
         &["billing"][..],
@@ -151,13 +151,13 @@ fn question() -> impl Strategy<Value = Question> {
             }
         ),
     ];
-    let who = (
+    let principal = (
         select(KINDS.to_vec()),
         select(NAMES.to_vec()),
         groups,
         select(vec!["ops@acme", "other"]),
     );
-    (who, select(asked_for()), resource, 0_u64..24 * 14, local).prop_map(
+    (principal, select(client_actions()), resource, 0_u64..24 * 14, local).prop_map(
         |((kind, name, groups, owner), action, (tenant, path, choice), hours, local)| {
             let resource = match action {
                 // One in ten requests may be one that the schema does not have.
@@ -167,7 +167,7 @@ fn question() -> impl Strategy<Value = Question> {
                 Action::List | Action::ReadMetadata if choice < 6 => Resource::Tenant { name: tenant },
                 _ => Resource::Secret { tenant, path },
             };
-            let ask = Ask {
+            let request = TestRequest {
                 kind,
                 name,
                 groups,
@@ -176,9 +176,9 @@ fn question() -> impl Strategy<Value = Question> {
                 resource: Some(resource),
                 log_time_ms: hours * 3_600_000,
                 local,
-                ..Ask::default()
+                ..TestRequest::default()
             };
-            Question { ask }
+            GeneratedRequest { request }
         },
     )
 }
@@ -200,31 +200,36 @@ fn entity(kind: &str, id: &str, attrs: Value, parents: Vec<Value>) -> Value {
     json!({ "uid": uid(kind, id), "attrs": attrs, "parents": parents })
 }
 
-/// The direct parent of a path.
+/// Returns the entity UID of the direct parent of `path`: its folder, or the tenant.
 fn parent(path: &str, tenant: &str) -> Value {
     path.rsplit_once('/')
         .map_or_else(|| uid("Tenant", tenant), |(above, _)| uid("Folder", above))
 }
 
-fn entities(ask: &Ask<'_>, strict: bool) -> (Entities, EntityUid, EntityUid) {
-    let kind = format!("{:?}", ask.kind);
+fn entities(test_request: &TestRequest<'_>, strict: bool) -> (Entities, EntityUid, EntityUid) {
+    let kind = format!("{:?}", test_request.kind);
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let attrs = json!({ "id": hex(&ask.id), "name": ask.name, "owner": ask.owner, "purpose": ask.purpose });
-    let mut all = vec![entity(
+    let attrs = json!({ "id": hex(&test_request.id), "name": test_request.name, "owner": test_request.owner, "purpose": test_request.purpose });
+    let mut json_entities = vec![entity(
         &kind,
-        ask.name,
+        test_request.name,
         attrs,
-        ask.groups.iter().map(|group| uid("Group", group)).collect(),
+        test_request.groups.iter().map(|group| uid("Group", group)).collect(),
     )];
-    all.extend(ask.groups.iter().map(|group| entity("Group", group, json!({}), vec![])));
-    let (resource_kind, id) = match ask.resource.expect("every question names one") {
+    json_entities.extend(
+        test_request
+            .groups
+            .iter()
+            .map(|group| entity("Group", group, json!({}), vec![])),
+    );
+    let (resource_kind, id) = match test_request.resource.expect("every question names one") {
         Resource::Secret { tenant, path } | Resource::Folder { tenant, path } => {
-            let is_secret = matches!(ask.resource, Some(Resource::Secret { .. }));
+            let is_secret = matches!(test_request.resource, Some(Resource::Secret { .. }));
             let kind = if is_secret { "Secret" } else { "Folder" };
-            all.push(entity(kind, path, json!({ "path": path }), vec![parent(path, tenant)]));
+            json_entities.push(entity(kind, path, json!({ "path": path }), vec![parent(path, tenant)]));
             let mut above = path;
             while let Some((folder, _)) = above.rsplit_once('/') {
-                all.push(entity(
+                json_entities.push(entity(
                     "Folder",
                     folder,
                     json!({ "path": folder }),
@@ -232,34 +237,39 @@ fn entities(ask: &Ask<'_>, strict: bool) -> (Entities, EntityUid, EntityUid) {
                 ));
                 above = folder;
             }
-            all.push(entity("Tenant", tenant, json!({}), vec![]));
+            json_entities.push(entity("Tenant", tenant, json!({}), vec![]));
             (kind, path)
         }
         Resource::Tenant { name } => {
-            all.push(entity("Tenant", name, json!({}), vec![]));
+            json_entities.push(entity("Tenant", name, json!({}), vec![]));
             ("Tenant", name)
         }
         Resource::Cluster => ("Cluster", "this"),
     };
     let schema = strict.then_some(&*SCHEMA);
-    let entities = Entities::from_json_value(Value::Array(all), schema).expect("entities conform to the schema");
-    let of = |kind: &str, id: &str| format!("{kind}::{id:?}").parse().expect("an entity");
-    (entities, of(&kind, ask.name), of(resource_kind, id))
+    let entities =
+        Entities::from_json_value(Value::Array(json_entities), schema).expect("entities conform to the schema");
+    let parse_uid = |kind: &str, id: &str| format!("{kind}::{id:?}").parse().expect("an entity");
+    (
+        entities,
+        parse_uid(&kind, test_request.name),
+        parse_uid(resource_kind, id),
+    )
 }
 
-fn context(ask: &Ask<'_>) -> Value {
+fn context(test_request: &TestRequest<'_>) -> Value {
     let mut context = json!({"approvals": 0});
-    let mut times = |prefix: &str, ms: u64| {
+    let mut set_time_fields = |prefix: &str, ms: u64| {
         let hours = ms / 3_600_000;
         context[format!("{prefix}Time")] = json!(ms);
         context[format!("{prefix}Hour")] = json!(hours % 24);
         // Day 4 was Monday, 5 January 1970.
         context[format!("{prefix}Weekday")] = json!((hours / 24 + 7 - 4) % 7 + 1);
     };
-    times("log", ask.log_time_ms);
-    let applied = APPLIED.contains(&ask.action);
-    if let Some(local) = ask.local.filter(|_| !applied) {
-        times("local", local.time_ms);
+    set_time_fields("log", test_request.log_time_ms);
+    let is_replicated = REPLICATED_ACTIONS.contains(&test_request.action);
+    if let Some(local) = test_request.local.filter(|_| !is_replicated) {
+        set_time_fields("local", local.time_ms);
         let address = match local.source {
             std::net::IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or(v6.to_string(), |v4| v4.to_string()),
             std::net::IpAddr::V4(v4) => v4.to_string(),
@@ -285,32 +295,34 @@ fn context(ask: &Ask<'_>) -> Value {
                 .collect::<String>()
         );
     }
-    if let Some(cas) = ask.cas.filter(|_| ask.action == Action::Write) {
+    if let Some(cas) = test_request.cas.filter(|_| test_request.action == Action::Write) {
         context["cas"] = json!(cas);
     }
     context
 }
 
-/// `None` if the schema has no such request.
-fn outcome_unsliced(policies: &[String], ask: &Ask<'_>) -> Option<Outcome> {
-    let whole: Whole = policies.join("\n").parse().expect("what was compiled parses");
-    let (entities, principal, resource) = entities(ask, true);
-    let action: EntityUid = format!("Action::{:?}", ask.action.name()).parse().expect("an entity");
-    let complete = ask.local.is_some() || APPLIED.contains(&ask.action);
-    let foreseen = SCHEMA.request_envs().any(|env| {
+/// Decides a request with Cedar's own authorizer, over all policies. Returns `None` if the schema has no such request.
+fn outcome_unsliced(policies: &[String], test_request: &TestRequest<'_>) -> Option<Outcome> {
+    let cedar_set: Whole = policies.join("\n").parse().expect("what was compiled parses");
+    let (entities, principal, resource) = entities(test_request, true);
+    let action: EntityUid = format!("Action::{:?}", test_request.action.name())
+        .parse()
+        .expect("an entity");
+    let complete = test_request.local.is_some() || REPLICATED_ACTIONS.contains(&test_request.action);
+    let in_schema = SCHEMA.request_envs().any(|env| {
         *env.principal() == *principal.type_name()
             && *env.action() == action
             && *env.resource() == *resource.type_name()
     });
-    if !foreseen {
+    if !in_schema {
         return None;
     }
-    let context = Context::from_json_value(context(ask), None).expect("a context");
+    let context = Context::from_json_value(context(test_request), None).expect("a context");
     // Without local context, the context deliberately does not match the schema.
     let schema = complete.then_some(&*SCHEMA);
     let request =
         Request::new(principal, action, resource, context, schema).expect("the request conforms to the schema");
-    let response = Authorizer::new().is_authorized(&request, &whole, &entities);
+    let response = Authorizer::new().is_authorized(&request, &cedar_set, &entities);
     let number = |id: &cedar_policy::PolicyId| id.to_string().trim_start_matches("policy").parse().expect("a number");
     let failed: BTreeMap<usize, String> = response
         .diagnostics()
@@ -322,7 +334,7 @@ fn outcome_unsliced(policies: &[String], ask: &Ask<'_>) -> Option<Outcome> {
     let determining: BTreeSet<usize> = response.diagnostics().reason().map(number).collect();
     let effect = determining
         .first()
-        .and_then(|number| whole.policy(&cedar_policy::PolicyId::new(format!("policy{number}"))));
+        .and_then(|number| cedar_set.policy(&cedar_policy::PolicyId::new(format!("policy{number}"))));
     let reason = match effect.map(cedar_policy::Policy::effect) {
         Some(Effect::Forbid) => Reason::Forbid,
         _ if !failed.is_empty() => Reason::EvaluationError,
@@ -345,8 +357,8 @@ fn outcome_unsliced(policies: &[String], ask: &Ask<'_>) -> Option<Outcome> {
     })
 }
 
-fn outcome_sliced(set: &PolicySet, ask: &Ask<'_>) -> Option<Outcome> {
-    let decision = ask.of(set);
+fn outcome_sliced(set: &PolicySet, test_request: &TestRequest<'_>) -> Option<Outcome> {
+    let decision = test_request.decide(set);
     let number = |policy: &symbolon_policy::PolicyRef| {
         // Sources have one policy per line.
         usize::try_from(policy.line).expect("small") - 1
@@ -369,8 +381,8 @@ fn outcome_sliced(set: &PolicySet, ask: &Ask<'_>) -> Option<Outcome> {
     })
 }
 
-/// Drops each policy that validation refuses: the generator makes some that can never apply.
-fn accepted(policies: Vec<String>) -> Vec<String> {
+/// Drops the policies that validation rejects, because the generator produces some that can never apply.
+fn valid_policies(policies: Vec<String>) -> Vec<String> {
     policies
         .into_iter()
         .filter(|policy| PolicySet::compile(&[source(policy)]).is_ok())
@@ -383,14 +395,14 @@ proptest! {
 
     #[test]
     fn slicing_does_not_change_decisions(
-        policies in prop::collection::vec(policy(), 1..40).prop_map(accepted),
-        questions in prop::collection::vec(question(), 24),
+        policies in prop::collection::vec(policy(), 1..40).prop_map(valid_policies),
+        questions in prop::collection::vec(generated_request(), 24),
     ) {
         let set = match PolicySet::compile(&[source(&policies.join("\n"))]) {
             Ok(set) => set,
             Err(error) => return Err(TestCaseError::fail(error.to_string())),
         };
-        for Question { ask } in &questions {
+        for GeneratedRequest { request: ask } in &questions {
             prop_assert_eq!(outcome_sliced(&set, ask), outcome_unsliced(&policies, ask), "{:?}\n{}", ask, policies.join("\n"));
         }
     }
@@ -400,18 +412,18 @@ proptest! {
 fn the_generator_reaches_every_reason() {
     use proptest::strategy::ValueTree as _;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let mut seen = std::collections::HashMap::<Option<Reason>, usize>::new();
+    let mut reason_counts = std::collections::HashMap::<Option<Reason>, usize>::new();
     for _ in 0..60 {
         let policies = prop::collection::vec(policy(), 1..40)
-            .prop_map(accepted)
+            .prop_map(valid_policies)
             .new_tree(&mut runner)
             .expect("a value")
             .current();
         let set = common::compile(&policies.join("\n"));
         for _ in 0..24 {
-            let question = question().new_tree(&mut runner).expect("a value").current();
-            *seen
-                .entry(outcome_sliced(&set, &question.ask).map(|outcome| outcome.reason))
+            let generated = generated_request().new_tree(&mut runner).expect("a value").current();
+            *reason_counts
+                .entry(outcome_sliced(&set, &generated.request).map(|outcome| outcome.reason))
                 .or_default() += 1;
         }
     }
@@ -421,6 +433,9 @@ fn the_generator_reaches_every_reason() {
         Reason::EvaluationError,
         Reason::NoPolicy,
     ] {
-        assert!(seen.get(&Some(reason)).is_some_and(|count| *count >= 20), "{seen:?}");
+        assert!(
+            reason_counts.get(&Some(reason)).is_some_and(|count| *count >= 20),
+            "{reason_counts:?}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! One request and its response, on a QUIC stream of their own. Clients and nodes share this code.
+//! Sends one request and receives its response on a separate QUIC stream. Clients and nodes share this code.
 #![forbid(unsafe_code)]
 
 use bytes::Bytes;
@@ -7,16 +7,16 @@ use std::pin::pin;
 
 /// The reason why a request got no response.
 #[derive(Debug, thiserror::Error)]
-pub enum NoAnswer {
-    /// Nothing was sent.
+pub enum ExchangeError {
+    /// The stream could not be opened, so nothing was sent.
     #[error(transparent)]
     NotSent(ConnectionError),
     /// Sending failed, and it is unknown whether the request arrived.
     #[error(transparent)]
-    Sending(WriteError),
+    SendFailed(WriteError),
     /// The request was sent, but reading the response failed.
     #[error(transparent)]
-    Waiting(ReadError),
+    ReceiveFailed(ReadError),
     /// The response has more than this many bytes.
     #[error("an answer of more than {0} bytes")]
     TooLong(usize),
@@ -26,9 +26,9 @@ pub enum NoAnswer {
 /// explain why the peer stopped reading. If the call is dropped early, the peer sees that the request is incomplete.
 ///
 /// # Errors
-/// [`NoAnswer`], which includes a response of more than `bytes_max` bytes.
-pub async fn exchange(connection: &Connection, request: Bytes, bytes_max: usize) -> Result<Vec<u8>, NoAnswer> {
-    let (stream, mut receive) = connection.open_bi().await.map_err(NoAnswer::NotSent)?;
+/// [`ExchangeError`], which includes a response of more than `bytes_max` bytes.
+pub async fn exchange(connection: &Connection, request: Bytes, bytes_max: usize) -> Result<Vec<u8>, ExchangeError> {
+    let (stream, mut receive) = connection.open_bi().await.map_err(ExchangeError::NotSent)?;
     let mut request_stream = RequestStream {
         stream,
         is_complete: false,
@@ -36,16 +36,16 @@ pub async fn exchange(connection: &Connection, request: Bytes, bytes_max: usize)
     let mut response = pin!(receive.read_to_end(bytes_max));
     let result = tokio::select! {
         biased;
-        sent = request_stream.send_all(request) => {
-            sent.map_err(NoAnswer::Sending)?;
+        send_result = request_stream.send_all(request) => {
+            send_result.map_err(ExchangeError::SendFailed)?;
             response.await
         }
         // While a stream waits for room on the connection, quinn does not report that the peer has stopped reading it.
-        early = &mut response => early,
+        early_response = &mut response => early_response,
     };
     result.map_err(|error| match error {
-        ReadToEndError::TooLong => NoAnswer::TooLong(bytes_max),
-        ReadToEndError::Read(error) => NoAnswer::Waiting(error),
+        ReadToEndError::TooLong => ExchangeError::TooLong(bytes_max),
+        ReadToEndError::Read(error) => ExchangeError::ReceiveFailed(error),
     })
 }
 

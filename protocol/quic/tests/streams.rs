@@ -1,4 +1,4 @@
-//! Requests that the peer does not read completely, over a real connection with small windows.
+//! Tests requests that the peer does not read completely, over a real connection with small flow-control windows.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use bytes::Bytes;
@@ -8,28 +8,28 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::sign::SigningKey;
-use symbolon_quic::{NoAnswer, exchange};
+use symbolon_quic::{ExchangeError, exchange};
 use symbolon_wire::frame::{ALPN_CLIENT, server_name};
 use symbolon_wire::tls::{client_config, node_leaf, self_signed, server_config};
 
-/// Bytes that one end may send before the other has read them.
+/// The number of bytes that one end may send before the other has read them.
 const WINDOW: u32 = 16 * 1024;
-/// More than the window.
+/// A request that is larger than the window.
 const REQUEST: Bytes = Bytes::from_static(&[7; 256 * 1024]);
-/// Much longer than any step takes.
-const SOON: Duration = Duration::from_secs(30);
+/// A timeout that is much longer than any step takes.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Two ends of a connection; the endpoints live as long as these are held.
-struct Ends {
-    asking: Connection,
-    answering: Connection,
+/// Both ends of a QUIC connection. The endpoints stay open as long as this value exists.
+struct ConnectionPair {
+    client: Connection,
+    server: Connection,
     _endpoints: [Endpoint; 2],
 }
 
-async fn ends() -> Ends {
+async fn connect_pair() -> ConnectionPair {
     let identity = key();
     let tls = key();
-    let own = key();
+    let client_key = key();
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let (from, until) = (now_s - 60, now_s + 600);
     let sign = |message: &[u8]| Some(identity.sign(message));
@@ -45,21 +45,21 @@ async fn ends() -> Ends {
     let mut transport = quinn::TransportConfig::default();
     transport.receive_window(WINDOW.into());
     server.transport_config(Arc::new(transport));
-    let there = Endpoint::server(server, "127.0.0.1:0".parse().unwrap()).unwrap();
-    let shown = self_signed(own.to_pkcs8_der().unwrap().expose(), from, until).unwrap();
+    let server_endpoint = Endpoint::server(server, "127.0.0.1:0".parse().unwrap()).unwrap();
+    let client_certificate = self_signed(client_key.to_pkcs8_der().unwrap().expose(), from, until).unwrap();
     let expected = Some(identity.verifying_key().clone());
-    let client = client_config(shown, ALPN_CLIENT, expected, Arc::new(AwsLc)).unwrap();
+    let client = client_config(client_certificate, ALPN_CLIENT, expected, Arc::new(AwsLc)).unwrap();
     let client = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(client).unwrap()));
-    let here = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-    let connecting = here
-        .connect_with(client, there.local_addr().unwrap(), &server_name(1))
+    let client_endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+    let connecting = client_endpoint
+        .connect_with(client, server_endpoint.local_addr().unwrap(), &server_name(1))
         .unwrap();
-    let accepting = async { there.accept().await.unwrap().await.unwrap() };
-    let (asking, answering) = tokio::join!(connecting, accepting);
-    Ends {
-        asking: asking.unwrap(),
-        answering,
-        _endpoints: [here, there],
+    let accepting = async { server_endpoint.accept().await.unwrap().await.unwrap() };
+    let (client_connection, server_connection) = tokio::join!(connecting, accepting);
+    ConnectionPair {
+        client: client_connection.unwrap(),
+        server: server_connection,
+        _endpoints: [client_endpoint, server_endpoint],
     }
 }
 
@@ -70,56 +70,56 @@ fn key() -> SigningKey {
 async fn answer(mut send: SendStream, bytes: &'static [u8]) {
     send.write_all(bytes).await.unwrap();
     send.finish().unwrap();
-    // Until the answer has arrived, or the peer no longer wants it.
+    // Wait until the response has arrived, or the peer no longer wants it.
     let _ = send.stopped().await;
 }
 
 #[tokio::test]
 async fn an_answer_to_a_whole_request_comes_and_one_beyond_the_limit_is_refused() {
-    let ends = ends().await;
-    let answering = async {
+    let pair = connect_pair().await;
+    let server = async {
         for _ in 0..2 {
-            let (send, mut receive) = ends.answering.accept_bi().await.unwrap();
+            let (send, mut receive) = pair.server.accept_bi().await.unwrap();
             assert_eq!(receive.read_to_end(REQUEST.len()).await.unwrap(), REQUEST);
             answer(send, b"twelve bytes").await;
         }
     };
-    let asking = async {
-        assert_eq!(exchange(&ends.asking, REQUEST, 12).await.unwrap(), b"twelve bytes");
-        let beyond = exchange(&ends.asking, REQUEST, 11).await;
-        assert!(matches!(beyond, Err(NoAnswer::TooLong(11))), "{beyond:?}");
+    let client = async {
+        assert_eq!(exchange(&pair.client, REQUEST, 12).await.unwrap(), b"twelve bytes");
+        let over_limit = exchange(&pair.client, REQUEST, 11).await;
+        assert!(matches!(over_limit, Err(ExchangeError::TooLong(11))), "{over_limit:?}");
     };
-    tokio::join!(asking, answering);
+    tokio::join!(client, server);
 }
 
 /// Sends several requests, so that each waits for room on the connection that the others take.
 #[tokio::test]
 async fn an_answer_before_the_whole_request_is_read_arrives() {
-    let ends = ends().await;
-    let connection = ends.asking.clone();
-    let mut asking = tokio::task::JoinSet::new();
+    let pair = connect_pair().await;
+    let connection = pair.client.clone();
+    let mut requests = tokio::task::JoinSet::new();
     for _ in 0..16 {
         let connection = connection.clone();
-        asking.spawn(async move { tokio::time::timeout(SOON, exchange(&connection, REQUEST, 100)).await });
+        requests.spawn(async move { tokio::time::timeout(TIMEOUT, exchange(&connection, REQUEST, 100)).await });
     }
-    let answering = async {
-        while let Ok((send, receive)) = ends.answering.accept_bi().await {
+    let server = async {
+        while let Ok((send, receive)) = pair.server.accept_bi().await {
             tokio::spawn(refuse(send, receive));
         }
     };
-    let all = async {
-        while let Some(asked) = asking.join_next().await {
-            let answered = asked.unwrap().expect("in time").unwrap();
-            assert_eq!(answered, b"no");
+    let all_responses = async {
+        while let Some(result) = requests.join_next().await {
+            let response = result.unwrap().expect("in time").unwrap();
+            assert_eq!(response, b"no");
         }
     };
     tokio::select! {
-        () = all => {}
-        () = answering => panic!("the connection was lost"),
+        () = all_responses => {}
+        () = server => panic!("the connection was lost"),
     }
 }
 
-/// Reads only a part of the request.
+/// Reads only a part of the request, and then responds with `no`.
 async fn refuse(send: SendStream, mut receive: RecvStream) {
     receive.read_chunk(1024, true).await.unwrap();
     drop(receive);
@@ -128,15 +128,15 @@ async fn refuse(send: SendStream, mut receive: RecvStream) {
 
 #[tokio::test]
 async fn an_abandoned_request_does_not_look_complete() {
-    let ends = ends().await;
-    let asking = tokio::spawn({
-        let connection = ends.asking.clone();
+    let pair = connect_pair().await;
+    let request_task = tokio::spawn({
+        let connection = pair.client.clone();
         async move { exchange(&connection, REQUEST, 100).await.map(drop) }
     });
-    let (_send, mut receive) = ends.answering.accept_bi().await.unwrap();
+    let (_send, mut receive) = pair.server.accept_bi().await.unwrap();
     receive.read_chunk(1024, true).await.unwrap();
-    asking.abort();
-    let rest = tokio::time::timeout(SOON, receive.read_to_end(REQUEST.len()))
+    request_task.abort();
+    let rest = tokio::time::timeout(TIMEOUT, receive.read_to_end(REQUEST.len()))
         .await
         .unwrap();
     assert!(

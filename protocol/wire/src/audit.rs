@@ -1,11 +1,12 @@
-//! Audit leaves: one decision each (docs/specs/audit.md). The leaf is the encoded message, salt included; the tree
-//! hashes it as in RFC 9162. Because of the salt, a leaf's hash cannot confirm a guess of its content.
+//! The encoding of audit log entries, each of which records one decision (docs/specs/audit.md). An entry is a leaf of a
+//! Merkle tree, which hashes the encoded message as in RFC 9162. The message includes a salt, so a leaf's hash cannot
+//! confirm a guess of its content.
 
 use crate::v1::AuditLeaf;
 use bytes::Bytes;
 use prost::Message;
 
-/// Maximum size of an encoded leaf, in bytes.
+/// Maximum size of an encoded audit log entry (leaf), in bytes.
 pub const LEAF_BYTES_MAX: usize = 8 * 1024;
 
 /// The error for bytes that are not a valid audit leaf.
@@ -13,12 +14,12 @@ pub const LEAF_BYTES_MAX: usize = 8 * 1024;
 #[error("the audit leaf is too long, cut short, or not in canonical form")]
 pub struct BadLeaf;
 
-/// Encodes a leaf for the log.
+/// Encodes an entry (leaf) for the audit log.
 pub fn encode(leaf: &AuditLeaf) -> Bytes {
     leaf.encode_to_vec().into()
 }
 
-/// Decodes a leaf from a log.
+/// Decodes an entry (leaf) of an audit log. Rejects bytes that are too long or not in canonical form.
 pub fn decode(bytes: Bytes) -> Result<AuditLeaf, BadLeaf> {
     if bytes.len() > LEAF_BYTES_MAX {
         return Err(BadLeaf);

@@ -61,7 +61,7 @@ impl ChangeKind {
     }
 }
 
-/// The target of a watch.
+/// The secret or folder whose changes a client watches.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Target {
     /// The secret at this path.
@@ -94,7 +94,7 @@ impl Target {
         matches!(self, Self::Folder(_))
     }
 
-    /// Returns whether the target includes a change at `path`.
+    /// Returns whether a change to the secret at `path` is reported to watchers of this target.
     #[must_use]
     pub fn covers(&self, path: &str) -> bool {
         match self {

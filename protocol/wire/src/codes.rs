@@ -51,51 +51,51 @@ macro_rules! codes {
 codes! {
     /// The message does not parse, or a field has the wrong form.
     Malformed = 400, Usage, "malformed message or field";
-    /// The connection's key belongs to no live principal.
+    /// The connection's key belongs to no active principal.
     UnknownKey = 401, LoginNeeded, "identity not registered, expired, suspended, removed or rekeyed";
     /// A path or name does not match the grammar.
     BadPath = 402, Usage, "path or name outside the grammar";
     /// A policy forbids the request, or none permits it.
     Denied = 403, Denied, "denied by policy";
-    /// No such secret or version, or one that is hidden, destroyed or expired.
+    /// The secret or version does not exist, or is deleted, destroyed or expired.
     NotFound = 404, NotFound, "no such secret or version";
     /// A value, message or set exceeds its size limit.
     TooLarge = 405, Usage, "larger than its limit";
     /// The message was made for another cluster.
     WrongCluster = 406, Usage, "made for another cluster";
-    /// A protocol, suite or message version that this node does not know.
+    /// The node does not know the protocol, suite or message version.
     UnknownVersion = 407, Failure, "unknown protocol, suite or message version";
     /// A deadline passed before a response arrived.
     Timeout = 408, Timeout, "no answer in time";
     /// The object has a newer version than the command expects.
     Conflict = 409, Conflict, "version conflict";
-    /// The same nonce was used for other bytes.
+    /// The command's nonce was already used for a different command.
     NonceReused = 410, Conflict, "the nonce was used for another command";
     /// The command has expired, or its expiry is too far in the future.
     Expired = 411, Failure, "the command's expiry has passed or lies too far ahead";
-    /// A signature is missing, wrong, or by a key that may not sign this.
+    /// A signature is missing, is invalid, or was made by a key that may not sign the message.
     BadSignature = 412, Denied, "signature missing, wrong, or by a key that may not sign this";
     /// Fewer operators signed than the roster requires.
     TooFewSignatures = 413, Denied, "fewer operator signatures than the roster asks for";
     /// The epoch or roster has changed.
     EpochChanged = 414, Conflict, "epoch or roster has changed";
-    /// The dealing has a wrong count, size or scalar.
+    /// The dealing (a data key split into fragments) has a wrong count, size or scalar.
     BadDealing = 415, Failure, "the dealing has a wrong count, size or scalar";
     /// The sealing session is unknown, expired, used up, or belongs to another writer.
     BadSession = 416, Failure, "the sealing session is unknown, expired, used up, or another's";
-    /// An id, name or key exists or has existed.
+    /// The id, name or key is already in use, or was used before.
     Exists = 417, Conflict, "the id, name or key exists or has existed";
     /// The policies do not parse or validate.
     BadPolicy = 418, Usage, "the policies do not parse or validate";
     /// The secret accepts only check-and-set writes, which state the expected previous version.
     CasRequired = 419, Usage, "the secret takes only writes that state the version they follow";
-    /// A watch resumes from a position for which the nodes no longer have the changes.
+    /// A watch resumes from a log position so old that the nodes no longer have its changes.
     TooFarBehind = 420, Conflict, "the position lies further back than the nodes remember changes";
-    /// The account of a lease was locked or removed.
+    /// The lease has ended because its database account was locked or removed.
     LeaseOver = 421, Failure, "the lease is over, or somebody else's";
-    /// A policy permits the request once enough people approve.
+    /// The request lacks approvals. A policy permits it once enough people approve.
     ApprovalMissing = 422, ApprovalPending, "an approval is missing";
-    /// This principal has too many live commands.
+    /// The principal has too many commands that have not expired yet.
     TooManyCommands = 429, Failure, "too many live commands of this principal";
     /// An internal failure of the node. Its log has the details.
     Internal = 500, Failure, "internal failure";
@@ -103,9 +103,9 @@ codes! {
     Sealed = 503, Unavailable, "the node is sealed";
     /// The node could not catch up with the log in time.
     NotFresh = 504, Unavailable, "the node could not catch up with the log in time";
-    /// No leader, or too few nodes answer.
+    /// The cluster has no leader, or too few nodes respond.
     NoQuorum = 505, Unavailable, "no leader, or too few nodes answer";
-    /// Other nodes contradict this node's view of the log, so it has frozen itself.
+    /// The node has stopped serving because other nodes contradict its view of the log.
     Frozen = 506, Unavailable, "the node's log is contradicted by others; it has frozen itself";
     /// The disk or the audit log is full or failing.
     DiskFull = 507, Unavailable, "the disk or the audit log is full or failing";
@@ -113,7 +113,7 @@ codes! {
     NoValidFragment = 508, Unavailable, "the node holds no valid fragment of this version";
     /// The node is overloaded. The request can be retried.
     Overloaded = 509, Unavailable, "too much at once";
-    /// The node's clock and log time differ too far to judge expiry.
+    /// The node's clock and the log time differ too much to determine what has expired.
     ClockApart = 510, Unavailable, "the node's clock and log time are too far apart";
     /// The node has booted but has not rejoined the cluster yet.
     Booting = 511, Unavailable, "the node has booted and does not take part yet";
@@ -121,7 +121,7 @@ codes! {
     Superseded = 512, Unavailable, "a newer boot of the same node counts instead of this one";
     /// The command may or may not have been committed.
     OutcomeUnknown = 520, OutcomeUnknown, "the outcome is unknown; the same bytes may be sent again";
-    /// Cannot connect to any node.
+    /// The client cannot connect to any node.
     Unreachable = 521, Unavailable, "no node can be reached";
     /// No gateway of the database answers.
     NoGateway = 522, Unavailable, "no gateway can be reached";
@@ -129,7 +129,7 @@ codes! {
     NotTheNode = 600, VerificationFailed, "a node could not prove who it is";
     /// A node returned a wrong fragment, body or signature.
     NodeAtFault = 601, VerificationFailed, "a node returned something wrong";
-    /// The author's dealing is invalid.
+    /// The author of a version split its data key into an invalid dealing.
     AuthorAtFault = 602, VerificationFailed, "the author's dealing does not open";
     /// An audit log does not verify.
     AuditBroken = 603, VerificationFailed, "an audit log does not verify";
@@ -137,7 +137,7 @@ codes! {
     Diverged = 604, VerificationFailed, "two nodes show different histories";
     /// A problem with a file or setting on this machine.
     Local = 700, Failure, "a file or setting on this machine";
-    /// Wrong use of the command line.
+    /// The command line was used incorrectly.
     Usage = 701, Usage, "command-line usage";
 }
 

@@ -1,4 +1,4 @@
-//! Commands: a body, and one or more signatures over it (docs/specs/fragment.md).
+//! Signed commands, each of which has a body and one or more signatures over it (docs/specs/fragment.md).
 //!
 //! Each signer signs `enc("symbolon/v1/command", body)` with the body exactly as sent. A body that does not re-encode
 //! to the same bytes is refused, so that unknown and repeated fields cannot hide.
@@ -15,7 +15,7 @@ use symbolon_crypto::enc::{enc, sha256};
 
 const SIGNING_LABEL: &[u8] = b"symbolon/v1/command";
 
-/// Why the bytes are not a valid command. None of these reasons depends on state.
+/// The reason why bytes are not a valid command. None of these reasons depends on the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// The command exceeds the size limit, and is rejected before parsing.
@@ -30,7 +30,7 @@ pub enum CommandError {
     /// The body does not re-encode to the same bytes.
     #[error("the command body is not in canonical form (an unknown or repeated field, or an explicit default)")]
     NotCanonical,
-    /// An unknown protocol version.
+    /// The command has a protocol version that this build does not know.
     #[error("the command is of protocol {found}; this node speaks {}", crate::PROTOCOL)]
     UnknownProtocol {
         /// The command's protocol version.
@@ -46,19 +46,19 @@ pub enum CommandError {
         /// The actual length in bytes.
         found: usize,
     },
-    /// No payload, or one of a kind that this build does not know.
+    /// The command has no payload, or one of a kind that this build does not know.
     #[error("the command is of a kind that this node does not know")]
     UnknownKind,
     /// The command has no signature.
     #[error("the command carries no signature")]
     Unsigned,
-    /// More signatures than any roster needs.
+    /// The command has more signatures than any roster requires.
     #[error("the command carries {found} signatures; at most {SIGNATURES_MAX} are allowed")]
     TooManySignatures {
         /// The number of signatures.
         found: usize,
     },
-    /// One key signs twice.
+    /// The command has two signatures by the same key.
     #[error("one key signs twice")]
     SignedTwice,
 }
@@ -72,20 +72,20 @@ pub struct CommandSignature {
     pub signature: [u8; 64],
 }
 
-/// A command whose form has been checked; its signatures have not.
+/// A command that is well formed, but whose signatures have not been verified yet.
 #[derive(Debug, Clone)]
 pub struct ParsedCommand {
-    /// The body exactly as sent.
+    /// The encoded body, exactly as it was sent and signed.
     pub body_bytes: Bytes,
     /// The cluster for which the command is meant.
     pub cluster: ClusterId,
     /// The principal that issues the command.
     pub principal: PrincipalId,
-    /// 32 random bytes. For a put, they are also the write nonce.
+    /// The command's nonce of 32 random bytes. For a put, it is also the write nonce.
     pub nonce: [u8; 32],
     /// The log time in ms after which the command is invalid.
     pub expires_ms: u64,
-    /// The command itself.
+    /// The operation that the command requests.
     pub payload: Payload,
     /// The command's signatures, at most one per key.
     pub signatures: Vec<CommandSignature>,
@@ -132,9 +132,9 @@ impl ParsedCommand {
         })
     }
 
-    /// Rejects an encoded command whose body has more fields than any real one, before it is decoded. The state machine
-    /// still accepts such a command, although it briefly costs a node some memory, because the result of a command must
-    /// never change.
+    /// Checks, before decoding, that an encoded command's body does not have more protobuf fields than any legitimate
+    /// command. The state machine still accepts such a command, although it briefly costs a node some memory, because
+    /// the result of a command must never change.
     ///
     /// # Errors
     /// [`FrameError::TooManyFields`].
@@ -198,8 +198,8 @@ impl CommandId {
     }
 }
 
-/// Returns whether the state machine may reject a command with this code before it looks up the nonce, in which case it
-/// records nothing.
+/// Returns whether the state machine may reject a command with this error code before it looks up the command's nonce.
+/// In that case it records no outcome for the command.
 pub fn may_leave_no_record(code: Code) -> bool {
     use Code::{
         BadSignature, Expired, Malformed, NonceReused, TooFewSignatures, TooManyCommands, UnknownKey, UnknownVersion,

@@ -7,15 +7,15 @@ use crate::seats::Seats;
 use std::sync::{Arc, OnceLock};
 use symbolon_crypto::dealing::{BadSharing, LagrangeTable, Sharing};
 
-/// A roster, and how values are shared among its nodes.
+/// The period in which one roster is current: the roster, and the parameters for sharing data keys among its nodes.
 #[derive(Debug, Clone)]
 pub struct Epoch {
     /// The roster that begins this epoch.
     pub roster: Arc<Roster>,
     /// The secret sharing parameters for the roster's nodes.
     pub sharing: Sharing,
-    /// The Lagrange coefficients, computed on first use: nodes never combine fragments, and most clients combine none
-    /// of an earlier epoch.
+    /// The Lagrange coefficients for combining fragments. They are computed on first use, because nodes never combine
+    /// fragments, and most clients combine none of an earlier epoch.
     lagrange: OnceLock<LagrangeTable>,
 }
 
@@ -85,7 +85,7 @@ impl Epochs {
         self.seats.holder(&epoch.roster, self.seats.seat(node)?)
     }
 
-    /// Returns the current epoch, for which new versions are dealt.
+    /// Returns the current epoch, among whose nodes the keys of new versions are shared.
     #[must_use]
     pub fn newest(&self) -> &Epoch {
         &self.newest
@@ -94,7 +94,7 @@ impl Epochs {
     /// Returns the epoch with this number.
     #[must_use]
     pub fn get(&self, epoch: u64) -> Option<&Epoch> {
-        let mut all = self.earlier.iter().chain([&self.newest]);
-        all.find(|candidate| candidate.roster.version == epoch)
+        let mut epochs = self.earlier.iter().chain([&self.newest]);
+        epochs.find(|candidate| candidate.roster.version == epoch)
     }
 }

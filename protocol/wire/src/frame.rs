@@ -17,7 +17,8 @@ pub const ALPN_UNSEAL: &[u8] = b"symbolon-unseal/1";
 /// The QUIC close code with which a sealed node closes all connections except those of operators. The close reason says
 /// what the node is waiting for.
 pub const CLOSED_SEALED: u32 = 7;
-/// The prefix of that close reason while a full disk would keep the node from starting even if it were unsealed.
+/// The prefix of a sealed node's QUIC close reason if its disk is full, which would keep it from starting even if it
+/// were unsealed.
 pub const NO_ROOM: &str = "its disk is full";
 /// The QUIC close code for an unseal connection whose key does not belong to an operator.
 pub const CLOSED_NO_OPERATOR: u32 = 8;
@@ -41,7 +42,7 @@ pub enum FrameError {
         /// The maximum size in bytes.
         limit: usize,
     },
-    /// More fields than any message of a client or node has.
+    /// The message has more protobuf fields than any legitimate message of a client or node.
     #[error("the message has more than {limit} fields")]
     TooManyFields {
         /// The maximum number of fields.
@@ -52,12 +53,12 @@ pub enum FrameError {
     NotProtobuf,
 }
 
-/// The maximum nesting depth of messages that contain repeated messages. Texts and values from clients are not such
-/// messages.
+/// The number of nesting levels in which the fields of a message are counted. It is the maximum depth of messages that
+/// contain repeated messages, and does not reach into the texts and values of clients.
 pub(crate) const NESTING_DEPTH: usize = 3;
 
-/// Decodes `bytes`, at most `limit` of them. Checks size and number of fields before parsing, because two bytes on the
-/// wire can become a message of hundreds of bytes in memory.
+/// Decodes a protobuf message of at most `limit` bytes. The size and the number of fields are checked before parsing,
+/// because two bytes on the wire can become a message of hundreds of bytes in memory.
 pub fn decode<M: Message + Default>(bytes: bytes::Bytes, limit: usize) -> Result<M, FrameError> {
     if bytes.len() > limit {
         return Err(FrameError::TooLarge {
@@ -79,22 +80,22 @@ pub(crate) fn check_fields(bytes: &[u8], depth: usize, limit: usize) -> Result<(
     Ok(())
 }
 
-/// Subtracts the number of fields in a possible message from `remaining`. Bytes that are not a message soon fail to
-/// parse.
+/// Counts the protobuf fields in `bytes`, down to `depth` levels of nesting, and subtracts them from `remaining`. If
+/// the bytes are not a message, parsing soon fails and counting stops.
 fn count_fields(mut bytes: &[u8], depth: usize, remaining: &mut usize) {
     while !bytes.is_empty() && *remaining > 0 {
         *remaining -= 1;
         let Ok((_, wire_type)) = decode_key(&mut bytes) else {
             return;
         };
-        let skipped = match wire_type {
+        let field_length = match wire_type {
             WireType::Varint => decode_varint(&mut bytes).map(|_| 0),
             WireType::ThirtyTwoBit => Ok(4),
             WireType::SixtyFourBit => Ok(8),
             WireType::LengthDelimited => decode_varint(&mut bytes),
             WireType::StartGroup | WireType::EndGroup => Ok(0),
         };
-        let skipped = skipped.ok().and_then(|skipped| usize::try_from(skipped).ok());
+        let skipped = field_length.ok().and_then(|skipped| usize::try_from(skipped).ok());
         let Some((inner, rest)) = skipped.and_then(|skipped| bytes.split_at_checked(skipped)) else {
             return;
         };
@@ -171,17 +172,17 @@ mod tests {
                 ..v1::Command::default()
             })
         };
-        let refused = Err(FrameError::TooManyFields { limit: FIELDS_MAX });
+        let too_many_fields = Err(FrameError::TooManyFields { limit: FIELDS_MAX });
         assert_eq!(
             crate::command::ParsedCommand::check_fields(&policies(FIELDS_MAX)),
-            refused
+            too_many_fields
         );
         assert_eq!(crate::command::ParsedCommand::check_fields(&policies(10_000)), Ok(()));
     }
 
     #[test]
     fn answers_of_countless_empty_messages_are_refused_before_they_are_decoded() {
-        let answer = |count| {
+        let decode_with_principals = |count| {
             let principals = v1::PrincipalsReply {
                 principals: vec![v1::Principal::default(); count],
                 ..v1::PrincipalsReply::default()
@@ -193,8 +194,8 @@ mod tests {
             crate::reply::decode_response(frame.as_ref().to_vec()).map(|_| ())
         };
         let limit = crate::limits::RESPONSE_FIELDS_MAX;
-        assert_eq!(answer(limit), Err(FrameError::TooManyFields { limit }));
-        assert_eq!(answer(10_000), Ok(()));
+        assert_eq!(decode_with_principals(limit), Err(FrameError::TooManyFields { limit }));
+        assert_eq!(decode_with_principals(10_000), Ok(()));
     }
 
     #[test]

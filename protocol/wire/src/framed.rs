@@ -17,14 +17,14 @@ pub fn write_framed(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
 ///
 /// # Errors
 /// Any error of the reader, [`ErrorKind::UnexpectedEof`] if the record is truncated, or [`ErrorKind::InvalidData`] if
-/// it has more than `most` bytes.
-pub fn read_framed(reader: &mut impl Read, most: usize) -> io::Result<Option<Bytes>> {
+/// it has more than `bytes_max` bytes.
+pub fn read_framed(reader: &mut impl Read, bytes_max: usize) -> io::Result<Option<Bytes>> {
     let Some(length) = read_array::<4>(reader)? else {
         return Ok(None);
     };
     let length = usize::try_from(u32::from_be_bytes(length)).map_err(|_| io::Error::from(ErrorKind::InvalidData))?;
-    if length > most {
-        let message = format!("a piece of {length} bytes; at most {most} are possible");
+    if length > bytes_max {
+        let message = format!("a piece of {length} bytes; at most {bytes_max} are possible");
         return Err(io::Error::new(ErrorKind::InvalidData, message));
     }
     let mut bytes = vec![0; length];

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-/// The id is not 16 bytes long.
+/// The error for an id that is not 16 bytes long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an id has 16 bytes, this one has {bytes}")]
 pub struct BadId {
@@ -65,13 +65,13 @@ id!(
 pub enum PrincipalKind {
     /// A software agent.
     Agent = 1,
-    /// Any other software.
+    /// A service, or any other software that is not an agent.
     Workload = 2,
     /// A person who runs the cluster; listed in the roster.
     Operator = 3,
-    /// A gateway.
+    /// A gateway, which manages database accounts for leases and password rotation.
     Gateway = 4,
-    /// A cluster member; listed in the roster.
+    /// A node of the cluster, which is listed in the roster.
     Node = 5,
     /// A person who is not an operator, such as a team lead who gives approvals.
     Person = 6,

@@ -1,5 +1,6 @@
 //! The code that both ends of a connection share: protobuf messages, ids, the path grammar, signed commands, node
-//! statements, audit leaves and error codes. Versioned; a snapshot freezes each encoding (`tests/frozen.rs`).
+//! statements, audit leaves and error codes. The encodings are versioned, and a snapshot test freezes each
+//! (`tests/frozen.rs`).
 //!
 //! Signatures are over the bytes as received, and those bytes are kept: nothing here re-encodes what was signed.
 //! No type here holds plaintext key material, except [`reply::ReleasedFragment`], which is redacted and wiped.
@@ -41,8 +42,8 @@ pub use prost::Message;
 /// The protocol version that this build speaks. Negotiated by ALPN ([`frame::ALPN_CLIENT`], [`frame::ALPN_PEER`]).
 pub const PROTOCOL: u32 = 1;
 
-/// The newest data formats that a client of this build supports. Nodes use it to count the clients that newer formats
-/// would leave behind.
+/// The newest version of the data formats that a client of this build supports. Nodes use it to count the clients that
+/// could not handle newer formats.
 ///
 /// - 0: the original formats.
 /// - 1: rosters after genesis, and versions that were reshared for their nodes.

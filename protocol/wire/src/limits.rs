@@ -5,23 +5,27 @@ use symbolon_crypto::limits::{CIPHERTEXT_BYTES_MAX, HEADER_BYTES_MAX};
 /// Maximum size of a command, including signatures: a one-shot write to seven nodes with the longest ciphertext and
 /// seven X-Wing ciphertexts. Consensus accepts payloads of this size (asserted in `node`).
 pub const COMMAND_BYTES_MAX: usize = 1152 * 1024;
-/// Largest command at feature level 1, whose builds refuse a larger one: a policy set, or a value of 64 KiB.
+/// Maximum size of a command at feature level 1, whose builds reject larger ones. It fits a policy set, or a value of
+/// 64 KiB.
 pub const COMMAND_BYTES_MAX_LEVEL_1: usize = 352 * 1024;
-/// Largest request frame from a client: a command and its signatures.
+/// Maximum size of a request frame from a client, which fits a command and its signatures.
 pub const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 4 * 1024;
-/// Largest request frame from an unregistered key. It can be small, because the node only answers that the key is
-/// unknown.
+/// Maximum size of a request frame from a client whose key is not registered. It can be small, because the node only
+/// answers that the key is unknown.
 pub const STRANGER_REQUEST_BYTES_MAX: usize = 64 * 1024;
-/// Largest response frame to a client: a read reply with the longest ciphertext, a page of a listing or audit log.
+/// Maximum size of a response frame to a client. It fits a read reply with the longest ciphertext, or a page of a
+/// listing or audit log.
 pub const RESPONSE_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Largest frame between nodes: an append of several commands, or one chunk of a snapshot.
+/// Maximum size of a frame between nodes. It fits an append of several commands, or one chunk of a snapshot.
 pub const PEER_FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Largest response between nodes: a vote, a log position, an error or a checkpoint. A node may wait for thousands of
-/// them concurrently; without this limit, a node that never finishes its responses could fill the others' memory.
+/// Maximum size of a response between nodes: a vote, a log position, an error or a checkpoint. A node may wait for
+/// thousands of them concurrently, so without this limit, a node that never finishes its responses could fill the
+/// others' memory.
 pub const PEER_ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Largest first message of a node (roster chain and boot statement).
+/// Maximum size of the first message that a node sends on a connection, which holds its roster chain and boot
+/// statement.
 pub const HELLO_BYTES_MAX: usize = 256 * 1024;
-/// Largest roster body.
+/// Maximum size of an encoded roster, in bytes.
 pub const ROSTER_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of signatures on one command: more than any roster needs.
 pub const SIGNATURES_MAX: usize = 32;
@@ -29,9 +33,11 @@ pub const SIGNATURES_MAX: usize = 32;
 pub const ROSTERS_MAX: usize = 10_000;
 /// Maximum number of operators in one roster.
 pub const OPERATORS_MAX: usize = 32;
-/// Maximum number of holders of unseal keys. Each holder deals to every other, and a node stores all dealings.
+/// Maximum number of operators who hold a share of the unseal keys. Each holder sends a dealing to every other, and a
+/// node stores all dealings.
 pub const UNSEAL_HOLDERS_MAX: usize = 16;
-/// Largest message between an operator and a node to be unsealed: two sets of keys for the largest number of holders.
+/// Maximum size of a message between an operator and a sealed node. It fits two sets of unseal keys with the maximum
+/// number of holders.
 pub const UNSEAL_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of keys that one principal may have registered at the same time.
 pub const KEYS_PER_PRINCIPAL_MAX: usize = 4;
@@ -78,19 +84,21 @@ pub const FIELDS_MAX: usize = 32_768;
 pub const RESPONSE_FIELDS_MAX: usize = 262_144;
 /// Maximum number of commands whose outcomes one request may ask for.
 pub const OUTCOMES_MAX: usize = 64;
-/// Maximum number of fragments that one `FragmentOk` may confirm.
+/// Maximum number of fragments whose verification a node may confirm in one `FragmentOk` message.
 pub const FRAGMENT_OK_MAX: usize = 4096;
-/// Maximum number of dealings in one sealing session (docs/specs/sealing.md).
+/// Maximum number of dealings (data keys split into fragments) that a writer may make in one sealing session
+/// (docs/specs/sealing.md).
 pub const SESSION_DEALINGS_MAX: u64 = 4096;
 /// Maximum lifetime of a sealing session, in ms of log time.
 pub const SESSION_MS_MAX: u64 = 60 * 60 * 1000;
 /// Maximum time by which a command's expiry may be ahead of log time, in ms.
 pub const EXPIRY_AHEAD_MS_MAX: u64 = 10 * 60 * 1000;
-/// Like [`EXPIRY_AHEAD_MS_MAX`], but for commands that need several signatures.
+/// Maximum time by which the expiry of a command that needs several signatures may be ahead of log time, in ms. Other
+/// commands use [`EXPIRY_AHEAD_MS_MAX`].
 pub const EXPIRY_AHEAD_SEVERAL_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
-/// Maximum number of live idempotency records of one principal. Above it, only that principal's commands are rejected.
-/// With expiries of 10 minutes it allows 3,333 writes a second; heavier writers register several principals or shorten
-/// expiries.
+/// Maximum number of unexpired idempotency records of one principal. Above it, only that principal's commands are
+/// rejected. With expiries of 10 minutes it allows 3,333 writes a second. Heavier writers register several principals
+/// or shorten their expiries.
 pub const IDEMPOTENCY_PER_PRINCIPAL_MAX: u64 = 2_000_000;
 
 /// The size of a write to seven nodes apart from its ciphertext: sealed fragments, commitments, coefficients, a sealing
@@ -114,9 +122,9 @@ pub const OPERATOR_CHANGES_MAX: usize = 1024;
 
 /// Maximum number of OIDC issuers whose tokens a cluster accepts.
 pub const ISSUERS_MAX: usize = 64;
-/// Maximum number of signing keys of one issuer that count at the same time.
+/// Maximum number of signing keys of one OIDC issuer that are accepted at the same time.
 pub const ISSUER_KEYS_MAX: usize = 32;
 /// Maximum size of an issuer's key with its id, in bytes. An RSA key of 8,192 bits takes 1,420.
 pub const ISSUER_KEY_BYTES_MAX: usize = 2 * 1024;
-/// Maximum number of claims that identify a job.
+/// Maximum number of token claims that an OIDC issuer's configuration may use to identify a job.
 pub const ISSUER_WHO_MAX: usize = 4;

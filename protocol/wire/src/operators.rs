@@ -1,4 +1,5 @@
-//! The current operators: those of the genesis roster, after each change that enough of the previous ones have signed.
+//! Tracks the current operators. They start as those of the genesis roster, and each change must be signed by enough of
+//! the operators before it.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +9,10 @@ use symbolon_crypto::provider::Verify;
 use symbolon_crypto::sign::VerifyingKey;
 
 use crate::command::{CommandError, ParsedCommand, signing_bytes};
-use crate::roster::{Operator, Roster, RosterError, check_counts, parse_operators};
+use crate::roster::{Operator, Roster, RosterError, check_signature_counts, parse_operators};
 use crate::v1::{self, command_body::Payload};
 
-/// Why a change of operators is refused.
+/// The reason why a change of operators is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadChange {
     /// The command is not a change of operators.
@@ -20,10 +21,10 @@ pub enum BadChange {
     /// The command is malformed.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// The change is based on operators that have changed since.
+    /// The change is based on an earlier set of operators, which has been replaced since.
     #[error("the operators were changed since")]
     Outdated,
-    /// The operators or the counts are invalid.
+    /// The new list of operators, or a required number of signatures, is invalid.
     #[error(transparent)]
     Form(#[from] RosterError),
     /// Too few operators have signed. Other signatures do not count.
@@ -36,7 +37,7 @@ pub enum BadChange {
     },
 }
 
-/// The operators, and how many of them must sign.
+/// The cluster's operators, and the numbers of their signatures that changes require.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operators {
     /// All operators.
@@ -47,7 +48,8 @@ pub struct Operators {
     pub policy_signatures: u32,
     /// The number of signatures required to change identities.
     pub identity_signatures: u32,
-    /// The hash of the newest change's body, or the roster's hash if there was no change yet.
+    /// The hash of the body of the newest change of operators, or the roster's hash if there was no change yet. The
+    /// next change must refer to it.
     pub head: Hash,
 }
 
@@ -70,7 +72,7 @@ impl Operators {
         self.list.iter().any(|operator| operator.key == *key)
     }
 
-    /// Returns the operators after a change. The caller verifies its signatures.
+    /// Returns the operators that result from applying `change`. The caller must verify the change's signatures.
     ///
     /// # Errors
     /// [`BadChange::Outdated`], [`BadChange::Form`].
@@ -84,7 +86,7 @@ impl Operators {
             change.identity_signatures,
         ];
         let list = parse_operators(&change.operators)?;
-        check_counts(counts, list.len())?;
+        check_signature_counts(counts, list.len())?;
         Ok(Self {
             list,
             needed: change.operators_needed,
@@ -102,7 +104,8 @@ impl Operators {
         Self::of_roster(roster).through(changes, verify)
     }
 
-    /// Applies signed changes. Each must be signed by the operators before it.
+    /// Applies signed changes to these operators, and returns the result. Each change must be signed by the operators
+    /// before it.
     ///
     /// # Errors
     /// [`BadChange`].
@@ -124,26 +127,26 @@ impl Operators {
     /// # Errors
     /// [`BadChange::Signatures`].
     pub fn check_signatures(&self, command: &ParsedCommand, verify: &dyn Verify) -> Result<(), BadChange> {
-        let signed = signing_bytes(&command.body_bytes);
+        let signed_bytes = signing_bytes(&command.body_bytes);
         let valid_signers = command.signatures.iter().filter_map(|signature| {
             let operator = self
                 .list
                 .iter()
                 .find(|operator| operator.key.fingerprint() == signature.key)?;
-            verify.p256(&operator.key, &signed, &signature.signature).ok()?;
+            verify.p256(&operator.key, &signed_bytes, &signature.signature).ok()?;
             Some(operator.id)
         });
-        let found = valid_signers.collect::<BTreeSet<_>>().len();
-        match u32::try_from(found).is_ok_and(|found| found >= self.needed) {
+        let signer_count = valid_signers.collect::<BTreeSet<_>>().len();
+        match u32::try_from(signer_count).is_ok_and(|count| count >= self.needed) {
             true => Ok(()),
             false => Err(BadChange::Signatures {
-                found,
+                found: signer_count,
                 needed: self.needed,
             }),
         }
     }
 
-    /// Returns the change from these operators to `next`.
+    /// Builds the message that changes these operators to `next`.
     #[must_use]
     pub fn change_to(&self, next: &Self) -> v1::SetOperators {
         v1::SetOperators {

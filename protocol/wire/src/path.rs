@@ -6,8 +6,9 @@
 //! spiffe  = "spiffe://" segment "/" path
 //! ```
 //!
-//! One spelling per name: no case to fold, no percent-encoding, no Unicode. Known attacks on other systems (a `..` past
-//! a deny rule, LIST with a trailing slash, names that differ in case) all need a second spelling.
+//! Each name has only one spelling, because there is no upper case, no percent-encoding and no Unicode. Known attacks
+//! on other systems (a `..` past a deny rule, LIST with a trailing slash, names that differ in case) all need a second
+//! spelling.
 
 use crate::limits::{PATH_BYTES_MAX, PATH_SEGMENTS_MAX, SEGMENT_BYTES_MAX};
 use std::fmt;
@@ -19,13 +20,13 @@ pub enum BadPath {
     /// The path has no characters.
     #[error("the path is empty")]
     Empty,
-    /// More than 512 bytes.
+    /// The path has more than 512 bytes.
     #[error("the path has {bytes} bytes; at most {PATH_BYTES_MAX} are allowed")]
     TooLong {
         /// The path's length in bytes.
         bytes: usize,
     },
-    /// More than 16 segments.
+    /// The path has more than 16 segments.
     #[error("the path is {depth} or more segments deep; at most {PATH_SEGMENTS_MAX} are allowed")]
     TooDeep {
         /// The number of segments at which counting stopped.
@@ -39,7 +40,7 @@ pub enum BadPath {
         /// The segment's length in bytes.
         bytes: usize,
     },
-    /// `//`, or a slash at either end.
+    /// The path contains `//`, or has a slash at either end.
     #[error("segment {segment} is empty: no '//' and no '/' at either end")]
     EmptySegment {
         /// The segment's position, starting at 1.
@@ -50,52 +51,52 @@ pub enum BadPath {
     DotSegment {
         /// The segment's position, starting at 1.
         segment: usize,
-        /// The segment.
+        /// The offending segment: `.` or `..`.
         dots: &'static str,
     },
-    /// An upper-case letter, `A`–`Z`.
+    /// The path contains an upper-case letter, `A`–`Z`.
     #[error("character {position} is the capital '{found}'; paths are lower case (write '{instead}')")]
     Capital {
         /// The character's position, starting at 1.
         position: usize,
-        /// The letter.
+        /// The upper-case letter in the path.
         found: char,
-        /// Its lower-case form.
+        /// The lower-case letter to write instead.
         instead: char,
     },
-    /// A percent sign, as in `%2e`.
+    /// The path contains a percent sign, as in `%2e`.
     #[error("character {position} is '%': paths are never percent-encoded")]
     Percent {
         /// The character's position, starting at 1.
         position: usize,
     },
-    /// A control character.
+    /// The path contains a control character.
     #[error("character {position} is the control character U+{code:04X}")]
     Control {
         /// The character's position, starting at 1.
         position: usize,
-        /// Its code point.
+        /// The character's Unicode code point.
         code: u32,
     },
-    /// A character outside ASCII. `looks_like` is set if it imitates an allowed one.
+    /// The path contains a non-ASCII character. `looks_like` is set if it imitates an allowed one.
     #[error("character {position} (U+{code:04X}) is not ASCII{}", looks_like.map(|c| format!("; it only looks like '{c}'")).unwrap_or_default())]
     NotAscii {
         /// The character's position, starting at 1.
         position: usize,
-        /// Its code point.
+        /// The character's Unicode code point.
         code: u32,
-        /// The ASCII character that it imitates.
+        /// The ASCII character that the rejected character resembles, if any.
         looks_like: Option<char>,
     },
-    /// Any other ASCII character.
+    /// The path contains an ASCII character that is not allowed, and that no other variant covers.
     #[error("character {position} is '{found}'; allowed are a-z 0-9 - _ . and / between segments")]
     NotAllowed {
         /// The character's position, starting at 1.
         position: usize,
-        /// The character.
+        /// The character that is not allowed.
         found: char,
     },
-    /// A SPIFFE ID that does not start with `spiffe://`, or that is a trust domain without a path.
+    /// The name is not a SPIFFE ID: it does not start with `spiffe://`, or has a trust domain but no path.
     #[error("a name is a SPIFFE ID: spiffe://trust-domain/path")]
     NotSpiffe,
 }
@@ -160,7 +161,8 @@ impl fmt::Debug for Path {
 pub struct SpiffeId(String);
 
 impl SpiffeId {
-    /// Parses `text` as a user typed it: positions in errors count from its first character.
+    /// Parses a SPIFFE ID that a user typed. Unlike with `parse`, positions in errors count from the first character of
+    /// `text`.
     pub fn parse_typed(text: &str) -> Result<Self, BadPath> {
         Self::parse(text).map_err(|error| error.after("spiffe://".len()))
     }

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
     use crate::v1::peer_response::Result as Answer;
 
-    fn answer() -> v1::PeerResponse {
+    fn response() -> v1::PeerResponse {
         let repaired = v1::Repaired { refused: vec![3, 7] };
         v1::PeerResponse {
             result: Some(Answer::Repaired(repaired)),
@@ -90,23 +90,23 @@ mod tests {
     #[test]
     fn what_follows_an_answer_comes_back_and_older_builds_skip_it() {
         for secret in [vec![], vec![7; 64], vec![8; 256 * 64]] {
-            let frame = encode(&answer(), &SecretBytes::copy_from(&secret));
-            assert_eq!(v1::PeerResponse::decode(frame.clone()).unwrap(), answer());
-            let (message, found) = decode(frame.to_vec()).unwrap();
-            assert_eq!((message, found.expose()), (answer(), secret.as_slice()));
+            let frame = encode(&response(), &SecretBytes::copy_from(&secret));
+            assert_eq!(v1::PeerResponse::decode(frame.clone()).unwrap(), response());
+            let (message, decoded_secret) = decode(frame.to_vec()).unwrap();
+            assert_eq!((message, decoded_secret.expose()), (response(), secret.as_slice()));
         }
-        let (message, found) = decode(answer().encode_to_vec()).unwrap();
-        assert_eq!((message, found.len()), (answer(), 0));
+        let (message, decoded_secret) = decode(response().encode_to_vec()).unwrap();
+        assert_eq!((message, decoded_secret.len()), (response(), 0));
     }
 
     #[test]
     fn an_answer_cut_anywhere_brings_no_shorter_secret() {
-        let whole = encode(&answer(), &SecretBytes::copy_from(&[9; 100]));
-        let message = answer().encoded_len();
-        for cut in message + 1..whole.len() {
-            assert!(decode(whole[..cut].to_vec()).is_err(), "{cut}");
+        let frame = encode(&response(), &SecretBytes::copy_from(&[9; 100]));
+        let message_length = response().encoded_len();
+        for length in message_length + 1..frame.len() {
+            assert!(decode(frame[..length].to_vec()).is_err(), "{length}");
         }
-        let longer = [&whole[..], &[0]].concat();
+        let longer = [&frame[..], &[0]].concat();
         assert!(decode(longer).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! The one message with key material: a read reply and the fragment that follows it.
+//! Encodes and decodes responses to clients. Only a read reply carries key material: the fragment that follows it.
 
 use crate::frame::{FrameError, NESTING_DEPTH, check_fields};
 use crate::limits::{RESPONSE_BYTES_MAX, RESPONSE_FIELDS_MAX};
@@ -7,17 +7,18 @@ use bytes::Bytes;
 use prost::Message;
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
-/// A released fragment, s_i ‖ γ_i: redacted, wiped when dropped.
+/// The fragment of a data key (s_i ‖ γ_i) that a node releases to a client. It is redacted in `Debug` output, and wiped
+/// when dropped.
 #[derive(Zeroize, ZeroizeOnDrop)]
 pub struct ReleasedFragment(Box<[u8; 64]>);
 
 impl ReleasedFragment {
-    /// Wraps the bytes.
+    /// Wraps the bytes of a fragment.
     pub fn new(bytes: Box<[u8; 64]>) -> Self {
         Self(bytes)
     }
 
-    /// Returns the bytes. Use them only for the stream that carries them, and in the reader that combines them.
+    /// Returns the fragment's secret bytes. Use them only to send the fragment, or to combine fragments in the client.
     pub fn expose(&self) -> &[u8; 64] {
         &self.0
     }
@@ -29,7 +30,7 @@ impl std::fmt::Debug for ReleasedFragment {
     }
 }
 
-/// A buffer that is wiped when dropped: an encoded response may hold a fragment.
+/// An encoded response. It is wiped when dropped, because it may hold a fragment.
 #[derive(Zeroize, ZeroizeOnDrop)]
 pub struct ResponseFrame(Vec<u8>);
 
@@ -39,7 +40,8 @@ impl AsRef<[u8]> for ResponseFrame {
     }
 }
 
-/// Encodes `u32be(length) ‖ message ‖ fragment`. Allocates exactly once, so that no copy stays in memory.
+/// Encodes a response as `u32be(length) ‖ message ‖ fragment`. It allocates exactly once, so that no copy of the
+/// fragment stays in memory.
 pub fn encode_response(message: &v1::Response, fragment: Option<&ReleasedFragment>) -> ResponseFrame {
     let length = message.encoded_len();
     let mut frame = Vec::with_capacity(4 + length + 64);

@@ -6,28 +6,29 @@ use crate::v1::{Approval, Approved, Suspension};
 pub const APPROVED_MAX: usize = 64;
 /// Maximum duration of an approval, in minutes.
 pub const MINUTES_MAX: u64 = 24 * 60;
-/// Maximum total size of one holder's approvals, in bytes. Nodes read them for each of its requests.
+/// Maximum total size of the approvals that one principal holds, in bytes. Nodes read them for each of its requests.
 pub const APPROVALS_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of suspensions of one principal.
 pub const SUSPENSIONS_MAX: usize = 16;
-/// A denial reports missing approvals only if at most this many more would allow the request.
+/// Maximum number of missing approvals that a denial reports. If more would be needed to allow the request, the denial
+/// does not mention approvals.
 pub const MISSING_MAX: u32 = 3;
 /// The prefix of the line in an audit entry that holds the text of an `@alert`.
 pub const ALERT: &str = "alert: ";
 /// The prefix of the lines in an audit entry that name the signers of a change.
 pub const SIGNED_BY: &str = "signed by ";
 
-/// Marks the purpose of a read that asks approvers to extend an approval. Nodes decide such a read without the approvals that
-/// are about to expire, so it appears as an attempt while the program still has access.
+/// The marker in the stated purpose of a read that asks approvers to extend an approval. Nodes decide such a read
+/// without the approvals that are about to expire, so it appears as an attempt while the program still has access.
 pub const EXTENSION_MARK: &str = "extend approval";
-/// Marks the purpose of a read that keeps a lease alive. If its approval has expired, the lease is over, and approvers are
-/// not asked.
+/// The marker in the stated purpose of a read that renews a lease. If the read's approval has expired, the lease ends,
+/// and approvers are not asked.
 pub const RENEWAL_MARK: &str = "renewal";
-/// How long before an approval expires an extension can be requested, in ms. The window is at most half of the
-/// approval's duration.
+/// The time before an approval's expiry during which an extension can be requested, in ms. The window is at most half
+/// of the approval's duration.
 const EXTENSION_WINDOW_MS: u64 = 5 * 60_000;
 
-/// Returns whether a purpose contains this mark in square brackets.
+/// Returns whether the stated purpose of a request contains `mark` in square brackets, such as `[renewal]`.
 #[must_use]
 pub fn has_mark(purpose: &str, mark: &str) -> bool {
     let mut marks = purpose.split('[').skip(1);
@@ -39,14 +40,15 @@ fn is_below(path: &str, folder: &str) -> bool {
 }
 
 impl Approved {
-    /// Returns whether this item covers the action on this secret or folder.
+    /// Returns whether this item of an approval covers `action` on `path`. `folder` tells whether the path is a folder
+    /// or a secret.
     #[must_use]
     pub fn covers(&self, action: &str, path: &str, folder: bool) -> bool {
         self.action == action
             && (self.path == path && self.folder == folder || self.folder && is_below(path, &self.path))
     }
 
-    /// Returns whether this item covers everything that `other` does.
+    /// Returns whether this item of an approval covers everything that `other` covers.
     #[must_use]
     pub fn includes(&self, other: &Self) -> bool {
         self.covers(&other.action, &other.path, other.folder)
@@ -78,13 +80,14 @@ impl Approval {
             .div_ceil(60_000)
     }
 
-    /// Returns the log time from which its holder can ask for an extension.
+    /// Returns the log time from which the approval's holder can ask for an extension.
     #[must_use]
     pub fn extendable_from_ms(&self) -> u64 {
         self.until_ms - EXTENSION_WINDOW_MS.min(self.until_ms.saturating_sub(self.since_ms) / 2)
     }
 
-    /// Returns whether it is an approval whose holder can ask for an extension at this log time.
+    /// Returns whether the approval was granted and is so close to its expiry at log time `now_ms` that its holder can
+    /// ask for an extension.
     #[must_use]
     pub fn expires_soon(&self, now_ms: u64) -> bool {
         !self.refused && now_ms >= self.extendable_from_ms()

@@ -1,7 +1,7 @@
 //! The roster: the signed list of the cluster's nodes and operators (docs/specs/roster.md).
 //!
-//! A [`Roster`] can only be obtained by verification: of its form, sizes, order, placement and every signature that
-//! genesis needs.
+//! A [`Roster`] can only be obtained by verifying its form, its sizes, the order and regions of its nodes, and every
+//! signature that a genesis roster needs.
 
 use crate::command::{CommandError, fixed};
 use crate::ids::{ClusterId, PrincipalId, TenantId};
@@ -20,7 +20,7 @@ use symbolon_crypto::sign::VerifyingKey;
 /// The size of an X-Wing public key, in bytes.
 pub const SEALING_KEY_BYTES: usize = 1216;
 
-/// Why a roster is refused.
+/// The reason why a roster is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RosterError {
     /// The roster exceeds the size limit.
@@ -29,25 +29,25 @@ pub enum RosterError {
         /// The roster's size in bytes.
         bytes: usize,
     },
-    /// Not protobuf, or not in canonical form.
+    /// The roster is not protobuf, or is not in canonical form.
     #[error("the roster is cut short, not protobuf, or not in canonical form")]
     NotCanonical,
-    /// A protocol or suite that this build does not know.
+    /// The roster uses a protocol version or cryptographic suite that this build does not know.
     #[error(
         "the roster is of protocol {protocol}, suite {suite}; this build knows protocol {} and suite {}",
         crate::PROTOCOL,
         symbolon_crypto::limits::SUITE
     )]
     Unknown {
-        /// Protocol version.
+        /// The roster's protocol version.
         protocol: u32,
-        /// Cryptographic suite.
+        /// The roster's cryptographic suite.
         suite: u32,
     },
-    /// A field of the wrong length.
+    /// A field of the roster has the wrong length.
     #[error(transparent)]
     Field(#[from] CommandError),
-    /// A key that does not parse.
+    /// The key of an operator or node is not a valid P-256 key.
     #[error("the key of {whose} is not a P-256 key")]
     BadKey {
         /// The operator or node that the key belongs to.
@@ -59,19 +59,19 @@ pub enum RosterError {
         /// The node's index.
         node: u16,
     },
-    /// Two nodes with one key would be one custodian with two fragments.
+    /// Two nodes have the same identity key or sealing key, which would give one party two fragments.
     #[error("node {node} has the identity or sealing key of another node")]
     SharedKey {
         /// The index of the later of the two nodes.
         node: u16,
     },
-    /// n is not 3, 5 or 7.
+    /// The number of nodes is not 3, 5 or 7.
     #[error("the roster has {found} nodes; 3, 5 or 7 are possible")]
     BadSize {
         /// The number of nodes.
         found: usize,
     },
-    /// t is not ⌊n/2⌋+1.
+    /// The threshold is not the smallest majority of the n nodes, ⌊n/2⌋+1.
     #[error("the threshold is {found}; with these nodes it is {expected}")]
     BadThreshold {
         /// The threshold in the roster.
@@ -79,51 +79,52 @@ pub enum RosterError {
         /// The required threshold.
         expected: u16,
     },
-    /// Node indices must ascend from 1.
+    /// A node's index is out of range or out of order. Indices must be at least 1, and must ascend.
     #[error("node indices must ascend and start at 1 or above; {found} does not")]
     BadIndex {
-        /// The index.
+        /// The invalid node index.
         found: u32,
     },
-    /// Operators are absent, too many, or listed twice.
+    /// The roster has no operators or too many, or lists one twice.
     #[error("the operators are absent, too many, or one stands twice")]
     BadOperators,
     /// An operator's name does not match the grammar.
     #[error("the operator's name '{name}' is not a SPIFFE ID: {reason}")]
     BadOperatorName {
-        /// The name.
+        /// The operator's invalid name.
         name: String,
-        /// What is wrong with it.
+        /// The reason why the name is invalid.
         reason: BadPath,
     },
-    /// A node without a region cannot be placed.
+    /// A node has no region, so the placement of nodes across regions cannot be checked.
     #[error("node {node} has no region")]
     NoRegion {
         /// The node's index.
         node: u16,
     },
-    /// Region or address is longer than its limit.
+    /// A node's region or address exceeds the length limit.
     #[error("the {field} of node {node} has {bytes} bytes; at most {TEXT_BYTES_MAX} are allowed")]
     TextTooLong {
         /// The field's name: `region` or `address`.
         field: &'static str,
-        /// The node.
+        /// The node's index.
         node: u16,
         /// The field's length in bytes.
         bytes: usize,
     },
-    /// m, or one of the other counts, is zero or larger than the number of operators.
+    /// A required number of operator signatures is zero, or larger than the number of operators.
     #[error("{count} operator signatures are asked for; there are {operators} operators, and zero is no rule")]
     BadCount {
         /// The required number of signatures.
         count: u32,
-        /// How many operators there are.
+        /// The number of operators in the roster.
         operators: usize,
     },
-    /// Placement: a region holds t fragments, or losing it leaves fewer than t.
+    /// A region has too many nodes: it would hold a threshold of fragments, or losing it would leave fewer than the
+    /// threshold.
     #[error("region '{region}' holds {nodes} of {n} nodes: a region may hold at most {max}")]
     BadPlacement {
-        /// The region.
+        /// The region that has too many nodes.
         region: String,
         /// The number of nodes in the region.
         nodes: usize,
@@ -178,15 +179,15 @@ impl Operator {
 /// A node, as listed in a roster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Roster index, also in Raft.
+    /// The node's index in the roster, which also identifies it in Raft.
     pub index: u16,
     /// The node's region.
     pub region: String,
     /// The public identity key, whose private half is in the node's HSM token.
     pub identity: VerifyingKey,
-    /// X-Wing public key of this epoch, 1216 bytes.
+    /// The node's X-Wing public key (1216 bytes), to which its fragments are encrypted in this epoch.
     pub sealing_key: Bytes,
-    /// The address to try first.
+    /// The network address to try first when connecting to the node.
     pub address: String,
 }
 
@@ -209,13 +210,13 @@ impl Node {
 pub struct Roster {
     /// The encoded message, signatures included.
     pub encoded: Bytes,
-    /// Hash of the body.
+    /// The hash of the roster's body, which its signatures cover.
     pub hash: Hash,
-    /// The cluster.
+    /// The id of the cluster.
     pub cluster: ClusterId,
-    /// Version, equal to the epoch.
+    /// The roster's version, which is also the number of its epoch.
     pub version: u64,
-    /// The creation time in ms. Log time starts here.
+    /// The roster's creation time in ms, at which log time starts.
     pub created_ms: u64,
     /// The threshold t: the number of fragments that a read needs.
     pub threshold: u16,
@@ -227,7 +228,7 @@ pub struct Roster {
     pub policy_signatures: u32,
     /// The number of signatures that an identity change needs.
     pub identity_signatures: u32,
-    /// The tenant that exists from the start.
+    /// The id of the tenant that is created with the cluster.
     pub first_tenant: TenantId,
     /// The cluster's nodes, sorted by index.
     pub nodes: Vec<Node>,
@@ -245,8 +246,8 @@ impl Roster {
                 expected: hex::encode(pinned),
             });
         }
-        roster.check_operators(&message, verify)?;
-        roster.check_nodes(&message, verify)?;
+        roster.verify_operator_signatures(&message, verify)?;
+        roster.verify_node_signatures(&message, verify)?;
         Ok(roster)
     }
 
@@ -268,7 +269,7 @@ impl Roster {
         let threshold = check_threshold_and_placement(&nodes, body.threshold)?;
         let operators = parse_operators(&body.operators)?;
         let counts = [body.operators_needed, body.policy_signatures, body.identity_signatures];
-        check_counts(counts, operators.len())?;
+        check_signature_counts(counts, operators.len())?;
         Ok(Self {
             encoded,
             hash: roster_hash(&bytes),
@@ -285,13 +286,13 @@ impl Roster {
         })
     }
 
-    /// Checks the form of an unsigned body: `init` does this before it asks for signatures.
+    /// Validates an unsigned roster body, and returns its hash. `init` does this before it asks for signatures.
     pub fn check_body(bytes: Bytes) -> Result<Hash, RosterError> {
         Self::parse_body(bytes, Bytes::new()).map(|roster| roster.hash)
     }
 
-    fn check_operators(&self, message: &v1::Roster, verify: &dyn Verify) -> Result<(), RosterError> {
-        let signed = roster_signature(&self.hash);
+    fn verify_operator_signatures(&self, message: &v1::Roster, verify: &dyn Verify) -> Result<(), RosterError> {
+        let signed_bytes = roster_signature(&self.hash);
         for operator in &self.operators {
             let bad_signature = || RosterError::BadSignature {
                 whose: operator.name.clone(),
@@ -299,16 +300,16 @@ impl Roster {
             let entry = message
                 .operators
                 .iter()
-                .find(|s| s.operator == operator.id.0.as_slice())
+                .find(|entry| entry.operator == operator.id.0.as_slice())
                 .ok_or_else(bad_signature)?;
-            verify_signature(verify, &operator.key, &signed, &entry.signature).ok_or_else(bad_signature)?;
+            verify_signature(verify, &operator.key, &signed_bytes, &entry.signature).ok_or_else(bad_signature)?;
         }
         Ok(())
     }
 
     /// Verifies that every node of this roster has signed it.
-    pub(crate) fn check_nodes(&self, message: &v1::Roster, verify: &dyn Verify) -> Result<(), RosterError> {
-        let signed = roster_signature(&self.hash);
+    pub(crate) fn verify_node_signatures(&self, message: &v1::Roster, verify: &dyn Verify) -> Result<(), RosterError> {
+        let signed_bytes = roster_signature(&self.hash);
         for node in &self.nodes {
             let bad_signature = || RosterError::BadSignature {
                 whose: format!("node {}", node.index),
@@ -316,9 +317,9 @@ impl Roster {
             let entry = message
                 .nodes
                 .iter()
-                .find(|s| s.node == u32::from(node.index))
+                .find(|entry| entry.node == u32::from(node.index))
                 .ok_or_else(bad_signature)?;
-            verify_signature(verify, &node.identity, &signed, &entry.signature).ok_or_else(bad_signature)?;
+            verify_signature(verify, &node.identity, &signed_bytes, &entry.signature).ok_or_else(bad_signature)?;
         }
         Ok(())
     }
@@ -346,7 +347,7 @@ impl Roster {
     }
 }
 
-/// Decodes a roster, whose signatures are not checked yet; sizes are checked before parsing.
+/// Decodes a roster without verifying its signatures. The size is checked before parsing.
 pub(crate) fn decode(encoded: Bytes) -> Result<(v1::Roster, Roster), RosterError> {
     if encoded.len() > ROSTER_BYTES_MAX {
         return Err(RosterError::TooLarge { bytes: encoded.len() });
@@ -380,7 +381,7 @@ impl RosterDraft {
     /// Parses a draft and verifies the operators' signatures.
     pub fn parse(encoded: Bytes, verify: &dyn Verify) -> Result<Self, RosterError> {
         let (message, roster) = decode_genesis(encoded)?;
-        roster.check_operators(&message, verify)?;
+        roster.verify_operator_signatures(&message, verify)?;
         Ok(Self { roster, message })
     }
 
@@ -398,7 +399,7 @@ impl RosterDraft {
     pub fn with_node(mut self, signature: v1::NodeSignature) -> v1::Roster {
         self.message.nodes.retain(|other| other.node != signature.node);
         self.message.nodes.push(signature);
-        self.message.nodes.sort_by_key(|signed| signed.node);
+        self.message.nodes.sort_by_key(|entry| entry.node);
         self.message
     }
 }
@@ -412,10 +413,10 @@ pub(crate) fn verify_signature(
     verify.p256(key, message, signature.try_into().ok()?).ok()
 }
 
-/// Checks the numbers of required operator signatures.
-pub(crate) fn check_counts(counts: [u32; 3], operators: usize) -> Result<(), RosterError> {
-    let possible = |count: &u32| *count > 0 && usize::try_from(*count).is_ok_and(|count| count <= operators);
-    match counts.into_iter().find(|count| !possible(count)) {
+/// Checks that each required number of signatures is at least 1 and at most the number of operators.
+pub(crate) fn check_signature_counts(counts: [u32; 3], operators: usize) -> Result<(), RosterError> {
+    let is_possible = |count: &u32| *count > 0 && usize::try_from(*count).is_ok_and(|count| count <= operators);
+    match counts.into_iter().find(|count| !is_possible(count)) {
         Some(count) => Err(RosterError::BadCount { count, operators }),
         None => Ok(()),
     }
@@ -492,7 +493,8 @@ fn parse_nodes(entries: &[v1::RosterNode]) -> Result<Vec<Node>, RosterError> {
     Ok(nodes)
 }
 
-/// Checks threshold and placement: no region holds t fragments, and losing any region leaves t.
+/// Checks that the threshold t is the smallest majority of the nodes, that no region holds t fragments, and that losing
+/// any region leaves at least t. Returns t.
 fn check_threshold_and_placement(nodes: &[Node], threshold: u32) -> Result<u16, RosterError> {
     let n = nodes.len();
     let t = n / 2 + 1;

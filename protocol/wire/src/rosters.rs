@@ -17,19 +17,20 @@ use crate::roster::{Operator, Roster, RosterError, decode, verify_signature};
 use crate::statements::roster_signature;
 use crate::v1;
 
-/// Maximum size of the roster steps in one response: half of its limit, so that the rest always fits.
+/// Maximum total size of the roster history steps in one response. It is half of the response limit, so that the rest
+/// of the response always fits.
 const STEPS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
-/// Why a later roster is refused.
+/// The reason why a roster that follows the genesis roster is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadStep {
     /// The roster itself is invalid, or one of its nodes has not signed.
     #[error(transparent)]
     Roster(#[from] RosterError),
-    /// A change of operators on the way to it is invalid.
+    /// One of the operator changes since the previous roster is invalid.
     #[error(transparent)]
     Change(#[from] BadChange),
-    /// The roster does not follow the newest roster.
+    /// The roster is not the direct successor of the newest known roster.
     #[error("roster {found} does not follow roster {newest} of this cluster")]
     NotNext {
         /// The version of the rejected roster.
@@ -88,7 +89,8 @@ impl Rosters {
         }
     }
 
-    /// Decodes the output of [`Rosters::encoded`], or a genesis roster, and verifies it starting from the pinned hash.
+    /// Restores a roster history from the output of [`Rosters::encoded`], or from a genesis roster. It verifies every
+    /// roster, starting from the pinned hash of genesis.
     ///
     /// # Errors
     /// [`BadStep`].
@@ -97,10 +99,10 @@ impl Rosters {
             Ok(genesis) => return Ok(Self::since(genesis)),
             Err(genesis_error) => genesis_error,
         };
-        let known = v1::KnownRosters::decode(encoded).map_err(|_| genesis_error)?;
-        let genesis = known.genesis.unwrap_or_default().encode_to_vec();
+        let history = v1::KnownRosters::decode(encoded).map_err(|_| genesis_error)?;
+        let genesis = history.genesis.unwrap_or_default().encode_to_vec();
         let mut rosters = Self::since(Roster::genesis(genesis.into(), Some(pinned), verify)?);
-        for step in &known.steps {
+        for step in &history.steps {
             rosters.follow(step, verify)?;
         }
         Ok(rosters)
@@ -114,12 +116,12 @@ impl Rosters {
         if self.steps.is_empty() {
             return genesis.clone();
         }
-        let known = v1::KnownRosters {
-            // It was decoded from these bytes before.
+        let history = v1::KnownRosters {
+            // Decoding cannot fail, because genesis was decoded from these bytes before.
             genesis: v1::Roster::decode(genesis.clone()).ok(),
             steps: self.steps.clone(),
         };
-        known.encode_to_vec().into()
+        history.encode_to_vec().into()
     }
 
     /// Iterates over all rosters, starting with genesis.
@@ -151,19 +153,19 @@ impl Rosters {
         &self.steps
     }
 
-    /// Returns the steps after the roster with this version: as many as fit into one response, but at least one if
-    /// there is any.
+    /// Returns the signed steps of the history that follow the roster with this version: as many as fit into one
+    /// response, but at least one if there is any.
     #[must_use]
     pub fn steps_after(&self, version: u64) -> &[v1::RosterStep] {
         let known = usize::try_from(version).ok().and_then(|known| self.steps.get(known..));
-        let later = known.unwrap_or_default();
+        let later_steps = known.unwrap_or_default();
         let mut bytes = 0;
-        let fitting = later.iter().take_while(|step| {
+        let fitting = later_steps.iter().take_while(|step| {
             bytes += step.encoded_len();
             bytes <= STEPS_BYTES_MAX
         });
-        let count = fitting.count().max(1).min(later.len());
-        later.get(..count).unwrap_or_default()
+        let count = fitting.count().max(1).min(later_steps.len());
+        later_steps.get(..count).unwrap_or_default()
     }
 
     /// Returns genesis and the newest roster, as a node presents them to anyone who connects.
@@ -172,8 +174,8 @@ impl Rosters {
     /// [`RosterError::NotCanonical`].
     pub fn shown(&self) -> Result<Vec<v1::Roster>, RosterError> {
         let newest = (!self.earlier.is_empty()).then_some(&self.newest);
-        let shown = [self.genesis()].into_iter().chain(newest);
-        let decoded = shown.map(|roster| v1::Roster::decode(roster.encoded.clone()));
+        let rosters = [self.genesis()].into_iter().chain(newest);
+        let decoded = rosters.map(|roster| v1::Roster::decode(roster.encoded.clone()));
         decoded.collect::<Result<_, _>>().map_err(|_| RosterError::NotCanonical)
     }
 
@@ -186,11 +188,11 @@ impl Rosters {
     /// Returns the operator changes in `changes` that came after the newest roster.
     #[must_use]
     pub fn later_changes(&self, changes: &[v1::Command]) -> Vec<v1::Command> {
-        let head =
+        let body_hash =
             |change: &v1::Command| ParsedCommand::from_message(change.clone()).map(|command| command.body_hash());
         let last_known = changes
             .iter()
-            .position(|change| head(change).is_ok_and(|head| head == self.operators.head));
+            .position(|change| body_hash(change).is_ok_and(|hash| hash == self.operators.head));
         changes
             .iter()
             .skip(last_known.map_or(0, |last_known| last_known + 1))
@@ -205,7 +207,7 @@ impl Rosters {
         nodes.sort_by_key(|node| node.index);
         let newest = &self.newest;
         let copy = Bytes::copy_from_slice;
-        let listed = operators.list.iter().map(Operator::to_message);
+        let operator_messages = operators.list.iter().map(Operator::to_message);
         v1::RosterBody {
             protocol: crate::PROTOCOL,
             cluster: copy(newest.cluster.bytes()),
@@ -214,7 +216,7 @@ impl Rosters {
             created_ms: created_ms.max(newest.created_ms + 1),
             suite: symbolon_crypto::limits::SUITE.into(),
             threshold: newest.threshold.into(),
-            operators: listed.collect(),
+            operators: operator_messages.collect(),
             operators_needed: operators.needed,
             policy_signatures: operators.policy_signatures,
             identity_signatures: operators.identity_signatures,
@@ -232,28 +234,28 @@ impl Rosters {
         let (message, next, operators) = self.verify_step(step, verify)?;
         let version = next.version;
         let needed = usize::from(self.newest.threshold);
-        let signed = roster_signature(&next.hash);
+        let signed_bytes = roster_signature(&next.hash);
         let signing_nodes = self.newest.nodes.iter().filter(|node| {
             let mut signatures = message.nodes.iter().filter(|entry| entry.node == u32::from(node.index));
-            signatures.any(|entry| verify_signature(verify, &node.identity, &signed, &entry.signature).is_some())
+            signatures.any(|entry| verify_signature(verify, &node.identity, &signed_bytes, &entry.signature).is_some())
         });
-        let found = signing_nodes.count();
-        if found < needed {
+        let signer_count = signing_nodes.count();
+        if signer_count < needed {
             return Err(BadStep::Signatures {
                 version,
                 who: "earlier nodes",
-                found,
+                found: signer_count,
                 needed,
             });
         }
-        next.check_nodes(&message, verify)?;
+        next.verify_node_signatures(&message, verify)?;
         self.operators = operators;
         self.steps.push(step.clone());
         self.earlier.push(std::mem::replace(&mut self.newest, next));
         Ok(())
     }
 
-    /// Verifies everything about the next roster but the signatures of nodes.
+    /// Verifies the next roster, except for the signatures of nodes, and returns it without adding it to the history.
     ///
     /// # Errors
     /// [`BadStep`].
@@ -271,12 +273,12 @@ impl Rosters {
         let newest = &self.newest;
         let version = next.version;
         let body = v1::RosterBody::decode(message.body.clone()).map_err(|_| RosterError::NotCanonical)?;
-        let follows = newest.version.checked_add(1) == Some(version)
+        let is_successor = newest.version.checked_add(1) == Some(version)
             && body.previous == newest.hash.as_slice()
             && next.cluster == newest.cluster
             && next.first_tenant == newest.first_tenant
             && next.created_ms >= newest.created_ms;
-        if !follows {
+        if !is_successor {
             return Err(BadStep::NotNext {
                 found: version,
                 newest: newest.version,
@@ -285,28 +287,29 @@ impl Rosters {
         self.check_indices(&next)?;
 
         let operators = self.operators.clone().through(&step.changes, verify)?;
-        let listed = Operators {
+        let listed_operators = Operators {
             head: operators.head,
             ..Operators::of_roster(&next)
         };
-        if body.operators_head != operators.head.as_slice() || listed != operators {
+        if body.operators_head != operators.head.as_slice() || listed_operators != operators {
             return Err(BadStep::OtherOperators { version });
         }
-        let signed = roster_signature(&next.hash);
+
+        let signed_bytes = roster_signature(&next.hash);
         let signing_operators = operators.list.iter().filter(|operator| {
             let mut signatures = message
                 .operators
                 .iter()
                 .filter(|entry| entry.operator == operator.id.0.as_slice());
-            signatures.any(|entry| verify_signature(verify, &operator.key, &signed, &entry.signature).is_some())
+            signatures.any(|entry| verify_signature(verify, &operator.key, &signed_bytes, &entry.signature).is_some())
         });
         let needed = usize::try_from(operators.needed).unwrap_or(usize::MAX);
-        let found = signing_operators.count();
-        if found < needed {
+        let signer_count = signing_operators.count();
+        if signer_count < needed {
             return Err(BadStep::Signatures {
                 version,
                 who: "operators",
-                found,
+                found: signer_count,
                 needed,
             });
         }
@@ -314,12 +317,12 @@ impl Rosters {
     }
 
     fn check_indices(&self, next: &Roster) -> Result<(), BadStep> {
-        let earlier = self.all().flat_map(|roster| &roster.nodes);
-        let known: BTreeSet<(u16, &[u8])> = earlier
+        let earlier_nodes = self.all().flat_map(|roster| &roster.nodes);
+        let known_identities: BTreeSet<(u16, &[u8])> = earlier_nodes
             .map(|node| (node.index, node.identity.spki().as_slice()))
             .collect();
         let reassigned = next.nodes.iter().find(|node| {
-            let mut same_index = known.iter().filter(|(index, _)| *index == node.index);
+            let mut same_index = known_identities.iter().filter(|(index, _)| *index == node.index);
             same_index.any(|(_, key)| *key != node.identity.spki().as_slice())
         });
         reassigned.map_or(Ok(()), |node| {

@@ -9,7 +9,8 @@ use crate::roster::Roster;
 use crate::rosters::Rosters;
 use std::collections::BTreeMap;
 
-/// The seat of every node that was ever in a roster. A node's seat never changes.
+/// The seat (position in the cluster) of every node that was ever in a roster. A replacement node takes the seat of the
+/// old node, and a node's seat never changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Seats(BTreeMap<u16, u16>);
 
@@ -19,29 +20,29 @@ impl Seats {
     pub fn of(rosters: &Rosters) -> Self {
         let genesis = rosters.genesis();
         let mut seats = Self(genesis.indices().into_iter().map(|node| (node, node)).collect());
-        for (before, next) in rosters.all().zip(rosters.all().skip(1)) {
-            seats.follow(before, next);
+        for (previous, next) in rosters.all().zip(rosters.all().skip(1)) {
+            seats.follow(previous, next);
         }
         seats
     }
 
-    /// Assigns seats to the nodes that join with `next`, the roster after `before`.
-    pub fn follow(&mut self, before: &Roster, next: &Roster) {
-        let leaving = before.nodes.iter().filter(|node| next.node(node.index).is_none());
-        let mut free: Vec<(u16, &str)> = leaving
+    /// Assigns seats to the nodes that join with the roster `next`, which is the successor of `previous`.
+    pub fn follow(&mut self, previous: &Roster, next: &Roster) {
+        let leaving = previous.nodes.iter().filter(|node| next.node(node.index).is_none());
+        let mut free_seats: Vec<(u16, &str)> = leaving
             .filter_map(|node| Some((self.seat(node.index)?, node.region.as_str())))
             .collect();
-        free.sort_unstable();
-        let joining = next.nodes.iter().filter(|node| before.node(node.index).is_none());
+        free_seats.sort_unstable();
+        let joining = next.nodes.iter().filter(|node| previous.node(node.index).is_none());
         let mut unseated = Vec::new();
         for node in joining {
-            match free.iter().position(|(_, region)| *region == node.region) {
-                Some(position) => drop(self.0.insert(node.index, free.remove(position).0)),
+            match free_seats.iter().position(|(_, region)| *region == node.region) {
+                Some(position) => drop(self.0.insert(node.index, free_seats.remove(position).0)),
                 None => unseated.push(node.index),
             }
         }
         self.0
-            .extend(unseated.into_iter().zip(free.into_iter().map(|(seat, _)| seat)));
+            .extend(unseated.into_iter().zip(free_seats.into_iter().map(|(seat, _)| seat)));
     }
 
     /// Returns the seat of a node.

@@ -1,14 +1,15 @@
-//! The exact bytes of each statement that nodes sign (docs/specs/release.md). Each label is next to its only use.
+//! The exact bytes of each statement that nodes sign (docs/specs/release.md). Each domain separation label is written
+//! where it is used.
 
 use crate::ids::ClusterId;
 use crate::v1;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::{enc, sha256};
 
-/// The signer of a statement: one boot of a node. Its methods return the bytes to sign.
+/// The signer of a statement, which is one boot (process run) of a node. Its methods return the bytes to sign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signer {
-    /// The cluster.
+    /// The id of the node's cluster.
     pub cluster: ClusterId,
     /// The node's roster index.
     pub node: u16,
@@ -27,8 +28,8 @@ impl Signer {
         enc(&[&[label], &self.fields(&node, &boot)[..], rest].concat())
     }
 
-    /// Returns the `BootKeys` statement, which the identity key in the HSM token signs. The roster hash comes before
-    /// the counter.
+    /// Returns the bytes to sign for the `BootKeys` statement, with which the identity key in the HSM token certifies
+    /// this boot's keys. Unlike in other statements, the roster hash comes before the boot counter.
     pub fn boot(&self, roster_hash: &Hash, signing_key: &[u8], tls_key: &[u8], checkpoint_key: &[u8]) -> Vec<u8> {
         enc(&[
             b"symbolon/v1/boot",
@@ -42,23 +43,24 @@ impl Signer {
         ])
     }
 
-    /// Returns the statement of the highest feature level that this build supports.
+    /// Returns the bytes to sign to state the highest feature level that this build supports.
     pub fn feature(&self, level: u32) -> Vec<u8> {
         self.statement(b"symbolon/v1/feature", &[&level.to_be_bytes()])
     }
 
-    /// Returns the statement of this boot's clock reading number `sequence`.
+    /// Returns the bytes to sign to report a reading of the node's clock. `sequence` numbers the readings of this boot.
     pub fn tick(&self, sequence: u64, time_ms: u64) -> Vec<u8> {
         self.statement(b"symbolon/v1/tick", &[&sequence.to_be_bytes(), &time_ms.to_be_bytes()])
     }
 
-    /// Returns the statement that the log's hash chain has the value `chain` at `index`.
+    /// Returns the bytes to sign to state that the log's hash chain has the value `chain` at `index`.
     pub fn head(&self, index: u64, chain: &Hash) -> Vec<u8> {
         self.statement(b"symbolon/v1/head", &[&index.to_be_bytes(), chain])
     }
 
-    /// Returns the statement that fragments were decrypted and verified. Each is identified by the log index and the
-    /// chain value of its dealing, because a different dealing may have that index in another history.
+    /// Returns the bytes to sign to confirm that the node has decrypted and verified its fragments of `dealings`. Each
+    /// dealing is identified by its log index and hash chain value, because a different dealing may have that index in
+    /// another history.
     pub fn fragment_ok(&self, dealings: &[(u64, Hash)]) -> Vec<u8> {
         let indices: Vec<[u8; 8]> = dealings.iter().map(|(index, _)| index.to_be_bytes()).collect();
         let fields = indices.iter().zip(dealings);
@@ -68,12 +70,13 @@ impl Signer {
         self.statement(b"symbolon/v1/fragment-ok", &rest)
     }
 
-    /// Returns the complaint about an unusable fragment of the dealing at `index`, where the chain value is `chain`.
+    /// Returns the bytes to sign to report that the node's fragment of a dealing is unusable. The dealing is at log
+    /// index `index`, where the hash chain has the value `chain`.
     pub fn complaint(&self, index: u64, chain: &Hash, fragment_key: &[u8]) -> Vec<u8> {
         self.statement(b"symbolon/v1/complaint", &[&index.to_be_bytes(), chain, fragment_key])
     }
 
-    /// Returns the statement of the keys that an OIDC issuer publishes, as this node sees them.
+    /// Returns the bytes to sign to report the keys that an OIDC issuer publishes, as this node sees them.
     pub fn issuer_keys(&self, issuer: &[u8], revision: u64, keys: &[v1::IssuerKey]) -> Vec<u8> {
         let revision = revision.to_be_bytes();
         let keys = keys.iter().flat_map(|key| [key.id.as_bytes(), key.jwk.as_bytes()]);
@@ -81,7 +84,7 @@ impl Signer {
         self.statement(b"symbolon/v1/issuer-keys", &rest)
     }
 
-    /// Returns the statement of the state at a snapshot mark.
+    /// Returns the bytes to sign to certify a snapshot: the root hash of the state at log index `index`.
     pub fn snapshot(&self, incarnation: u64, index: u64, chain: &Hash, root: &Hash, roster_hash: &Hash) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/snapshot",
@@ -95,9 +98,9 @@ impl Signer {
         )
     }
 
-    /// Returns the statement of the node's term and log, for one boot of another node that needs it to be admitted.
-    /// Each boot generates a new signing key, so both keys also serve as nonces. `last` is the term and index of the
-    /// node's last log entry.
+    /// Returns the bytes to sign to report this node's Raft term and log position to another node that has booted and
+    /// needs them to rejoin the cluster. Each boot generates a new signing key, so the keys of both nodes also serve as
+    /// nonces. `last` is the term and index of this node's last log entry.
     pub fn admission(
         &self,
         own_key: &[u8],
@@ -124,8 +127,8 @@ impl Signer {
         )
     }
 
-    /// Returns the statement that the node has applied the entry at `log_index`, which anchors the audit log of the
-    /// node `log` at this size and root.
+    /// Returns the bytes to sign to confirm that this node has applied an anchor: the entry at `log_index`, which
+    /// records the size and root hash of the audit log of the node `log`.
     pub fn anchored(&self, log: u16, size: u64, root: &Hash, log_index: u64) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/anchored",
@@ -133,8 +136,8 @@ impl Signer {
         )
     }
 
-    /// Returns the receipt for a request: the position of its decision in the node's audit log. This leaf is next to
-    /// the reply's leaf in the tree of its group.
+    /// Returns the receipt for a request, which states where the audit log records its decision. The receipt is a leaf
+    /// next to the reply's leaf in the Merkle tree of a batch of replies.
     pub fn receipt(&self, request_hash: &Hash, audit_index: u64, audit_leaf: &Hash) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/receipt",
@@ -142,12 +145,13 @@ impl Signer {
         )
     }
 
-    /// Returns the statement of the root hash over the replies of one audit group.
+    /// Returns the bytes to sign for a batch of replies that were audited together. `root` is the root hash of their
+    /// Merkle tree.
     pub fn replies(&self, root: &Hash) -> Vec<u8> {
         self.statement(b"symbolon/v1/replies", &[root])
     }
 
-    /// Returns one reply as a leaf of the tree of its audit group.
+    /// Encodes one reply as a leaf of the Merkle tree over a batch of replies that were audited together.
     pub fn reply(&self, reply: &ReplyLeaf<'_>) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/reply",
@@ -167,26 +171,28 @@ impl Signer {
     }
 }
 
-/// The fields of a reply leaf, in the order in which they are encoded.
+/// The fields of a read reply that a node's signature covers, as a leaf of a Merkle tree. They are in the order in
+/// which they are encoded.
 #[derive(Debug, Clone, Copy)]
 pub struct ReplyLeaf<'a> {
     /// SHA-256 of the SubjectPublicKeyInfo of the client's certificate.
     pub client_key: &'a Hash,
     /// SHA-256 of the request as received.
     pub request_hash: &'a Hash,
-    /// Hash over vctx, sctx and dd of the version.
+    /// The hash that identifies the version's record. It covers the version's contexts and its dealing digest (vctx,
+    /// sctx and dd in the specification).
     pub record_hash: &'a Hash,
-    /// The version's epoch.
+    /// The epoch of the secret version that was read.
     pub epoch: u64,
     /// The hash of the released fragment: SHA-256(s_i ‖ γ_i).
     pub fragment_hash: &'a Hash,
     /// The last applied log index at the time of the decision.
     pub state_index: u64,
-    /// Log index of the version.
+    /// The log index at which the secret version was written.
     pub record_index: u64,
     /// The hash chain value at `record_index`.
     pub record_chain: &'a Hash,
-    /// Last multiple of 256 at or below the state index.
+    /// The greatest multiple of 256 that is at most `state_index`.
     pub anchor_index: u64,
     /// The hash chain value at `anchor_index`.
     pub anchor_chain: &'a Hash,

@@ -1,4 +1,4 @@
-//! TLS 1.3 with X25519MLKEM768 and no other group, mutual, without tickets, resumption or 0-RTT.
+//! Mutual TLS 1.3 with X25519MLKEM768 as the only key exchange group, and without tickets, resumption or 0-RTT.
 //!
 //! There is no certificate authority. A client presents a self-signed certificate, of which only the key matters. A
 //! node's leaf certificate is issued by the identity key in its HSM token, and is verified only against the roster's
@@ -21,36 +21,36 @@ use symbolon_crypto::provider::Verify;
 use symbolon_crypto::sign::VerifyingKey;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The one key-exchange group, as it is written into audit records and `status`.
+/// The name of the only TLS key exchange group, as it appears in audit records and `status`.
 pub const GROUP: &str = "X25519MLKEM768";
 
 /// Maximum size of a certificate, in bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 8 * 1024;
 
-/// Why a certificate is refused.
+/// The reason why a certificate is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateRefused {
-    /// Not a certificate, too long, or followed by more bytes.
+    /// The bytes are not a certificate, are too long, or have trailing data.
     #[error("the certificate does not parse")]
     Malformed,
-    /// Its key is not P-256.
+    /// The certificate's key is not a P-256 key.
     #[error("the certificate's key is not P-256")]
     NotP256,
-    /// Not issued by the identity key that the roster names.
+    /// The certificate was not issued by the identity key that the roster lists for the node.
     #[error("the certificate was not issued by the identity key that the roster names for this node")]
     NotTheNode,
 }
 
-/// Failure to make a certificate or a TLS configuration.
+/// An error from creating a certificate or a TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The identity key did not sign.
+    /// The node's identity key failed to sign the certificate.
     #[error("the identity key did not sign the node's TLS certificate")]
     Signing,
-    /// The library could not make the certificate.
+    /// `rcgen` could not create the certificate.
     #[error("the certificate could not be made: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// The library refused the configuration.
+    /// `rustls` rejected the configuration.
     #[error("the TLS configuration was refused: {0}")]
     Configuration(#[from] rustls::Error),
 }
@@ -63,12 +63,12 @@ pub struct Identity {
     pub key: PrivateKeyDer<'static>,
 }
 
-/// The parts of a leaf certificate that are verified.
+/// A parsed leaf certificate, reduced to its public key and the data needed to verify its signature.
 #[derive(Debug, Clone)]
 pub struct Leaf {
     /// The certificate's public key.
     pub key: VerifyingKey,
-    signed: Vec<u8>,
+    signed_bytes: Vec<u8>,
     signature: Vec<u8>,
 }
 
@@ -85,7 +85,7 @@ impl Leaf {
         let key = VerifyingKey::parse(certificate.public_key().raw).map_err(|_| CertificateRefused::NotP256)?;
         Ok(Self {
             key,
-            signed: certificate.tbs_certificate.as_ref().to_vec(),
+            signed_bytes: certificate.tbs_certificate.as_ref().to_vec(),
             signature: certificate.signature_value.data.to_vec(),
         })
     }
@@ -95,7 +95,7 @@ impl Leaf {
         let signature = Signature::from_der(&self.signature).map_err(|_| CertificateRefused::NotTheNode)?;
         let signature: [u8; 64] = signature.to_bytes().into();
         verify
-            .p256(identity, &self.signed, &signature)
+            .p256(identity, &self.signed_bytes, &signature)
             .map_err(|_| CertificateRefused::NotTheNode)
     }
 }
@@ -140,7 +140,7 @@ pub fn client_config(
     verify: Arc<dyn Verify + Send + Sync>,
 ) -> Result<ClientConfig, TlsError> {
     let provider = provider();
-    let verifier = Arc::new(TheNode {
+    let verifier = Arc::new(NodeCertVerifier {
         provider: provider.clone(),
         expected,
         verify,
@@ -308,13 +308,13 @@ impl ClientCertVerifier for AnyClientVerifier {
 }
 
 /// A server certificate verifier that accepts only a leaf that the expected identity key issued.
-struct TheNode {
+struct NodeCertVerifier {
     provider: Arc<CryptoProvider>,
     expected: Option<VerifyingKey>,
     verify: Arc<dyn Verify + Send + Sync>,
 }
 
-impl std::fmt::Debug for TheNode {
+impl std::fmt::Debug for NodeCertVerifier {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("TheNode")
             .field("expected", &self.expected)
@@ -322,7 +322,7 @@ impl std::fmt::Debug for TheNode {
     }
 }
 
-impl ServerCertVerifier for TheNode {
+impl ServerCertVerifier for NodeCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

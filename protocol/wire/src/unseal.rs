@@ -1,4 +1,5 @@
-//! The keys with which operators unseal nodes, and the wire format of their parts (docs/specs/unseal.md).
+//! The keys with which operators unseal nodes, and the wire format of each operator's part of a node's key
+//! (docs/specs/unseal.md).
 
 use std::fmt;
 
@@ -27,9 +28,10 @@ const CHANNEL_LABEL: &[u8] = b"symbolon/v1/unseal/channel";
 /// The TLS exporter label for channel binding (RFC 9266 has the reasons).
 pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-symbolon-unseal";
 
-/// The size in bytes of one holder's part on the wire.
+/// The encoded size, in bytes, of the part of a node's key that one operator contributes to unseal it.
 const PART_BYTES: usize = 97;
-/// Largest encoded request: a holder sends at most one part for each of the few sets of keys that a node has.
+/// Maximum size of an encoded unseal request. A holder sends at most one key part for each of the few sets of keys that
+/// a node has.
 pub const REQUEST_BYTES_MAX: usize = UNSEAL_BYTES_MAX + 4 + 8 * PART_BYTES;
 
 /// The reason why unseal keys are invalid.
@@ -38,13 +40,13 @@ pub enum BadKeys {
     /// The keys do not parse.
     #[error("the keys do not parse")]
     Form,
-    /// A field of the wrong length.
+    /// A field of the keys has the wrong length.
     #[error(transparent)]
     Field(#[from] CommandError),
-    /// The holders are invalid.
+    /// The list of share holders is invalid.
     #[error(transparent)]
     Holders(#[from] RosterError),
-    /// Too many holders, or more needed than there are.
+    /// There are too many share holders, or the number needed to unseal is zero or exceeds their number.
     #[error("{needed} of {holders} holders: at least 1 and at most all of 1 to {UNSEAL_HOLDERS_MAX} can be needed")]
     Counts {
         /// The number of holders needed to unseal.
@@ -52,18 +54,18 @@ pub enum BadKeys {
         /// The total number of holders.
         holders: usize,
     },
-    /// An invalid dealing.
+    /// A holder's dealing (their contribution to the key generation) is invalid.
     #[error("what {holder} dealt is refused: {why}")]
     Dealing {
-        /// The dealer.
+        /// The name of the holder who made the dealing.
         holder: String,
         /// The defect in the dealing.
         why: BadDealing,
     },
-    /// A dealing that its holder has not signed.
+    /// A dealing lacks a valid signature of the holder who is said to have made it.
     #[error("what {holder} dealt is not signed by that key")]
     Signature {
-        /// The claimed dealer.
+        /// The name of the holder who is said to have made the dealing.
         holder: String,
     },
 }
@@ -73,22 +75,23 @@ pub enum BadKeys {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Keys {
     message: v1::UnsealKeys,
-    /// The hash that identifies the ceremony.
+    /// The hash that identifies the key generation ceremony.
     pub ceremony: Hash,
-    /// The cluster whose nodes they unseal.
+    /// The cluster whose nodes these keys unseal.
     pub cluster: ClusterId,
     /// The generation number, which increases with each ceremony.
     pub generation: u64,
     /// Number of holders needed to unseal a node.
     pub needed: u16,
-    /// All holders of a share. A holder's place is their position in this list, starting at 1.
+    /// The operators who hold a share of the keys. A holder's place is their position in this list, starting at 1.
     pub holders: Vec<Operator>,
-    /// The dealings made so far, each with its dealer's place.
+    /// The holders' contributions (dealings) to the key generation so far, each with its holder's position in
+    /// `holders`, starting at 1.
     dealings: Vec<(u16, Dealing)>,
 }
 
 impl Keys {
-    /// Starts a ceremony: creates its terms, without any dealing.
+    /// Starts a key generation ceremony, and returns keys to which no holder has contributed a dealing yet.
     ///
     /// # Errors
     /// [`BadKeys::Counts`].
@@ -115,13 +118,13 @@ impl Keys {
         let terms = v1::UnsealTerms::decode(encoded.clone()).map_err(|_| BadKeys::Form)?;
         fixed::<32>("nonce", &terms.nonce)?;
         let holders = parse_operators(&terms.holders)?;
-        let counts = BadKeys::Counts {
+        let counts_error = BadKeys::Counts {
             needed: terms.needed,
             holders: holders.len(),
         };
-        let needed = u16::try_from(terms.needed).map_err(|_| counts.clone())?;
+        let needed = u16::try_from(terms.needed).map_err(|_| counts_error.clone())?;
         if needed == 0 || usize::from(needed) > holders.len() || holders.len() > UNSEAL_HOLDERS_MAX {
-            return Err(counts);
+            return Err(counts_error);
         }
         Ok(Self {
             ceremony: enc::hash_enc(&[TERMS_LABEL, &encoded]),
@@ -145,13 +148,20 @@ impl Keys {
         let mut keys = Self::from_terms(message.terms.clone())?;
         for signed_dealing in &message.dealings {
             let place = u16::try_from(signed_dealing.place).map_err(|_| BadKeys::Form)?;
-            let last = keys.dealings.last().map_or(0, |(last, _)| *last);
-            let holder = keys.holder(place).filter(|_| place > last).ok_or(BadKeys::Form)?;
+            let previous_place = keys.dealings.last().map_or(0, |(previous_place, _)| *previous_place);
+            let holder = keys
+                .holder(place)
+                .filter(|_| place > previous_place)
+                .ok_or(BadKeys::Form)?;
             let name = holder.name.clone();
             let dealing = from_message(signed_dealing)?;
-            let signed = dealing_bytes(&keys.ceremony, place, &dealing);
+            let signed_bytes = dealing_bytes(&keys.ceremony, place, &dealing);
             if verify
-                .p256(&holder.key, &signed, &fixed("signature", &signed_dealing.signature)?)
+                .p256(
+                    &holder.key,
+                    &signed_bytes,
+                    &fixed("signature", &signed_dealing.signature)?,
+                )
                 .is_err()
             {
                 return Err(BadKeys::Signature { holder: name });
@@ -171,20 +181,20 @@ impl Keys {
         &self.message
     }
 
-    /// Returns the holder at a place, starting at 1.
+    /// Returns the share holder at position `place` in the list of holders, starting at 1.
     #[must_use]
     pub fn holder(&self, place: u16) -> Option<&Operator> {
         self.holders.get(usize::from(place).checked_sub(1)?)
     }
 
-    /// Returns the place of the holder with this key.
+    /// Returns the position, starting at 1, of the share holder with this key in the list of holders.
     #[must_use]
     pub fn place(&self, key: &VerifyingKey) -> Option<u16> {
         let position = self.holders.iter().position(|holder| holder.key == *key)?;
         u16::try_from(position + 1).ok()
     }
 
-    /// Returns the holders who have not dealt yet. The keys cannot be used until they have.
+    /// Returns the holders who have not contributed their dealing yet. The keys cannot be used until all have.
     pub fn missing(&self) -> impl Iterator<Item = &Operator> {
         let has_dealt = |place: usize| self.dealings.iter().any(|(other, _)| usize::from(*other) == place);
         (1..)
@@ -193,10 +203,11 @@ impl Keys {
             .map(|(_, holder)| holder)
     }
 
-    /// Adds the dealing of the holder of `key`, unless there is one.
+    /// Creates and signs the dealing of the holder who owns `key`, and adds it to the keys. Does nothing if that holder
+    /// has already dealt.
     ///
     /// # Errors
-    /// [`BadKeys::Form`] if the key is no holder's, or the library fails.
+    /// [`BadKeys::Malformed`] if the key belongs to no holder, or if the cryptographic library fails.
     pub fn deal(
         &mut self,
         rng: &mut (impl CryptoRng + ?Sized),
@@ -225,8 +236,8 @@ impl Keys {
         is_complete.then(|| self.dealings.iter().map(|(_, dealing)| dealing.clone()).collect())
     }
 
-    /// Returns the share of the holder of `key`. Returns `None` until every holder has dealt, or if the key belongs to
-    /// no holder.
+    /// Computes the secret share of the holder who owns `key`. Returns `None` until every holder has dealt, or if the
+    /// key belongs to no holder.
     ///
     /// # Errors
     /// [`WrongShare`] names the dealer who cheated.
@@ -247,7 +258,8 @@ impl Keys {
         )
     }
 
-    /// Returns the public part of a holder's share.
+    /// Returns the public key of the share of the holder at position `place`, or `None` if there is no such holder or
+    /// not all have dealt.
     #[must_use]
     pub fn public_share(&self, place: u16) -> Option<Point> {
         self.holder(place)?;
@@ -260,7 +272,8 @@ impl Keys {
         public_key(&self.complete_dealings()?)
     }
 
-    /// Returns a node's point for these keys.
+    /// Returns the elliptic curve point that is derived for `node` from its identity, the cluster and the generation of
+    /// these keys.
     #[must_use]
     pub fn point(&self, node: &Node) -> NodePoint {
         NodePoint::new(
@@ -323,7 +336,7 @@ pub fn channel_bytes(cluster: ClusterId, node: u16, nonce: &[u8], exported: &[u8
     enc(&[CHANNEL_LABEL, cluster.bytes(), &node.to_be_bytes(), nonce, exported])
 }
 
-/// An encoded request, wiped when dropped: it may hold parts of a node's key.
+/// An encoded unseal request. It is wiped when dropped, because it may hold parts of a node's key.
 #[derive(Zeroize, ZeroizeOnDrop)]
 pub struct RequestFrame(Vec<u8>);
 
@@ -339,7 +352,8 @@ impl fmt::Debug for RequestFrame {
     }
 }
 
-/// Encodes `u32be(length) ‖ message ‖ parts`, in the order of the message's `parts`.
+/// Encodes an unseal request as `u32be(length) ‖ message ‖ parts`. The secret `parts` must be in the same order as the
+/// message's `parts`.
 #[must_use]
 pub fn encode_request(message: &v1::UnsealRequest, parts: &[Secret<PART_BYTES>]) -> RequestFrame {
     let length = message.encoded_len();
@@ -393,33 +407,33 @@ mod tests {
     #[test]
     fn keys_are_whole_once_all_have_dealt_and_survive_the_wire() {
         let mut rng = ChaCha20Rng::seed_from_u64(1);
-        let (signing, holders) = operators(&mut rng, 3);
+        let (signing_keys, holders) = operators(&mut rng, 3);
         let mut keys = Keys::propose(&mut rng, ClusterId([9; 16]), 1, 2, &holders).unwrap();
         for place in [2, 0, 1] {
-            assert!(keys.share(&Portable, &signing[0]).unwrap().is_none());
-            keys.deal(&mut rng, &Portable, &signing[place]).unwrap();
+            assert!(keys.share(&Portable, &signing_keys[0]).unwrap().is_none());
+            keys.deal(&mut rng, &Portable, &signing_keys[place]).unwrap();
             // Dealing again changes nothing.
             let before = keys.clone();
-            keys.deal(&mut rng, &Portable, &signing[place]).unwrap();
+            keys.deal(&mut rng, &Portable, &signing_keys[place]).unwrap();
             assert_eq!(keys, before);
             keys = Keys::parse(keys.message(), &Portable).unwrap();
             assert_eq!(keys, before);
         }
         assert_eq!(keys.missing().count(), 0);
-        assert_eq!(keys.share(&Portable, &signing[1]).unwrap().unwrap().place(), 2);
+        assert_eq!(keys.share(&Portable, &signing_keys[1]).unwrap().unwrap().place(), 2);
     }
 
     #[test]
     fn a_dealing_counts_only_with_its_dealer_s_signature() {
         let mut rng = ChaCha20Rng::seed_from_u64(2);
-        let (signing, holders) = operators(&mut rng, 2);
+        let (signing_keys, holders) = operators(&mut rng, 2);
         let mut keys = Keys::propose(&mut rng, ClusterId([9; 16]), 1, 2, &holders).unwrap();
-        keys.deal(&mut rng, &Portable, &signing[0]).unwrap();
+        keys.deal(&mut rng, &Portable, &signing_keys[0]).unwrap();
         let mut message = keys.message().clone();
         message.dealings[0].place = 2;
-        let refused = Keys::parse(&message, &Portable).unwrap_err();
+        let error = Keys::parse(&message, &Portable).unwrap_err();
         assert_eq!(
-            refused,
+            error,
             BadKeys::Signature {
                 holder: "spiffe://acme/operator-2".to_owned()
             }
@@ -431,8 +445,8 @@ mod tests {
         let mut rng = ChaCha20Rng::seed_from_u64(3);
         let (_, holders) = operators(&mut rng, 2);
         for needed in [0, 3] {
-            let refused = Keys::propose(&mut rng, ClusterId([9; 16]), 1, needed, &holders).unwrap_err();
-            assert_eq!(refused, BadKeys::Counts { needed, holders: 2 });
+            let error = Keys::propose(&mut rng, ClusterId([9; 16]), 1, needed, &holders).unwrap_err();
+            assert_eq!(error, BadKeys::Counts { needed, holders: 2 });
         }
     }
 
@@ -444,9 +458,14 @@ mod tests {
         };
         let parts = [1, 2].map(|byte| Secret::fill(|bytes: &mut [u8; 97]| bytes.fill(byte)));
         let frame = encode_request(&message, &parts);
-        let (decoded, found) = decode_request(frame.as_ref().to_vec()).unwrap();
+        let (decoded, decoded_parts) = decode_request(frame.as_ref().to_vec()).unwrap();
         assert_eq!(decoded, message);
-        assert!(found.iter().zip(&parts).all(|(found, part)| found.ct_eq(part)));
+        assert!(
+            decoded_parts
+                .iter()
+                .zip(&parts)
+                .all(|(decoded_part, part)| decoded_part.ct_eq(part))
+        );
         let short = frame.as_ref()[..frame.as_ref().len() - 1].to_vec();
         assert_eq!(decode_request(short).unwrap_err(), FrameError::NotProtobuf);
     }

@@ -1,4 +1,4 @@
-//! Audit leaves: one encoding each, limited in size, with a salt so that a hash confirms no guess.
+//! Tests audit leaves. Each has one encoding, a size limit, and a salt so that its hash cannot confirm a guess.
 
 use crate::common::{bytes, bytes_field, number_field};
 use bytes::Bytes;
@@ -30,26 +30,26 @@ fn a_leaf_comes_back_as_it_was_logged() {
 
 #[test]
 fn a_leaf_cut_anywhere_is_refused_or_says_less() {
-    let whole = encode(&leaf());
-    for cut in 0..whole.len() {
-        if let Ok(found) = decode(whole.slice(..cut)) {
-            assert_ne!(found, leaf(), "cut at {cut}");
+    let encoding = encode(&leaf());
+    for cut in 0..encoding.len() {
+        if let Ok(decoded) = decode(encoding.slice(..cut)) {
+            assert_ne!(decoded, leaf(), "cut at {cut}");
         }
     }
 }
 
 #[test]
 fn a_leaf_at_its_limit_is_taken_and_one_byte_more_refused() {
-    let filled = |purpose: usize| {
+    let encode_with_purpose = |purpose_bytes: usize| {
         encode(&AuditLeaf {
-            purpose: "a".repeat(purpose),
+            purpose: "a".repeat(purpose_bytes),
             ..leaf()
         })
     };
-    let purpose = LEAF_BYTES_MAX - (filled(1_000).len() - 1_000);
-    assert_eq!(filled(purpose).len(), LEAF_BYTES_MAX);
-    assert!(decode(filled(purpose)).is_ok());
-    assert_eq!(decode(filled(purpose + 1)).unwrap_err(), BadLeaf);
+    let purpose_bytes = LEAF_BYTES_MAX - (encode_with_purpose(1_000).len() - 1_000);
+    assert_eq!(encode_with_purpose(purpose_bytes).len(), LEAF_BYTES_MAX);
+    assert!(decode(encode_with_purpose(purpose_bytes)).is_ok());
+    assert_eq!(decode(encode_with_purpose(purpose_bytes + 1)).unwrap_err(), BadLeaf);
 }
 
 #[test]

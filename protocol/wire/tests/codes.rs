@@ -1,4 +1,4 @@
-//! The catalogue of error codes: each number has one meaning for ever.
+//! Tests the catalogue of error codes, in which each number keeps its meaning permanently.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

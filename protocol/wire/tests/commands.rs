@@ -1,4 +1,5 @@
-//! Parsing of commands: a body is accepted in exactly one form; any other gets an error that names the defect.
+//! Tests the parsing of commands. A body is accepted in exactly one encoding, and any other gets an error that names
+//! the defect.
 
 use crate::common::{bytes, bytes_field, encoded, number_field};
 use bytes::Bytes;
@@ -48,8 +49,8 @@ fn refusal(command: &v1::Command) -> CommandError {
     ParsedCommand::parse(encoded(command)).unwrap_err()
 }
 
-/// The body with one of its fields changed before it is encoded.
-fn changed(change: impl FnOnce(&mut v1::CommandBody)) -> Bytes {
+/// Returns the encoding of the default body after `change` has modified it.
+fn changed_body(change: impl FnOnce(&mut v1::CommandBody)) -> Bytes {
     let mut message = v1::CommandBody::decode(body()).unwrap();
     change(&mut message);
     encoded(&message)
@@ -90,76 +91,80 @@ fn a_command_one_byte_past_its_limit_is_refused_unparsed() {
 
 #[test]
 fn a_command_inside_a_request_has_the_same_limit_as_in_apply() {
-    let beside = encoded(&command(Bytes::from(vec![0xff; COMMAND_BYTES_MAX]))).len() - COMMAND_BYTES_MAX;
+    let overhead = encoded(&command(Bytes::from(vec![0xff; COMMAND_BYTES_MAX]))).len() - COMMAND_BYTES_MAX;
     let with_body = |bytes: usize| command(Bytes::from(vec![0xff; bytes]));
-    let fits = with_body(COMMAND_BYTES_MAX - beside);
-    let exceeds = with_body(COMMAND_BYTES_MAX - beside + 1);
+    let fits = with_body(COMMAND_BYTES_MAX - overhead);
+    let exceeds = with_body(COMMAND_BYTES_MAX - overhead + 1);
     assert_eq!(encoded(&fits).len(), COMMAND_BYTES_MAX);
-    let refused = |command: v1::Command| {
+    let parse_error = |command: v1::Command| {
         let inside = ParsedCommand::from_message(command.clone()).unwrap_err();
         let logged = ParsedCommand::parse(encoded(&command)).unwrap_err();
         assert_eq!(inside, logged);
         inside
     };
     let bytes = COMMAND_BYTES_MAX + 1;
-    assert_eq!(refused(exceeds), CommandError::TooLarge { bytes });
-    assert_eq!(refused(fits), CommandError::NotProtobuf, "large enough to be looked at");
+    assert_eq!(parse_error(exceeds), CommandError::TooLarge { bytes });
+    assert_eq!(
+        parse_error(fits),
+        CommandError::NotProtobuf,
+        "large enough to be looked at"
+    );
 }
 
 #[test]
 fn a_command_at_its_limit_is_parsed() {
-    let filled = |path: usize| {
-        encoded(&command(changed(|body| {
+    let command_with_path = |path_bytes: usize| {
+        encoded(&command(changed_body(|body| {
             body.payload = Some(Payload::Delete(v1::SecretVersions {
-                path: "a".repeat(path),
+                path: "a".repeat(path_bytes),
                 ..v1::SecretVersions::default()
             }));
         })))
     };
-    let room = COMMAND_BYTES_MAX - filled(COMMAND_BYTES_MAX).len().abs_diff(COMMAND_BYTES_MAX);
-    let largest = filled(room);
+    let room = COMMAND_BYTES_MAX - command_with_path(COMMAND_BYTES_MAX).len().abs_diff(COMMAND_BYTES_MAX);
+    let largest = command_with_path(room);
     assert_eq!(largest.len(), COMMAND_BYTES_MAX);
     assert!(ParsedCommand::parse(largest).is_ok());
 }
 
 #[test]
 fn a_command_cut_anywhere_is_refused() {
-    let whole = encoded(&command(body()));
-    for cut in 0..whole.len() {
-        assert!(ParsedCommand::parse(whole.slice(..cut)).is_err(), "cut at {cut}");
+    let encoding = encoded(&command(body()));
+    for cut in 0..encoding.len() {
+        assert!(ParsedCommand::parse(encoding.slice(..cut)).is_err(), "cut at {cut}");
     }
 }
 
 #[test]
 fn a_body_cut_anywhere_is_refused() {
-    let whole = body();
-    for cut in 0..whole.len() {
-        let refused = refusal_of_body(whole.slice(..cut));
-        assert_ne!(refused, CommandError::Unsigned, "cut at {cut}");
+    let encoding = body();
+    for cut in 0..encoding.len() {
+        let error = refusal_of_body(encoding.slice(..cut));
+        assert_ne!(error, CommandError::Unsigned, "cut at {cut}");
     }
 }
 
 #[test]
 fn a_body_of_another_protocol_is_refused_by_its_number() {
     for found in [0, 2, u32::MAX] {
-        let refused = refusal_of_body(changed(|body| body.protocol = found));
-        assert_eq!(refused, CommandError::UnknownProtocol { found });
+        let error = refusal_of_body(changed_body(|body| body.protocol = found));
+        assert_eq!(error, CommandError::UnknownProtocol { found });
     }
 }
 
 #[test]
 fn a_body_without_payload_is_refused() {
     assert_eq!(
-        refusal_of_body(changed(|body| body.payload = None)),
+        refusal_of_body(changed_body(|body| body.payload = None)),
         CommandError::UnknownKind
     );
 }
 
 #[test]
 fn a_kind_from_a_later_version_is_called_unknown() {
-    let without = changed(|body| body.payload = None);
+    let without_payload = changed_body(|body| body.payload = None);
     for number in [37, 38, 100] {
-        let later = [without.to_vec(), bytes_field(number, b"what")].concat();
+        let later = [without_payload.to_vec(), bytes_field(number, b"what")].concat();
         assert_eq!(refusal_of_body(later), CommandError::UnknownKind, "field {number}");
     }
 }
@@ -178,8 +183,8 @@ fn an_unknown_field_inside_the_payload_is_refused() {
         unreachable!()
     };
     let inner = [inner.encode_to_vec(), number_field(99, 1)].concat();
-    let without = changed(|body| body.payload = None);
-    let hidden = [without.to_vec(), bytes_field(17, &inner)].concat();
+    let without_payload = changed_body(|body| body.payload = None);
+    let hidden = [without_payload.to_vec(), bytes_field(17, &inner)].concat();
     assert_eq!(refusal_of_body(hidden), CommandError::NotCanonical);
 }
 
@@ -206,15 +211,15 @@ fn a_second_payload_is_refused() {
 
 #[test]
 fn an_explicit_default_is_refused() {
-    let without = changed(|body| body.expires_ms = 0);
-    let explicit = [without.to_vec(), number_field(5, 0)].concat();
+    let without_expiry = changed_body(|body| body.expires_ms = 0);
+    let explicit = [without_expiry.to_vec(), number_field(5, 0)].concat();
     assert_eq!(refusal_of_body(explicit), CommandError::NotCanonical);
 }
 
 #[test]
 fn fields_out_of_order_are_refused() {
-    let without = changed(|body| body.protocol = 0);
-    let last = [without.to_vec(), number_field(1, 1)].concat();
+    let without_protocol = changed_body(|body| body.protocol = 0);
+    let last = [without_protocol.to_vec(), number_field(1, 1)].concat();
     assert_eq!(refusal_of_body(last), CommandError::NotCanonical);
 }
 
@@ -230,43 +235,45 @@ fn a_number_in_more_bytes_than_it_needs_is_refused() {
 fn numbers_in_an_unpacked_list_are_refused() {
     let delete = v1::SecretVersions::default().encode_to_vec();
     let unpacked = [delete, number_field(4, 1), number_field(4, 2)].concat();
-    let without = changed(|body| body.payload = None);
-    let body = [without.to_vec(), bytes_field(17, &unpacked)].concat();
+    let without_payload = changed_body(|body| body.payload = None);
+    let body = [without_payload.to_vec(), bytes_field(17, &unpacked)].concat();
     assert_eq!(refusal_of_body(body), CommandError::NotCanonical);
 }
 
 #[test]
 fn text_that_is_not_utf_8_is_refused() {
     let inner = bytes_field(2, &[0xff, 0xfe]);
-    let without = changed(|body| body.payload = None);
-    let body = [without.to_vec(), bytes_field(17, &inner)].concat();
+    let without_payload = changed_body(|body| body.payload = None);
+    let body = [without_payload.to_vec(), bytes_field(17, &inner)].concat();
     assert_eq!(refusal_of_body(body), CommandError::NotProtobuf);
 }
 
 #[test]
 fn each_field_of_fixed_length_is_refused_by_name_at_any_other() {
-    type Spoil = fn(&mut v1::Command, usize);
-    fn respell(command: &mut v1::Command, change: impl FnOnce(&mut v1::CommandBody)) {
+    type ResizeField = fn(&mut v1::Command, usize);
+    fn rewrite_body(command: &mut v1::Command, change: impl FnOnce(&mut v1::CommandBody)) {
         let mut body = v1::CommandBody::decode(command.body.clone()).unwrap();
         change(&mut body);
         command.body = encoded(&body);
     }
-    let fields: [(&str, usize, Spoil); 5] = [
-        ("cluster", 16, |c, n| respell(c, |b| b.cluster = vec![1; n].into())),
-        ("principal", 16, |c, n| respell(c, |b| b.principal = vec![1; n].into())),
-        ("nonce", 32, |c, n| respell(c, |b| b.nonce = vec![1; n].into())),
+    let fields: [(&str, usize, ResizeField); 5] = [
+        ("cluster", 16, |c, n| rewrite_body(c, |b| b.cluster = vec![1; n].into())),
+        ("principal", 16, |c, n| {
+            rewrite_body(c, |b| b.principal = vec![1; n].into())
+        }),
+        ("nonce", 32, |c, n| rewrite_body(c, |b| b.nonce = vec![1; n].into())),
         ("key", 32, |c, n| c.signatures[0].key = vec![1; n].into()),
         ("signature", 64, |c, n| c.signatures[0].signature = vec![1; n].into()),
     ];
-    for (field, expected, spoil) in fields {
+    for (field, expected, resize) in fields {
         for found in [0, 1, expected - 1, expected + 1, 2 * expected] {
             let mut command = command(body());
-            spoil(&mut command, found);
+            resize(&mut command, found);
             let error = CommandError::FieldLength { field, expected, found };
             assert_eq!(refusal(&command), error);
         }
         let mut command = command(body());
-        spoil(&mut command, expected);
+        resize(&mut command, expected);
         assert!(ParsedCommand::parse(encoded(&command)).is_ok(), "{field}");
     }
 }
@@ -310,7 +317,7 @@ fn as_many_signatures_as_the_limit_are_parsed_and_one_more_is_refused() {
 #[test]
 fn two_bodies_that_differ_in_one_bit_have_different_hashes() {
     let hash = |expires_ms| {
-        let body = changed(|body| body.expires_ms = expires_ms);
+        let body = changed_body(|body| body.expires_ms = expires_ms);
         ParsedCommand::parse(encoded(&command(body))).unwrap().body_hash()
     };
     assert_ne!(hash(1_000), hash(1_001));
@@ -330,10 +337,10 @@ proptest! {
     /// Each meaning has one encoding: changed bytes are refused or mean something else.
     #[test]
     fn a_changed_body_is_refused_or_means_something_else(place in 0..usize::MAX, bit in 0..8_u8) {
-        let mut spoilt = body().to_vec();
-        let place = place % spoilt.len();
-        spoilt[place] ^= 1 << bit;
-        if let Ok(parsed) = ParsedCommand::parse(encoded(&command(spoilt.into()))) {
+        let mut corrupted = body().to_vec();
+        let place = place % corrupted.len();
+        corrupted[place] ^= 1 << bit;
+        if let Ok(parsed) = ParsedCommand::parse(encoded(&command(corrupted.into()))) {
             let meaning = (parsed.cluster, parsed.principal, parsed.nonce, parsed.expires_ms, parsed.payload);
             prop_assert_ne!(meaning, (CLUSTER, PRINCIPAL, [5; 32], 1_000, delete()));
         }

@@ -48,14 +48,14 @@ fn descriptors() -> Vec<MessageDescriptor> {
     messages
 }
 
-/// FNV-1a: a number for a name.
+/// Derives a number from `name` with the FNV-1a hash.
 fn number_for(name: &str) -> u64 {
     name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })
 }
 
-fn one(field: &FieldDescriptor, suffix: &str) -> Value {
+fn sample_value(field: &FieldDescriptor, suffix: &str) -> Value {
     let name = format!("{}{suffix}", field.name());
     match field.kind() {
         Kind::Uint32 => Value::U32(number_for(&name) as u32),
@@ -63,13 +63,13 @@ fn one(field: &FieldDescriptor, suffix: &str) -> Value {
         Kind::Bool => Value::Bool(true),
         Kind::String => Value::String(name),
         Kind::Bytes => Value::Bytes(name.into()),
-        Kind::Message(message) => Value::Message(full(&message, None)),
+        Kind::Message(message) => Value::Message(populated_message(&message, None)),
         other => panic!("{name}: {other:?} is not used on the wire"),
     }
 }
 
-/// The message with every field set; of a oneof, `choice` or else its first.
-fn full(descriptor: &MessageDescriptor, choice: Option<&FieldDescriptor>) -> DynamicMessage {
+/// Builds a message with every field set. For a oneof, it sets `choice`, or the first alternative if none is given.
+fn populated_message(descriptor: &MessageDescriptor, choice: Option<&FieldDescriptor>) -> DynamicMessage {
     let mut message = DynamicMessage::new(descriptor.clone());
     for field in descriptor.fields() {
         if let Some(oneof) = field.containing_oneof() {
@@ -79,42 +79,45 @@ fn full(descriptor: &MessageDescriptor, choice: Option<&FieldDescriptor>) -> Dyn
             }
         }
         let value = if field.is_list() {
-            Value::List(vec![one(&field, "/1"), one(&field, "/2")])
+            Value::List(vec![sample_value(&field, "/1"), sample_value(&field, "/2")])
         } else {
-            one(&field, "")
+            sample_value(&field, "")
         };
         message.set_field(&field, value);
     }
     message
 }
 
-/// The message once, or once for each choice of its oneof.
+/// Returns one named sample of the message, or one for each alternative of its oneof.
 fn variants(descriptor: &MessageDescriptor) -> Vec<(String, DynamicMessage)> {
     assert!(descriptor.oneofs().count() <= 1, "one choice at a time");
     match descriptor.oneofs().next() {
-        None => vec![(descriptor.name().to_owned(), full(descriptor, None))],
+        None => vec![(descriptor.name().to_owned(), populated_message(descriptor, None))],
         Some(oneof) => oneof
             .fields()
             .map(|field| {
                 let name = format!("{}, {}", descriptor.name(), field.name());
-                (name, full(descriptor, Some(&field)))
+                (name, populated_message(descriptor, Some(&field)))
             })
             .collect(),
     }
 }
 
-fn shown(field: &FieldDescriptor) -> String {
+fn describe_field(field: &FieldDescriptor) -> String {
     let kind = match field.kind() {
         Kind::Message(message) => message.name().to_owned(),
         other => format!("{other:?}").to_lowercase(),
     };
-    let many = if field.is_list() { "*" } else { "" };
-    format!("{} {}: {kind}{many}", field.number(), field.name())
+    let repeated_marker = if field.is_list() { "*" } else { "" };
+    format!("{} {}: {kind}{repeated_marker}", field.number(), field.name())
 }
 
 #[test]
 fn every_message_of_the_file_is_covered() {
-    let in_file: BTreeSet<String> = descriptors().iter().map(|one| one.name().to_owned()).collect();
+    let in_file: BTreeSet<String> = descriptors()
+        .iter()
+        .map(|descriptor| descriptor.name().to_owned())
+        .collect();
     let covered: BTreeSet<String> = MESSAGES.iter().map(|name| (*name).to_owned()).collect();
     assert_eq!(in_file, covered);
     assert_eq!(MESSAGES.len(), covered.len(), "each once");
@@ -124,7 +127,7 @@ fn every_message_of_the_file_is_covered() {
 fn every_encoding_is_what_it_was() {
     let mut text = String::new();
     for descriptor in descriptors() {
-        let fields: Vec<String> = descriptor.fields().map(|field| shown(&field)).collect();
+        let fields: Vec<String> = descriptor.fields().map(|field| describe_field(&field)).collect();
         writeln!(text, "{} {{ {} }}", descriptor.name(), fields.join(", ")).unwrap();
         for (name, message) in variants(&descriptor) {
             writeln!(text, "{name} = {}\n", hex::encode(message.encode_to_vec())).unwrap();
@@ -138,8 +141,8 @@ fn our_types_decode_every_field_and_encode_it_again_alike() {
     for descriptor in descriptors() {
         for (name, message) in variants(&descriptor) {
             let bytes = message.encode_to_vec();
-            let again = through_our_type(descriptor.name(), &bytes).unwrap().unwrap();
-            assert_eq!(hex::encode(again), hex::encode(bytes), "{name}");
+            let reencoded = through_our_type(descriptor.name(), &bytes).unwrap().unwrap();
+            assert_eq!(hex::encode(reencoded), hex::encode(bytes), "{name}");
         }
     }
 }
@@ -150,8 +153,8 @@ fn an_encoding_cut_anywhere_never_comes_back_whole() {
         for (name, message) in variants(&descriptor) {
             let bytes = message.encode_to_vec();
             for cut in 0..bytes.len() {
-                if let Ok(again) = through_our_type(descriptor.name(), &bytes[..cut]).unwrap() {
-                    assert_ne!(again, bytes, "{name} cut at {cut}");
+                if let Ok(reencoded) = through_our_type(descriptor.name(), &bytes[..cut]).unwrap() {
+                    assert_ne!(reencoded, bytes, "{name} cut at {cut}");
                 }
             }
         }
@@ -162,11 +165,11 @@ fn an_encoding_cut_anywhere_never_comes_back_whole() {
 fn no_message_has_a_field_for_a_fragment_or_a_value() {
     for descriptor in descriptors() {
         for field in descriptor.fields() {
-            let plain = matches!(
+            let is_plaintext_field = matches!(
                 field.name(),
                 "fragment" | "value" | "data_key" | "share" | "seed" | "pin"
             );
-            assert!(!plain, "{}.{}", descriptor.name(), field.name());
+            assert!(!is_plaintext_field, "{}.{}", descriptor.name(), field.name());
         }
     }
 }

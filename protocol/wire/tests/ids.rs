@@ -1,4 +1,4 @@
-//! Ids have sixteen bytes; kinds of principals have fixed numbers.
+//! Tests that IDs have sixteen bytes, and that the kinds of principals have fixed numbers.
 
 use symbolon_wire::ids::{BadId, PrincipalId, PrincipalKind, SecretId};
 

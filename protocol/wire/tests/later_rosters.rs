@@ -1,6 +1,6 @@
-//! Rosters after genesis: nodes and operators change, and nobody else can name new ones.
+//! Tests the rosters that follow genesis. Nodes and operators can change, but nobody else can appoint new ones.
 
-use crate::common::{Founding, bytes, encoded, rng, sealing_key};
+use crate::common::{RosterFixture, bytes, encoded, rng, sealing_key};
 use bytes::Bytes;
 use symbolon_crypto::provider::Portable;
 use symbolon_crypto::sign::SigningKey;
@@ -12,18 +12,18 @@ use symbolon_wire::rosters::{BadStep, Rosters};
 use symbolon_wire::statements::{roster_hash, roster_signature};
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// A cluster whose members change: the keys of the present ones, and what a client has verified.
+/// A cluster whose members change. It holds the current members' keys, and the rosters that a client has verified.
 struct Cluster {
-    members: Founding,
+    members: RosterFixture,
     rosters: Rosters,
-    /// Changes of operators since the newest roster.
+    /// The commands that have changed the operators since the newest roster.
     changes: Vec<v1::Command>,
     operators: Operators,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let members = Founding::of(3);
+        let members = RosterFixture::with_nodes(3);
         let genesis = Roster::genesis(encoded(&members.signed()), None, &Portable).unwrap();
         let rosters = Rosters::since(genesis);
         Self {
@@ -34,13 +34,14 @@ impl Cluster {
         }
     }
 
-    /// Replaces the operator at this place, as those before the change sign it; returns the key of the removed one.
-    fn replace_operator(&mut self, at: usize, seed: u64) -> SigningKey {
+    /// Replaces the operator at `position`, with the signatures of the operators from before the change. Returns the
+    /// removed operator's key.
+    fn replace_operator(&mut self, position: usize, seed: u64) -> SigningKey {
         let key = SigningKey::generate(&mut rng(seed));
         let mut next = self.operators.clone();
-        next.list[at].id.0 = [seed as u8; 16];
-        next.list[at].key = key.verifying_key().clone();
-        next.list[at].name = format!("spiffe://acme/operator/{seed}");
+        next.list[position].id.0 = [seed as u8; 16];
+        next.list[position].key = key.verifying_key().clone();
+        next.list[position].name = format!("spiffe://acme/operator/{seed}");
         let change = self.operators.change_to(&next);
         let cluster = self.rosters.newest().cluster;
         let payload = Payload::SetOperators(change.clone());
@@ -65,33 +66,33 @@ impl Cluster {
             .unwrap();
         self.members.body.operators = change.operators;
         self.changes.push(command);
-        std::mem::replace(&mut self.members.operators[at], key)
+        std::mem::replace(&mut self.members.operators[position], key)
     }
 
-    /// Replaces the node at this place, and lets all sign the next roster.
-    fn replace_node(&mut self, at: usize, seed: u64) -> v1::RosterStep {
-        let left = self.members.body.nodes[at].index;
+    /// Replaces the node at `position`. Returns the next roster, signed by all operators and nodes.
+    fn replace_node(&mut self, position: usize, seed: u64) -> v1::RosterStep {
+        let leaving_index = self.members.body.nodes[position].index;
         let key = SigningKey::generate(&mut rng(seed));
-        let mut node = self.members.body.nodes.remove(at);
+        let mut node = self.members.body.nodes.remove(position);
         node.index = seed as u32;
         node.identity_key = bytes(key.verifying_key().spki());
         node.sealing_key = sealing_key(seed as u8);
-        let leaving = self.members.nodes.remove(at);
-        let place = self
+        let leaving_key = self.members.nodes.remove(position);
+        let insert_at = self
             .members
             .body
             .nodes
             .partition_point(|other| other.index < node.index);
-        self.members.nodes.insert(place, key);
-        self.members.body.nodes.insert(place, node);
+        self.members.nodes.insert(insert_at, key);
+        self.members.body.nodes.insert(insert_at, node);
         let newest = self.rosters.newest();
         self.members.body.version = newest.version + 1;
         self.members.body.previous = bytes(&newest.hash);
         self.members.body.operators_head = bytes(&self.operators.head);
         let mut roster = self.members.signed();
         roster.nodes.push(v1::NodeSignature {
-            node: left,
-            signature: bytes(&leaving.sign(&roster_signature(&roster_hash(&roster.body)))),
+            node: leaving_index,
+            signature: bytes(&leaving_key.sign(&roster_signature(&roster_hash(&roster.body)))),
         });
         v1::RosterStep {
             changes: std::mem::take(&mut self.changes),
@@ -101,9 +102,9 @@ impl Cluster {
 
     fn refusal(&self, step: &v1::RosterStep) -> BadStep {
         let mut rosters = self.rosters.clone();
-        let refused = rosters.follow(step, &Portable).unwrap_err();
+        let error = rosters.follow(step, &Portable).unwrap_err();
         assert_eq!(rosters.newest().hash, self.rosters.newest().hash);
-        refused
+        error
     }
 
     fn follow(&mut self, step: &v1::RosterStep) {
@@ -111,7 +112,7 @@ impl Cluster {
     }
 }
 
-fn changed(step: &v1::RosterStep, change: impl FnOnce(&mut v1::Roster)) -> v1::RosterStep {
+fn with_changed_roster(step: &v1::RosterStep, change: impl FnOnce(&mut v1::Roster)) -> v1::RosterStep {
     let mut step = step.clone();
     change(step.roster.as_mut().unwrap());
     step
@@ -141,17 +142,21 @@ fn a_roster_without_enough_signatures_is_refused() {
         found,
         needed: 2,
     };
-    let by_one = changed(&step, |roster| roster.operators.truncate(1));
+    let by_one = with_changed_roster(&step, |roster| roster.operators.truncate(1));
     assert_eq!(cluster.refusal(&by_one), too_few("operators", 1));
     // The new node and one of the earlier ones have signed.
-    let by_new = changed(&step, |roster| roster.nodes.retain(|by| by.node == 1 || by.node == 11));
+    let by_new = with_changed_roster(&step, |roster| {
+        roster
+            .nodes
+            .retain(|signature| signature.node == 1 || signature.node == 11)
+    });
     assert_eq!(cluster.refusal(&by_new), too_few("earlier nodes", 1));
-    let without_new = changed(&step, |roster| roster.nodes.retain(|by| by.node != 11));
+    let without_new = with_changed_roster(&step, |roster| roster.nodes.retain(|signature| signature.node != 11));
     let missing = RosterError::BadSignature {
         whose: "node 11".to_owned(),
     };
     assert_eq!(cluster.refusal(&without_new), BadStep::Roster(missing));
-    let twice = changed(&step, |roster| {
+    let twice = with_changed_roster(&step, |roster| {
         roster.operators.truncate(1);
         roster.operators.push(roster.operators[0].clone());
     });
@@ -163,20 +168,23 @@ fn a_removed_operator_s_signature_does_not_count() {
     let mut cluster = Cluster::new();
     let removed = cluster.replace_operator(0, 21);
     let step = cluster.replace_node(2, 11);
-    let by_removed = changed(&step, |roster| {
+    let by_removed = with_changed_roster(&step, |roster| {
         let signature = removed.sign(&roster_signature(&roster_hash(&roster.body)));
         roster.operators[0].signature = bytes(&signature);
     });
-    let refused = cluster.refusal(&by_removed);
-    assert!(matches!(refused, BadStep::Signatures { found: 1, .. }), "{refused}");
-    // Without the change that removed the operator, the roster names others than those in force.
-    let mut without = step.clone();
-    without.changes.clear();
-    assert_eq!(cluster.refusal(&without), BadStep::OtherOperators { version: 1 });
+    let error = cluster.refusal(&by_removed);
+    assert!(matches!(error, BadStep::Signatures { found: 1, .. }), "{error}");
+    // Without the change that removed the operator, the roster names other operators than the active ones.
+    let mut without_changes = step.clone();
+    without_changes.changes.clear();
+    assert_eq!(
+        cluster.refusal(&without_changes),
+        BadStep::OtherOperators { version: 1 }
+    );
     let mut forged = step;
     forged.changes[0].signatures.pop();
-    let refused = cluster.refusal(&forged);
-    assert_eq!(refused, BadStep::Change(BadChange::Signatures { found: 1, needed: 2 }));
+    let error = cluster.refusal(&forged);
+    assert_eq!(error, BadStep::Change(BadChange::Signatures { found: 1, needed: 2 }));
 }
 
 #[test]
@@ -187,21 +195,24 @@ fn a_roster_that_is_not_the_next_one_is_refused() {
     let not_next = |found| BadStep::NotNext { found, newest: 1 };
     assert_eq!(cluster.refusal(&first), not_next(1), "again");
     let second = cluster.replace_node(1, 12);
-    for spoil in [
+    for corrupt in [
         |body: &mut v1::RosterBody| body.previous = bytes(&[1; 32]),
         |body: &mut v1::RosterBody| body.cluster = bytes(&[1; 16]),
         |body: &mut v1::RosterBody| body.first_tenant = bytes(&[1; 16]),
         |body: &mut v1::RosterBody| body.created_ms -= 1,
     ] {
-        let spoilt = changed(&second, |roster| {
+        let corrupted = with_changed_roster(&second, |roster| {
             let mut body = v1::RosterBody::decode(roster.body.clone()).unwrap();
-            spoil(&mut body);
+            corrupt(&mut body);
             roster.body = Bytes::from(body.encode_to_vec());
         });
-        assert_eq!(cluster.refusal(&spoilt), not_next(2));
+        assert_eq!(cluster.refusal(&corrupted), not_next(2));
     }
     cluster.follow(&second);
     // Node 3 has left. Its index must not come back with another key.
-    let back = cluster.replace_node(0, 3);
-    assert_eq!(cluster.refusal(&back), BadStep::IndexGivenAway { version: 3, node: 3 });
+    let reused_index = cluster.replace_node(0, 3);
+    assert_eq!(
+        cluster.refusal(&reused_index),
+        BadStep::IndexGivenAway { version: 3, node: 3 }
+    );
 }

@@ -1,4 +1,4 @@
-//! One spelling per name: the paths that the grammar accepts, and the error for each second spelling.
+//! Tests that each path has one spelling: which paths the grammar accepts, and the error for each alternative spelling.
 
 use proptest::prelude::*;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ fn refusal(text: &str) -> BadPath {
     Path::parse(text).unwrap_err()
 }
 
-fn deep(depth: usize) -> String {
+fn path_of_depth(depth: usize) -> String {
     vec!["a"; depth].join("/")
 }
 
@@ -23,7 +23,7 @@ fn ordinary_paths_are_taken_as_they_are() {
 #[test]
 fn the_limits_themselves_are_allowed() {
     assert!(Path::parse(&"a".repeat(SEGMENT_BYTES_MAX)).is_ok());
-    assert!(Path::parse(&deep(PATH_SEGMENTS_MAX)).is_ok());
+    assert!(Path::parse(&path_of_depth(PATH_SEGMENTS_MAX)).is_ok());
     let segment = "a".repeat(SEGMENT_BYTES_MAX - 1);
     let longest = [[segment.as_str(); 8].join("/"), "a".to_owned()].concat();
     assert_eq!(longest.len(), PATH_BYTES_MAX);
@@ -36,7 +36,10 @@ fn one_past_each_limit_is_refused() {
         refusal(&"a".repeat(SEGMENT_BYTES_MAX + 1)),
         BadPath::SegmentTooLong { segment: 1, bytes: 65 }
     );
-    assert_eq!(refusal(&deep(PATH_SEGMENTS_MAX + 1)), BadPath::TooDeep { depth: 17 });
+    assert_eq!(
+        refusal(&path_of_depth(PATH_SEGMENTS_MAX + 1)),
+        BadPath::TooDeep { depth: 17 }
+    );
     let segment = "a".repeat(SEGMENT_BYTES_MAX);
     let long = [[segment.as_str(); 7].join("/"), "/".to_owned(), "a".repeat(58)].concat();
     assert_eq!(refusal(&long), BadPath::TooLong { bytes: 513 });
@@ -130,7 +133,7 @@ fn every_other_ascii_character_is_refused() {
 
 #[test]
 fn unicode_look_alikes_are_refused_and_unmasked() {
-    for (twin, ascii) in [
+    for (lookalike, ascii) in [
         ('а', 'a'),        // Cyrillic
         ('е', 'e'),        // Cyrillic
         ('ο', 'o'),        // Greek
@@ -150,10 +153,10 @@ fn unicode_look_alikes_are_refused_and_unmasked() {
     ] {
         let expected = BadPath::NotAscii {
             position: 3,
-            code: u32::from(twin),
+            code: u32::from(lookalike),
             looks_like: Some(ascii),
         };
-        assert_eq!(refusal(&format!("a/{twin}")), expected, "{twin}");
+        assert_eq!(refusal(&format!("a/{lookalike}")), expected, "{lookalike}");
     }
 }
 
@@ -179,10 +182,11 @@ fn an_accent_in_either_normal_form_is_refused() {
 
 #[test]
 fn a_path_ten_thousand_deep_is_refused_by_its_length() {
-    assert_eq!(refusal(&deep(10_000)), BadPath::TooLong { bytes: 19_999 });
+    assert_eq!(refusal(&path_of_depth(10_000)), BadPath::TooLong { bytes: 19_999 });
 }
 
-/// Too long names are refused by their length alone; looking at ten million characters each time would take seconds.
+/// Names that are too long are rejected by their length alone. Scanning ten million characters each time would take
+/// seconds.
 #[test]
 fn ten_megabytes_cost_no_more_than_a_length() {
     const BYTES: usize = 10 * 1024 * 1024;
@@ -285,7 +289,7 @@ fn every_refusal_says_what_is_wrong_in_one_line() {
         "a\n",
         "а",
         "*",
-        &deep(17),
+        &path_of_depth(17),
         &"a".repeat(65),
         &"a".repeat(513),
     ] {
@@ -306,14 +310,14 @@ proptest! {
     #[test]
     fn a_path_is_taken_if_and_only_if_it_obeys_the_grammar(text in "([a-c.]{0,3}|%2e|A|а|\u{0}|[ -~]{0,4}|\\PC{0,2})(/([a-c.]{0,3}|[ -~]{0,4})){0,17}") {
         let segments: Vec<&str> = text.split('/').collect();
-        let obeys = text.len() <= 512
+        let is_valid = text.len() <= 512
             && segments.len() <= 16
             && segments.iter().all(|segment| {
                 (1..=64).contains(&segment.len())
                     && !matches!(*segment, "." | "..")
                     && segment.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
             });
-        prop_assert_eq!(Path::parse(&text).is_ok(), obeys);
+        prop_assert_eq!(Path::parse(&text).is_ok(), is_valid);
     }
 
     /// An accepted path has no second spelling: Unicode, URLs and file systems leave it unchanged.
@@ -322,8 +326,8 @@ proptest! {
         if Path::parse(&text).is_ok() {
             prop_assert_eq!(text.to_lowercase(), text.as_str());
             prop_assert!(text.is_ascii() && !text.contains('%') && !text.contains("//"));
-            let between = ["/", &text, "/"].concat();
-            prop_assert!(!between.contains("/../") && !between.contains("/./"));
+            let delimited = ["/", &text, "/"].concat();
+            prop_assert!(!delimited.contains("/../") && !delimited.contains("/./"));
         }
     }
 

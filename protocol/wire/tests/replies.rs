@@ -1,4 +1,4 @@
-//! The one frame with key material: `u32be(length) ‖ message ‖ fragment`.
+//! Tests the response frame, which is the only frame with key material: `u32be(length) ‖ message ‖ fragment`.
 
 use proptest::prelude::*;
 use symbolon_wire::Message;
@@ -19,7 +19,7 @@ fn response(answer: Answer) -> v1::Response {
     v1::Response { result: Some(answer) }
 }
 
-fn read() -> v1::Response {
+fn read_response() -> v1::Response {
     response(Answer::Read(v1::ReadReply {
         node: 1,
         version: 3,
@@ -27,7 +27,7 @@ fn read() -> v1::Response {
     }))
 }
 
-fn refused() -> v1::Response {
+fn error_response() -> v1::Response {
     response(Answer::Error(v1::Error {
         code: 403,
         message: "no".to_owned(),
@@ -40,38 +40,41 @@ fn frame(message: &v1::Response, tail: &[u8]) -> Vec<u8> {
     [&(encoded.len() as u32).to_be_bytes(), encoded.as_slice(), tail].concat()
 }
 
-fn refusal(bytes: Vec<u8>) -> FrameError {
+fn decode_error(bytes: Vec<u8>) -> FrameError {
     decode_response(bytes).unwrap_err()
 }
 
 #[test]
 fn a_read_reply_comes_back_with_its_fragment() {
-    let encoded = encode_response(&read(), Some(&fragment()));
-    let (message, found) = decode_response(encoded.as_ref().to_vec()).unwrap();
-    assert_eq!(message, read());
-    assert_eq!(found.unwrap().expose(), fragment().expose());
+    let encoded = encode_response(&read_response(), Some(&fragment()));
+    let (message, decoded_fragment) = decode_response(encoded.as_ref().to_vec()).unwrap();
+    assert_eq!(message, read_response());
+    assert_eq!(decoded_fragment.unwrap().expose(), fragment().expose());
 }
 
 #[test]
 fn a_refusal_comes_back_without_a_fragment() {
-    let encoded = encode_response(&refused(), None);
-    let (message, found) = decode_response(encoded.as_ref().to_vec()).unwrap();
-    assert_eq!(message, refused());
-    assert!(found.is_none());
+    let encoded = encode_response(&error_response(), None);
+    let (message, decoded_fragment) = decode_response(encoded.as_ref().to_vec()).unwrap();
+    assert_eq!(message, error_response());
+    assert!(decoded_fragment.is_none());
 }
 
 #[test]
 fn the_frame_is_a_length_the_message_and_the_fragment() {
-    let encoded = encode_response(&read(), Some(&fragment()));
-    assert_eq!(encoded.as_ref(), frame(&read(), fragment().expose()));
-    assert_eq!(encode_response(&refused(), None).as_ref(), frame(&refused(), &[]));
+    let encoded = encode_response(&read_response(), Some(&fragment()));
+    assert_eq!(encoded.as_ref(), frame(&read_response(), fragment().expose()));
+    assert_eq!(
+        encode_response(&error_response(), None).as_ref(),
+        frame(&error_response(), &[])
+    );
 }
 
 #[test]
 fn a_fragment_of_any_other_length_is_refused() {
     for length in [1, 32, 63, 65, 128] {
         assert_eq!(
-            refusal(frame(&read(), &vec![7; length])),
+            decode_error(frame(&read_response(), &vec![7; length])),
             FrameError::NotProtobuf,
             "{length} bytes"
         );
@@ -81,34 +84,37 @@ fn a_fragment_of_any_other_length_is_refused() {
 #[test]
 fn a_refusal_that_carries_a_fragment_is_refused() {
     let others = [
-        refused(),
+        error_response(),
         response(Answer::Status(v1::StatusReply::default())),
         response(Answer::Reported(v1::Reported {})),
         v1::Response::default(),
     ];
     for other in others {
-        assert_eq!(refusal(frame(&other, &[7; 64])), FrameError::NotProtobuf);
+        assert_eq!(decode_error(frame(&other, &[7; 64])), FrameError::NotProtobuf);
     }
 }
 
 #[test]
 fn a_length_that_lies_is_refused() {
-    let honest = frame(&read(), fragment().expose());
-    let length = u32::from_be_bytes(honest[..4].try_into().unwrap());
-    for lie in [0, length - 1, length + 1, length + 64, length + 65, u32::MAX] {
-        let mut lying = honest.clone();
-        lying[..4].copy_from_slice(&lie.to_be_bytes());
-        assert!(decode_response(lying).is_err(), "{lie} instead of {length}");
+    let valid_frame = frame(&read_response(), fragment().expose());
+    let length = u32::from_be_bytes(valid_frame[..4].try_into().unwrap());
+    for wrong_length in [0, length - 1, length + 1, length + 64, length + 65, u32::MAX] {
+        let mut corrupted = valid_frame.clone();
+        corrupted[..4].copy_from_slice(&wrong_length.to_be_bytes());
+        assert!(
+            decode_response(corrupted).is_err(),
+            "{wrong_length} instead of {length}"
+        );
     }
 }
 
 #[test]
 fn a_frame_cut_anywhere_is_refused_or_has_no_fragment() {
-    let whole = frame(&read(), fragment().expose());
-    let message = whole.len() - 64;
-    for cut in 0..whole.len() {
-        let decoded = decode_response(whole[..cut].to_vec());
-        if cut == message {
+    let full_frame = frame(&read_response(), fragment().expose());
+    let message_end = full_frame.len() - 64;
+    for cut in 0..full_frame.len() {
+        let decoded = decode_response(full_frame[..cut].to_vec());
+        if cut == message_end {
             assert!(decoded.unwrap().1.is_none());
         } else {
             assert_eq!(decoded.unwrap_err(), FrameError::NotProtobuf, "cut at {cut}");
@@ -122,7 +128,7 @@ fn an_oversized_frame_is_refused_unparsed() {
         bytes: RESPONSE_BYTES_MAX + 1,
         limit: RESPONSE_BYTES_MAX,
     };
-    assert_eq!(refusal(vec![0; RESPONSE_BYTES_MAX + 1]), expected);
+    assert_eq!(decode_error(vec![0; RESPONSE_BYTES_MAX + 1]), expected);
 }
 
 #[test]
@@ -140,10 +146,10 @@ fn a_request_past_the_limit_of_its_place_is_refused_unparsed() {
 
 #[test]
 fn a_fragment_never_shows_itself() {
-    let shown = format!("{:?} {:#?}", fragment(), Some(fragment()));
-    let (message, found) = decode_response(frame(&read(), fragment().expose())).unwrap();
-    let decoded = format!("{message:?} {found:?}");
-    for text in [shown, decoded] {
+    let debug_output = format!("{:?} {:#?}", fragment(), Some(fragment()));
+    let (message, decoded_fragment) = decode_response(frame(&read_response(), fragment().expose())).unwrap();
+    let decoded = format!("{message:?} {decoded_fragment:?}");
+    for text in [debug_output, decoded] {
         assert!(text.contains("ReleasedFragment(..)"), "{text}");
         let lower = text.to_lowercase();
         for spelling in ["a0a1a2", "160, 161, 162", "a0, a1, a2", "a0 a1 a2"] {
@@ -154,7 +160,7 @@ fn a_fragment_never_shows_itself() {
 
 #[test]
 fn an_error_of_a_frame_with_a_fragment_does_not_quote_it() {
-    let error = refusal(frame(&read(), &[0xA0; 63]));
+    let error = decode_error(frame(&read_response(), &[0xA0; 63]));
     assert!(!format!("{error} {error:?}").to_lowercase().contains("a0"));
 }
 
@@ -172,7 +178,7 @@ proptest! {
         bytes[..32].copy_from_slice(&halves.0);
         bytes[32..].copy_from_slice(&halves.1);
         let expected = *bytes;
-        let encoded = encode_response(&read(), Some(&ReleasedFragment::new(bytes)));
+        let encoded = encode_response(&read_response(), Some(&ReleasedFragment::new(bytes)));
         let (_, found) = decode_response(encoded.as_ref().to_vec()).unwrap();
         let found = found.unwrap();
         prop_assert_eq!(found.expose(), &expected);

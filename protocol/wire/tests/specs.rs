@@ -1,4 +1,4 @@
-//! This crate reproduces the worked examples of `docs/specs/roster.md`, `release.md` and `audit.md`.
+//! Checks that this crate reproduces the worked examples of `docs/specs/roster.md`, `release.md` and `audit.md`.
 
 #[path = "../../../crypto/tests/common/example.rs"]
 mod example;
@@ -30,12 +30,12 @@ const FRAGMENT: &str = include_str!("../../../docs/specs/fragment.md");
 const RELEASE: &str = include_str!("../../../docs/specs/release.md");
 const AUDIT: &str = include_str!("../../../docs/specs/audit.md");
 
-/// A P-256 private key is these bytes (RFC 5958, RFC 5915 without the optional public key) and its scalar.
-const PKCS8: &str = "3041020100301306072a8648ce3d020106082a8648ce3d030107042730250201010420";
+/// The DER prefix of a P-256 private key (RFC 5958, RFC 5915 without the optional public key). The scalar follows it.
+const PKCS8_PREFIX: &str = "3041020100301306072a8648ce3d020106082a8648ce3d030107042730250201010420";
 
 fn key(example: &Example, name: &str) -> SigningKey {
     let scalar: [u8; 32] = example.array(name);
-    let der = [hex::decode(PKCS8).unwrap().as_slice(), &scalar].concat();
+    let der = [hex::decode(PKCS8_PREFIX).unwrap().as_slice(), &scalar].concat();
     SigningKey::from_pkcs8_der(&der).unwrap()
 }
 
@@ -105,13 +105,13 @@ fn the_example_of_the_roster_specification_is_true() {
     example.shows("roster hash", hash);
     assert_eq!(hex::encode(hash), sealing.text("roster hash"));
 
-    let later = v1::RosterBody {
+    let later_body = v1::RosterBody {
         version: 1,
         previous: Bytes::copy_from_slice(&hash),
         operators_head: Bytes::copy_from_slice(&hash),
         ..body(&example, &sealing)
     };
-    example.shows("later hash", roster_hash(&later.encode_to_vec()));
+    example.shows("later hash", roster_hash(&later_body.encode_to_vec()));
 
     let signed = roster_signature(&hash);
     example.shows("signed", &signed);
@@ -178,12 +178,12 @@ fn the_example_of_the_release_specification_is_true() {
     example.agrees(&fragment, "record hash");
     let signer = signer(&example);
 
-    let signing = key(&example, "signing scalar");
+    let signing_key = key(&example, "signing scalar");
     let tls = key(&example, "TLS scalar");
     let checkpoint = checkpoint_key(&example).verifying_key();
     let statement = signer.boot(
         &example.array("roster hash"),
-        &spki(&signing),
+        &spki(&signing_key),
         &spki(&tls),
         checkpoint.as_bytes(),
     );
@@ -191,7 +191,7 @@ fn the_example_of_the_release_specification_is_true() {
     let identity = key(&roster, &format!("identity scalar {}", signer.node));
     example.shows("by the identity", identity.sign(&statement));
     example.shows("feature statement", signer.feature(1));
-    example.shows("by the boot", signing.sign(&signer.feature(1)));
+    example.shows("by the boot", signing_key.sign(&signer.feature(1)));
 
     let client_key = key(&example, "client scalar").verifying_key().fingerprint();
     example.shows("client key", client_key);
@@ -200,8 +200,8 @@ fn the_example_of_the_release_specification_is_true() {
     example.shows("request hash", sha256(&request));
 
     let part = |name: &str| fragment.array::<32>(&format!("{name}_{}", signer.node));
-    let released: [u8; 64] = [part("s"), part("gamma")].concat().try_into().unwrap();
-    example.shows("fragment hash", sha256(&released));
+    let fragment_bytes: [u8; 64] = [part("s"), part("gamma")].concat().try_into().unwrap();
+    example.shows("fragment hash", sha256(&fragment_bytes));
     let (state_index, record_index): (u64, u64) = (example.number("state index"), example.number("record index"));
     let anchor_index = state_index - state_index % 256;
     example.shows_text("anchor index", &anchor_index.to_string());
@@ -210,7 +210,7 @@ fn the_example_of_the_release_specification_is_true() {
         request_hash: &sha256(&request),
         record_hash: &fragment.array("record hash"),
         epoch: fragment.number("epoch"),
-        fragment_hash: &sha256(&released),
+        fragment_hash: &sha256(&fragment_bytes),
         state_index,
         record_index,
         record_chain: &example.array("record chain"),
@@ -226,8 +226,10 @@ fn the_example_of_the_release_specification_is_true() {
     example.shows("root", tree.root());
     let statement = signer.replies(&tree.root());
     example.shows("signed", &statement);
-    let signature = signing.sign(&statement);
-    Portable.p256(signing.verifying_key(), &statement, &signature).unwrap();
+    let signature = signing_key.sign(&statement);
+    Portable
+        .p256(signing_key.verifying_key(), &statement, &signature)
+        .unwrap();
     example.shows("signature", signature);
 
     let copy = Bytes::copy_from_slice;
@@ -254,7 +256,7 @@ fn the_example_of_the_release_specification_is_true() {
     let result = Some(response::Result::Read(reply));
     let frame = encode_response(
         &v1::Response { result },
-        Some(&ReleasedFragment::new(Box::new(released))),
+        Some(&ReleasedFragment::new(Box::new(fragment_bytes))),
     );
     example.shows("frame", frame.as_ref());
     assert!(decode_response(frame.as_ref().to_vec()).unwrap().1.is_some());

@@ -1,4 +1,5 @@
-//! What nodes and operators sign: frozen bytes, distinct labels, and no statement that reads as one of another kind.
+//! Tests the statements that nodes and operators sign: their bytes never change, their labels are distinct, and no
+//! statement can be read as one of another kind.
 
 use proptest::prelude::*;
 use std::collections::BTreeSet;
@@ -34,8 +35,8 @@ fn reply(hashes: &[Hash; 5], numbers: [u64; 4]) -> ReplyLeaf<'_> {
     }
 }
 
-/// Every statement of the crate, with its kind.
-fn all(signer: &Signer) -> Vec<(&'static str, Vec<u8>)> {
+/// Returns one statement of each kind that the crate defines, with the name of the kind.
+fn all_statements(signer: &Signer) -> Vec<(&'static str, Vec<u8>)> {
     let hashes = [hash(1), hash(2), hash(3), hash(4), hash(5)];
     vec![
         (
@@ -74,7 +75,7 @@ fn fields(statement: &[u8]) -> Vec<Vec<u8>> {
 #[test]
 fn every_statement_is_what_it_was() {
     let mut text = String::new();
-    for (kind, statement) in all(&SIGNER) {
+    for (kind, statement) in all_statements(&SIGNER) {
         writeln!(text, "{kind} = {}", hex::encode(statement)).unwrap();
     }
     writeln!(text, "roster hash = {}", hex::encode(roster_hash(b"body"))).unwrap();
@@ -84,7 +85,7 @@ fn every_statement_is_what_it_was() {
 #[test]
 fn each_kind_has_a_label_of_its_own_with_the_version() {
     let mut labels = BTreeSet::new();
-    for (kind, statement) in all(&SIGNER) {
+    for (kind, statement) in all_statements(&SIGNER) {
         let label = String::from_utf8(fields(&statement)[0].clone()).unwrap();
         assert_eq!(label, format!("symbolon/v1/{kind}"));
         assert!(labels.insert(label), "{kind}");
@@ -97,7 +98,7 @@ fn each_kind_has_a_label_of_its_own_with_the_version() {
 
 #[test]
 fn every_statement_of_a_node_names_cluster_node_and_boot() {
-    let nodes = all(&SIGNER)
+    let nodes = all_statements(&SIGNER)
         .into_iter()
         .filter(|(kind, _)| !matches!(*kind, "command" | "roster-signature"));
     for (kind, statement) in nodes {
@@ -112,9 +113,13 @@ fn every_statement_of_a_node_names_cluster_node_and_boot() {
                 ..SIGNER
             },
         ] {
-            let theirs = all(&other).into_iter().find(|(other, _)| *other == kind).unwrap().1;
-            assert_ne!(theirs, statement, "{kind}");
-            assert_eq!(theirs.len(), statement.len(), "{kind}: fixed widths");
+            let other_statement = all_statements(&other)
+                .into_iter()
+                .find(|(other, _)| *other == kind)
+                .unwrap()
+                .1;
+            assert_ne!(other_statement, statement, "{kind}");
+            assert_eq!(other_statement.len(), statement.len(), "{kind}: fixed widths");
         }
     }
 }
@@ -135,11 +140,12 @@ fn a_boot_statement_has_the_roster_before_the_counter() {
     assert_eq!(boot, expected);
 }
 
-/// The key that signs boot statements and rosters also signs certificates: neither may pass for the other.
+/// The key that signs boot statements and rosters also signs certificates, so a statement must never be mistaken for a
+/// certificate, or the reverse.
 #[test]
 fn no_statement_begins_as_a_certificate_does() {
     const DER_SEQUENCE: u8 = 0x30;
-    for (kind, statement) in all(&SIGNER) {
+    for (kind, statement) in all_statements(&SIGNER) {
         assert_ne!(statement[0], DER_SEQUENCE, "{kind}");
     }
 }
@@ -148,15 +154,15 @@ fn no_statement_begins_as_a_certificate_does() {
 fn each_field_of_a_reply_changes_its_leaf() {
     let hashes = [hash(1), hash(2), hash(3), hash(4), hash(5)];
     let base = SIGNER.reply(&reply(&hashes, [1, 2, 3, 4]));
-    for place in 0..5 {
+    for position in 0..5 {
         let mut other = hashes;
-        other[place][31] ^= 1;
-        assert_ne!(SIGNER.reply(&reply(&other, [1, 2, 3, 4])), base, "hash {place}");
+        other[position][31] ^= 1;
+        assert_ne!(SIGNER.reply(&reply(&other, [1, 2, 3, 4])), base, "hash {position}");
     }
-    for place in 0..4 {
+    for position in 0..4 {
         let mut other = [1, 2, 3, 4];
-        other[place] ^= 1;
-        assert_ne!(SIGNER.reply(&reply(&hashes, other)), base, "number {place}");
+        other[position] ^= 1;
+        assert_ne!(SIGNER.reply(&reply(&hashes, other)), base, "number {position}");
     }
     let anchor = ReplyLeaf {
         anchor_chain: &hashes[0],
@@ -167,8 +173,8 @@ fn each_field_of_a_reply_changes_its_leaf() {
 
 #[test]
 fn confirming_nothing_one_or_two_dealings_are_three_statements() {
-    let (one, two) = ((1, hash(1)), (2, hash(2)));
-    let statements: BTreeSet<Vec<u8>> = [&[][..], &[one], &[one, two], &[(12, hash(1))], &[(1, hash(2))]]
+    let (first, second) = ((1, hash(1)), (2, hash(2)));
+    let statements: BTreeSet<Vec<u8>> = [&[][..], &[first], &[first, second], &[(12, hash(1))], &[(1, hash(2))]]
         .iter()
         .map(|dealings| SIGNER.fragment_ok(dealings))
         .collect();
@@ -208,7 +214,7 @@ proptest! {
             signing_bytes(&noise),
             roster_signature(&chain),
         ];
-        let others = all(&other);
+        let others = all_statements(&other);
         for (place, statement) in statements.iter().enumerate() {
             for later in &statements[place + 1..] {
                 prop_assert_ne!(statement, later);
@@ -221,12 +227,13 @@ proptest! {
         }
     }
 
-    /// An author chooses a command's body. It may contain a whole statement, but signing it does not sign that one.
+    /// An author chooses a command's body. The body may contain a whole statement, but signing the command does not
+    /// sign that statement.
     #[test]
     fn a_body_that_holds_a_statement_signs_only_a_command(signer in signer()) {
-        for (_, statement) in all(&signer) {
+        for (_, statement) in all_statements(&signer) {
             let signed = signing_bytes(&statement);
-            prop_assert!(all(&signer).iter().all(|(_, other)| *other != signed));
+            prop_assert!(all_statements(&signer).iter().all(|(_, other)| *other != signed));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Handshakes in memory, without sockets: one group, one version, mutual, no tickets, and the roster's key or nothing.
+//! Tests TLS handshakes in memory, without sockets. The handshake uses one key exchange group and one protocol version,
+//! is mutually authenticated, issues no tickets, and accepts only the node's key from the roster.
 
 use crate::common;
 use rcgen::{CertificateParams, KeyPair};
@@ -31,7 +32,7 @@ fn key(seed: u64) -> SigningKey {
     SigningKey::generate(&mut common::rng(seed))
 }
 
-/// The identity key in the node's token.
+/// Returns the identity key that stands in for the one in the node's HSM token.
 fn identity() -> SigningKey {
     key(1)
 }
@@ -40,7 +41,7 @@ fn pkcs8(key: &SigningKey) -> Vec<u8> {
     key.to_pkcs8_der().unwrap().expose().to_vec()
 }
 
-fn leaf_by(issuer: &SigningKey, from_s: u64, until_s: u64) -> Identity {
+fn leaf_issued_by(issuer: &SigningKey, from_s: u64, until_s: u64) -> Identity {
     let sign = |message: &[u8]| Some(issuer.sign(message));
     node_leaf(&pkcs8(&key(2)), issuer.verifying_key(), &sign, from_s, until_s).unwrap()
 }
@@ -50,9 +51,9 @@ fn client_identity() -> Identity {
 }
 
 #[derive(Debug)]
-struct Fixed;
+struct FixedTime;
 
-impl TimeProvider for Fixed {
+impl TimeProvider for FixedTime {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(Duration::from_secs(NOW_S)))
     }
@@ -60,17 +61,17 @@ impl TimeProvider for Fixed {
 
 fn server_with(identity: Identity) -> ServerConfig {
     let mut config = server_config(identity).unwrap();
-    config.time_provider = Arc::new(Fixed);
+    config.time_provider = Arc::new(FixedTime);
     config
 }
 
 fn server() -> ServerConfig {
-    server_with(leaf_by(&identity(), FROM_S, UNTIL_S))
+    server_with(leaf_issued_by(&identity(), FROM_S, UNTIL_S))
 }
 
-fn client_with(shown: Identity, expected: Option<VerifyingKey>) -> ClientConfig {
-    let mut config = client_config(shown, ALPN_CLIENT, expected, Arc::new(Portable)).unwrap();
-    config.time_provider = Arc::new(Fixed);
+fn client_with(client_identity: Identity, expected_node_key: Option<VerifyingKey>) -> ClientConfig {
+    let mut config = client_config(client_identity, ALPN_CLIENT, expected_node_key, Arc::new(Portable)).unwrap();
+    config.time_provider = Arc::new(FixedTime);
     config
 }
 
@@ -78,11 +79,11 @@ fn client() -> ClientConfig {
     client_with(client_identity(), Some(identity().verifying_key().clone()))
 }
 
-/// A client that believes any server: what an attacker, or another implementation, would run.
+/// A certificate verifier that accepts any server, as an attacker or another implementation might.
 #[derive(Debug)]
-struct Gullible;
+struct AcceptAnyServer;
 
-impl ServerCertVerifier for Gullible {
+impl ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -127,15 +128,15 @@ fn provider_of(groups: Groups) -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-fn foreign_client(groups: Groups, shown: Option<Identity>) -> ClientConfig {
+fn foreign_client(groups: Groups, presented_identity: Option<Identity>) -> ClientConfig {
     let builder = ClientConfig::builder_with_provider(provider_of(groups))
         .with_safe_default_protocol_versions()
         .unwrap()
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Gullible));
-    let mut config = match shown {
-        Some(shown) => builder
-            .with_client_auth_cert(vec![shown.certificate], shown.key)
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyServer));
+    let mut config = match presented_identity {
+        Some(presented) => builder
+            .with_client_auth_cert(vec![presented.certificate], presented.key)
             .unwrap(),
         None => builder.with_no_client_auth(),
     };
@@ -145,7 +146,7 @@ fn foreign_client(groups: Groups, shown: Option<Identity>) -> ClientConfig {
 }
 
 fn foreign_server(groups: Groups) -> ServerConfig {
-    let leaf = leaf_by(&identity(), FROM_S, UNTIL_S);
+    let leaf = leaf_issued_by(&identity(), FROM_S, UNTIL_S);
     let mut config = ServerConfig::builder_with_provider(provider_of(groups))
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -158,16 +159,16 @@ fn foreign_server(groups: Groups) -> ServerConfig {
 
 /// The errors of both ends after a failed handshake.
 #[derive(Debug)]
-struct Failed {
+struct HandshakeErrors {
     client: Option<Error>,
     server: Option<Error>,
 }
 
 /// Completes a handshake and continues until neither end sends anything, so that tickets would have arrived.
-fn shake(
+fn handshake_shared(
     client: &Arc<ClientConfig>,
     server: &Arc<ServerConfig>,
-) -> Result<(ClientConnection, ServerConnection), Box<Failed>> {
+) -> Result<(ClientConnection, ServerConnection), Box<HandshakeErrors>> {
     let name = ServerName::try_from(server_name(1)).unwrap();
     let mut client = ClientConnection::new(Arc::clone(client), name).unwrap();
     let mut server = ServerConnection::new(Arc::clone(server)).unwrap();
@@ -198,18 +199,21 @@ fn shake(
     if client_error.is_none() && server_error.is_none() && !client.is_handshaking() && !server.is_handshaking() {
         return Ok((client, server));
     }
-    Err(Box::new(Failed {
+    Err(Box::new(HandshakeErrors {
         client: client_error,
         server: server_error,
     }))
 }
 
-fn meet(client: ClientConfig, server: ServerConfig) -> Result<(ClientConnection, ServerConnection), Box<Failed>> {
-    shake(&Arc::new(client), &Arc::new(server))
+fn handshake(
+    client: ClientConfig,
+    server: ServerConfig,
+) -> Result<(ClientConnection, ServerConnection), Box<HandshakeErrors>> {
+    handshake_shared(&Arc::new(client), &Arc::new(server))
 }
 
-fn refusal(client: ClientConfig, server: ServerConfig) -> Failed {
-    *meet(client, server).unwrap_err()
+fn handshake_errors(client: ClientConfig, server: ServerConfig) -> HandshakeErrors {
+    *handshake(client, server).unwrap_err()
 }
 
 #[test]
@@ -217,7 +221,7 @@ fn both_ends_agree_on_tls_1_3_the_hybrid_group_and_the_protocol() {
     for alpn in [ALPN_CLIENT, ALPN_PEER] {
         let mut config = client();
         config.alpn_protocols = vec![alpn.to_vec()];
-        let (client, server) = meet(config, server()).unwrap();
+        let (client, server) = handshake(config, server()).unwrap();
         for group in [
             client.negotiated_key_exchange_group(),
             server.negotiated_key_exchange_group(),
@@ -236,10 +240,10 @@ fn both_ends_agree_on_tls_1_3_the_hybrid_group_and_the_protocol() {
 
 #[test]
 fn the_node_sees_the_client_s_certificate_and_the_client_the_node_s() {
-    let shown = client_identity();
-    let certificate = shown.certificate.clone();
+    let presented_identity = client_identity();
+    let certificate = presented_identity.certificate.clone();
     let expected = identity().verifying_key().clone();
-    let (client, server) = meet(client_with(shown, Some(expected)), server()).unwrap();
+    let (client, server) = handshake(client_with(presented_identity, Some(expected)), server()).unwrap();
     assert_eq!(server.peer_certificates().unwrap(), [certificate]);
     let leaf = Leaf::parse(&client.peer_certificates().unwrap()[0]).unwrap();
     assert_eq!(&leaf.key, key(2).verifying_key());
@@ -249,8 +253,8 @@ fn the_node_sees_the_client_s_certificate_and_the_client_the_node_s() {
 fn an_unknown_protocol_is_refused() {
     let mut config = client();
     config.alpn_protocols = vec![b"symbolon/2".to_vec()];
-    let failed = refusal(config, server());
-    assert_eq!(failed.server, Some(Error::NoApplicationProtocol));
+    let errors = handshake_errors(config, server());
+    assert_eq!(errors.server, Some(Error::NoApplicationProtocol));
 }
 
 #[test]
@@ -275,14 +279,14 @@ fn a_client_that_offers_only_another_group_is_refused() {
         ),
     ];
     for (name, groups) in others {
-        let failed = refusal(foreign_client(groups, Some(client_identity())), server());
+        let errors = handshake_errors(foreign_client(groups, Some(client_identity())), server());
         assert_eq!(
-            failed.server,
+            errors.server,
             Some(Error::PeerIncompatible(PeerIncompatible::NoKxGroupsInCommon)),
             "{name}"
         );
         assert_eq!(
-            failed.client,
+            errors.client,
             Some(Error::AlertReceived(AlertDescription::HandshakeFailure)),
             "{name}"
         );
@@ -297,9 +301,9 @@ fn a_server_that_knows_only_other_groups_is_refused() {
         kx_group::MLKEM768,
         kx_group::SECP256R1MLKEM768,
     ];
-    let failed = refusal(client(), foreign_server(groups));
+    let errors = handshake_errors(client(), foreign_server(groups));
     assert_eq!(
-        failed.client,
+        errors.client,
         Some(Error::AlertReceived(AlertDescription::HandshakeFailure))
     );
 }
@@ -307,12 +311,13 @@ fn a_server_that_knows_only_other_groups_is_refused() {
 #[test]
 fn a_client_that_would_rather_have_another_group_gets_ours() {
     let groups: Groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::X25519MLKEM768];
-    let (_, server) = meet(foreign_client(groups, Some(client_identity())), server()).unwrap();
+    let (_, server) = handshake(foreign_client(groups, Some(client_identity())), server()).unwrap();
     let group = server.negotiated_key_exchange_group().unwrap();
     assert_eq!(format!("{:?}", group.name()), GROUP);
 }
 
-/// A ClientHello of TLS 1.2 (RFC 5246, 7.4.1.2): without `supported_versions`, with what TLS 1.2 needs.
+/// Builds a TLS 1.2 ClientHello (RFC 5246, 7.4.1.2). It has the extensions that TLS 1.2 needs, and no
+/// `supported_versions`.
 fn client_hello_of_tls_1_2() -> Vec<u8> {
     let extension =
         |number: u16, body: &[u8]| [&number.to_be_bytes()[..], &(body.len() as u16).to_be_bytes(), body].concat();
@@ -357,8 +362,8 @@ fn tls_1_2_is_refused_with_the_alert_that_says_so() {
 
 #[test]
 fn a_client_without_a_certificate_is_refused() {
-    let failed = refusal(foreign_client(vec![kx_group::X25519MLKEM768], None), server());
-    assert_eq!(failed.server, Some(Error::NoCertificatesPresented));
+    let errors = handshake_errors(foreign_client(vec![kx_group::X25519MLKEM768], None), server());
+    assert_eq!(errors.server, Some(Error::NoCertificatesPresented));
 }
 
 const OUT_OF_DATE: [(&str, u64, u64); 2] = [
@@ -369,33 +374,33 @@ const OUT_OF_DATE: [(&str, u64, u64); 2] = [
 #[test]
 fn certificates_are_taken_whatever_their_dates_so_that_a_wrong_clock_shuts_nobody_out() {
     for (name, from_s, until_s) in OUT_OF_DATE {
-        let shown = self_signed(&pkcs8(&key(3)), from_s, until_s).unwrap();
-        let server = server_with(leaf_by(&identity(), from_s, until_s));
-        let client = client_with(shown, Some(identity().verifying_key().clone()));
-        assert!(meet(client, server).is_ok(), "{name}");
+        let presented_identity = self_signed(&pkcs8(&key(3)), from_s, until_s).unwrap();
+        let server = server_with(leaf_issued_by(&identity(), from_s, until_s));
+        let client = client_with(presented_identity, Some(identity().verifying_key().clone()));
+        assert!(handshake(client, server).is_ok(), "{name}");
     }
 }
 
 #[test]
 fn a_leaf_issued_by_another_identity_is_refused() {
-    let server = server_with(leaf_by(&key(9), FROM_S, UNTIL_S));
-    let failed = refusal(client(), server);
+    let server = server_with(leaf_issued_by(&key(9), FROM_S, UNTIL_S));
+    let errors = handshake_errors(client(), server);
     let expected = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
-    assert_eq!(failed.client, Some(expected));
+    assert_eq!(errors.client, Some(expected));
 }
 
 #[test]
 fn a_client_s_self_signed_certificate_is_no_node_s() {
-    let failed = refusal(client(), server_with(client_identity()));
+    let errors = handshake_errors(client(), server_with(client_identity()));
     let expected = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
-    assert_eq!(failed.client, Some(expected));
+    assert_eq!(errors.client, Some(expected));
 }
 
-/// Everything that other systems compare is equal: only the signer differs.
+/// The two certificates are equal in every field that other systems compare. Only the signer differs.
 #[test]
 fn a_leaf_with_the_same_subject_issuer_serial_and_key_by_another_identity_is_refused() {
-    let ours = leaf_by(&identity(), FROM_S, UNTIL_S);
-    let theirs = leaf_by(&key(9), FROM_S, UNTIL_S);
+    let ours = leaf_issued_by(&identity(), FROM_S, UNTIL_S);
+    let theirs = leaf_issued_by(&key(9), FROM_S, UNTIL_S);
     let parts = |certificate: &CertificateDer<'_>| {
         let (_, parsed) = X509Certificate::from_der(certificate).unwrap();
         let names = (parsed.subject().to_string(), parsed.issuer().to_string());
@@ -404,19 +409,20 @@ fn a_leaf_with_the_same_subject_issuer_serial_and_key_by_another_identity_is_ref
     assert_eq!(parts(&ours.certificate), parts(&theirs.certificate));
 
     let expected = identity().verifying_key().clone();
-    let issued = |leaf: &Identity| {
+    let check_issuer = |leaf: &Identity| {
         let leaf = Leaf::parse(&leaf.certificate).unwrap();
         leaf.issued_by(&expected, &Portable)
     };
-    assert_eq!(issued(&ours), Ok(()));
-    assert_eq!(issued(&theirs), Err(CertificateRefused::NotTheNode));
+    assert_eq!(check_issuer(&ours), Ok(()));
+    assert_eq!(check_issuer(&theirs), Err(CertificateRefused::NotTheNode));
 }
 
-/// A new TLS key under the same names is another client: only the key counts.
+/// A new TLS key with the same names is a different client, because only the key identifies a client.
 #[test]
 fn two_clients_with_the_same_names_and_dates_are_told_apart_by_their_keys() {
     let other = self_signed(&pkcs8(&key(4)), FROM_S, UNTIL_S).unwrap();
-    let keys = [client_identity(), other].map(|one| Leaf::parse(&one.certificate).unwrap().key.fingerprint());
+    let keys =
+        [client_identity(), other].map(|presented| Leaf::parse(&presented.certificate).unwrap().key.fingerprint());
     assert_ne!(keys[0], keys[1]);
 }
 
@@ -426,7 +432,7 @@ fn date(seconds: u64) -> time::OffsetDateTime {
 
 #[test]
 fn a_leaf_with_any_part_changed_is_not_the_node_s() {
-    let leaf = leaf_by(&identity(), FROM_S, UNTIL_S).certificate;
+    let leaf = leaf_issued_by(&identity(), FROM_S, UNTIL_S).certificate;
     let expected = identity().verifying_key().clone();
     assert_eq!(Leaf::parse(&leaf).unwrap().issued_by(&expected, &Portable), Ok(()));
     // The outer algorithm identifier is neither signed nor read: nothing depends on it.
@@ -435,11 +441,11 @@ fn a_leaf_with_any_part_changed_is_not_the_node_s() {
         .windows(12)
         .rposition(|window| window == ecdsa_with_sha256)
         .unwrap();
-    for place in (0..leaf.len()).filter(|place| !(outer..outer + 12).contains(place)) {
+    for offset in (0..leaf.len()).filter(|offset| !(outer..outer + 12).contains(offset)) {
         let mut changed = leaf.to_vec();
-        changed[place] ^= 1;
+        changed[offset] ^= 1;
         let accepted = Leaf::parse(&changed).and_then(|leaf| leaf.issued_by(&expected, &Portable));
-        assert!(accepted.is_err(), "byte {place} of {}", leaf.len());
+        assert!(accepted.is_err(), "byte {offset} of {}", leaf.len());
     }
 }
 
@@ -449,24 +455,24 @@ fn an_issuer_s_signature_with_high_s_is_refused() {
         let mut signature = identity().sign(message);
         let order = hex::decode("ffffffff00000000ffffffffffffffffbce6faada7179e84f3b9cac2fc632551").unwrap();
         let mut borrow = 0_i16;
-        for place in (0..32).rev() {
-            let digit = i16::from(order[place]) - i16::from(signature[32 + place]) - borrow;
+        for position in (0..32).rev() {
+            let digit = i16::from(order[position]) - i16::from(signature[32 + position]) - borrow;
             borrow = i16::from(digit < 0);
-            signature[32 + place] = (digit + 256 * borrow) as u8;
+            signature[32 + position] = (digit + 256 * borrow) as u8;
         }
         Some(signature)
     };
     let identity = identity();
     let leaf = node_leaf(&pkcs8(&key(2)), identity.verifying_key(), &sign, FROM_S, UNTIL_S).unwrap();
     let leaf = Leaf::parse(&leaf.certificate).unwrap();
-    let refused = leaf.issued_by(identity.verifying_key(), &Portable);
-    assert_eq!(refused, Err(CertificateRefused::NotTheNode));
+    let result = leaf.issued_by(identity.verifying_key(), &Portable);
+    assert_eq!(result, Err(CertificateRefused::NotTheNode));
 }
 
 #[test]
 fn a_token_that_does_not_sign_makes_no_leaf() {
-    let made = node_leaf(&pkcs8(&key(2)), identity().verifying_key(), &|_| None, FROM_S, UNTIL_S);
-    assert!(matches!(made.err(), Some(TlsError::Signing)));
+    let result = node_leaf(&pkcs8(&key(2)), identity().verifying_key(), &|_| None, FROM_S, UNTIL_S);
+    assert!(matches!(result.err(), Some(TlsError::Signing)));
 }
 
 fn certificate_of(algorithm: &'static rcgen::SignatureAlgorithm) -> (CertificateDer<'static>, KeyPair) {
@@ -485,74 +491,75 @@ fn a_key_of_another_algorithm_is_refused() {
         ("P-384", &rcgen::PKCS_ECDSA_P384_SHA384),
     ] {
         let (certificate, pair) = certificate_of(algorithm);
-        let refused = Leaf::parse(&certificate).unwrap_err();
-        assert_eq!(refused, CertificateRefused::NotP256, "{name}");
+        let error = Leaf::parse(&certificate).unwrap_err();
+        assert_eq!(error, CertificateRefused::NotP256, "{name}");
 
-        let shown = Identity {
+        let presented_identity = Identity {
             certificate,
             key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pair.serialize_der())),
         };
         let groups: Groups = vec![kx_group::X25519MLKEM768];
-        let failed = refusal(foreign_client(groups, Some(shown)), server());
-        assert!(failed.server.is_some(), "{name}");
+        let errors = handshake_errors(foreign_client(groups, Some(presented_identity)), server());
+        assert!(errors.server.is_some(), "{name}");
     }
 }
 
 #[test]
 fn a_certificate_with_a_byte_behind_it_is_refused() {
-    let shown = client_identity().certificate;
-    let longer = [shown.as_ref(), &[0]].concat();
+    let certificate = client_identity().certificate;
+    let longer = [certificate.as_ref(), &[0]].concat();
     assert_eq!(Leaf::parse(&longer).unwrap_err(), CertificateRefused::Malformed);
 }
 
 #[test]
 fn a_certificate_cut_anywhere_is_refused() {
-    let shown = client_identity().certificate;
-    for cut in 0..shown.len() {
-        let refused = Leaf::parse(&shown[..cut]).unwrap_err();
-        assert_eq!(refused, CertificateRefused::Malformed, "cut at {cut}");
+    let certificate = client_identity().certificate;
+    for cut in 0..certificate.len() {
+        let error = Leaf::parse(&certificate[..cut]).unwrap_err();
+        assert_eq!(error, CertificateRefused::Malformed, "cut at {cut}");
     }
 }
 
 #[test]
 fn a_giant_certificate_is_refused() {
     let pair = KeyPair::generate().unwrap();
-    let of = |names: usize| {
+    let certificate_with_names = |names: usize| {
         let names: Vec<String> = (0..names).map(|name| format!("node-{name:04}.example")).collect();
         let mut params = CertificateParams::new(names).unwrap();
         params.not_before = date(FROM_S);
         params.not_after = date(UNTIL_S);
         params.self_signed(&pair).unwrap().der().clone()
     };
-    let (large, giant) = (of(300), of(500));
+    let (large, giant) = (certificate_with_names(300), certificate_with_names(500));
     assert!(large.len() <= CERTIFICATE_BYTES_MAX && giant.len() > CERTIFICATE_BYTES_MAX);
     assert!(Leaf::parse(&large).is_ok());
     assert_eq!(Leaf::parse(&giant).unwrap_err(), CertificateRefused::Malformed);
 
-    let shown = Identity {
+    let presented_identity = Identity {
         certificate: giant,
         key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pair.serialize_der())),
     };
-    let failed = refusal(client_with(shown, None), server());
+    let errors = handshake_errors(client_with(presented_identity, None), server());
     assert_eq!(
-        failed.server,
+        errors.server,
         Some(Error::InvalidCertificate(CertificateError::BadEncoding))
     );
 }
 
-/// Somebody else's certificate with an own key: what anyone can show who has seen the certificate.
+/// A certificate resolver that presents somebody else's certificate with an unrelated private key, as anyone who has
+/// seen the certificate could.
 #[derive(Debug)]
-struct Stolen(Arc<CertifiedKey>);
+struct StolenCertificate(Arc<CertifiedKey>);
 
-impl Stolen {
+impl StolenCertificate {
     fn new(certificate: CertificateDer<'static>) -> Arc<Self> {
-        let own = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pkcs8(&key(66))));
-        let own = aws_lc_rs::sign::any_supported_type(&own).unwrap();
-        Arc::new(Self(Arc::new(CertifiedKey::new(vec![certificate], own))))
+        let key_der = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(pkcs8(&key(66))));
+        let signing_key = aws_lc_rs::sign::any_supported_type(&key_der).unwrap();
+        Arc::new(Self(Arc::new(CertifiedKey::new(vec![certificate], signing_key))))
     }
 }
 
-impl rustls::client::ResolvesClientCert for Stolen {
+impl rustls::client::ResolvesClientCert for StolenCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0))
     }
@@ -562,7 +569,7 @@ impl rustls::client::ResolvesClientCert for Stolen {
     }
 }
 
-impl rustls::server::ResolvesServerCert for Stolen {
+impl rustls::server::ResolvesServerCert for StolenCertificate {
     fn resolve(&self, _: rustls::server::ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.0))
     }
@@ -571,10 +578,10 @@ impl rustls::server::ResolvesServerCert for Stolen {
 #[test]
 fn a_client_s_certificate_without_its_key_is_refused() {
     let mut config = client();
-    config.client_auth_cert_resolver = Stolen::new(client_identity().certificate);
-    let failed = refusal(config, server());
+    config.client_auth_cert_resolver = StolenCertificate::new(client_identity().certificate);
+    let errors = handshake_errors(config, server());
     assert_eq!(
-        failed.server,
+        errors.server,
         Some(Error::InvalidCertificate(CertificateError::BadSignature))
     );
 }
@@ -582,24 +589,24 @@ fn a_client_s_certificate_without_its_key_is_refused() {
 #[test]
 fn a_node_s_certificate_without_its_key_is_refused() {
     let mut config = server();
-    config.cert_resolver = Stolen::new(leaf_by(&identity(), FROM_S, UNTIL_S).certificate);
-    let failed = refusal(client(), config);
+    config.cert_resolver = StolenCertificate::new(leaf_issued_by(&identity(), FROM_S, UNTIL_S).certificate);
+    let errors = handshake_errors(client(), config);
     assert_eq!(
-        failed.client,
+        errors.client,
         Some(Error::InvalidCertificate(CertificateError::BadSignature))
     );
 }
 
 #[test]
 fn no_ticket_is_sent_and_no_session_resumed_even_for_a_client_that_would() {
-    // This client keeps sessions, and would send data early.
+    // This client stores sessions, and would send early data.
     let groups: Groups = vec![kx_group::X25519MLKEM768];
     let client = Arc::new(foreign_client(groups, Some(client_identity())));
     let server = Arc::new(server());
     assert_eq!((server.send_tls13_tickets, server.max_early_data_size), (0, 0));
     assert!(!server.session_storage.can_cache() && !server.ticketer.enabled());
     for _ in 0..3 {
-        let (client, server) = shake(&client, &server).unwrap();
+        let (client, server) = handshake_shared(&client, &server).unwrap();
         assert_eq!(client.tls13_tickets_received(), 0);
         assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
         assert_eq!(server.handshake_kind(), Some(HandshakeKind::Full));
@@ -612,7 +619,7 @@ fn our_client_resumes_nothing_even_with_a_server_that_would() {
     let client = Arc::new(client());
     let server = Arc::new(foreign_server(vec![kx_group::X25519MLKEM768]));
     for round in 0..3 {
-        let (client, _) = shake(&client, &server).unwrap();
+        let (client, _) = handshake_shared(&client, &server).unwrap();
         assert!(client.tls13_tickets_received() > 0, "the server offers to");
         assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full), "round {round}");
     }
@@ -624,7 +631,7 @@ fn two_foreign_ends_do_resume() {
     let groups: Groups = vec![kx_group::X25519MLKEM768];
     let client = Arc::new(foreign_client(groups.clone(), None));
     let server = Arc::new(foreign_server(groups));
-    assert!(shake(&client, &server).is_ok());
-    let (client, _) = shake(&client, &server).unwrap();
+    assert!(handshake_shared(&client, &server).is_ok());
+    let (client, _) = handshake_shared(&client, &server).unwrap();
     assert_eq!(client.handshake_kind(), Some(HandshakeKind::Resumed));
 }

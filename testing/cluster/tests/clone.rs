@@ -1,6 +1,7 @@
-//! Two processes with one node's keys and disk: at most one of them takes part, and the other says that it does not.
+//! Tests two processes with the keys and disk of one node. At most one of them participates in the cluster, and the
+//! other reports that it does not.
 
-use crate::common::{Running, running, until};
+use crate::common::{RunningCluster, start_cluster, wait_until};
 use std::net::{TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -8,72 +9,72 @@ use std::time::Duration;
 use symbolon_client::{PutOptions, v1};
 use symbolon_devcluster::http;
 
-/// The node that is cloned. Node 1 would often lead, but this one follows.
+/// The node that is cloned. It is a follower, whereas node 1 is often the leader.
 const CLONED: u16 = 3;
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn copy(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
-        let place = to.join(entry.file_name());
+        let destination = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy(&entry.path(), &place);
+            copy_directory(&entry.path(), &destination);
         } else {
-            std::fs::copy(entry.path(), place).unwrap();
+            std::fs::copy(entry.path(), destination).unwrap();
         }
     }
 }
 
-/// A second process of a node, at other ports. Killed when dropped.
-struct Clone {
+/// A second process of a node, which listens on other ports. It is killed when this value is dropped.
+struct ClonedNode {
     child: Child,
     http: std::net::SocketAddr,
     log: PathBuf,
 }
 
-impl Drop for Clone {
+impl Drop for ClonedNode {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-impl Clone {
+impl ClonedNode {
     /// Pauses a node, copies its disk and token, and starts the copy beside it. The caller resumes the node.
-    fn start(run: &mut Running, node: u16) -> Self {
+    fn start(run: &mut RunningCluster, node: u16) -> Self {
         let paths = run.cluster.paths().clone();
         let root = paths.root().join("clone");
         let data = root.join("data");
         let token = root.join("token");
         run.cluster.pause(node).unwrap();
-        copy(&paths.data(node), &data);
-        copy(&paths.token(node), &token);
+        copy_directory(&paths.data(node), &data);
+        copy_directory(&paths.token(node), &token);
 
-        let free = |tcp: bool| {
+        let free_address = |tcp: bool| {
             if tcp {
                 TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
             } else {
                 UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
             }
         };
-        let (quic, http) = (free(false), free(true));
-        let moved = |text: String| {
+        let (quic, http) = (free_address(false), free_address(true));
+        let rewrite_paths = |text: String| {
             text.replace(paths.data(node).to_str().unwrap(), data.to_str().unwrap())
                 .replace(paths.token(node).to_str().unwrap(), token.to_str().unwrap())
         };
-        let config = moved(std::fs::read_to_string(paths.config(node)).unwrap());
-        let mut listens = [quic, http].into_iter();
+        let config = rewrite_paths(std::fs::read_to_string(paths.config(node)).unwrap());
+        let mut listen_addresses = [quic, http].into_iter();
         let config: Vec<String> = config
             .lines()
             .map(|line| match line.starts_with("listen") {
-                true => format!("listen = \"{}\"", listens.next().unwrap()),
+                true => format!("listen = \"{}\"", listen_addresses.next().unwrap()),
                 false => line.to_owned(),
             })
             .collect();
-        assert!(listens.next().is_none(), "{config:?}");
+        assert!(listen_addresses.next().is_none(), "{config:?}");
         std::fs::write(root.join("node.toml"), config.join("\n")).unwrap();
-        let softhsm = moved(std::fs::read_to_string(paths.softhsm_conf(node)).unwrap());
+        let softhsm = rewrite_paths(std::fs::read_to_string(paths.softhsm_conf(node)).unwrap());
         std::fs::write(root.join("softhsm2.conf"), softhsm).unwrap();
         let log = root.join("log");
         let out = std::fs::File::create(&log).unwrap();
@@ -94,13 +95,14 @@ impl Clone {
     }
 }
 
-/// Waits until the node says what its clone does to it; no read uses what both release.
-async fn one_gives_way(run: &Running, clone: &Clone) {
-    let until = tokio::time::Instant::now() + SOON;
+/// Waits until the original node reports that its clone has superseded it. Checks meanwhile that no read uses fragments
+/// from both processes.
+async fn wait_until_superseded(run: &RunningCluster, clone: &ClonedNode) {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let mut superseded = false;
     while !superseded {
         assert!(
-            tokio::time::Instant::now() < until,
+            tokio::time::Instant::now() < deadline,
             "nobody gives way\n{}\n{}",
             clone.log(),
             run.logs()
@@ -118,70 +120,78 @@ async fn one_gives_way(run: &Running, clone: &Clone) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clone_is_refused_while_the_node_answers_and_ends_for_good() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/a", b"first", PutOptions::default()).await.unwrap();
-    let mut clone = Clone::start(&mut run, CLONED);
+    let mut clone = ClonedNode::start(&mut run, CLONED);
     run.cluster.resume(CLONED).unwrap();
-    let begun = std::time::Instant::now();
-    let ended = loop {
-        if let Some(ended) = clone.child.try_wait().unwrap() {
-            break ended;
+    let started = std::time::Instant::now();
+    let exit_status = loop {
+        if let Some(exit_status) = clone.child.try_wait().unwrap() {
+            break exit_status;
         }
-        assert!(begun.elapsed() < SOON, "{}\n{}", clone.log(), run.logs());
-        assert!(run.cluster.ready(CLONED).await.unwrap(), "{}", run.logs());
+        assert!(started.elapsed() < TIMEOUT, "{}\n{}", clone.log(), run.logs());
+        assert!(run.cluster.is_ready(CLONED).await.unwrap(), "{}", run.logs());
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     // systemd does not start it again.
-    assert_eq!(ended.code(), Some(3), "{}", clone.log());
+    assert_eq!(exit_status.code(), Some(3), "{}", clone.log());
     assert!(clone.log().contains("takes part already"), "{}", clone.log());
     let status = run.operator.status().await;
-    let told = |(_, status): &(u16, Result<v1::StatusReply, _>)| {
+    let reports_clone = |(_, status): &(u16, Result<v1::StatusReply, _>)| {
         status.as_ref().is_ok_and(|status| status.copies == [u32::from(CLONED)])
     };
-    assert_eq!(status.iter().filter(|status| told(status)).count(), 2, "{status:?}");
+    assert_eq!(
+        status.iter().filter(|status| reports_clone(status)).count(),
+        2,
+        "{status:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_answer_a_copy_let_it_displace_the_original() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/a", b"first", PutOptions::default()).await.unwrap();
     for node in [1, 2] {
         run.cluster.stop(node).await.unwrap();
         run.cluster.start_sabotaged(node, "copy-answered").unwrap();
-        run.cluster.wait_ready(SOON).await.unwrap();
+        run.cluster.wait_ready(TIMEOUT).await.unwrap();
     }
-    let clone = Clone::start(&mut run, CLONED);
+    let clone = ClonedNode::start(&mut run, CLONED);
     run.cluster.resume(CLONED).unwrap();
-    one_gives_way(&run, &clone).await;
+    wait_until_superseded(&run, &clone).await;
 }
 
-/// The original is paused or cut off until the clone takes part.
+/// The original is paused or cut off until the clone participates in the cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_read_uses_a_node_and_its_clone_and_one_of_them_says_why() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/a", b"first", PutOptions::default()).await.unwrap();
-    let clone = Clone::start(&mut run, CLONED);
-    until("the clone takes part", SOON, async || {
+    let clone = ClonedNode::start(&mut run, CLONED);
+    wait_until("the clone takes part", TIMEOUT, async || {
         let answer = http::get(clone.http, "/health").await;
         answer.is_ok_and(|answer| answer.body.contains("serving"))
     })
     .await;
     run.cluster.resume(CLONED).unwrap();
-    one_gives_way(&run, &clone).await;
-    let told = run.cluster.http(CLONED, "/ready").await.unwrap();
-    assert_eq!(told.status, 503);
-    assert!(told.body.contains("two processes have its keys"), "{}", told.body);
+    wait_until_superseded(&run, &clone).await;
+    let readiness = run.cluster.http(CLONED, "/ready").await.unwrap();
+    assert_eq!(readiness.status, 503);
+    assert!(
+        readiness.body.contains("two processes have its keys"),
+        "{}",
+        readiness.body
+    );
 
-    // The other two nodes go on without the node and its clone. If the clone leads, they cannot reach it at the node's address,
-    // and take writes once it is gone.
+    // The other two nodes continue without the node and its clone. If the clone is the leader, they cannot reach it at
+    // the node's address, and accept writes only once it is gone.
     let mut clone = Some(clone);
-    until("the others take a write", 2 * SOON, async || {
+    wait_until("the others take a write", 2 * TIMEOUT, async || {
         let put = run.writer.put("prod/a", b"second", PutOptions::default());
-        let taken = put.await.is_ok();
-        if !taken {
+        let accepted = put.await.is_ok();
+        if !accepted {
             clone = None;
         }
-        taken
+        accepted
     })
     .await;
     let opened = run.read("prod/a", None).await.unwrap();
@@ -195,5 +205,5 @@ async fn no_read_uses_a_node_and_its_clone_and_one_of_them_says_why() {
     drop(clone);
     run.cluster.stop(CLONED).await.unwrap();
     run.cluster.start(CLONED).unwrap();
-    run.cluster.wait_ready(SOON).await.unwrap();
+    run.cluster.wait_ready(TIMEOUT).await.unwrap();
 }

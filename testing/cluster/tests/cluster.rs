@@ -1,8 +1,8 @@
-//! The main functions on real processes: three nodes with three SoftHSM tokens are killed, paused, and deprived of
+//! Tests the main features on real processes. Three nodes with three SoftHSM tokens are killed, paused, and deprived of
 //! their tokens.
 
 use crate::common::writers::{self, Writers};
-use crate::common::{decided, number, running, running_as, shared, until};
+use crate::common::{number_from_env, retry_transient, shared, start_cluster, start_cluster_with, wait_until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,11 +14,11 @@ use symbolon_devcluster::Spec;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_allowed_agent_reads_what_another_wrote_and_a_refused_one_learns_which_policy_was_nearest() {
-    let run = running().await;
+    let run = start_cluster().await;
     run.writer
         .put("prod/stripe/key", b"sk_live", PutOptions::default())
         .await
@@ -32,20 +32,20 @@ async fn an_allowed_agent_reads_what_another_wrote_and_a_refused_one_learns_whic
         .put("staging/key", b"other", PutOptions::default())
         .await
         .unwrap();
-    let refused = run.reader.get("staging/key", None, "").await.unwrap_err();
-    assert_eq!(refused.code, Code::Denied);
+    let denial = run.reader.get("staging/key", None, "").await.unwrap_err();
+    assert_eq!(denial.code, Code::Denied);
     assert!(
-        refused.because.iter().any(|line| line.contains("e2e.cedar:2")),
-        "{refused}"
+        denial.because.iter().any(|line| line.contains("e2e.cedar:2")),
+        "{denial}"
     );
     let absent = run.reader.get("staging/absent", None, "").await.unwrap_err();
     assert_eq!(absent.code, Code::Denied, "unreadable and absent answer alike");
-    run.audit_logs_verify().await;
+    run.verify_audit_logs().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_key_exchange_group_is_in_status_and_in_every_audit_record() {
-    let run = running().await;
+    let run = start_cluster().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     run.reader.get("prod/key", None, "").await.unwrap();
     for (_, status) in run.operator.status().await {
@@ -68,7 +68,7 @@ async fn the_key_exchange_group_is_in_status_and_in_every_audit_record() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn write_levels_wait_for_checked_fragments() {
-    let run = running().await;
+    let run = start_cluster().await;
     for level in [symbolon_client::Level::Verified, symbolon_client::Level::Full] {
         let put = run
             .writer
@@ -94,7 +94,7 @@ async fn write_levels_wait_for_checked_fragments() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deleted_versions_and_expired_ones_are_not_read_and_listings_show_only_what_may_be_seen() {
-    let run = running().await;
+    let run = start_cluster().await;
     run.writer.put("prod/a", b"one", PutOptions::default()).await.unwrap();
     run.writer.put("prod/a", b"two", PutOptions::default()).await.unwrap();
     run.writer.delete("prod/a", &[2]).await.unwrap();
@@ -115,13 +115,13 @@ async fn deleted_versions_and_expired_ones_are_not_read_and_listings_show_only_w
         run.reader.undelete("prod/a", &[2]).await.unwrap_err().code,
         Code::Denied
     );
-    let short = PutOptions {
+    let short_ttl = PutOptions {
         ttl_ms: 5_000,
         ..PutOptions::default()
     };
-    run.writer.put("prod/short", b"soon gone", short).await.unwrap();
+    run.writer.put("prod/short", b"soon gone", short_ttl).await.unwrap();
     run.reader.get("prod/short", None, "").await.unwrap();
-    until("the version expires", SOON, async || {
+    wait_until("the version expires", TIMEOUT, async || {
         run.reader
             .get("prod/short", None, "")
             .await
@@ -143,40 +143,40 @@ async fn deleted_versions_and_expired_ones_are_not_read_and_listings_show_only_w
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_destroyed_version_is_never_read_again_also_after_the_cluster_started_anew() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/a", b"one", PutOptions::default()).await.unwrap();
     run.writer.put("prod/a", b"two", PutOptions::default()).await.unwrap();
     run.writer.destroy("prod/a", &[1]).await.unwrap();
-    let refused = |opened: Result<symbolon_client::Opened, symbolon_client::Error>| {
+    let assert_not_found = |opened: Result<symbolon_client::Opened, symbolon_client::Error>| {
         assert_eq!(opened.unwrap_err().code, Code::NotFound);
     };
-    refused(run.reader.get("prod/a", Some(1), "").await);
+    assert_not_found(run.reader.get("prod/a", Some(1), "").await);
     run.cluster.stop_all().await.unwrap();
-    run.cluster.start_all(SOON).await.unwrap();
-    refused(run.reader.get("prod/a", Some(1), "").await);
+    run.cluster.start_all(TIMEOUT).await.unwrap();
+    assert_not_found(run.reader.get("prod/a", Some(1), "").await);
     assert_eq!(run.reader.get("prod/a", None, "").await.unwrap().value.expose(), b"two");
     let versions = run.operator.metadata("prod/a").await.unwrap().versions;
-    let shown: Vec<(u64, bool)> = versions.iter().map(|v| (v.version, v.destroyed)).collect();
-    assert_eq!(shown, [(1, true), (2, false)]);
-    run.audit_logs_verify().await;
+    let version_states: Vec<(u64, bool)> = versions.iter().map(|v| (v.version, v.destroyed)).collect();
+    assert_eq!(version_states, [(1, true), (2, false)]);
+    run.verify_audit_logs().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_revocation_is_acknowledged_a_new_read_gets_nothing() {
-    let run = running().await;
+    let run = start_cluster().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     run.reader.get("prod/key", None, "").await.unwrap();
     let id = run.reader.identity().principal();
     run.operator.remove(id).await.unwrap();
     for _ in 0..50 {
-        let refused = run.read("prod/key", None).await.unwrap_err();
-        assert_eq!(refused.code, Code::UnknownKey, "{refused}");
+        let error = run.read("prod/key", None).await.unwrap_err();
+        assert_eq!(error.code, Code::UnknownKey, "{error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_token_disappears_seals_itself_within_two_seconds_and_the_others_serve_on() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer
         .put("prod/key", b"before", PutOptions::default())
         .await
@@ -184,12 +184,12 @@ async fn a_node_whose_token_disappears_seals_itself_within_two_seconds_and_the_o
     let leader = run.cluster.leader(&run.operator).await.unwrap();
     let token = run.cluster.paths().token(leader);
     std::fs::rename(&token, token.with_extension("gone")).unwrap();
-    let sealed = until("the node seals itself", SOON, async || {
+    let time_to_seal = wait_until("the node seals itself", TIMEOUT, async || {
         let answer = run.cluster.http(leader, "/health").await;
         answer.is_ok_and(|answer| answer.status == 503 && answer.body.contains("\"sealed\""))
     })
     .await;
-    assert!(sealed < Duration::from_secs(2), "it took {sealed:?}");
+    assert!(time_to_seal < Duration::from_secs(2), "it took {time_to_seal:?}");
     assert_eq!(run.read("prod/key", None).await.unwrap().value.expose(), b"before");
     run.writer
         .put("prod/key", b"after", PutOptions::default())
@@ -197,23 +197,23 @@ async fn a_node_whose_token_disappears_seals_itself_within_two_seconds_and_the_o
         .unwrap();
     assert_eq!(run.read("prod/key", None).await.unwrap().value.expose(), b"after");
 
-    // Without its token it does not start again; with it, it does.
+    // The node starts again only once its token is back.
     run.cluster.stop(leader).await.unwrap();
     run.cluster.start(leader).unwrap();
-    until("the node refuses to start", SOON, async || {
-        run.cluster.ended(leader).unwrap().is_some()
+    wait_until("the node refuses to start", TIMEOUT, async || {
+        run.cluster.exit_status(leader).unwrap().is_some()
     })
     .await;
-    assert!(!run.cluster.ended(leader).unwrap().unwrap().success());
+    assert!(!run.cluster.exit_status(leader).unwrap().unwrap().success());
     std::fs::rename(token.with_extension("gone"), &token).unwrap();
     run.cluster.start(leader).unwrap();
-    run.cluster.wait_ready(SOON).await.unwrap();
-    run.audit_logs_verify().await;
+    run.cluster.wait_ready(TIMEOUT).await.unwrap();
+    run.verify_audit_logs().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_was_stopped_whole_comes_back_with_everything() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     for number in 0..20 {
         run.writer
             .put(&format!("prod/{number}"), b"x", PutOptions::default())
@@ -221,7 +221,7 @@ async fn a_cluster_that_was_stopped_whole_comes_back_with_everything() {
             .unwrap();
     }
     run.cluster.stop_all().await.unwrap();
-    run.cluster.start_all(SOON).await.unwrap();
+    run.cluster.start_all(TIMEOUT).await.unwrap();
     for number in 0..20 {
         run.reader.get(&format!("prod/{number}"), None, "").await.unwrap();
     }
@@ -238,31 +238,31 @@ async fn a_cluster_that_was_stopped_whole_comes_back_with_everything() {
         "no node freezes over its own restart\n{}",
         run.logs()
     );
-    run.audit_logs_verify().await;
+    run.verify_audit_logs().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_under_load_loses_no_acknowledged_write_and_every_audit_log_verifies() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     let writers = Writers::start(&run.writer, 8);
-    for kill in 0..number("SYMBOLON_KILLS", 20_usize) {
-        let before = writers.written.load(Ordering::Relaxed);
+    for kill in 0..number_from_env("SYMBOLON_KILLS", 20_usize) {
+        let before = writers.write_count.load(Ordering::Relaxed);
         // Every third kill hits the leader, the others each node in turn.
         let victim = match kill % 3 {
             0 => run.cluster.leader(&run.operator).await.unwrap_or(1),
             _ => run.cluster.nodes()[kill % 2],
         };
         run.cluster.kill(victim).unwrap();
-        until("writes go on with two of three", SOON, async || {
-            writers.written.load(Ordering::Relaxed) > before + 5
+        wait_until("writes go on with two of three", TIMEOUT, async || {
+            writers.write_count.load(Ordering::Relaxed) > before + 5
         })
         .await;
         run.cluster.start(victim).unwrap();
-        run.cluster.wait_ready(SOON).await.unwrap();
+        run.cluster.wait_ready(TIMEOUT).await.unwrap();
     }
     let acknowledged = writers.stop().await;
     assert!(!acknowledged.is_empty());
-    writers::all_there(&run, &acknowledged).await;
+    writers::assert_none_lost(&run, &acknowledged).await;
     let states: Vec<v1::StatusReply> = run
         .operator
         .status()
@@ -275,12 +275,12 @@ async fn kill_9_under_load_loses_no_acknowledged_write_and_every_audit_log_verif
         "{states:?}\n{}",
         run.logs()
     );
-    run.audit_logs_verify().await;
+    run.verify_audit_logs().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_buffered_audit_kill_9_under_load_loses_no_record_of_what_was_released() {
-    let mut run = running_as(Spec {
+    let mut run = start_cluster_with(Spec {
         audit: "buffered",
         ..Spec::default()
     })
@@ -290,7 +290,7 @@ async fn with_buffered_audit_kill_9_under_load_loses_no_record_of_what_was_relea
     for victim in [1, 2, 3, 1, 2, 3] {
         let stop = Arc::new(AtomicBool::new(false));
         let readers: Vec<_> = (0..32)
-            .map(|_| tokio::spawn(receipts(shared(&run.reader), Arc::clone(&stop))))
+            .map(|_| tokio::spawn(collect_receipts(shared(&run.reader), Arc::clone(&stop))))
             .collect();
         tokio::time::sleep(Duration::from_millis(300)).await;
         run.cluster.kill(victim).unwrap();
@@ -299,23 +299,23 @@ async fn with_buffered_audit_kill_9_under_load_loses_no_record_of_what_was_relea
             recorded.extend(reader.await.unwrap());
         }
         run.cluster.start(victim).unwrap();
-        run.cluster.wait_ready(SOON).await.unwrap();
+        run.cluster.wait_ready(TIMEOUT).await.unwrap();
     }
     for node in run.cluster.nodes() {
-        let of_node: Vec<_> = recorded.iter().filter(|receipt| receipt.node == node).collect();
-        let last = of_node.iter().map(|receipt| receipt.audit_index).max();
-        let log = leaves(&run.operator, node, last.expect("it released something")).await;
-        let lost = of_node
+        let node_receipts: Vec<_> = recorded.iter().filter(|receipt| receipt.node == node).collect();
+        let last = node_receipts.iter().map(|receipt| receipt.audit_index).max();
+        let log = leaf_hashes(&run.operator, node, last.expect("it released something")).await;
+        let lost = node_receipts
             .iter()
             .filter(|receipt| log.get(&receipt.audit_index).copied() != receipt.audit_leaf)
             .count();
-        assert_eq!(lost, 0, "node {node} lost {lost} of {} records", of_node.len());
+        assert_eq!(lost, 0, "node {node} lost {lost} of {} records", node_receipts.len());
     }
-    run.audit_logs_verify().await;
+    run.verify_audit_logs().await;
 }
 
-/// Reads until told to stop; returns the receipts that nodes signed.
-async fn receipts(reader: Arc<Client>, stop: Arc<AtomicBool>) -> Vec<Receipt> {
+/// Reads until `stop` is set, and returns the receipts that the nodes signed.
+async fn collect_receipts(reader: Arc<Client>, stop: Arc<AtomicBool>) -> Vec<Receipt> {
     let mut receipts = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         // A read may fail while a node is being killed; then it has no receipt.
@@ -326,12 +326,12 @@ async fn receipts(reader: Arc<Client>, stop: Arc<AtomicBool>) -> Vec<Receipt> {
     receipts
 }
 
-/// The leaf hashes of a node's audit log, up to the leaf `last` or the end of the log.
-async fn leaves(operator: &Client, node: u16, last: u64) -> BTreeMap<u64, Hash> {
+/// Returns the leaf hashes of a node's audit log, up to the leaf `last` or the end of the log.
+async fn leaf_hashes(operator: &Client, node: u16, last: u64) -> BTreeMap<u64, Hash> {
     let (mut hashes, mut next) = (BTreeMap::new(), 0);
     while next <= last {
         let (index, limit) = (next, u32::MAX);
-        let page = decided(|| operator.audit(node, AuditRange::From { index, limit })).await;
+        let page = retry_transient(|| operator.audit(node, AuditRange::From { index, limit })).await;
         let page = page.unwrap();
         if page.leaves.is_empty() {
             break;
@@ -344,62 +344,65 @@ async fn leaves(operator: &Client, node: u16, last: u64) -> BTreeMap<u64, Hash> 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_quorum_says_that_it_is_not_ready_until_it_has_one_again() {
-    let mut run = running().await;
-    assert!(run.cluster.ready(3).await.unwrap());
+    let mut run = start_cluster().await;
+    assert!(run.cluster.is_ready(3).await.unwrap());
     for node in [1, 2] {
         run.cluster.kill(node).unwrap();
     }
-    until("it is not ready", SOON, async || !run.cluster.ready(3).await.unwrap()).await;
+    wait_until("it is not ready", TIMEOUT, async || {
+        !run.cluster.is_ready(3).await.unwrap()
+    })
+    .await;
     assert_eq!(
         run.cluster.http(3, "/health").await.unwrap().status,
         200,
         "it lives: restarting it would help nobody"
     );
-    run.cluster.start_all(SOON).await.unwrap();
-    assert!(run.cluster.ready(3).await.unwrap());
+    run.cluster.start_all(TIMEOUT).await.unwrap();
+    assert!(run.cluster.is_ready(3).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_node_releases_nothing_until_all_others_have_answered_it() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     run.cluster.kill(3).unwrap();
     run.cluster.kill(2).unwrap();
     run.cluster.start(2).unwrap();
     let operator = shared(&run.operator);
-    until("it waits for node 3", SOON, async || {
-        let told = operator.status().await.into_iter().find(|(node, _)| *node == 2);
-        told.is_some_and(|(_, status)| status.is_ok_and(|status| status.state == "booting"))
+    wait_until("it waits for node 3", TIMEOUT, async || {
+        let node_status = operator.status().await.into_iter().find(|(node, _)| *node == 2);
+        node_status.is_some_and(|(_, status)| status.is_ok_and(|status| status.state == "booting"))
     })
     .await;
-    let since = std::time::Instant::now();
-    let mut refused = 0;
-    while since.elapsed() < Duration::from_secs(3) {
+    let started = std::time::Instant::now();
+    let mut booting_errors = 0;
+    while started.elapsed() < Duration::from_secs(3) {
         let error = run.reader.get("prod/key", None, "").await.unwrap_err();
-        refused += usize::from(
+        booting_errors += usize::from(
             error
                 .because
                 .iter()
                 .any(|line| line.contains(&Code::Booting.to_string())),
         );
     }
-    assert!(refused > 0, "nobody was told that it boots");
+    assert!(booting_errors > 0, "nobody was told that it boots");
     // Nor does it show or sign its audit log, which may be older than the one that the others know.
     let range = symbolon_client::AuditRange::Tail { limit: 10 };
-    let hidden = operator.audit(2, range).await.unwrap_err();
-    assert!(format!("{hidden:?}").contains("Booting"), "{hidden:?}");
+    let audit_error = operator.audit(2, range).await.unwrap_err();
+    assert!(format!("{audit_error:?}").contains("Booting"), "{audit_error:?}");
     assert_eq!(run.cluster.http(2, "/ready").await.unwrap().status, 503);
     let metrics = run.cluster.http(2, "/metrics").await.unwrap().body;
     assert!(metrics.contains("releases_total 0\n"), "{metrics}");
     run.cluster.start(3).unwrap();
-    run.cluster.wait_ready(SOON).await.unwrap();
+    run.cluster.wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(run.read("prod/key", None).await.unwrap().value.expose(), b"x");
-    run.audit_logs_verify().await;
+    run.verify_audit_logs().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_let_a_restarted_node_go_on_without_a_lost_one() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     run.cluster.kill(3).unwrap();
     run.cluster.kill(2).unwrap();
@@ -410,7 +413,7 @@ async fn operators_let_a_restarted_node_go_on_without_a_lost_one() {
         let status = status.ok().filter(|status| status.state == "booting");
         status.map(|status| status.boot_counter)
     };
-    until("it waits for node 3", SOON, async || boot().await.is_some()).await;
+    wait_until("it waits for node 3", TIMEOUT, async || boot().await.is_some()).await;
     let boot_counter = boot().await.unwrap();
     let command = |boot_counter, signed: bool| {
         let boots = vec![v1::BootRef { node: 2, boot_counter }];
@@ -424,11 +427,11 @@ async fn operators_let_a_restarted_node_go_on_without_a_lost_one() {
         }
         command
     };
-    for (refused, code) in [
+    for (invalid_command, code) in [
         (command(boot_counter, false), Code::Malformed),
         (command(boot_counter + 1, true), Code::Conflict),
     ] {
-        let answers = operator.go_on(&refused).await;
+        let answers = operator.go_on(&invalid_command).await;
         let (_, answer) = answers.into_iter().find(|(node, _)| *node == 2).unwrap();
         assert_eq!(answer.unwrap_err().code, code);
     }
@@ -437,20 +440,20 @@ async fn operators_let_a_restarted_node_go_on_without_a_lost_one() {
         answers.iter().any(|(node, answer)| *node == 2 && answer.is_ok()),
         "{answers:?}"
     );
-    until("two of three nodes serve", SOON, async || {
+    wait_until("two of three nodes serve", TIMEOUT, async || {
         run.reader.get("prod/key", None, "").await.is_ok()
     })
     .await;
     run.writer.put("prod/key", b"y", PutOptions::default()).await.unwrap();
     run.cluster.start(3).unwrap();
-    run.cluster.wait_ready(SOON).await.unwrap();
+    run.cluster.wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(run.read("prod/key", None).await.unwrap().value.expose(), b"y");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_reads_with_restarts_slow_nodes_and_new_versions_blame_no_honest_node() {
     const READS: u64 = 10_000;
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     for number in 0..5 {
         run.writer
             .put(&format!("prod/load/0-{number}"), b"first", PutOptions::default())
@@ -495,7 +498,7 @@ async fn ten_thousand_reads_with_restarts_slow_nodes_and_new_versions_blame_no_h
         run.cluster.resume(node).unwrap();
         run.cluster.kill(node).unwrap();
         run.cluster.start(node).unwrap();
-        run.cluster.wait_ready(SOON).await.unwrap();
+        run.cluster.wait_ready(TIMEOUT).await.unwrap();
     }
     done.store(true, Ordering::Relaxed);
     for reader in readers {
@@ -511,11 +514,11 @@ async fn ten_thousand_reads_with_restarts_slow_nodes_and_new_versions_blame_no_h
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_operators_document_lists_the_metrics_of_a_node_and_no_others() {
-    let run = running().await;
-    let told = run.cluster.http(1, "/metrics").await.unwrap().body;
-    let types = told.lines().filter_map(|line| line.strip_prefix("# TYPE "));
-    let told: BTreeSet<String> = types.map(str::to_owned).collect();
-    let listed = include_str!("../../../docs/operations/monitor.md")
+    let run = start_cluster().await;
+    let metrics = run.cluster.http(1, "/metrics").await.unwrap().body;
+    let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    let exported: BTreeSet<String> = types.map(str::to_owned).collect();
+    let documented = include_str!("../../../docs/operations/monitor.md")
         .lines()
         .filter_map(|line| {
             let (name, rest) = line.strip_prefix("| `symbolon_")?.split_once("` | ")?;
@@ -524,6 +527,6 @@ async fn the_operators_document_lists_the_metrics_of_a_node_and_no_others() {
                 .contains(&kind)
                 .then(|| format!("symbolon_{name} {kind}"))
         });
-    assert_eq!(listed.collect::<BTreeSet<_>>(), told);
-    assert!(told.contains("symbolon_store_reader_bytes gauge"), "{told:?}");
+    assert_eq!(documented.collect::<BTreeSet<_>>(), exported);
+    assert!(exported.contains("symbolon_store_reader_bytes gauge"), "{exported:?}");
 }

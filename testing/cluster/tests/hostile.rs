@@ -1,6 +1,6 @@
-//! Bad input to a real node: it answers with stable codes at a bounded cost, and serves on.
+//! Tests bad input to a real node. It answers with stable error codes at a bounded cost, and keeps serving.
 
-use crate::common::{Running, config, known, now_s, running, stranger};
+use crate::common::{RunningCluster, now_s, registered_identity, start_cluster, tls_config, unregistered_identity};
 use prost::Message;
 use quinn::crypto::rustls::QuicClientConfig;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use symbolon_wire::reply::decode_response;
 use symbolon_wire::tls;
 use symbolon_wire::v1::{self, command_body::Payload, request::Kind, response};
 
-async fn dial(run: &Running, config: rustls::ClientConfig) -> Result<quinn::Connection, String> {
+async fn dial(run: &RunningCluster, config: rustls::ClientConfig) -> Result<quinn::Connection, String> {
     let node = &run.operator.roster().nodes[0];
     let address: SocketAddr = node.address.parse().unwrap();
     let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -52,9 +52,11 @@ fn encode(kind: Kind) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn malformed_messages_get_stable_codes_and_the_node_serves_on() {
-    let run = running().await;
+    let run = start_cluster().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
-    let connection = dial(&run, config(&run, stranger(), ALPN_CLIENT)).await.unwrap();
+    let connection = dial(&run, tls_config(&run, unregistered_identity(), ALPN_CLIENT))
+        .await
+        .unwrap();
 
     let read = encode(Kind::Read(v1::ReadRequest {
         nonce: vec![1; 32].into(),
@@ -86,35 +88,35 @@ async fn malformed_messages_get_stable_codes_and_the_node_serves_on() {
         Code::UnknownVersion as u32,
         "of the future"
     );
-    let short = encode(Kind::Read(v1::ReadRequest {
+    let without_nonce = encode(Kind::Read(v1::ReadRequest {
         path: "prod/key".into(),
         ..Default::default()
     }));
     assert_eq!(
-        send(&connection, &short).await.unwrap().code,
+        send(&connection, &without_nonce).await.unwrap().code,
         Code::Malformed as u32,
         "no nonce"
     );
     let huge = vec![0_u8; REQUEST_BYTES_MAX + 1];
-    let refused = send(&connection, &huge).await.unwrap();
-    assert_eq!(refused.code, Code::UnknownKey as u32, "a stranger gets no room for it");
+    let error = send(&connection, &huge).await.unwrap();
+    assert_eq!(error.code, Code::UnknownKey as u32, "a stranger gets no room for it");
     assert!(
-        refused.message.contains(&STRANGER_REQUEST_BYTES_MAX.to_string()),
-        "{refused:?}"
+        error.message.contains(&STRANGER_REQUEST_BYTES_MAX.to_string()),
+        "{error:?}"
     );
-    let agent = dial(&run, config(&run, known(&run, "reader"), ALPN_CLIENT))
+    let agent = dial(&run, tls_config(&run, registered_identity(&run, "reader"), ALPN_CLIENT))
         .await
         .unwrap();
-    let refused = send(&agent, &huge).await.unwrap();
-    assert_eq!(refused.code, Code::TooLarge as u32, "oversized");
+    let error = send(&agent, &huge).await.unwrap();
+    assert_eq!(error.code, Code::TooLarge as u32, "oversized");
 
     assert_eq!(run.reader.get("prod/key", None, "").await.unwrap().value.expose(), b"x");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operators_learn_whose_build_is_old() {
-    let run = running().await;
-    let connection = dial(&run, config(&run, known(&run, "reader"), ALPN_CLIENT))
+    let run = start_cluster().await;
+    let connection = dial(&run, tls_config(&run, registered_identity(&run, "reader"), ALPN_CLIENT))
         .await
         .unwrap();
     let read = Kind::Read(v1::ReadRequest {
@@ -122,65 +124,69 @@ async fn operators_learn_whose_build_is_old() {
         path: "prod/nothing".into(),
         ..Default::default()
     });
-    let of_an_old_build = v1::Request {
+    let old_build_request = v1::Request {
         kind: Some(read),
         ..Default::default()
     };
-    let shown_to = async |client: &Client| {
+    let old_clients_seen_by = async |client: &Client| {
         let answers = client.status().await;
         let (_, first) = answers.into_iter().find(|(node, _)| *node == 1).unwrap();
         let status = first.unwrap();
         (status.old_client_keys, status.old_clients)
     };
     let expected = (1, vec!["spiffe://local/agent/reader".to_owned()]);
-    // A node that has not applied the registration yet takes the reader for a stranger.
+    // A node that has not applied the registration yet treats the reader as an unregistered client.
     for _ in 0..100 {
-        send(&connection, &of_an_old_build.encode_to_vec()).await.unwrap();
-        if shown_to(&run.operator).await == expected {
+        send(&connection, &old_build_request.encode_to_vec()).await.unwrap();
+        if old_clients_seen_by(&run.operator).await == expected {
             break;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(shown_to(&run.operator).await, expected);
-    assert_eq!(shown_to(&run.writer).await, (1, Vec::new()));
+    assert_eq!(old_clients_seen_by(&run.operator).await, expected);
+    assert_eq!(old_clients_seen_by(&run.writer).await, (1, Vec::new()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_of_strangers_do_not_fill_the_audit_log() {
-    let run = running().await;
+    let run = start_cluster().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
-    let connection = dial(&run, config(&run, stranger(), ALPN_CLIENT)).await.unwrap();
-    let recorded = async || {
+    let connection = dial(&run, tls_config(&run, unregistered_identity(), ALPN_CLIENT))
+        .await
+        .unwrap();
+    let audit_log_size = async || {
         let log = symbolon_client::audit::verify(&run.operator, 1).await.unwrap();
         log.size
     };
-    let before = recorded().await;
+    let before = audit_log_size().await;
     let read = encode(Kind::Read(v1::ReadRequest {
         nonce: vec![1; 32].into(),
         path: "prod/key".into(),
         ..Default::default()
     }));
     for _ in 0..1_500 {
-        let refused = send(&connection, &read).await.unwrap();
-        assert_eq!(refused.code, Code::UnknownKey as u32, "{refused:?}");
+        let error = send(&connection, &read).await.unwrap();
+        assert_eq!(error.code, Code::UnknownKey as u32, "{error:?}");
     }
-    let grown = recorded().await - before;
-    assert!((1_000..1_400).contains(&grown), "{grown} records of 1,500 refusals");
+    let growth = audit_log_size().await - before;
+    assert!((1_000..1_400).contains(&growth), "{growth} records of 1,500 refusals");
     assert_eq!(run.reader.get("prod/key", None, "").await.unwrap().value.expose(), b"x");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_for_another_cluster_or_by_strangers_never_reach_the_log() {
-    let run = running().await;
-    let connection = dial(&run, config(&run, stranger(), ALPN_CLIENT)).await.unwrap();
-    let applied = |statuses: Vec<(u16, Result<v1::StatusReply, symbolon_client::Error>)>| {
+    let run = start_cluster().await;
+    let connection = dial(&run, tls_config(&run, unregistered_identity(), ALPN_CLIENT))
+        .await
+        .unwrap();
+    let max_applied_index = |statuses: Vec<(u16, Result<v1::StatusReply, symbolon_client::Error>)>| {
         statuses
             .into_iter()
             .map(|(_, status)| status.unwrap().applied)
             .max()
             .unwrap()
     };
-    let before = applied(run.operator.status().await);
+    let before = max_applied_index(run.operator.status().await);
     let session = || Payload::Session(v1::OpenSession::default());
     let submit = |cluster: ClusterId| {
         let body = encode_body(
@@ -208,27 +214,27 @@ async fn commands_for_another_cluster_or_by_strangers_never_reach_the_log() {
         Code::WrongCluster as u32
     );
     for _ in 0..200 {
-        let refused = send(&connection, &submit(run.operator.roster().cluster)).await.unwrap();
-        assert_eq!(refused.code, Code::UnknownKey as u32);
+        let error = send(&connection, &submit(run.operator.roster().cluster)).await.unwrap();
+        assert_eq!(error.code, Code::UnknownKey as u32);
     }
     // A registered client's command does not reach the log either if its signature is wrong, or if it is sent again.
-    let connection = dial(&run, config(&run, known(&run, "reader"), ALPN_CLIENT))
+    let connection = dial(&run, tls_config(&run, registered_identity(&run, "reader"), ALPN_CLIENT))
         .await
         .unwrap();
     for _ in 0..200 {
-        let refused = send(&connection, &submit(run.operator.roster().cluster)).await.unwrap();
-        assert_eq!(refused.code, Code::UnknownKey as u32);
+        let error = send(&connection, &submit(run.operator.roster().cluster)).await.unwrap();
+        assert_eq!(error.code, Code::UnknownKey as u32);
     }
     // The log still grows by clock readings, one per second.
     assert!(
-        applied(run.operator.status().await) < before + 60,
+        max_applied_index(run.operator.status().await) < before + 60,
         "refused commands were logged"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_wrong_spelling_of_a_path_is_refused_by_the_node_itself() {
-    let run = running().await;
+    let run = start_cluster().await;
     // Uses a registered key without the client library, which would refuse these paths itself.
     let key = SigningKey::generate(&mut rand::rng());
     let register = v1::RegisterPrincipal {
@@ -244,7 +250,7 @@ async fn every_wrong_spelling_of_a_path_is_refused_by_the_node_itself() {
     };
     run.operator.register(register).await.unwrap();
     let identity = tls::self_signed(key.to_pkcs8_der().unwrap().expose(), now_s() - 60, now_s() + 600).unwrap();
-    let connection = dial(&run, config(&run, identity, ALPN_CLIENT)).await.unwrap();
+    let connection = dial(&run, tls_config(&run, identity, ALPN_CLIENT)).await.unwrap();
     let spellings: Vec<String> = [
         "",
         "..",
@@ -268,15 +274,15 @@ async fn every_wrong_spelling_of_a_path_is_refused_by_the_node_itself() {
             path: path.clone(),
             ..Default::default()
         };
-        let refused = send(&connection, &encode(Kind::Read(read))).await.unwrap();
-        assert_eq!(refused.code, Code::BadPath as u32, "{path:?}: {}", refused.message);
+        let error = send(&connection, &encode(Kind::Read(read))).await.unwrap();
+        assert_eq!(error.code, Code::BadPath as u32, "{path:?}: {}", error.message);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_offers_any_other_group_is_refused() {
     use rustls::crypto::aws_lc_rs::{self, kx_group};
-    let run = running().await;
+    let run = start_cluster().await;
     let groups = [
         kx_group::X25519,
         kx_group::SECP256R1,
@@ -286,39 +292,41 @@ async fn a_client_that_offers_any_other_group_is_refused() {
     for group in groups {
         let mut provider = aws_lc_rs::default_provider();
         provider.kx_groups = vec![group];
-        let identity = stranger();
+        let identity = unregistered_identity();
         let mut classical = rustls::ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Anyone))
+            .with_custom_certificate_verifier(Arc::new(AcceptAnyServer))
             .with_client_auth_cert(vec![identity.certificate], identity.key)
             .unwrap();
         classical.alpn_protocols = vec![ALPN_CLIENT.to_vec()];
-        let refused = dial(&run, classical).await.unwrap_err();
+        let error = dial(&run, classical).await.unwrap_err();
         assert!(
-            refused.contains("handshake") || refused.contains("HandshakeFailure"),
-            "{group:?}: {refused}"
+            error.contains("handshake") || error.contains("HandshakeFailure"),
+            "{group:?}: {error}"
         );
     }
-    let hybrid = config(&run, stranger(), ALPN_CLIENT);
+    let hybrid = tls_config(&run, unregistered_identity(), ALPN_CLIENT);
     dial(&run, hybrid).await.expect("the one group is taken");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_cannot_connect_as_a_node() {
-    let run = running().await;
+    let run = start_cluster().await;
     // The roster and a node's boot statement are public, but the node asks for neither if the certificate is not a
     // node's.
-    let closed = dial(&run, config(&run, stranger(), ALPN_PEER)).await.unwrap_err();
-    assert!(closed.contains("not a node"), "{closed}");
+    let error = dial(&run, tls_config(&run, unregistered_identity(), ALPN_PEER))
+        .await
+        .unwrap_err();
+    assert!(error.contains("not a node"), "{error}");
 }
 
-/// A client that accepts any server, so that only the node's checks matter.
+/// A certificate verifier that accepts any server, so that only the node's checks matter.
 #[derive(Debug)]
-struct Anyone;
+struct AcceptAnyServer;
 
-impl rustls::client::danger::ServerCertVerifier for Anyone {
+impl rustls::client::danger::ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         _: &rustls::pki_types::CertificateDer<'_>,

@@ -1,15 +1,15 @@
-//! More operations on secrets, on real processes: metadata, history, a maximum number of versions, and writes that name
-//! the version they follow.
+//! Tests the lifecycle of secrets on real processes: metadata, history, a maximum number of versions, and
+//! compare-and-set writes.
 
-use crate::common::{POLICIES, Running, decided, running, until};
+use crate::common::{POLICIES, RunningCluster, retry_transient, start_cluster, wait_until};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use symbolon_client::{AuditRange, MetadataChange, PutOptions, v1};
 use symbolon_wire::Code;
 
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-fn set(entries: &[(&str, &str)]) -> MetadataChange {
+fn set_entries(entries: &[(&str, &str)]) -> MetadataChange {
     MetadataChange {
         set: entries
             .iter()
@@ -26,62 +26,62 @@ fn cas(version: u64) -> PutOptions {
     }
 }
 
-/// The decisions about a principal in the audit logs of all nodes: (action, allowed).
-async fn recorded(run: &Running, name: &str) -> BTreeSet<(String, bool)> {
-    let mut found = BTreeSet::new();
+/// Returns the decisions about a principal from the audit logs of all nodes, as (action, allowed) pairs.
+async fn recorded_decisions(run: &RunningCluster, name: &str) -> BTreeSet<(String, bool)> {
+    let mut decisions = BTreeSet::new();
     for node in run.cluster.nodes() {
         let range = AuditRange::From { index: 0, limit: 500 };
         for leaf in run.operator.audit(node, range).await.unwrap().leaves {
             let leaf = symbolon_wire::audit::decode(leaf).unwrap();
             if leaf.principal_name.ends_with(name) {
-                found.insert((leaf.action, leaf.allowed));
+                decisions.insert((leaf.action, leaf.allowed));
             }
         }
     }
-    found
+    decisions
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_change_is_decided_and_recorded_under_its_own_action() {
-    let run = running().await;
+    let run = start_cluster().await;
     let (path, mut expected) = ("prod/key", BTreeSet::new());
     run.writer.put(path, b"x", PutOptions::default()).await.unwrap();
     run.writer.delete(path, &[1]).await.unwrap();
     run.writer.undelete(path, &[1]).await.unwrap();
-    run.writer.set_metadata(path, &set(&[("a", "b")])).await.unwrap();
+    run.writer
+        .set_metadata(path, &set_entries(&[("a", "b")]))
+        .await
+        .unwrap();
     run.writer.destroy(path, &[1]).await.unwrap();
     for action in ["write", "delete", "undelete", "writeMetadata", "destroy"] {
         expected.insert((action.to_owned(), true));
     }
-    assert_eq!(recorded(&run, "writer").await, expected);
+    assert_eq!(recorded_decisions(&run, "writer").await, expected);
 
     let mut expected = BTreeSet::new();
-    let changes = set(&[("a", "b")]);
+    let changes = set_entries(&[("a", "b")]);
     for action in ["write", "delete", "undelete", "destroy", "writeMetadata"] {
-        let refused = match action {
+        let result = match action {
             "write" => run.reader.put(path, b"y", PutOptions::default()).await.map(drop),
             "delete" => run.reader.delete(path, &[1]).await.map(drop),
             "undelete" => run.reader.undelete(path, &[1]).await.map(drop),
             "destroy" => run.reader.destroy(path, &[1]).await.map(drop),
             _ => run.reader.set_metadata(path, &changes).await.map(drop),
         };
-        let refused = refused.unwrap_err();
-        assert_eq!(refused.code, Code::Denied, "{refused}");
-        assert!(
-            refused.message.contains(&format!("may not {action} {path}")),
-            "{refused}"
-        );
+        let error = result.unwrap_err();
+        assert_eq!(error.code, Code::Denied, "{error}");
+        assert!(error.message.contains(&format!("may not {action} {path}")), "{error}");
         expected.insert((action.to_owned(), false));
-        assert_eq!(recorded(&run, "reader").await, expected);
+        assert_eq!(recorded_decisions(&run, "reader").await, expected);
     }
 }
 
-/// The paths of the applied writes in one node's audit log, sorted.
-async fn recorded_writes(run: &Running, node: u16) -> Vec<String> {
+/// Returns the sorted paths of the applied writes in one node's audit log.
+async fn recorded_writes(run: &RunningCluster, node: u16) -> Vec<String> {
     let (mut paths, mut index) = (Vec::new(), 0);
     loop {
         let range = AuditRange::From { index, limit: 500 };
-        let page = decided(|| run.operator.audit(node, range)).await.unwrap();
+        let page = retry_transient(|| run.operator.audit(node, range)).await.unwrap();
         if page.leaves.is_empty() {
             paths.sort();
             return paths;
@@ -98,7 +98,7 @@ async fn recorded_writes(run: &Running, node: u16) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_records_each_of_many_concurrent_writes_once() {
-    let run = running().await;
+    let run = start_cluster().await;
     let paths: Vec<String> = (0..160).map(|number| format!("prod/key-{number:03}")).collect();
     let mut writers = tokio::task::JoinSet::new();
     for share in paths.chunks(10) {
@@ -112,38 +112,38 @@ async fn every_node_records_each_of_many_concurrent_writes_once() {
     writers.join_all().await;
     for node in run.cluster.nodes() {
         let has_all = async || recorded_writes(&run, node).await.len() >= paths.len();
-        until("the node has recorded all writes", SOON, has_all).await;
+        wait_until("the node has recorded all writes", TIMEOUT, has_all).await;
         assert_eq!(recorded_writes(&run, node).await, paths, "node {node}");
     }
-    run.audit_logs_verify().await;
+    run.verify_audit_logs().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_authorised_agents_change_metadata_and_it_survives_restarts() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     let first = run
         .writer
-        .set_metadata("prod/key", &set(&[("owner", "billing")]))
+        .set_metadata("prod/key", &set_entries(&[("owner", "billing")]))
         .await
         .unwrap();
     assert_eq!(first.version, 1);
     let stale = MetadataChange {
         cas: Some(0),
-        ..set(&[("owner", "mallory")])
+        ..set_entries(&[("owner", "mallory")])
     };
-    let refused = run.writer.set_metadata("prod/key", &stale).await.unwrap_err();
-    assert_eq!(refused.code, Code::Conflict);
-    let refused = run
+    let error = run.writer.set_metadata("prod/key", &stale).await.unwrap_err();
+    assert_eq!(error.code, Code::Conflict);
+    let error = run
         .reader
-        .set_metadata("prod/key", &set(&[("a", "b")]))
+        .set_metadata("prod/key", &set_entries(&[("a", "b")]))
         .await
         .unwrap_err();
-    assert_eq!(refused.code, Code::Denied);
+    assert_eq!(error.code, Code::Denied);
     assert_eq!(run.reader.metadata("prod/key").await.unwrap_err().code, Code::Denied);
     let absent = run
         .writer
-        .set_metadata("prod/none", &set(&[("a", "b")]))
+        .set_metadata("prod/none", &set_entries(&[("a", "b")]))
         .await
         .unwrap_err();
     assert_eq!(absent.code, Code::NotFound);
@@ -151,19 +151,23 @@ async fn only_authorised_agents_change_metadata_and_it_survives_restarts() {
     run.cluster.stop_all().await.unwrap();
     run.cluster.start_all(Duration::from_secs(60)).await.unwrap();
     let operator = run.cluster.operator().await.unwrap();
-    let found = operator.metadata("prod/key").await.unwrap();
-    let entries: Vec<(&str, &str)> = found.custom.iter().map(|e| (e.key.as_str(), e.text.as_str())).collect();
-    assert_eq!((found.metadata_version, entries), (1, vec![("owner", "billing")]));
+    let metadata = operator.metadata("prod/key").await.unwrap();
+    let entries: Vec<(&str, &str)> = metadata
+        .custom
+        .iter()
+        .map(|e| (e.key.as_str(), e.text.as_str()))
+        .collect();
+    assert_eq!((metadata.metadata_version, entries), (1, vec![("owner", "billing")]));
     assert!(
-        found.versions[0].author_name.ends_with("/writer"),
+        metadata.versions[0].author_name.ends_with("/writer"),
         "{}",
-        found.versions[0].author_name
+        metadata.versions[0].author_name
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn versions_beyond_the_maximum_are_destroyed_and_stay_so_after_a_restart() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     for value in ["one", "two", "three"] {
         run.writer
             .put("prod/key", value.as_bytes(), PutOptions::default())
@@ -175,11 +179,11 @@ async fn versions_beyond_the_maximum_are_destroyed_and_stay_so_after_a_restart()
         ..MetadataChange::default()
     };
     run.writer.set_metadata("prod/key", &keep_two).await.unwrap();
-    let gone = async |version: u64| {
-        let refused = run.read("prod/key", Some(version)).await;
-        refused.is_err_and(|error| error.code == Code::NotFound)
+    let is_gone = async |version: u64| {
+        let result = run.read("prod/key", Some(version)).await;
+        result.is_err_and(|error| error.code == Code::NotFound)
     };
-    assert!(gone(1).await);
+    assert!(is_gone(1).await);
     assert_eq!(
         run.reader.get("prod/key", Some(2), "").await.unwrap().value.expose(),
         b"two"
@@ -188,9 +192,9 @@ async fn versions_beyond_the_maximum_are_destroyed_and_stay_so_after_a_restart()
         .put("prod/key", b"four", PutOptions::default())
         .await
         .unwrap();
-    assert!(gone(2).await);
-    let undone = run.writer.undelete("prod/key", &[2]).await.unwrap_err();
-    assert_eq!(undone.code, Code::NotFound, "destroyed, not hidden");
+    assert!(is_gone(2).await);
+    let error = run.writer.undelete("prod/key", &[2]).await.unwrap_err();
+    assert_eq!(error.code, Code::NotFound, "destroyed, not hidden");
     let states: Vec<bool> = run
         .operator
         .metadata("prod/key")
@@ -208,7 +212,7 @@ async fn versions_beyond_the_maximum_are_destroyed_and_stay_so_after_a_restart()
         symbolon_client::Options::default(),
     );
     let reader = reader.await.unwrap();
-    until("what is kept is read", SOON, async || {
+    wait_until("what is kept is read", TIMEOUT, async || {
         reader.get("prod/key", Some(3), "").await.is_ok()
     })
     .await;
@@ -220,19 +224,19 @@ async fn versions_beyond_the_maximum_are_destroyed_and_stay_so_after_a_restart()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_secret_or_a_policy_can_require_compare_and_set() {
-    let run = running().await;
+    let run = start_cluster().await;
     run.writer.put("prod/key", b"one", PutOptions::default()).await.unwrap();
-    let ask = MetadataChange {
+    let require_cas = MetadataChange {
         cas_required: Some(true),
         ..MetadataChange::default()
     };
-    run.writer.set_metadata("prod/key", &ask).await.unwrap();
-    let refused = run
+    run.writer.set_metadata("prod/key", &require_cas).await.unwrap();
+    let error = run
         .writer
         .put("prod/key", b"two", PutOptions::default())
         .await
         .unwrap_err();
-    assert_eq!(refused.code, Code::CasRequired, "{refused}");
+    assert_eq!(error.code, Code::CasRequired, "{error}");
     assert_eq!(run.writer.put("prod/key", b"two", cas(1)).await.unwrap().version, 2);
     assert_eq!(
         run.writer.put("prod/key", b"three", cas(1)).await.unwrap_err().code,
@@ -247,13 +251,13 @@ async fn a_secret_or_a_policy_can_require_compare_and_set() {
         .set_policies(None, vec![v1::PolicySource { name, text }])
         .await
         .unwrap();
-    let refused = run
+    let error = run
         .writer
         .put("strict/key", b"x", PutOptions::default())
         .await
         .unwrap_err();
-    assert_eq!(refused.code, Code::Denied);
-    assert!(refused.because.iter().any(|line| line.contains("stated")), "{refused}");
+    assert_eq!(error.code, Code::Denied);
+    assert!(error.because.iter().any(|line| line.contains("stated")), "{error}");
     assert_eq!(run.writer.put("strict/key", b"x", cas(0)).await.unwrap().version, 1);
     run.writer.put("prod/other", b"x", PutOptions::default()).await.unwrap();
 }

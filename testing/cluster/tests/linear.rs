@@ -1,7 +1,7 @@
-//! What clients of real processes see is linearizable: reads, writes, deletions and changes of rights, while nodes are
-//! killed and paused.
+//! Checks that the history which clients of real processes observe is linearizable. It covers reads, writes, deletions
+//! and permission changes, while nodes are killed and paused.
 
-use crate::common::{POLICIES, Running, number, running, shared};
+use crate::common::{POLICIES, RunningCluster, number_from_env, shared, start_cluster};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,22 +14,23 @@ use symbolon_linearizability::{Operation, check};
 
 type Op = Operation<Call, Answer>;
 
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const CLIENTS: usize = 32;
-/// Approximate number of operations on one secret: enough for clients to conflict, few enough for a fast check.
-const PER_SECRET: u64 = 2_000;
+/// The approximate number of operations on one secret. It is large enough for clients to conflict, and small enough for
+/// a fast check.
+const OPERATIONS_PER_SECRET: u64 = 2_000;
 /// The reader that may always read.
-const STEADY: u16 = 1;
-/// The reader whose right is revoked and granted in turn.
-const FICKLE: u16 = 2;
+const PERMANENT_READER: u16 = 1;
+/// The reader whose access is alternately revoked and granted.
+const INTERMITTENT_READER: u16 = 2;
 
-/// All operations, and the order in which they began and ended.
+/// The record of all operations, with the order in which they began and ended.
 #[derive(Default)]
 struct History {
-    moments: AtomicU64,
-    /// Number of operations that have ended.
-    ended: AtomicU64,
-    /// Each with its secret; `None`: it concerns all secrets.
+    logical_clock: AtomicU64,
+    /// The number of operations that have finished.
+    finished_count: AtomicU64,
+    /// The operations, each with the number of its secret, or `None` if it affects all secrets.
     operations: Mutex<Vec<(Option<u64>, Op)>>,
 }
 
@@ -38,21 +39,21 @@ impl History {
         &self,
         secret: Option<u64>,
         call: Call,
-        doing: impl Future<Output = Result<Answer, Error>>,
+        request: impl Future<Output = Result<Answer, Error>>,
     ) -> Option<Answer> {
-        let began = self.moments.fetch_add(1, Ordering::SeqCst);
-        let answered = doing.await;
-        let at = self.moments.fetch_add(1, Ordering::SeqCst);
-        let ended = match answered {
-            Ok(answer) => Some((at, answer)),
+        let began = self.logical_clock.fetch_add(1, Ordering::SeqCst);
+        let result = request.await;
+        let ended_at = self.logical_clock.fetch_add(1, Ordering::SeqCst);
+        let ended = match result {
+            Ok(answer) => Some((ended_at, answer)),
             Err(error) => {
                 assert_eq!(error.culprits, Vec::new(), "an honest node was blamed: {error}");
                 match (error.code, &call) {
-                    (Code::Conflict, _) => Some((at, Answer::Conflict)),
-                    (Code::NotFound, _) => Some((at, Answer::NotFound)),
-                    (Code::Denied, Call::Read { .. }) => Some((at, Answer::Denied)),
+                    (Code::Conflict, _) => Some((ended_at, Answer::Conflict)),
+                    (Code::NotFound, _) => Some((ended_at, Answer::NotFound)),
+                    (Code::Denied, Call::Read { .. }) => Some((ended_at, Answer::Denied)),
                     (Code::OutcomeUnknown, _) => None,
-                    // No effect, and no information about the secret.
+                    // The operation had no effect, and gave no information about the secret.
                     (Code::NoQuorum | Code::NotFresh | Code::Unreachable | Code::Timeout | Code::Overloaded, _) => {
                         return None;
                     }
@@ -61,7 +62,7 @@ impl History {
             }
         };
         let answer = ended.as_ref().map(|(_, answer)| answer.clone());
-        self.ended.fetch_add(1, Ordering::Relaxed);
+        self.finished_count.fetch_add(1, Ordering::Relaxed);
         self.operations
             .lock()
             .unwrap()
@@ -75,7 +76,7 @@ fn path(secret: u64) -> String {
 }
 
 async fn read(history: &History, client: &Client, reader: u16, secret: u64, version: Option<u64>) -> Option<u64> {
-    let reading = async {
+    let request = async {
         let opened = client.get(&path(secret), version, "").await?;
         assert_eq!(opened.culprits, Vec::new(), "an honest node was blamed");
         Ok(Answer::Value {
@@ -84,7 +85,7 @@ async fn read(history: &History, client: &Client, reader: u16, secret: u64, vers
         })
     };
     match history
-        .record(Some(secret), Call::Read { reader, version }, reading)
+        .record(Some(secret), Call::Read { reader, version }, request)
         .await
     {
         Some(Answer::Value { version, .. }) => Some(version),
@@ -98,7 +99,7 @@ async fn write(history: &History, client: &Client, secret: u64, previous: u64) {
         previous,
         value: sha256(value.as_bytes()),
     };
-    let writing = async {
+    let request = async {
         let options = PutOptions {
             cas: Some(previous),
             ..PutOptions::default()
@@ -107,7 +108,7 @@ async fn write(history: &History, client: &Client, secret: u64, previous: u64) {
         assert_eq!(put.version, previous + 1);
         Ok(Answer::Done)
     };
-    history.record(Some(secret), call, writing).await;
+    history.record(Some(secret), call, request).await;
 }
 
 async fn change(history: &History, client: &Client, secret: u64, version: u64, change: VersionChange) {
@@ -116,7 +117,7 @@ async fn change(history: &History, client: &Client, secret: u64, version: u64, c
         version,
         latest: None,
     };
-    let changing = async {
+    let request = async {
         match change {
             VersionChange::Delete => client.delete(&path(secret), &[version]).await?,
             VersionChange::Undelete => client.undelete(&path(secret), &[version]).await?,
@@ -124,26 +125,32 @@ async fn change(history: &History, client: &Client, secret: u64, version: u64, c
         };
         Ok(Answer::Done)
     };
-    history.record(Some(secret), call, changing).await;
+    history.record(Some(secret), call, request).await;
 }
 
-/// One client's workload: one operation after the other, until there are enough.
-async fn work(history: Arc<History>, writer: Arc<Client>, steady: Arc<Client>, fickle: Arc<Client>, operations: u64) {
-    let secrets = (operations / PER_SECRET).max(1);
-    while history.ended.load(Ordering::Relaxed) < operations {
+/// Runs one client's workload: random operations in sequence, until the history holds `operations` of them.
+async fn run_workload(
+    history: Arc<History>,
+    writer: Arc<Client>,
+    permanent_reader: Arc<Client>,
+    intermittent_reader: Arc<Client>,
+    operations: u64,
+) {
+    let secrets = (operations / OPERATIONS_PER_SECRET).max(1);
+    while history.finished_count.load(Ordering::Relaxed) < operations {
         let secret = rand::random_range(0..secrets);
         let kind: usize = rand::random_range(0..100);
         match kind {
             0..75 => {
-                read(&history, &steady, STEADY, secret, None).await;
+                read(&history, &permanent_reader, PERMANENT_READER, secret, None).await;
             }
             75..82 => {
-                read(&history, &fickle, FICKLE, secret, None).await;
+                read(&history, &intermittent_reader, INTERMITTENT_READER, secret, None).await;
             }
             82..97 => {
                 // A write must name the version it follows; metadata also shows hidden versions.
-                let known = latest_version(&writer, secret).await;
-                if let Some(latest) = known {
+                let known_version = latest_version(&writer, secret).await;
+                if let Some(latest) = known_version {
                     write(&history, &writer, secret, latest).await;
                 }
             }
@@ -151,15 +158,16 @@ async fn work(history: Arc<History>, writer: Arc<Client>, steady: Arc<Client>, f
                 if let Some(latest) = latest_version(&writer, secret).await
                     && latest > 0
                 {
-                    let how = [VersionChange::Delete, VersionChange::Undelete, VersionChange::Destroy][kind - 97];
-                    change(&history, &writer, secret, latest, how).await;
+                    let version_change =
+                        [VersionChange::Delete, VersionChange::Undelete, VersionChange::Destroy][kind - 97];
+                    change(&history, &writer, secret, latest, version_change).await;
                 }
             }
         }
     }
 }
 
-/// The latest version as one node knows it; 0 if there is none.
+/// Returns the latest version that one node knows, 0 if there is none, or `None` if the request fails.
 async fn latest_version(client: &Client, secret: u64) -> Option<u64> {
     match client.metadata(&path(secret)).await {
         Ok(metadata) => Some(metadata.latest),
@@ -168,40 +176,40 @@ async fn latest_version(client: &Client, secret: u64) -> Option<u64> {
     }
 }
 
-/// Operators repeatedly grant and revoke the fickle reader's right.
-async fn govern(history: Arc<History>, operator: Client, operations: u64) {
+/// Grants and revokes the intermittent reader's access repeatedly, as an operator.
+async fn toggle_access(history: Arc<History>, operator: Client, operations: u64) {
     let mut version = operator.policies().await.unwrap().version;
-    let mut may = false;
-    while history.ended.load(Ordering::Relaxed) < operations {
-        let readers = if may {
-            BTreeSet::from([STEADY, FICKLE])
+    let mut grant_next = false;
+    while history.finished_count.load(Ordering::Relaxed) < operations {
+        let readers = if grant_next {
+            BTreeSet::from([PERMANENT_READER, INTERMITTENT_READER])
         } else {
-            BTreeSet::from([STEADY])
+            BTreeSet::from([PERMANENT_READER])
         };
         let call = Call::Rights {
             previous: version,
             readers,
         };
-        let changing = async {
-            operator.set_policies(Some(version), sources(may)).await?;
+        let request = async {
+            operator.set_policies(Some(version), policy_sources(grant_next)).await?;
             Ok(Answer::Done)
         };
-        if let Some(Answer::Done) = history.record(None, call, changing).await {
+        if let Some(Answer::Done) = history.record(None, call, request).await {
             version += 1;
-            may = !may;
+            grant_next = !grant_next;
         } else if let Ok(reply) = operator.policies().await {
-            // The version in force shows whether a change of unknown outcome was applied.
-            may ^= reply.version > version;
+            // The active policy version shows whether a change with an unknown outcome was applied.
+            grant_next ^= reply.version > version;
             version = reply.version;
         }
         tokio::time::sleep(Duration::from_millis(rand::random_range(50..500))).await;
     }
 }
 
-fn sources(fickle: bool) -> Vec<v1::PolicySource> {
+fn policy_sources(with_grant: bool) -> Vec<v1::PolicySource> {
     let grant =
         r#"@id("fickle") permit(principal in Group::"fickle", action == Action::"read", resource in Folder::"prod");"#;
-    let text = if fickle {
+    let text = if with_grant {
         format!("{POLICIES}{grant}\n")
     } else {
         POLICIES.to_owned()
@@ -212,10 +220,10 @@ fn sources(fickle: bool) -> Vec<v1::PolicySource> {
     }]
 }
 
-/// Kills or pauses one node after the other while clients work.
-async fn disturb(run: &mut Running, history: &History, operations: u64) -> usize {
+/// Kills or pauses one node after another while the clients work. Returns the number of faults.
+async fn inject_faults(run: &mut RunningCluster, history: &History, operations: u64) -> usize {
     let mut faults = 0;
-    while history.ended.load(Ordering::Relaxed) < operations {
+    while history.finished_count.load(Ordering::Relaxed) < operations {
         let node = match run.cluster.leader(&run.operator).await {
             Ok(leader) if faults % 2 == 0 => leader,
             _ => run.cluster.nodes()[faults % 3],
@@ -229,7 +237,7 @@ async fn disturb(run: &mut Running, history: &History, operations: u64) -> usize
             tokio::time::sleep(Duration::from_millis(300)).await;
             run.cluster.start(node).unwrap();
         }
-        run.cluster.wait_ready(SOON).await.unwrap();
+        run.cluster.wait_ready(TIMEOUT).await.unwrap();
         faults += 1;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -238,55 +246,66 @@ async fn disturb(run: &mut Running, history: &History, operations: u64) -> usize
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_clients_of_real_processes_saw_is_linearizable() {
-    let mut run = running().await;
-    let fickle = AgentSpec::new("fickle", &["fickle"]);
-    let fickle = run.cluster.agent(&run.operator, fickle).await.unwrap();
-    let fickle = Arc::new(run.cluster.client(fickle, Options::default()).await.unwrap());
+    let mut run = start_cluster().await;
+    let agent_spec = AgentSpec::new("fickle", &["fickle"]);
+    let identity = run.cluster.register_agent(&run.operator, agent_spec).await.unwrap();
+    let intermittent_reader = Arc::new(run.cluster.client(identity, Options::default()).await.unwrap());
     let writer = shared(&run.writer);
-    let steady = shared(&run.reader);
+    let permanent_reader = shared(&run.reader);
     let history = Arc::new(History::default());
-    let operations = number("SYMBOLON_OPERATIONS", 10_000);
-    let rights = run.operator.policies().await.unwrap().version;
-    let mut working: Vec<_> = (0..CLIENTS)
+    let operations = number_from_env("SYMBOLON_OPERATIONS", 10_000);
+    let policy_version = run.operator.policies().await.unwrap().version;
+    let mut tasks: Vec<_> = (0..CLIENTS)
         .map(|_| {
             let history = Arc::clone(&history);
             let writer = Arc::clone(&writer);
-            let steady = Arc::clone(&steady);
-            let fickle = Arc::clone(&fickle);
-            tokio::spawn(work(history, writer, steady, fickle, operations))
+            let permanent_reader = Arc::clone(&permanent_reader);
+            let intermittent_reader = Arc::clone(&intermittent_reader);
+            tokio::spawn(run_workload(
+                history,
+                writer,
+                permanent_reader,
+                intermittent_reader,
+                operations,
+            ))
         })
         .collect();
-    working.push(tokio::spawn(govern(
+    tasks.push(tokio::spawn(toggle_access(
         Arc::clone(&history),
         run.operator.clone(),
         operations,
     )));
-    let faults = disturb(&mut run, &history, operations).await;
-    for one in working {
-        one.await.unwrap();
+    let faults = inject_faults(&mut run, &history, operations).await;
+    for task in tasks {
+        task.await.unwrap();
     }
-    let all = history.operations.lock().unwrap().clone();
-    let unknown = all.iter().filter(|(_, one)| one.ended.is_none()).count();
-    let secrets: BTreeSet<u64> = all.iter().filter_map(|(secret, _)| *secret).collect();
+    let recorded = history.operations.lock().unwrap().clone();
+    let unknown = recorded
+        .iter()
+        .filter(|(_, operation)| operation.ended.is_none())
+        .count();
+    let secrets: BTreeSet<u64> = recorded.iter().filter_map(|(secret, _)| *secret).collect();
     eprintln!(
         "{} operations on {} secrets, {unknown} of unknown outcome, {faults} faults",
-        all.len(),
+        recorded.len(),
         secrets.len()
     );
     assert!(faults > 0, "nothing was disturbed");
     for kind in ["Read", "Write", "Change", "Rights", "Denied", "NotFound", "Conflict"] {
         assert!(
-            all.iter().any(|(_, one)| format!("{one:?}").contains(kind)),
+            recorded
+                .iter()
+                .any(|(_, operation)| format!("{operation:?}").contains(kind)),
             "no {kind} in the history"
         );
     }
     for secret in secrets {
-        let of_secret: Vec<Op> = all
+        let secret_history: Vec<Op> = recorded
             .iter()
             .filter(|(about, _)| about.is_none_or(|about| about == secret))
-            .map(|(_, one)| one.clone())
+            .map(|(_, operation)| operation.clone())
             .collect();
-        let initial = Secret::new(rights, BTreeSet::from([STEADY]));
-        check(initial, &of_secret).unwrap_or_else(|fault| panic!("{}: {fault}", path(secret)));
+        let initial = Secret::new(policy_version, BTreeSet::from([PERMANENT_READER]));
+        check(initial, &secret_history).unwrap_or_else(|fault| panic!("{}: {fault}", path(secret)));
     }
 }

@@ -1,49 +1,50 @@
-//! A real node that lies: clients name it and still read the value, because two of three nodes are honest.
+//! Tests a real node that lies. Clients blame it and still read the value, because two of three nodes are honest.
 
-use crate::common::{self, Running, running, serving};
+use crate::common::{self, RunningCluster, serving, start_cluster};
 use std::time::Duration;
 use symbolon_client::{Code, Misdeed, PutOptions};
 
 const LIAR: u16 = 3;
 
-/// Restarts a node as a liar, and checks that readers name it for this misdeed.
-async fn found_out(lie: &str, misdeed: Misdeed) {
-    let mut run = serving::lying(LIAR, lie).await;
-    let caught = serving::read(&mut run, LIAR, "").await;
-    assert!(!caught.is_empty(), "{lie}: nobody was named");
-    for culprit in &caught {
+/// Restarts a node as a liar, and checks that readers blame it for `misdeed`.
+async fn assert_liar_blamed(lie: &str, misdeed: Misdeed) {
+    let mut run = serving::start_with_liar(LIAR, lie).await;
+    let culprits = serving::read_secrets(&mut run, LIAR, "").await;
+    assert!(!culprits.is_empty(), "{lie}: nobody was named");
+    for culprit in &culprits {
         assert_eq!(culprit.what, misdeed, "{lie}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_signs_a_wrong_fragment_is_named_and_the_value_still_read() {
-    found_out("wrong-fragment", Misdeed::WrongFragment).await;
+    assert_liar_blamed("wrong-fragment", Misdeed::WrongFragment).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_sends_another_fragment_than_it_signed_is_named_and_the_value_still_read() {
-    found_out("other-fragment-than-signed", Misdeed::FragmentHash).await;
+    assert_liar_blamed("other-fragment-than-signed", Misdeed::FragmentHash).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_sends_another_ciphertext_is_named_and_the_value_still_read() {
-    found_out("wrong-body", Misdeed::WrongBody).await;
+    assert_liar_blamed("wrong-body", Misdeed::WrongBody).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_signs_another_history_is_outvoted_and_named() {
-    found_out("other-history", Misdeed::OtherHistory).await;
+    assert_liar_blamed("other-history", Misdeed::OtherHistory).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_signs_heads_of_another_history_is_outvoted_and_the_others_go_on() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.cluster.kill(LIAR).unwrap();
     run.cluster.start_sabotaged(LIAR, "other-heads").unwrap();
     // The liar's first wrong head may be at the index of its last true one: two heads at one index exclude it.
-    let noticed =
-        |run: &Running, node| outvoted(run, node) || log(run, node).contains("signed two heads at one index; excluded");
+    let noticed = |run: &RunningCluster, node| {
+        has_outvoted_liar(run, node) || log(run, node).contains("signed two heads at one index; excluded")
+    };
     // The liar may freeze the honest nodes, but only until they have compared their own heads at the index it
     // contradicts.
     for round in 0..200 {
@@ -53,8 +54,8 @@ async fn a_node_that_signs_heads_of_another_history_is_outvoted_and_the_others_g
             .unwrap_or_else(|error| panic!("round {round}: {error}\n{}", run.logs()));
         // While the honest nodes ask each other, for some milliseconds, they release nothing.
         let mut opened = run.reader.get("prod/key", None, "").await;
-        let until = std::time::Instant::now() + Duration::from_secs(5);
-        while opened.is_err() && std::time::Instant::now() < until {
+        let deadline = std::time::Instant::now() + Duration::from_secs(5);
+        while opened.is_err() && std::time::Instant::now() < deadline {
             opened = run.reader.get("prod/key", None, "").await;
         }
         let opened = opened.unwrap_or_else(|error| panic!("round {round}: {error}\n{}", run.logs()));
@@ -75,9 +76,9 @@ async fn a_node_that_signs_heads_of_another_history_is_outvoted_and_the_others_g
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_statements_do_not_block_other_messages() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.cluster.kill(LIAR).unwrap();
-    common::until("another node leads", Duration::from_secs(30), async || {
+    common::wait_until("another node leads", Duration::from_secs(30), async || {
         let put = run.writer.put("prod/key", b"before", PutOptions::default()).await;
         put.is_ok()
             && run
@@ -88,8 +89,8 @@ async fn oversized_statements_do_not_block_other_messages() {
     })
     .await;
     run.cluster.start_sabotaged(LIAR, "fat-statements").unwrap();
-    let told = || log(&run, LIAR).matches("a lie was told").count();
-    common::until("it lies", Duration::from_secs(60), async || told() >= 3).await;
+    let lie_count = || log(&run, LIAR).matches("a lie was told").count();
+    common::wait_until("it lies", Duration::from_secs(60), async || lie_count() >= 3).await;
     run.writer
         .put("prod/key", b"after", PutOptions::default())
         .await
@@ -98,45 +99,49 @@ async fn oversized_statements_do_not_block_other_messages() {
     assert_eq!(opened.value.expose(), b"after");
     for node in [1, 2] {
         // Logged if a statement is too large for a message, or for an entry.
-        for unheard in ["at once", "cannot be proposed"] {
+        for unexpected_text in ["at once", "cannot be proposed"] {
             assert!(
-                !log(&run, node).contains(unheard),
-                "node {node}: {unheard}\n{}",
+                !log(&run, node).contains(unexpected_text),
+                "node {node}: {unexpected_text}\n{}",
                 run.logs()
             );
         }
     }
 }
 
-fn log(run: &Running, node: u16) -> String {
+fn log(run: &RunningCluster, node: u16) -> String {
     std::fs::read_to_string(run.cluster.paths().log(node)).unwrap()
 }
 
-/// Whether the node found the liar's log to differ from the one that t nodes agree on.
-fn outvoted(run: &Running, node: u16) -> bool {
+/// Returns whether the node found that the liar's log differs from the one that t nodes agree on.
+fn has_outvoted_liar(run: &RunningCluster, node: u16) -> bool {
     log(run, node).contains("differs from the one that t nodes agree on")
 }
 
-/// Whether the node has seen its own log contradicted.
-fn contradicted(run: &Running, node: u16) -> bool {
+/// Returns whether the node has logged that its own log is contradicted.
+fn is_contradicted(run: &RunningCluster, node: u16) -> bool {
     log(run, node).contains("this node's log is contradicted")
 }
 
 /// Makes the liar lead, by pausing any other leader, until it has lied and is `caught`. This needs no writes, since
 /// clock readings are entries too. The current leader does not show whether the liar has lied: it may have lied and
 /// been deposed, or been deposed before it lied.
-async fn lead(run: &mut Running, caught: impl Fn(&Running) -> bool) {
-    let begun = std::time::Instant::now();
+async fn make_liar_lead(run: &mut RunningCluster, caught: impl Fn(&RunningCluster) -> bool) {
+    let started = std::time::Instant::now();
     while !caught(run) {
-        assert!(begun.elapsed() < Duration::from_secs(60), "nobody lied\n{}", run.logs());
-        if leads(run).await {
+        assert!(
+            started.elapsed() < Duration::from_secs(60),
+            "nobody lied\n{}",
+            run.logs()
+        );
+        if depose_honest_leader(run).await {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
 }
 
-/// Whether the liar leads, or no node does. Pauses any other leader, to cause another election.
-async fn leads(run: &mut Running) -> bool {
+/// Pauses the leader to force an election, unless it is the liar. Returns true if the liar leads, or no node does.
+async fn depose_honest_leader(run: &mut RunningCluster) -> bool {
     match run.cluster.leader(&run.operator).await {
         Ok(leader) if leader != LIAR => {
             run.cluster.pause(leader).unwrap();
@@ -148,11 +153,11 @@ async fn leads(run: &mut Running) -> bool {
     }
 }
 
-/// The liar leads and lies: both other nodes notice, stop following it, and go on without it. Returns `false` if only
-/// one of them got the lie, and the other has the true entry from an earlier or a later leader: then their logs differ,
-/// and they do not both go on.
-async fn deposed(lie: &str) -> bool {
-    let mut run = running().await;
+/// Makes the liar lead and lie, and checks that both other nodes notice, stop following it, and continue without it.
+/// Returns `false` if only one of them received the lie, and the other has the true entry from an earlier or a later
+/// leader. Their logs then differ, and they cannot both continue.
+async fn check_liar_deposed(lie: &str) -> bool {
+    let mut run = start_cluster().await;
     run.writer
         .put("prod/key", b"before", PutOptions::default())
         .await
@@ -162,36 +167,36 @@ async fn deposed(lie: &str) -> bool {
     run.cluster.wait_ready(Duration::from_secs(30)).await.unwrap();
     // A node either sees its own log contradicted, before it has heard from the other honest node, or finds at once
     // that the liar's log differs.
-    let caught = |run: &Running, node| contradicted(run, node) || outvoted(run, node);
-    lead(&mut run, |run| [1, 2].iter().any(|node| caught(run, *node))).await;
-    let noticed = || outvoted(&run, 1) && outvoted(&run, 2);
+    let caught = |run: &RunningCluster, node| is_contradicted(run, node) || has_outvoted_liar(run, node);
+    make_liar_lead(&mut run, |run| [1, 2].iter().any(|node| caught(run, *node))).await;
+    let noticed = || has_outvoted_liar(&run, 1) && has_outvoted_liar(&run, 2);
     let states = async || {
-        let told = run.operator.status().await;
-        let honest = told.into_iter().filter(|(node, _)| *node != LIAR);
+        let statuses = run.operator.status().await;
+        let honest = statuses.into_iter().filter(|(node, _)| *node != LIAR);
         honest
             .map(|(_, status)| status.map(|status| status.state).ok())
             .collect::<Vec<_>>()
     };
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     while !noticed() {
         let states = states().await;
         if states.iter().all(|state| state.as_deref() == Some("frozen")) {
             return false;
         }
-        if begun.elapsed() > Duration::from_secs(30) {
+        if started.elapsed() > Duration::from_secs(30) {
             let one_froze = states.iter().any(|state| state.as_deref() == Some("frozen"));
             assert!(one_froze, "{lie}: nobody notices\n{}", run.logs());
             return false;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let honest = async || {
+    let honest_node_leads = async || {
         run.cluster
             .leader(&run.operator)
             .await
             .is_ok_and(|leader| leader != LIAR)
     };
-    common::until("one of them leads", Duration::from_secs(30), honest).await;
+    common::wait_until("one of them leads", Duration::from_secs(30), honest_node_leads).await;
     for round in 0..10 {
         let value = format!("after {round}");
         let put = run
@@ -203,8 +208,8 @@ async fn deposed(lie: &str) -> bool {
         let opened = opened.unwrap_or_else(|error| panic!("{lie}: {error}\n{}", run.logs()));
         assert_eq!(opened.value.expose(), value.as_bytes(), "{lie}");
     }
-    let told: Vec<_> = run.operator.status().await;
-    for (node, status) in told.into_iter().filter(|(node, _)| *node != LIAR) {
+    let statuses: Vec<_> = run.operator.status().await;
+    for (node, status) in statuses.into_iter().filter(|(node, _)| *node != LIAR) {
         let status = status.unwrap();
         assert_eq!(status.state, "serving", "{lie}: node {node}");
         assert_eq!(status.outvoted, [u32::from(LIAR)], "{lie}: node {node}");
@@ -212,9 +217,9 @@ async fn deposed(lie: &str) -> bool {
     true
 }
 
-async fn deposed_once_of(attempts: usize, lie: &str) {
+async fn assert_liar_deposed(attempts: usize, lie: &str) {
     for _ in 0..attempts {
-        if deposed(lie).await {
+        if check_liar_deposed(lie).await {
             return;
         }
     }
@@ -223,61 +228,63 @@ async fn deposed_once_of(attempts: usize, lie: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_drops_what_it_acknowledges_is_deposed_and_the_others_serve_on() {
-    deposed_once_of(4, "drop").await;
+    assert_liar_deposed(4, "drop").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_forges_commands_is_deposed_and_the_others_serve_on() {
-    deposed_once_of(4, "forge").await;
+    assert_liar_deposed(4, "forge").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revocation_works_though_a_node_drops_it_and_says_done() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.cluster.kill(LIAR).unwrap();
     run.cluster.start_sabotaged(LIAR, "done-by-nobody").unwrap();
     run.cluster.wait_ready(Duration::from_secs(30)).await.unwrap();
     // A client that knows the leader sends its commands there first, so the other nodes may never be asked.
-    let lied = |run: &Running| log(run, LIAR).contains("a lie was told");
-    let (begun, mut round) = (std::time::Instant::now(), 0);
+    let lied = |run: &RunningCluster| log(run, LIAR).contains("a lie was told");
+    let (started, mut round) = (std::time::Instant::now(), 0);
     while round < 10 || !lied(&run) {
         round += 1;
         assert!(
-            begun.elapsed() < Duration::from_secs(90),
+            started.elapsed() < Duration::from_secs(90),
             "the liar is never asked\n{}",
             run.logs()
         );
-        while !lied(&run) && !leads(&mut run).await {}
+        while !lied(&run) && !depose_honest_leader(&mut run).await {}
         // The client learns from the nodes' status who leads.
         run.writer.status().await;
         let path = format!("prod/key-{round}");
         let put = run.writer.put(&path, b"value", PutOptions::default()).await;
         put.unwrap_or_else(|error| panic!("{error}\n{}", run.logs()));
         assert_eq!(run.read(&path, None).await.unwrap().value.expose(), b"value");
-        common::decided(|| run.writer.delete(&path, &[])).await.unwrap();
-        let gone = run.read(&path, None).await.unwrap_err();
-        assert_eq!(gone.code, Code::NotFound, "{gone}");
+        common::retry_transient(|| run.writer.delete(&path, &[])).await.unwrap();
+        let error = run.read(&path, None).await.unwrap_err();
+        assert_eq!(error.code, Code::NotFound, "{error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_gets_forged_entries_freezes_and_the_other_serves() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.cluster.kill(LIAR).unwrap();
     run.cluster.start_sabotaged(LIAR, "fork:2").unwrap();
-    // Both other nodes have to answer the liar's boot; while one of them is paused, the liar cannot take part.
+    // Both other nodes have to answer the liar's boot. While one of them is paused, the liar cannot participate.
     run.cluster.wait_ready(Duration::from_secs(30)).await.unwrap();
-    lead(&mut run, |run| contradicted(run, 2)).await;
+    make_liar_lead(&mut run, |run| is_contradicted(run, 2)).await;
     let state = async |node: u16| {
-        let told = run.operator.status().await;
-        let of_node = told.into_iter().find(|(index, _)| *index == node);
-        of_node.and_then(|(_, status)| status.ok()).map(|status| status.state)
+        let statuses = run.operator.status().await;
+        let node_status = statuses.into_iter().find(|(index, _)| *index == node);
+        node_status
+            .and_then(|(_, status)| status.ok())
+            .map(|status| status.state)
     };
-    common::until("the victim freezes", Duration::from_secs(30), async || {
+    common::wait_until("the victim freezes", Duration::from_secs(30), async || {
         state(2).await.as_deref() == Some("frozen")
     })
     .await;
-    common::until("the other goes on", Duration::from_secs(30), async || {
+    common::wait_until("the other goes on", Duration::from_secs(30), async || {
         state(1).await.as_deref() == Some("serving")
     })
     .await;
@@ -289,16 +296,20 @@ async fn a_follower_that_gets_forged_entries_freezes_and_the_other_serves() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_agreement_ends_by_a_panic_ends_itself_and_the_others_serve_on() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.cluster.kill(LIAR).unwrap();
     run.cluster.start_sabotaged(LIAR, "panic-at-apply").unwrap();
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
-    let begun = std::time::Instant::now();
+    let started = std::time::Instant::now();
     let status = loop {
-        if let Some(status) = run.cluster.ended(LIAR).unwrap() {
+        if let Some(status) = run.cluster.exit_status(LIAR).unwrap() {
             break status;
         }
-        assert!(begun.elapsed() < Duration::from_secs(30), "it runs on\n{}", run.logs());
+        assert!(
+            started.elapsed() < Duration::from_secs(30),
+            "it runs on\n{}",
+            run.logs()
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     assert_eq!(status.code(), Some(1), "{}", run.logs());

@@ -1,4 +1,4 @@
-//! The tests of this crate as one program, because each program is linked with everything below it.
+//! Collects the tests of this crate in one binary, because each binary links all dependencies again.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,

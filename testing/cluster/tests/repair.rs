@@ -1,12 +1,12 @@
-//! Real nodes that give another its fragments back, although one of them lies.
+//! Tests fragment repair: real nodes restore another node's missing fragments, even if one of them lies.
 
-use crate::common::{running_as, serving, until};
+use crate::common::{serving, start_cluster_with, wait_until};
 use std::time::Duration;
 use symbolon_devcluster::Spec;
 
 const LIAR: u16 = 2;
-const LOSER: u16 = 5;
-const READY: Duration = Duration::from_secs(60);
+const REPAIRED_NODE: u16 = 5;
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_five_nodes_one_that_gives_wrong_parts_is_named_and_spoils_nothing() {
@@ -14,27 +14,28 @@ async fn of_five_nodes_one_that_gives_wrong_parts_is_named_and_spoils_nothing() 
         nodes: 5,
         ..Spec::default()
     };
-    let mut run = running_as(spec).await;
-    run.cluster.kill(LOSER).unwrap();
-    serving::write(&run, "").await;
+    let mut run = start_cluster_with(spec).await;
+    run.cluster.kill(REPAIRED_NODE).unwrap();
+    serving::write_secrets(&run, "").await;
     run.cluster.kill(LIAR).unwrap();
     run.cluster.start_sabotaged(LIAR, "wrong-parts").unwrap();
-    run.cluster.wait_ready(READY).await.unwrap();
-    run.cluster.start_sabotaged(LOSER, "sessions-unseen").unwrap();
-    let mut last = None;
-    let whole = async || {
+    run.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    run.cluster.start_sabotaged(REPAIRED_NODE, "sessions-unseen").unwrap();
+    let mut last_status = None;
+    let is_repaired = async || {
         let statuses = run.operator.status().await.into_iter();
-        last = statuses
-            .filter(|(node, _)| *node == LOSER)
+        last_status = statuses
+            .filter(|(node, _)| *node == REPAIRED_NODE)
             .find_map(|(_, status)| status.ok());
-        let told = last.as_ref();
-        told.is_some_and(|told| told.fragments == serving::SECRETS as u64 && told.fragments_missing == 0)
+        let current_status = last_status.as_ref();
+        current_status
+            .is_some_and(|status| status.fragments == serving::SECRETS as u64 && status.fragments_missing == 0)
     };
-    until("the others give it its fragments", READY, whole).await;
-    let told = last.unwrap();
-    assert_eq!(told.fragments_unproven, 0, "{}", run.logs());
-    assert_eq!(told.wrong_parts, [u32::from(LIAR)], "{}", run.logs());
-    // With two others away, its fragments are needed.
+    wait_until("the others give it its fragments", READY_TIMEOUT, is_repaired).await;
+    let status = last_status.unwrap();
+    assert_eq!(status.fragments_unproven, 0, "{}", run.logs());
+    assert_eq!(status.wrong_parts, [u32::from(LIAR)], "{}", run.logs());
+    // With two other nodes down, the fragments of the repaired node are needed.
     run.cluster.kill(1).unwrap();
     run.cluster.kill(LIAR).unwrap();
     for secret in 0..serving::SECRETS {
@@ -50,16 +51,17 @@ async fn of_five_nodes_three_are_enough_to_give_another_its_fragments() {
         nodes: 5,
         ..Spec::default()
     };
-    let mut run = running_as(spec).await;
-    run.cluster.kill(LOSER).unwrap();
-    serving::write(&run, "").await;
+    let mut run = start_cluster_with(spec).await;
+    run.cluster.kill(REPAIRED_NODE).unwrap();
+    serving::write_secrets(&run, "").await;
     run.cluster.kill(1).unwrap();
-    run.cluster.start_sabotaged(LOSER, "sessions-unseen").unwrap();
-    let whole = async || {
+    run.cluster.start_sabotaged(REPAIRED_NODE, "sessions-unseen").unwrap();
+    let is_repaired = async || {
         let statuses = run.operator.status().await.into_iter();
-        let mut own = statuses.filter(|(node, _)| *node == LOSER);
-        let told = own.find_map(|(_, status)| status.ok());
-        told.is_some_and(|told| told.fragments == serving::SECRETS as u64 && told.fragments_missing == 0)
+        let mut repaired_node_statuses = statuses.filter(|(node, _)| *node == REPAIRED_NODE);
+        let current_status = repaired_node_statuses.find_map(|(_, status)| status.ok());
+        current_status
+            .is_some_and(|status| status.fragments == serving::SECRETS as u64 && status.fragments_missing == 0)
     };
-    until("the others give it its fragments", READY, whole).await;
+    wait_until("the others give it its fragments", READY_TIMEOUT, is_repaired).await;
 }

@@ -1,26 +1,29 @@
-//! The leader is suspended (SIGSTOP) in the middle of reads, writes and a revocation: the others go on, and nothing
-//! acknowledged is lost. When it resumes, it does not lead, and clients get no value that was revoked meanwhile.
+//! Tests a leader that is suspended (SIGSTOP) in the middle of reads, writes and a revocation. The other nodes
+//! continue, and nothing acknowledged is lost. When it resumes, it is no longer the leader, and clients get no value
+//! that was revoked meanwhile.
 
 use crate::common::writers::{self, Writers};
-use crate::common::{Running, running, shared, until};
+use crate::common::{RunningCluster, shared, start_cluster, wait_until};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use symbolon_client::{AuditRange, PutOptions};
 use symbolon_wire::Code;
 
-const SOON: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const ROUNDS: usize = 2;
 /// How long the leader is suspended: longer than an election, and longer than a read may take.
-const STOPPED: Duration = Duration::from_secs(9);
-/// Longest read: it asks a spare node if one does not answer, and waits for the next leader if it must; 2 to 5 s were
-/// measured on a busy machine. Less than [`STOPPED`], which shows that no read waits for the suspended node.
-const READ_WITHIN: Duration = Duration::from_secs(8);
-/// A resumed leader follows its successor well within this time, since the successor contacts it twice a second.
-const FOLLOWS_WITHIN: Duration = Duration::from_secs(3);
+const SUSPEND_DURATION: Duration = Duration::from_secs(9);
+/// The maximum duration of a read. A read asks a spare node if one does not answer, and waits for the next leader if it
+/// must; 2 to 5 s were measured on a busy machine. The limit is below [`SUSPEND_DURATION`], which shows that no read
+/// waits for the suspended node.
+const READ_DURATION_MAX: Duration = Duration::from_secs(8);
+/// The maximum time until a resumed leader follows its successor. It is generous, since the successor contacts it twice
+/// a second.
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Suspends the leader at a random moment.
-async fn stop_leader(run: &mut Running) -> u16 {
+/// Suspends the leader at a random moment, and returns its node number.
+async fn suspend_leader(run: &mut RunningCluster) -> u16 {
     let leader = run.cluster.leader(&run.operator).await.unwrap();
     tokio::time::sleep(Duration::from_millis(rand::random_range(0..50))).await;
     run.cluster.pause(leader).unwrap();
@@ -28,10 +31,10 @@ async fn stop_leader(run: &mut Running) -> u16 {
 }
 
 /// Resumes the suspended node, and waits until it follows another leader and all nodes are ready.
-async fn resume(run: &mut Running, stopped: u16) {
+async fn resume(run: &mut RunningCluster, stopped: u16) {
     run.cluster.resume(stopped).unwrap();
     let operator = run.operator.clone();
-    until("it follows another", SOON, async || {
+    wait_until("it follows another", TIMEOUT, async || {
         let statuses = operator.status().await;
         statuses.into_iter().all(|(_, status)| {
             status.is_ok_and(|status| {
@@ -40,31 +43,31 @@ async fn resume(run: &mut Running, stopped: u16) {
         })
     })
     .await;
-    run.cluster.wait_ready(SOON).await.unwrap();
+    run.cluster.wait_ready(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_stopped_in_the_middle_of_writes_loses_none_that_was_acknowledged() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     let writers = Writers::start(&run.writer, 6);
     for _ in 0..ROUNDS {
-        let stopped = stop_leader(&mut run).await;
-        let before = writers.written.load(Ordering::Relaxed);
-        until("writes go on with two of three", SOON, async || {
-            writers.written.load(Ordering::Relaxed) > before + 20
+        let stopped = suspend_leader(&mut run).await;
+        let before = writers.write_count.load(Ordering::Relaxed);
+        wait_until("writes go on with two of three", TIMEOUT, async || {
+            writers.write_count.load(Ordering::Relaxed) > before + 20
         })
         .await;
         resume(&mut run, stopped).await;
     }
     let acknowledged = writers.stop().await;
     assert!(acknowledged.len() > 10, "{}", acknowledged.len());
-    writers::all_there(&run, &acknowledged).await;
-    run.audit_logs_verify().await;
+    writers::assert_none_lost(&run, &acknowledged).await;
+    run.verify_audit_logs().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_stopped_in_the_middle_of_reads_delays_them_little_and_answers_none_from_its_old_state() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/key", b"0", PutOptions::default()).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let newest = Arc::new(AtomicU64::new(1));
@@ -78,7 +81,7 @@ async fn a_leader_stopped_in_the_middle_of_reads_delays_them_little_and_answers_
                 while !stop.load(Ordering::Relaxed) {
                     // A read must show every write that was acknowledged before it began.
                     let acknowledged = newest.load(Ordering::SeqCst);
-                    let begun = Instant::now();
+                    let started = Instant::now();
                     let opened = match client.get("prod/key", None, "").await {
                         Ok(opened) => opened,
                         // Without a leader, no node can tell whether its state is fresh.
@@ -91,7 +94,7 @@ async fn a_leader_stopped_in_the_middle_of_reads_delays_them_little_and_answers_
                         opened.version
                     );
                     assert!(opened.culprits.is_empty(), "{:?}", opened.culprits);
-                    longest = longest.max(begun.elapsed());
+                    longest = longest.max(started.elapsed());
                     reads += 1;
                 }
                 (longest, reads)
@@ -99,9 +102,9 @@ async fn a_leader_stopped_in_the_middle_of_reads_delays_them_little_and_answers_
         })
         .collect();
     for _ in 0..ROUNDS {
-        let stopped = stop_leader(&mut run).await;
-        let until = Instant::now() + STOPPED;
-        while Instant::now() < until {
+        let stopped = suspend_leader(&mut run).await;
+        let deadline = Instant::now() + SUSPEND_DURATION;
+        while Instant::now() < deadline {
             if let Ok(put) = run.writer.put("prod/key", b"x", PutOptions::default()).await {
                 newest.fetch_max(put.version, Ordering::SeqCst);
             }
@@ -113,21 +116,21 @@ async fn a_leader_stopped_in_the_middle_of_reads_delays_them_little_and_answers_
         let (longest, reads) = reader.await.unwrap();
         eprintln!("{reads} reads, the longest took {longest:?}");
         assert!(
-            reads > 10 && longest < READ_WITHIN,
+            reads > 10 && longest < READ_DURATION_MAX,
             "{reads} reads, the longest took {longest:?}"
         );
     }
     assert!(newest.load(Ordering::SeqCst) > 3, "nothing was written meanwhile");
-    run.audit_logs_verify().await;
+    run.verify_audit_logs().await;
 }
 
 fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    u64::try_from(since.as_millis()).unwrap()
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    u64::try_from(since_epoch.as_millis()).unwrap()
 }
 
-/// Leaves of a node's audit log from `first` on.
-async fn leaves(run: &Running, node: u16, first: u64) -> Vec<symbolon_client::v1::AuditLeaf> {
+/// Returns the leaves of a node's audit log, starting at index `first`.
+async fn leaves(run: &RunningCluster, node: u16, first: u64) -> Vec<symbolon_client::v1::AuditLeaf> {
     let mut leaves = Vec::new();
     loop {
         let index = first + u64::try_from(leaves.len()).unwrap();
@@ -142,7 +145,7 @@ async fn leaves(run: &Running, node: u16, first: u64) -> Vec<symbolon_client::v1
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_stopped_in_the_middle_of_a_revocation_gives_nobody_a_value_and_soon_follows() {
-    let mut run = running().await;
+    let mut run = start_cluster().await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     let id = run.reader.identity().principal();
     let stop = Arc::new(AtomicBool::new(false));
@@ -155,11 +158,11 @@ async fn a_leader_stopped_in_the_middle_of_a_revocation_gives_nobody_a_value_and
             tokio::spawn(async move {
                 let (mut opened, mut refused) = (0_u64, 0_u64);
                 while !stop.load(Ordering::Relaxed) {
-                    let late = revoked.load(Ordering::SeqCst);
+                    let after_revocation = revoked.load(Ordering::SeqCst);
                     match client.get("prod/key", None, "").await {
-                        Ok(_) if late => panic!("a value after the revocation was acknowledged"),
+                        Ok(_) if after_revocation => panic!("a value after the revocation was acknowledged"),
                         Ok(_) => opened += 1,
-                        Err(_) if late => refused += 1,
+                        Err(_) if after_revocation => refused += 1,
                         Err(_) => {}
                     }
                 }
@@ -170,15 +173,15 @@ async fn a_leader_stopped_in_the_middle_of_a_revocation_gives_nobody_a_value_and
     tokio::time::sleep(Duration::from_millis(300)).await;
     // The leader is suspended while the revocation is under way: before, during or after its commit.
     let leader = run.cluster.leader(&run.operator).await.unwrap();
-    let seen = leaves(&run, leader, 0).await.len();
+    let leaves_before = leaves(&run, leader, 0).await.len();
     let operator = run.operator.clone();
-    let removing = tokio::spawn(async move { operator.remove(id).await });
+    let revocation = tokio::spawn(async move { operator.remove(id).await });
     tokio::time::sleep(Duration::from_micros(rand::random_range(0..8_000))).await;
     run.cluster.pause(leader).unwrap();
-    let first = removing.await.unwrap();
+    let first_attempt = revocation.await.unwrap();
     // If the outcome is unknown, retry: a removed agent is not found.
-    if first.is_err() {
-        until("the revocation is acknowledged", SOON, async || {
+    if first_attempt.is_err() {
+        wait_until("the revocation is acknowledged", TIMEOUT, async || {
             match run.operator.remove(id).await {
                 Ok(_) => true,
                 Err(error) => matches!(error.code, Code::NotFound),
@@ -188,11 +191,11 @@ async fn a_leader_stopped_in_the_middle_of_a_revocation_gives_nobody_a_value_and
     }
     revoked.store(true, Ordering::SeqCst);
     // Requests now wait in the suspended leader's sockets; it sees them when it resumes.
-    tokio::time::sleep(STOPPED).await;
+    tokio::time::sleep(SUSPEND_DURATION).await;
     let resumed_ms = now_ms();
     resume(&mut run, leader).await;
     // There is no condition to wait for: a release that comes too late must show in this time.
-    tokio::time::sleep(FOLLOWS_WITHIN + Duration::from_secs(1)).await;
+    tokio::time::sleep(STEP_DOWN_TIMEOUT + Duration::from_secs(1)).await;
     stop.store(true, Ordering::Relaxed);
     let (mut opened, mut refused) = (0, 0);
     for reader in readers {
@@ -205,17 +208,17 @@ async fn a_leader_stopped_in_the_middle_of_a_revocation_gives_nobody_a_value_and
         opened > 0 && refused > 0,
         "{opened} reads before, {refused} refused after"
     );
-    let of_leader = leaves(&run, leader, u64::try_from(seen).unwrap()).await;
+    let leader_leaves = leaves(&run, leader, u64::try_from(leaves_before).unwrap()).await;
     // The resumed leader may answer waiting requests before it hears of its successor: that releases one fragment,
     // which opens nothing.
-    let released = of_leader
+    let released = leader_leaves
         .iter()
         .filter(|leaf| leaf.allowed && leaf.resource.contains("prod/key"));
     let late_ms = released.map(|leaf| leaf.local_time_ms.saturating_sub(resumed_ms)).max();
-    let within_ms = u64::try_from(FOLLOWS_WITHIN.as_millis()).unwrap();
+    let limit_ms = u64::try_from(STEP_DOWN_TIMEOUT.as_millis()).unwrap();
     assert!(
-        late_ms.is_none_or(|late_ms| late_ms < within_ms),
+        late_ms.is_none_or(|late_ms| late_ms < limit_ms),
         "the resumed leader released its fragment for {late_ms:?} ms"
     );
-    run.audit_logs_verify().await;
+    run.verify_audit_logs().await;
 }

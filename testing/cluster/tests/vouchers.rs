@@ -1,22 +1,22 @@
-//! Each check of a voucher, with the receipts of real nodes.
+//! Tests each check of a voucher, with the receipts of real nodes.
 
 use symbolon_client::voucher::{BadVoucher, Voucher};
 use symbolon_client::{Client, Level, PutOptions};
 
-use crate::common::running;
+use crate::common::start_cluster;
 
 const ROLE: &str = "prod/orders";
 const MARK: &str = "lease k3v7xw2mqa";
 
-/// The receipt and the entry of each node, as text.
-async fn parts(client: &Client, path: &str, words: &str, mark: &str) -> Vec<String> {
+/// Requests a voucher and returns its parts as text. Each part holds one node's receipt and audit entry.
+async fn voucher_parts(client: &Client, path: &str, words: &str, mark: &str) -> Vec<String> {
     let (_, voucher) = client.vouch(path, words, mark).await.unwrap();
     voucher.expose().split('~').map(str::to_owned).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voucher_proves_only_what_t_nodes_have_signed() {
-    let run = running().await;
+    let run = start_cluster().await;
     for path in [ROLE, "prod/other"] {
         run.writer
             .put(
@@ -31,16 +31,16 @@ async fn a_voucher_proves_only_what_t_nodes_have_signed() {
             .unwrap();
     }
     let check = |parts: &[String]| run.operator.check(&Voucher::parse(&parts.join("~"))?, ROLE, MARK);
-    let good = parts(&run.reader, ROLE, &"long ".repeat(100), MARK).await;
+    let good = voucher_parts(&run.reader, ROLE, &"long ".repeat(100), MARK).await;
     assert_eq!(check(&good).unwrap().name, run.reader.identity().name());
 
     assert_eq!(check(&good[..1]), Err(BadVoucher::TooFew));
     assert_eq!(check(&[good[0].clone(), good[0].clone()]), Err(BadVoucher::TooFew));
-    let other_role = parts(&run.reader, "prod/other", "", MARK).await;
+    let other_role = voucher_parts(&run.reader, "prod/other", "", MARK).await;
     assert_eq!(check(&other_role), Err(BadVoucher::OtherPath));
-    let other_lease = parts(&run.reader, ROLE, &format!("[{MARK}]"), "lease aaaaaaaaaa").await;
+    let other_lease = voucher_parts(&run.reader, ROLE, &format!("[{MARK}]"), "lease aaaaaaaaaa").await;
     assert_eq!(check(&other_lease), Err(BadVoucher::OtherPurpose));
-    let other_holder = parts(&run.writer, ROLE, "", MARK).await;
+    let other_holder = voucher_parts(&run.writer, ROLE, "", MARK).await;
     assert!(
         other_holder
             .into_iter()
@@ -55,19 +55,19 @@ async fn a_voucher_proves_only_what_t_nodes_have_signed() {
     });
     assert_eq!(check(&Vec::from_iter(changed)), Err(BadVoucher::Changed));
 
-    // No letter can change what it proves.
+    // Changing a character never changes what the voucher proves.
     let (text, proven) = (good.join("~"), check(&good));
     let mut unsigned = 0;
-    for at in (0..text.len()).step_by(7) {
-        let found = check(&[format!("{}M{}", &text[..at], &text[at + 1..])]);
-        assert!(found.is_err() || found == proven, "{at}");
-        unsigned += usize::from(found == Err(BadVoucher::Unsigned));
+    for offset in (0..text.len()).step_by(7) {
+        let result = check(&[format!("{}M{}", &text[..offset], &text[offset + 1..])]);
+        assert!(result.is_err() || result == proven, "{offset}");
+        unsigned += usize::from(result == Err(BadVoucher::Unsigned));
     }
     assert!(unsigned > 0);
 }
 
 #[test]
 fn seeded_bugs_are_found() {
-    let _turn = crate::common::TURN.blocking_lock();
+    let _cluster_guard = crate::common::CLUSTER_LOCK.blocking_lock();
     symbolon_sabotage::caught_in(file!());
 }

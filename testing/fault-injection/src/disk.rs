@@ -1,9 +1,9 @@
-//! What a disk holds after a crash.
+//! Models the contents of a disk after a crash.
 //!
-//! The model is the least that POSIX promises. A file's bytes are durable once the file was synced, a folder's names
-//! once the folder was. Syncing a new file does not make its name durable, and a rename is atomic but may be lost. Of
-//! unsynced changes any part may survive: each sector of a file, and its size, as at some moment since the sync; of the
-//! changed names of a folder, the first few.
+//! The model assumes only the minimum that POSIX guarantees. A file's bytes are durable once the file is synced, and a
+//! directory's entries once the directory is synced. Syncing a new file does not make its name durable, and a rename is
+//! atomic but may be lost. Any part of the unsynced changes may survive. Each sector of a file, and its size, may be as
+//! it was at any moment since the sync. Of the changes to a directory's entries, any prefix may survive.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -12,17 +12,18 @@ use std::sync::Arc;
 
 use crate::journal::Event;
 
-/// Which unsynced changes survive a crash.
+/// The choice of which unsynced changes survive a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
-    /// All: the process died, the machine did not.
+    /// All unsynced changes survive: the process died, but the machine did not.
     Everything,
-    /// None: the power failed.
+    /// No unsynced change survives: the power failed.
     Nothing,
-    /// The first ones, up to a moment that a seed chooses for each file; the last write may be partial. The power
-    /// failed.
+    /// The power failed, and a prefix of the unsynced changes survives. The seed chooses its length for each file, and
+    /// the last write may be partial.
     First(u64),
-    /// Any part of them, chosen by a seed: the power failed, and the disk had written in another order.
+    /// The power failed after the disk had reordered its writes, and an arbitrary subset of the unsynced changes
+    /// survives. The seed chooses the subset.
     Some(u64),
 }
 
@@ -35,7 +36,7 @@ enum Write {
 }
 
 #[derive(Debug, Clone)]
-enum Naming {
+enum EntryChange {
     Put(String, Id),
     Remove(String),
     Rename(String, String, Id),
@@ -49,19 +50,20 @@ struct File {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Folder {
+struct Directory {
     durable: BTreeMap<String, Id>,
     cached: BTreeMap<String, Id>,
-    unsynced: Vec<Naming>,
+    unsynced: Vec<EntryChange>,
 }
 
 #[derive(Debug, Clone)]
 enum Node {
     File(File),
-    Folder(Folder),
+    Directory(Directory),
 }
 
-/// A watched folder, as the kernel sees it and as it is on disk. Clones share the bytes.
+/// A model of a watched directory, both as the kernel's cache shows it and as it is on disk. Clones share the file
+/// contents.
 #[derive(Debug, Clone)]
 pub struct Disk {
     nodes: Vec<Node>,
@@ -70,7 +72,7 @@ pub struct Disk {
 
 const ROOT: Id = 0;
 
-/// A disk writes this many bytes as a whole.
+/// The number of bytes that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 fn apply_write(bytes: &mut Vec<u8>, write: &Write) {
@@ -81,33 +83,33 @@ fn apply_write(bytes: &mut Vec<u8>, write: &Write) {
             if bytes.len() < end {
                 bytes.resize(end, 0);
             }
-            if let Some(place) = bytes.get_mut(start..end) {
-                place.copy_from_slice(data);
+            if let Some(target) = bytes.get_mut(start..end) {
+                target.copy_from_slice(data);
             }
         }
         Write::Size(size) => bytes.resize(usize::try_from(*size).unwrap_or(usize::MAX), 0),
     }
 }
 
-fn apply_naming(names: &mut BTreeMap<String, Id>, naming: &Naming) {
-    match naming {
-        Naming::Put(name, id) => {
+fn apply_entry_change(names: &mut BTreeMap<String, Id>, change: &EntryChange) {
+    match change {
+        EntryChange::Put(name, id) => {
             names.insert(name.clone(), *id);
         }
-        Naming::Remove(name) => {
+        EntryChange::Remove(name) => {
             names.remove(name);
         }
-        Naming::Rename(from, to, id) => {
+        EntryChange::Rename(from, to, id) => {
             names.remove(from);
             names.insert(to.clone(), *id);
         }
     }
 }
 
-/// SplitMix64: good enough for random choices.
-struct Coins(u64);
+/// A SplitMix64 random number generator, which is good enough to choose what survives a crash.
+struct SplitMix64(u64);
 
-impl Coins {
+impl SplitMix64 {
     fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -119,11 +121,11 @@ impl Coins {
 }
 
 impl Disk {
-    /// A folder as it is now, all of it durable.
+    /// Loads the current contents of the directory `root`, and treats all of them as durable.
     ///
     /// # Errors
-    /// If it cannot be read.
-    pub fn of(root: &Path) -> std::io::Result<Self> {
+    /// Fails if the directory cannot be read.
+    pub fn from_directory(root: &Path) -> std::io::Result<Self> {
         let mut disk = Self {
             nodes: Vec::new(),
             by_inode: BTreeMap::new(),
@@ -143,7 +145,7 @@ impl Disk {
             };
             return Ok(self.add(metadata.ino(), Node::File(file)));
         }
-        let id = self.add(metadata.ino(), Node::Folder(Folder::default()));
+        let id = self.add(metadata.ino(), Node::Directory(Directory::default()));
         let mut names = BTreeMap::new();
         for entry in std::fs::read_dir(path)? {
             let entry = entry?;
@@ -152,9 +154,9 @@ impl Disk {
                 names.insert(name, self.load(&entry.path())?);
             }
         }
-        if let Some(Node::Folder(folder)) = self.nodes.get_mut(id) {
-            folder.durable.clone_from(&names);
-            folder.cached = names;
+        if let Some(Node::Directory(directory)) = self.nodes.get_mut(id) {
+            directory.durable.clone_from(&names);
+            directory.cached = names;
         }
         Ok(id)
     }
@@ -172,41 +174,41 @@ impl Disk {
         self.nodes.get_mut(id)
     }
 
-    /// The folder that holds `path`, and its name there.
-    fn place<'a>(&self, path: &'a str) -> Option<(Id, &'a str)> {
-        let mut at = ROOT;
+    /// Returns the directory that contains `path`, and the last component of `path`.
+    fn parent_and_name<'a>(&self, path: &'a str) -> Option<(Id, &'a str)> {
+        let mut current = ROOT;
         let mut parts = path.split('/').filter(|part| !part.is_empty()).peekable();
         while let Some(part) = parts.next() {
             if parts.peek().is_none() {
-                return Some((at, part));
+                return Some((current, part));
             }
-            let Some(Node::Folder(folder)) = self.nodes.get(at) else {
+            let Some(Node::Directory(directory)) = self.nodes.get(current) else {
                 return None;
             };
-            at = *folder.cached.get(part)?;
+            current = *directory.cached.get(part)?;
         }
         None
     }
 
     fn id_at(&self, path: &str) -> Option<Id> {
-        let (folder, name) = self.place(path)?;
-        match self.nodes.get(folder)? {
-            Node::Folder(folder) => folder.cached.get(name).copied(),
+        let (parent, name) = self.parent_and_name(path)?;
+        match self.nodes.get(parent)? {
+            Node::Directory(directory) => directory.cached.get(name).copied(),
             Node::File(_) => None,
         }
     }
 
-    fn name(&mut self, folder: Id, naming: Naming) {
-        if let Some(Node::Folder(folder)) = self.nodes.get_mut(folder) {
-            apply_naming(&mut folder.cached, &naming);
-            folder.unsynced.push(naming);
+    fn change_entry(&mut self, parent: Id, change: EntryChange) {
+        if let Some(Node::Directory(directory)) = self.nodes.get_mut(parent) {
+            apply_entry_change(&mut directory.cached, &change);
+            directory.unsynced.push(change);
         }
     }
 
-    fn make(&mut self, inode: u64, path: &str, node: Node) {
+    fn create(&mut self, inode: u64, path: &str, node: Node) {
         let id = self.add(inode, node);
-        if let Some((folder, name)) = self.place(path) {
-            self.name(folder, Naming::Put(name.to_owned(), id));
+        if let Some((parent, name)) = self.parent_and_name(path) {
+            self.change_entry(parent, EntryChange::Put(name.to_owned(), id));
         }
     }
 
@@ -217,11 +219,11 @@ impl Disk {
         }
     }
 
-    /// Applies the next event of the process.
+    /// Applies the next event from the process's journal to the model.
     pub fn apply(&mut self, event: &Event) {
         match event {
-            Event::Created { inode, path } => self.make(*inode, path, Node::File(File::default())),
-            Event::Folder { inode, path } => self.make(*inode, path, Node::Folder(Folder::default())),
+            Event::Created { inode, path } => self.create(*inode, path, Node::File(File::default())),
+            Event::Folder { inode, path } => self.create(*inode, path, Node::Directory(Directory::default())),
             Event::Written { inode, offset, data } => self.write(
                 *inode,
                 Write::Bytes {
@@ -236,9 +238,9 @@ impl Disk {
                         apply_write(Arc::make_mut(&mut file.durable), write);
                     }
                 }
-                Some(Node::Folder(folder)) => {
-                    for naming in std::mem::take(&mut folder.unsynced) {
-                        apply_naming(&mut folder.durable, &naming);
+                Some(Node::Directory(directory)) => {
+                    for change in std::mem::take(&mut directory.unsynced) {
+                        apply_entry_change(&mut directory.durable, &change);
                     }
                 }
                 None => {}
@@ -246,18 +248,18 @@ impl Disk {
             // As Linux does: the pages count as clean, and the next sync has nothing to write.
             Event::SyncFailed { inode } => match self.node_mut(*inode) {
                 Some(Node::File(file)) => file.unsynced = Arc::default(),
-                Some(Node::Folder(folder)) => folder.unsynced.clear(),
+                Some(Node::Directory(directory)) => directory.unsynced.clear(),
                 None => {}
             },
             Event::Renamed { from, to } => self.rename(from, to),
             Event::Linked { from, to } => {
-                if let (Some(id), Some((folder, name))) = (self.id_at(from), self.place(to)) {
-                    self.name(folder, Naming::Put(name.to_owned(), id));
+                if let (Some(id), Some((parent, name))) = (self.id_at(from), self.parent_and_name(to)) {
+                    self.change_entry(parent, EntryChange::Put(name.to_owned(), id));
                 }
             }
             Event::Removed { path } => {
-                if let Some((folder, name)) = self.place(path) {
-                    self.name(folder, Naming::Remove(name.to_owned()));
+                if let Some((parent, name)) = self.parent_and_name(path) {
+                    self.change_entry(parent, EntryChange::Remove(name.to_owned()));
                 }
             }
             Event::Note(_) | Event::Refused { .. } | Event::Flipped => {}
@@ -265,37 +267,38 @@ impl Disk {
     }
 
     fn rename(&mut self, from: &str, to: &str) {
-        let (Some(id), Some((source, old)), Some((target, new))) = (self.id_at(from), self.place(from), self.place(to))
+        let (Some(id), Some((source, old)), Some((target, new))) =
+            (self.id_at(from), self.parent_and_name(from), self.parent_and_name(to))
         else {
             return;
         };
         if source == target {
-            self.name(source, Naming::Rename(old.to_owned(), new.to_owned(), id));
+            self.change_entry(source, EntryChange::Rename(old.to_owned(), new.to_owned(), id));
         } else {
-            self.name(target, Naming::Put(new.to_owned(), id));
-            self.name(source, Naming::Remove(old.to_owned()));
+            self.change_entry(target, EntryChange::Put(new.to_owned(), id));
+            self.change_entry(source, EntryChange::Remove(old.to_owned()));
         }
     }
 
-    /// Writes what a crash at this point would leave into the new folder `to`.
+    /// Writes the files that a crash at this point would leave into the new directory `to`.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// Fails if the files cannot be written.
     pub fn save(&self, to: &Path, keep: Keep) -> std::io::Result<()> {
         let seed = match keep {
             Keep::First(seed) | Keep::Some(seed) => seed,
             Keep::Everything | Keep::Nothing => 0,
         };
-        self.save_node(ROOT, to, keep, &mut Coins(seed))
+        self.save_node(ROOT, to, keep, &mut SplitMix64(seed))
     }
 
-    fn save_node(&self, id: Id, to: &Path, keep: Keep, coins: &mut Coins) -> std::io::Result<()> {
+    fn save_node(&self, id: Id, to: &Path, keep: Keep, rng: &mut SplitMix64) -> std::io::Result<()> {
         match self.nodes.get(id) {
-            Some(Node::File(file)) => std::fs::write(to, file.left(keep, coins)),
-            Some(Node::Folder(folder)) => {
+            Some(Node::File(file)) => std::fs::write(to, file.contents_after_crash(keep, rng)),
+            Some(Node::Directory(directory)) => {
                 std::fs::create_dir_all(to)?;
-                for (name, id) in folder.left(keep, coins) {
-                    self.save_node(id, &to.join(name), keep, coins)?;
+                for (name, id) in directory.entries_after_crash(keep, rng) {
+                    self.save_node(id, &to.join(name), keep, rng)?;
                 }
                 Ok(())
             }
@@ -305,64 +308,64 @@ impl Disk {
 }
 
 impl File {
-    fn left(&self, keep: Keep, coins: &mut Coins) -> Vec<u8> {
+    fn contents_after_crash(&self, keep: Keep, rng: &mut SplitMix64) -> Vec<u8> {
         match keep {
             Keep::Everything => self.cached.to_vec(),
             Keep::Nothing => self.durable.to_vec(),
-            Keep::First(_) => self.begun(coins),
-            Keep::Some(_) => self.torn(coins),
+            Keep::First(_) => self.contents_after_write_prefix(rng),
+            Keep::Some(_) => self.torn_contents(rng),
         }
     }
 
-    /// The first few writes, and the beginning of the next.
-    fn begun(&self, coins: &mut Coins) -> Vec<u8> {
+    /// Returns the contents after a random prefix of the unsynced writes, and the beginning of the next write.
+    fn contents_after_write_prefix(&self, rng: &mut SplitMix64) -> Vec<u8> {
         let mut bytes = self.durable.to_vec();
-        let first = coins.below(self.unsynced.len().saturating_add(1));
-        for write in self.unsynced.iter().take(first) {
+        let complete_writes = rng.below(self.unsynced.len().saturating_add(1));
+        for write in self.unsynced.iter().take(complete_writes) {
             apply_write(&mut bytes, write);
         }
-        if let Some(Write::Bytes { offset, data }) = self.unsynced.get(first) {
-            let data = data.get(..coins.below(data.len())).unwrap_or_default().to_vec();
+        if let Some(Write::Bytes { offset, data }) = self.unsynced.get(complete_writes) {
+            let data = data.get(..rng.below(data.len())).unwrap_or_default().to_vec();
             let offset = *offset;
             apply_write(&mut bytes, &Write::Bytes { offset, data });
         }
         bytes
     }
 
-    /// Each sector, and the size, as it was at some moment since the last sync.
-    fn torn(&self, coins: &mut Coins) -> Vec<u8> {
-        let mut moments = vec![self.durable.to_vec()];
+    /// Returns contents in which each sector, and the size, is as it was at a random moment since the last sync.
+    fn torn_contents(&self, rng: &mut SplitMix64) -> Vec<u8> {
+        let mut versions = vec![self.durable.to_vec()];
         for write in self.unsynced.iter() {
-            let mut next = moments.last().cloned().unwrap_or_default();
+            let mut next = versions.last().cloned().unwrap_or_default();
             apply_write(&mut next, write);
-            moments.push(next);
+            versions.push(next);
         }
-        let size = moments.get(coins.below(moments.len())).map_or(0, Vec::len);
+        let size = versions.get(rng.below(versions.len())).map_or(0, Vec::len);
         let mut bytes = vec![0; size];
-        for (sector, place) in bytes.chunks_mut(SECTOR_BYTES).enumerate() {
+        for (sector, target) in bytes.chunks_mut(SECTOR_BYTES).enumerate() {
             let start = sector.saturating_mul(SECTOR_BYTES);
-            let there = moments
-                .get(coins.below(moments.len()))
-                .and_then(|moment| moment.get(start..))
+            let source = versions
+                .get(rng.below(versions.len()))
+                .and_then(|version| version.get(start..))
                 .unwrap_or_default();
-            for (byte, there) in place.iter_mut().zip(there) {
-                *byte = *there;
+            for (byte, source_byte) in target.iter_mut().zip(source) {
+                *byte = *source_byte;
             }
         }
         bytes
     }
 }
 
-impl Folder {
-    fn left(&self, keep: Keep, coins: &mut Coins) -> BTreeMap<String, Id> {
+impl Directory {
+    fn entries_after_crash(&self, keep: Keep, rng: &mut SplitMix64) -> BTreeMap<String, Id> {
         match keep {
             Keep::Everything => self.cached.clone(),
             Keep::Nothing => self.durable.clone(),
             Keep::First(_) | Keep::Some(_) => {
                 let mut names = self.durable.clone();
-                let first = coins.below(self.unsynced.len().saturating_add(1));
-                for naming in self.unsynced.iter().take(first) {
-                    apply_naming(&mut names, naming);
+                let surviving_changes = rng.below(self.unsynced.len().saturating_add(1));
+                for change in self.unsynced.iter().take(surviving_changes) {
+                    apply_entry_change(&mut names, change);
                 }
                 names
             }
@@ -374,13 +377,13 @@ impl Folder {
 mod tests {
     use super::*;
 
-    fn play<const N: usize>(disk: &mut Disk, events: [Event; N]) {
+    fn apply_all<const N: usize>(disk: &mut Disk, events: [Event; N]) {
         for event in &events {
             disk.apply(event);
         }
     }
 
-    fn left(disk: &Disk, keep: Keep) -> BTreeMap<String, Vec<u8>> {
+    fn files_after_crash(disk: &Disk, keep: Keep) -> BTreeMap<String, Vec<u8>> {
         let to = tempfile::tempdir().unwrap();
         disk.save(to.path(), keep).unwrap();
         let files = std::fs::read_dir(to.path()).unwrap().map(|entry| {
@@ -415,8 +418,8 @@ mod tests {
     #[test]
     fn what_was_not_synced_is_there_after_a_kill_and_gone_without_power() {
         let (root, inode) = root();
-        let mut disk = Disk::of(root.path()).unwrap();
-        play(
+        let mut disk = Disk::from_directory(root.path()).unwrap();
+        apply_all(
             &mut disk,
             [
                 created(1, "a"),
@@ -426,27 +429,27 @@ mod tests {
                 written(1, 3, b"new"),
             ],
         );
-        assert_eq!(left(&disk, Keep::Everything)["a"], b"oldnew");
-        assert_eq!(left(&disk, Keep::Nothing)["a"], b"old");
+        assert_eq!(files_after_crash(&disk, Keep::Everything)["a"], b"oldnew");
+        assert_eq!(files_after_crash(&disk, Keep::Nothing)["a"], b"old");
     }
 
     #[test]
     fn a_synced_file_has_no_name_before_its_folder_is_synced() {
         let (root, _) = root();
-        let mut disk = Disk::of(root.path()).unwrap();
-        play(
+        let mut disk = Disk::from_directory(root.path()).unwrap();
+        apply_all(
             &mut disk,
             [created(1, "a"), written(1, 0, b"x"), Event::Synced { inode: 1 }],
         );
-        assert_eq!(left(&disk, Keep::Nothing), BTreeMap::new());
-        assert_eq!(left(&disk, Keep::Everything).len(), 1);
+        assert_eq!(files_after_crash(&disk, Keep::Nothing), BTreeMap::new());
+        assert_eq!(files_after_crash(&disk, Keep::Everything).len(), 1);
     }
 
     #[test]
     fn a_failed_sync_is_not_made_good_by_the_next() {
         let (root, inode) = root();
-        let mut disk = Disk::of(root.path()).unwrap();
-        play(
+        let mut disk = Disk::from_directory(root.path()).unwrap();
+        apply_all(
             &mut disk,
             [
                 created(1, "a"),
@@ -456,14 +459,14 @@ mod tests {
                 Event::Synced { inode: 1 },
             ],
         );
-        assert_eq!(left(&disk, Keep::Nothing)["a"], b"");
+        assert_eq!(files_after_crash(&disk, Keep::Nothing)["a"], b"");
     }
 
     #[test]
     fn a_rename_that_was_not_synced_leaves_the_old_file() {
         let (root, inode) = root();
-        let mut disk = Disk::of(root.path()).unwrap();
-        play(
+        let mut disk = Disk::from_directory(root.path()).unwrap();
+        apply_all(
             &mut disk,
             [
                 created(1, "a"),
@@ -479,17 +482,17 @@ mod tests {
                 },
             ],
         );
-        assert_eq!(left(&disk, Keep::Nothing)["a"], b"old");
-        assert_eq!(left(&disk, Keep::Everything)["a"], b"new");
+        assert_eq!(files_after_crash(&disk, Keep::Nothing)["a"], b"old");
+        assert_eq!(files_after_crash(&disk, Keep::Everything)["a"], b"new");
         disk.apply(&Event::Synced { inode });
-        assert_eq!(left(&disk, Keep::Nothing)["a"], b"new");
+        assert_eq!(files_after_crash(&disk, Keep::Nothing)["a"], b"new");
     }
 
     #[test]
     fn a_reused_inode_is_another_file() {
         let (root, inode) = root();
-        let mut disk = Disk::of(root.path()).unwrap();
-        play(
+        let mut disk = Disk::from_directory(root.path()).unwrap();
+        apply_all(
             &mut disk,
             [
                 created(1, "a"),
@@ -501,15 +504,15 @@ mod tests {
                 written(1, 0, b"second"),
             ],
         );
-        assert_eq!(left(&disk, Keep::Nothing)["a"], b"first");
-        assert_eq!(left(&disk, Keep::Everything)["b"], b"second");
+        assert_eq!(files_after_crash(&disk, Keep::Nothing)["a"], b"first");
+        assert_eq!(files_after_crash(&disk, Keep::Everything)["b"], b"second");
     }
 
     #[test]
     fn any_part_of_what_was_not_synced_may_be_left() {
         let (root, inode) = root();
-        let mut disk = Disk::of(root.path()).unwrap();
-        play(
+        let mut disk = Disk::from_directory(root.path()).unwrap();
+        apply_all(
             &mut disk,
             [
                 created(1, "a"),
@@ -519,23 +522,32 @@ mod tests {
                 created(2, "b"),
             ],
         );
-        let seen: std::collections::BTreeSet<_> = (0..64).map(|seed| left(&disk, Keep::Some(seed))).collect();
-        let later = [vec![0; 512], vec![b'y'; 512]].concat();
-        assert!(seen.iter().any(|files| files["a"] == later), "the later half alone");
+        let reordered_outcomes: std::collections::BTreeSet<_> =
+            (0..64).map(|seed| files_after_crash(&disk, Keep::Some(seed))).collect();
+        let later_half_only = [vec![0; 512], vec![b'y'; 512]].concat();
         assert!(
-            seen.iter().any(|files| files["a"] == [b'x'; 512]),
+            reordered_outcomes.iter().any(|files| files["a"] == later_half_only),
+            "the later half alone"
+        );
+        assert!(
+            reordered_outcomes.iter().any(|files| files["a"] == [b'x'; 512]),
             "the first half alone"
         );
-        assert!(seen.iter().any(|files| files["a"].is_empty()), "nothing");
-        let first: Vec<_> = (0..64).map(|seed| left(&disk, Keep::First(seed))).collect();
+        assert!(reordered_outcomes.iter().any(|files| files["a"].is_empty()), "nothing");
+        let prefix_outcomes: Vec<_> = (0..64)
+            .map(|seed| files_after_crash(&disk, Keep::First(seed)))
+            .collect();
         assert!(
-            !first.iter().any(|files| files["a"] == later),
+            !prefix_outcomes.iter().any(|files| files["a"] == later_half_only),
             "in order, never the later half alone"
         );
         assert!(
-            first.iter().any(|files| (1..512).contains(&files["a"].len())),
+            prefix_outcomes.iter().any(|files| (1..512).contains(&files["a"].len())),
             "a write in part"
         );
-        assert!(seen.iter().any(|files| !files.contains_key("b")), "a lost name");
+        assert!(
+            reordered_outcomes.iter().any(|files| !files.contains_key("b")),
+            "a lost name"
+        );
     }
 }

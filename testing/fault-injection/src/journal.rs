@@ -1,4 +1,4 @@
-//! The journal of a watched process: every change of its disk, in order.
+//! Reads the journal of a watched process, which lists every change that the process made to its disk, in order.
 //!
 //! ```text
 //! record   tag (1 byte) ‖ inode ‖ number ‖ bytes of one ‖ bytes of two ‖ bytes of data (u64 each, the machine's order)
@@ -7,107 +7,108 @@
 
 use std::path::Path;
 
-/// One thing that a process did.
+/// One record of the journal: a file system operation, a note or an injected fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A file was made.
+    /// A file was created.
     Created {
-        /// Its inode.
+        /// The file's inode.
         inode: u64,
-        /// Its path below the watched folder.
+        /// The file's path, relative to the watched directory.
         path: String,
     },
-    /// A folder was made.
+    /// A directory was created.
     Folder {
-        /// Its inode.
+        /// The directory's inode.
         inode: u64,
-        /// Its path below the watched folder.
+        /// The directory's path, relative to the watched directory.
         path: String,
     },
-    /// Bytes were written.
+    /// Bytes were written to a file.
     Written {
         /// The file's inode.
         inode: u64,
         /// The offset of the first byte.
         offset: u64,
-        /// The bytes.
+        /// The bytes that were written.
         data: Vec<u8>,
     },
-    /// A file was made longer or shorter.
+    /// A file was extended or truncated.
     Sized {
-        /// Its inode.
+        /// The file's inode.
         inode: u64,
-        /// Its new size.
+        /// The file's new size, in bytes.
         size: u64,
     },
-    /// A file or folder was synced.
+    /// A file or directory was synced.
     Synced {
-        /// Its inode.
+        /// The inode of the file or directory.
         inode: u64,
     },
-    /// A sync failed: what it should have made durable never will be.
+    /// A sync failed. The changes that it should have made durable never will be.
     SyncFailed {
-        /// Its inode.
+        /// The inode of the file or directory.
         inode: u64,
     },
-    /// An entry was renamed.
+    /// A file or directory was renamed.
     Renamed {
         /// The old path.
         from: String,
-        /// The new path; an entry that was there is gone.
+        /// The new path. An existing entry at this path is replaced.
         to: String,
     },
-    /// A file got a second name.
+    /// A hard link to a file was created.
     Linked {
-        /// Its path.
+        /// The path of the existing file.
         from: String,
-        /// The second name.
+        /// The path of the new link.
         to: String,
     },
-    /// An entry was removed.
+    /// A file or directory was removed.
     Removed {
-        /// Its path.
+        /// The path that was removed.
         path: String,
     },
-    /// A note that the process wrote.
+    /// A note that the process wrote to the shim's notes file.
     Note(String),
-    /// A change was made to fail.
+    /// The shim made a change to the disk fail.
     Refused {
-        /// The number of the change, from 0.
+        /// The number of the change, counted from 0.
         change: u64,
-        /// The error.
+        /// The error that the shim injected.
         error: String,
     },
-    /// A bit of what was read was flipped.
+    /// The shim flipped a bit in data that the process read.
     Flipped,
 }
 
 impl Event {
-    /// Whether the process changed the disk, or tried to.
+    /// Returns whether the event is a change to the disk, or a failed sync, rather than a note, a rejected change or a
+    /// flipped bit.
     #[must_use]
     pub const fn is_change(&self) -> bool {
         !matches!(self, Self::Note(_) | Self::Refused { .. } | Self::Flipped)
     }
 }
 
-/// A journal that cannot be read.
+/// An error from reading a journal.
 #[derive(Debug, thiserror::Error)]
 pub enum JournalError {
-    /// The file cannot be read.
+    /// The journal file cannot be read.
     #[error("the journal cannot be read: {0}")]
     File(#[from] std::io::Error),
-    /// A record ends in the middle or is invalid.
+    /// A record is truncated or invalid.
     #[error("the journal is damaged at byte {at}")]
     Damaged {
-        /// The offset of that record.
+        /// The byte offset of the damaged record.
         at: usize,
     },
 }
 
-/// Reads a journal. One that does not exist is empty.
+/// Reads the events of a journal. A journal that does not exist counts as empty.
 ///
 /// # Errors
-/// [`JournalError`].
+/// Returns a [`JournalError`] if the file cannot be read or is damaged.
 pub fn read(path: &Path) -> Result<Vec<Event>, JournalError> {
     let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
@@ -118,37 +119,43 @@ pub fn read(path: &Path) -> Result<Vec<Event>, JournalError> {
     let mut events = Vec::new();
     while !rest.is_empty() {
         let at = bytes.len() - rest.len();
-        events.push(record(&mut rest).ok_or(JournalError::Damaged { at })?);
+        events.push(read_record(&mut rest).ok_or(JournalError::Damaged { at })?);
     }
     Ok(events)
 }
 
-fn number(rest: &mut &[u8]) -> Option<u64> {
+fn read_u64(rest: &mut &[u8]) -> Option<u64> {
     let (first, after) = rest.split_first_chunk::<8>()?;
     *rest = after;
     Some(u64::from_ne_bytes(*first))
 }
 
-fn bytes(rest: &mut &[u8], count: u64) -> Option<Vec<u8>> {
+fn read_bytes(rest: &mut &[u8], count: u64) -> Option<Vec<u8>> {
     let (first, after) = rest.split_at_checked(usize::try_from(count).ok()?)?;
     *rest = after;
     Some(first.to_vec())
 }
 
-fn record(rest: &mut &[u8]) -> Option<Event> {
+fn read_record(rest: &mut &[u8]) -> Option<Event> {
     let (tag, after) = rest.split_first()?;
     *rest = after;
-    let inode = number(rest)?;
-    let value = number(rest)?;
-    let one = number(rest)?;
-    let two = number(rest)?;
-    let data = number(rest)?;
-    let one = String::from_utf8(bytes(rest, one)?).ok()?;
-    let two = String::from_utf8(bytes(rest, two)?).ok()?;
-    let data = bytes(rest, data)?;
+    let inode = read_u64(rest)?;
+    let value = read_u64(rest)?;
+    let first_length = read_u64(rest)?;
+    let second_length = read_u64(rest)?;
+    let data_length = read_u64(rest)?;
+    let first_text = String::from_utf8(read_bytes(rest, first_length)?).ok()?;
+    let second_text = String::from_utf8(read_bytes(rest, second_length)?).ok()?;
+    let data = read_bytes(rest, data_length)?;
     Some(match tag {
-        b'C' => Event::Created { inode, path: one },
-        b'M' => Event::Folder { inode, path: one },
+        b'C' => Event::Created {
+            inode,
+            path: first_text,
+        },
+        b'M' => Event::Folder {
+            inode,
+            path: first_text,
+        },
         b'W' => Event::Written {
             inode,
             offset: value,
@@ -157,13 +164,19 @@ fn record(rest: &mut &[u8]) -> Option<Event> {
         b'F' => Event::Sized { inode, size: value },
         b'S' => Event::Synced { inode },
         b'!' => Event::SyncFailed { inode },
-        b'R' => Event::Renamed { from: one, to: two },
-        b'L' => Event::Linked { from: one, to: two },
-        b'U' => Event::Removed { path: one },
+        b'R' => Event::Renamed {
+            from: first_text,
+            to: second_text,
+        },
+        b'L' => Event::Linked {
+            from: first_text,
+            to: second_text,
+        },
+        b'U' => Event::Removed { path: first_text },
         b'N' => Event::Note(String::from_utf8(data).ok()?),
         b'E' => Event::Refused {
             change: value,
-            error: one,
+            error: first_text,
         },
         b'B' => Event::Flipped,
         _ => return None,

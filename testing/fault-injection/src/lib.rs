@@ -1,4 +1,4 @@
-//! Disks, clocks and tokens that misbehave on demand. For tests alone; nothing that is shipped depends on it.
+//! Fault injection for disks, clocks and HSM tokens. Only tests use this crate; nothing that is shipped depends on it.
 //!
 //! | module | what it does |
 //! |---|---|

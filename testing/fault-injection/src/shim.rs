@@ -3,34 +3,35 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// A fault of a disk, and when it happens.
+/// A disk fault to inject, and the operation at which it happens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskFault {
-    /// The process is killed before change `at`.
+    /// The process is killed before its disk change number `at`.
     Stop {
-        /// Which change, from 0.
+        /// The number of the disk change, counted from 0.
         at: u64,
     },
-    /// Change `at` fails with EIO, once. A sync that fails loses what it should have made durable.
+    /// Disk change number `at` fails with EIO, once. A sync that fails loses the changes that it should have made
+    /// durable.
     Fails {
-        /// Which change, from 0.
+        /// The number of the disk change, counted from 0.
         at: u64,
     },
-    /// Change `at` and each later one that needs space fails with ENOSPC.
+    /// Disk change number `at`, and each later one that needs space, fails with ENOSPC.
     Full {
-        /// Which change, from 0.
+        /// The number of the disk change, counted from 0.
         at: u64,
     },
-    /// One bit of what read `at` returns is flipped.
+    /// One bit is flipped in the data that read number `at` returns.
     Flips {
-        /// Which read, from 0.
+        /// The number of the read, counted from 0.
         at: u64,
-        /// Chooses the bit.
+        /// The seed that chooses which bit is flipped.
         seed: u64,
     },
 }
 
-/// A watched folder.
+/// A shim that records a process's changes to one directory in a journal, and can inject a disk fault.
 #[derive(Debug, Clone)]
 pub struct DiskShim {
     root: PathBuf,
@@ -38,7 +39,8 @@ pub struct DiskShim {
 }
 
 impl DiskShim {
-    /// Watches `root`, which must exist, and writes every change to `journal`, which lies elsewhere.
+    /// Creates a shim that watches `root`, which must exist, and writes every change to `journal`, which must be
+    /// outside `root`.
     #[must_use]
     pub fn new(root: &Path, journal: &Path) -> Self {
         Self {
@@ -47,14 +49,14 @@ impl DiskShim {
         }
     }
 
-    /// The file to which the process writes notes: each write to it becomes [`crate::Event::Note`], in order with the
-    /// changes, and does not count as a change. It must exist.
+    /// Returns the path of the file to which the process writes notes. Each write to it becomes a
+    /// [`crate::Event::Note`], in order with the changes, and does not count as a change. The file must exist.
     #[must_use]
     pub fn notes(&self) -> PathBuf {
         self.root.join(".notes")
     }
 
-    /// Puts the shim between `command` and its disk.
+    /// Configures `command` to preload the shim, and to inject `fault` if one is given.
     pub fn attach<'a>(&self, command: &'a mut Command, fault: Option<DiskFault>) -> &'a mut Command {
         command
             .env("LD_PRELOAD", env!("SYMBOLON_SHIM_DISK"))
@@ -75,81 +77,82 @@ impl DiskShim {
     }
 }
 
-/// A fault of a token.
+/// A fault to inject into an HSM token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenFault {
-    /// It does not answer, for at most 30 s a call.
+    /// The token does not answer, for at most 30 s per call.
     Stalls,
-    /// It reports that it was removed.
+    /// The token reports that it was removed.
     Gone,
-    /// What it signs and wraps has one bit changed.
+    /// The token flips one bit in each signature and each wrapped key.
     Lies,
-    /// One key that it unwraps is wrong: the one with this number in the process, from 0.
+    /// The token returns a wrong key from one unwrap operation: the one with this number in the process, counted from
+    /// 0.
     Swaps(u32),
 }
 
-/// A PKCS#11 module in front of SoftHSM's, for the process whose `SOFTHSM2_CONF` is `conf`.
+/// A fault-injecting PKCS#11 module in front of SoftHSM's, for the process whose `SOFTHSM2_CONF` is `conf`.
 #[derive(Debug, Clone)]
 pub struct TokenShim {
     conf: PathBuf,
 }
 
 impl TokenShim {
-    /// Prepares the module for use in front of `behind`, without a fault.
+    /// Sets up the shim to forward calls to `real_module`, initially without a fault.
     ///
     /// # Errors
-    /// If the file beside `conf` that names `behind` cannot be written.
-    pub fn new(conf: &Path, behind: &Path) -> std::io::Result<Self> {
+    /// Fails if the file next to `conf` that names `real_module` cannot be written.
+    pub fn new(conf: &Path, real_module: &Path) -> std::io::Result<Self> {
         let shim = Self { conf: conf.to_owned() };
-        std::fs::write(shim.beside("module"), behind.as_os_str().as_encoded_bytes())?;
+        std::fs::write(shim.control_file("module"), real_module.as_os_str().as_encoded_bytes())?;
         Ok(shim)
     }
 
-    /// The module to load.
+    /// Returns the path of the shim's PKCS#11 module, which the process must load.
     #[must_use]
     pub fn module() -> &'static Path {
         Path::new(env!("SYMBOLON_SHIM_TOKEN"))
     }
 
-    fn beside(&self, suffix: &str) -> PathBuf {
+    fn control_file(&self, suffix: &str) -> PathBuf {
         let mut name = self.conf.clone().into_os_string();
         name.push(".");
         name.push(suffix);
         name.into()
     }
 
-    /// From the next call on, the token has this fault, or none.
+    /// Sets the token's fault from the next call on. `None` clears it.
     ///
     /// # Errors
-    /// If the file that says so cannot be replaced.
+    /// Fails if the control file for the fault cannot be replaced.
     pub fn set(&self, fault: Option<TokenFault>) -> std::io::Result<()> {
         let word = match fault {
             None => "well".to_owned(),
             Some(TokenFault::Stalls) => "stall".to_owned(),
             Some(TokenFault::Gone) => "gone".to_owned(),
             Some(TokenFault::Lies) => "lie".to_owned(),
-            Some(TokenFault::Swaps(which)) => format!("swap {which}"),
+            Some(TokenFault::Swaps(key_number)) => format!("swap {key_number}"),
         };
-        // The module must never read half a word.
-        std::fs::write(self.beside("fault.new"), word)?;
-        std::fs::rename(self.beside("fault.new"), self.beside("fault"))
+        // Replace the file atomically, so that the module never reads a partial word.
+        std::fs::write(self.control_file("fault.new"), word)?;
+        std::fs::rename(self.control_file("fault.new"), self.control_file("fault"))
     }
 }
 
-/// A wall clock that can be set wrong.
+/// A shim that shifts a process's wall clock by an adjustable offset.
 #[derive(Debug, Clone)]
 pub struct ClockShim {
     file: PathBuf,
 }
 
 impl ClockShim {
-    /// A clock that is right until `file` says otherwise.
+    /// Creates a shim that reads its offset from `file`. The clock is correct until an offset is written there.
     #[must_use]
     pub fn new(file: &Path) -> Self {
         Self { file: file.to_owned() }
     }
 
-    /// The environment variables that give a process this clock.
+    /// Returns the environment variables that make a process use the shim.
     #[must_use]
     pub fn variables(&self) -> [(&'static str, PathBuf); 2] {
         [
@@ -158,13 +161,13 @@ impl ClockShim {
         ]
     }
 
-    /// From now on the clock is off by this much, ms.
+    /// Sets the offset of the clock from now on, in milliseconds.
     ///
     /// # Errors
-    /// If the file that says so cannot be replaced.
-    pub fn set_off_ms(&self, off_ms: i64) -> std::io::Result<()> {
-        let fresh = self.file.with_extension("new");
-        std::fs::write(&fresh, off_ms.to_string())?;
-        std::fs::rename(fresh, &self.file)
+    /// Fails if the file that holds the offset cannot be replaced.
+    pub fn set_offset_ms(&self, offset_ms: i64) -> std::io::Result<()> {
+        let temporary = self.file.with_extension("new");
+        std::fs::write(&temporary, offset_ms.to_string())?;
+        std::fs::rename(temporary, &self.file)
     }
 }

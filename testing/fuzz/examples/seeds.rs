@@ -4,19 +4,19 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-fn write() -> std::io::Result<usize> {
+fn write_seeds() -> std::io::Result<usize> {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
     let seeds = symbolon_fuzz::seeds();
     for (number, (target, bytes)) in seeds.iter().enumerate() {
-        let folder = corpus.join(target);
-        std::fs::create_dir_all(&folder)?;
-        std::fs::write(folder.join(format!("seed-{number:02}")), bytes)?;
+        let directory = corpus.join(target);
+        std::fs::create_dir_all(&directory)?;
+        std::fs::write(directory.join(format!("seed-{number:02}")), bytes)?;
     }
     Ok(seeds.len())
 }
 
 fn main() -> ExitCode {
-    match write() {
+    match write_seeds() {
         Ok(count) => {
             println!("{count} seeds written");
             ExitCode::SUCCESS

@@ -1,14 +1,15 @@
-//! Makes the commands that change who may do what: operators, issuers, invitations, suspensions and approvals.
+//! Generates the commands that change access: operators, issuers, invitations, suspensions and approvals.
 
 use arbitrary::Arbitrary;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use crate::fixture::Base;
-use crate::steps::{PATHS, Time, copy, person, pick};
+use crate::fixture::BaseCluster;
+use crate::steps::{PATHS, Time, copy, pick, pick_principal};
 
-/// The payload of such a command. Small numbers choose among the principals, paths and nodes.
+/// The fuzzer's description of a command that changes access. Small numbers select among the principals, paths and
+/// nodes.
 #[derive(Arbitrary, Debug, Clone)]
-pub(crate) enum AccessOrder {
+pub(crate) enum AccessPayloadSpec {
     Operators {
         members: Vec<u8>,
         counts: [u8; 3],
@@ -56,22 +57,22 @@ pub(crate) enum AccessOrder {
     },
 }
 
-impl AccessOrder {
+impl AccessPayloadSpec {
     pub(crate) fn needs_operators(&self) -> bool {
         !matches!(self, Self::Join(_) | Self::Approve { .. })
     }
 
-    pub(crate) fn payload(&self, base: &Base) -> Payload {
-        let id = |at: &u8| copy(person(base, *at).id.bytes());
-        let key = |at: &u8| person(base, *at).spki.clone();
+    pub(crate) fn payload(&self, base: &BaseCluster) -> Payload {
+        let id = |index: &u8| copy(pick_principal(base, *index).id.bytes());
+        let key = |index: &u8| pick_principal(base, *index).spki.clone();
         let ms = |time: &Option<Time>| time.as_ref().map_or(0, Time::ms);
         let node = |node: &u8| u32::from(node % 5);
         match self {
             Self::Operators { members, counts } => {
-                let operator = |at: &u8| v1::Operator {
-                    id: id(at),
-                    key: key(at),
-                    name: format!("spiffe://test/operator/{at}"),
+                let operator = |index: &u8| v1::Operator {
+                    id: id(index),
+                    key: key(index),
+                    name: format!("spiffe://test/operator/{index}"),
                 };
                 let [operators_needed, policy_signatures, identity_signatures] =
                     counts.map(|count| u32::from(count % 4));
@@ -84,8 +85,8 @@ impl AccessOrder {
                 })
             }
             Self::GoOn { without, boots } => {
-                let boot = |(at, counter): &(u8, u8)| v1::BootRef {
-                    node: node(at),
+                let boot = |(node_number, counter): &(u8, u8)| v1::BootRef {
+                    node: node(node_number),
                     boot_counter: (*counter).into(),
                 };
                 Payload::GoOn(v1::GoOn {
@@ -93,7 +94,7 @@ impl AccessOrder {
                     boots: boots.iter().map(boot).collect(),
                 })
             }
-            Self::Suspend(who) => Payload::Suspend(v1::SuspendPrincipal { id: id(who) }),
+            Self::Suspend(principal) => Payload::Suspend(v1::SuspendPrincipal { id: id(principal) }),
             Self::Change {
                 who,
                 previous,
@@ -112,8 +113,8 @@ impl AccessOrder {
                 resume: *resume,
                 ..v1::ChangePrincipal::default()
             }),
-            Self::LoseNode(at) => Payload::LoseNode(v1::LoseNode {
-                node: node(at),
+            Self::LoseNode(node_number) => Payload::LoseNode(v1::LoseNode {
+                node: node(node_number),
                 last: None,
             }),
             Self::SetIssuer {
@@ -147,7 +148,7 @@ impl AccessOrder {
                     keys: vec![key(who)],
                 }),
             }),
-            Self::Join(at) => Payload::Join(v1::JoinPrincipal { key: key(at) }),
+            Self::Join(index) => Payload::Join(v1::JoinPrincipal { key: key(index) }),
             Self::Approve {
                 holder,
                 what,

@@ -1,5 +1,6 @@
-//! Applies any log. No entry stops a node; all nodes reach the same state, also after a restart or from a snapshot; and
-//! a refused command leaves nothing but its record in the table of commands.
+//! The fuzz target that applies an arbitrary log to the state machine. It checks that no entry stops a node, that all
+//! nodes reach the same state even after a restart or from a snapshot, and that a rejected command leaves nothing but
+//! its record in the table of commands.
 
 use bytes::Bytes;
 use std::sync::Arc;
@@ -8,14 +9,15 @@ use symbolon_state::{Applied, Clock, Entry, Fault, Kind, Machine, Records, View,
 use symbolon_wire::Code;
 use symbolon_wire::command::ParsedCommand;
 
-use crate::fixture::{Base, Lenient, base, chain};
+use crate::fixture::{BaseCluster, LenientProvider, base, chain};
 use crate::steps::{Step, steps};
 
-/// Maximum number of entries in one input.
+/// The maximum number of log entries in one input.
 const STEPS_MAX: usize = 40;
 
-/// Entries between restarts of the second node. A restart reads the policies again: far slower than applying an entry.
-const RESTARTS_EVERY: u64 = 8;
+/// The number of entries between restarts of the second node. A restart reads the policies again, which is far slower
+/// than applying an entry.
+const RESTART_INTERVAL: u64 = 8;
 
 struct Replica {
     records: MemoryRecords,
@@ -23,13 +25,14 @@ struct Replica {
 }
 
 impl Replica {
-    fn new(base: &Base) -> Self {
+    fn new(base: &BaseCluster) -> Self {
         let records = base.records.clone();
         let machine = base.machine.clone();
         Self { records, machine }
     }
 
-    /// `None` if the log raises the feature level above those that this build knows: a node stops there.
+    /// Applies one entry. Returns `None` if the entry raises the feature level above those that this build knows,
+    /// because a node stops there.
     fn apply(&mut self, entry: &Entry) -> Option<Applied> {
         let applied = self.machine.apply(&mut self.records, entry);
         if matches!(applied, Err(Fault::NewerLevel { .. })) {
@@ -38,11 +41,11 @@ impl Replica {
         Some(applied.expect("state is whole"))
     }
 
-    /// The same node after a restart, or another one that installed its snapshot.
-    fn anew(&self, base: &Base) -> Self {
+    /// Returns this replica as it would be after a restart, or as another node that installed its snapshot.
+    fn restarted(&self, base: &BaseCluster) -> Self {
         let records = self.records.reindexed().expect("names derive from records");
-        let machine =
-            Machine::load(&records, Arc::clone(&base.epochs), Arc::new(Lenient)).expect("what apply wrote loads");
+        let machine = Machine::load(&records, Arc::clone(&base.epochs), Arc::new(LenientProvider))
+            .expect("what apply wrote loads");
         Self { records, machine }
     }
 }
@@ -50,7 +53,7 @@ impl Replica {
 /// Applies the log that `data` encodes.
 ///
 /// # Panics
-/// When an invariant is broken.
+/// Panics if an invariant is violated.
 pub fn run(data: &[u8]) {
     let base = base();
     let mut node = Replica::new(base);
@@ -65,13 +68,13 @@ pub fn run(data: &[u8]) {
             payload,
             chain: chain(index),
         };
-        let before = Before::of(&node);
+        let before = StateBefore::capture(&node);
         let applied = node.apply(&entry);
         if let Some(applied) = &applied {
             before.check(&node, &entry, applied);
         }
-        if index % RESTARTS_EVERY == 0 {
-            other = other.anew(base);
+        if index % RESTART_INTERVAL == 0 {
+            other = other.restarted(base);
         }
         assert_eq!(other.apply(&entry), applied, "two nodes answer alike: {step:?}");
         assert!(other.records == node.records, "two nodes come to one state: {step:?}");
@@ -79,18 +82,18 @@ pub fn run(data: &[u8]) {
             break;
         }
     }
-    readable(base, &node.records);
+    assert_readable(base, &node.records);
 }
 
-struct Before {
+struct StateBefore {
     records: MemoryRecords,
     log_time_ms: u64,
     level: u32,
     policy_version: u64,
 }
 
-impl Before {
-    fn of(node: &Replica) -> Self {
+impl StateBefore {
+    fn capture(node: &Replica) -> Self {
         Self {
             records: node.records.clone(),
             log_time_ms: log_time_ms(&node.records),
@@ -116,17 +119,18 @@ impl Before {
             assert!(outcome.index < entry.index && applied.effects.is_empty());
         } else if outcome.code != 0 {
             assert!(applied.effects.is_empty(), "a refused command had effects");
-            self.refused(node, entry, outcome.code);
+            self.check_rejected(node, entry, outcome.code);
         }
     }
 
-    /// A command that is refused before its signatures are checked leaves nothing. One refused later leaves its
-    /// refusal, the time when that expires, and one more in its principal's count.
-    fn refused(self, node: &Replica, entry: &Entry, code: u32) {
+    /// Checks the records that a rejected command left. A command that is rejected before its signatures are checked
+    /// leaves nothing. One that is rejected later leaves its refusal and that record's expiry time, and increments its
+    /// principal's count.
+    fn check_rejected(self, node: &Replica, entry: &Entry, code: u32) {
         if self.records == node.records {
             return;
         }
-        let unknown = [
+        let early_rejection_codes = [
             Code::Malformed,
             Code::WrongCluster,
             Code::BadSignature,
@@ -136,18 +140,21 @@ impl Before {
             Code::TooManyCommands,
         ];
         let command = ParsedCommand::parse(entry.payload.clone()).expect("only a command can leave a record");
-        let done = keys::done(command.principal, &command.nonce);
-        let early = unknown.iter().any(|one| *one as u32 == code) && self.records.get(&done) == node.records.get(&done);
-        assert!(!early, "a command nobody vouched for left a record: {code}");
+        let outcome_key = keys::command_outcome(command.principal, &command.nonce);
+        let rejected_early = early_rejection_codes
+            .iter()
+            .any(|early_code| *early_code as u32 == code)
+            && self.records.get(&outcome_key) == node.records.get(&outcome_key);
+        assert!(!rejected_early, "a command nobody vouched for left a record: {code}");
         let mut expected = self.records;
-        let due = keys::due(command.expires_ms, &done);
-        for key in [done, due, keys::principal_use(command.principal)] {
-            let now = node
+        let expiry_key = keys::expiry(command.expires_ms, &outcome_key);
+        for key in [outcome_key, expiry_key, keys::principal_use(command.principal)] {
+            let value = node
                 .records
                 .get(&key)
                 .expect("memory")
                 .expect("a refusal is recorded whole");
-            expected.put(key, now);
+            expected.put(key, value);
         }
         assert!(expected == node.records, "a refused command changed something: {code}");
     }
@@ -158,7 +165,7 @@ fn log_time_ms(records: &MemoryRecords) -> u64 {
 }
 
 /// Checks that everything written can be read, and that counts match the records.
-fn readable(base: &Base, records: &MemoryRecords) {
+fn assert_readable(base: &BaseCluster, records: &MemoryRecords) {
     let tenant = base.roster.first_tenant;
     query::principals(records, &[], 10_000).expect("principals decode");
     query::policies(records).expect("policies decode");
@@ -172,8 +179,11 @@ fn readable(base: &Base, records: &MemoryRecords) {
             .expect("secrets decode")
             .expect("just listed");
         let versions = query::versions(records, id, usize::MAX).expect("versions decode");
-        let shown = versions.iter().filter(|(_, state)| !state.deleted).count();
-        assert_eq!(shown as u64, secret.visible, "versions that are shown are counted");
+        let visible_count = versions.iter().filter(|(_, state)| !state.deleted).count();
+        assert_eq!(
+            visible_count as u64, secret.visible,
+            "versions that are shown are counted"
+        );
         assert_eq!(versions.last().map(|(number, _)| *number), Some(secret.latest));
         assert_eq!(versions.first().map(|(number, _)| *number), Some(secret.oldest));
         for (number, state) in versions {

@@ -1,4 +1,4 @@
-//! Dealings, sealed fragments and sealing sessions.
+//! Fuzz targets for dealings, sealed fragments and sealing sessions.
 
 use arbitrary::{Arbitrary, Unstructured};
 use symbolon_crypto::context::ValueContext;
@@ -15,7 +15,7 @@ use symbolon_wire::{Message, v1};
 
 use crate::fixture::base;
 
-/// The public half of a dealing, as in a put.
+/// Fuzzes the parsing and checking of the public part of a dealing, as a put carries it.
 pub(crate) fn dealing(data: &[u8]) {
     let Ok(put) = v1::PutSecret::decode(data) else { return };
     let base = base();
@@ -49,7 +49,7 @@ pub(crate) fn dealing(data: &[u8]) {
 }
 
 #[derive(Arbitrary, Debug)]
-struct Pieces<'a> {
+struct FragmentInput<'a> {
     key: [u8; 32],
     dd: [u8; 32],
     index: u16,
@@ -59,43 +59,43 @@ struct Pieces<'a> {
     rest: &'a [u8],
 }
 
-/// Fragments, their seals, and a sealing session's ciphertexts.
+/// Fuzzes the parsing and opening of fragments, and the decapsulation of a sealing session's ciphertext.
 pub(crate) fn fragment(data: &[u8]) {
-    let Ok(pieces) = Pieces::arbitrary_take_rest(Unstructured::new(data)) else {
+    let Ok(input) = FragmentInput::arbitrary_take_rest(Unstructured::new(data)) else {
         return;
     };
-    let key = Secret::fill(|bytes: &mut [u8; 32]| *bytes = pieces.key);
-    let sealed: SealedFragment = pieces.sealed;
-    let _ = open_fragment(&Portable, &key, &pieces.dd, &sealed);
-    let _ = open_own_fragment(&Portable, &key, &pieces.dd, &pieces.key, &sealed);
-    if let Ok(found) = Fragment::from_slice(&pieces.fragment) {
-        assert_eq!(found.expose(), &pieces.fragment, "a fragment has one encoding");
+    let key = Secret::fill(|bytes: &mut [u8; 32]| *bytes = input.key);
+    let sealed: SealedFragment = input.sealed;
+    let _ = open_fragment(&Portable, &key, &input.dd, &sealed);
+    let _ = open_own_fragment(&Portable, &key, &input.dd, &input.key, &sealed);
+    if let Ok(parsed) = Fragment::from_slice(&input.fragment) {
+        assert_eq!(parsed.expose(), &input.fragment, "a fragment has one encoding");
     }
-    let _ = Fragment::from_slice(pieces.rest);
-    if let Ok(public) = SealingPublicKey::parse(pieces.rest) {
+    let _ = Fragment::from_slice(input.rest);
+    if let Ok(public) = SealingPublicKey::parse(input.rest) {
         assert_eq!(
             public.to_bytes().as_slice(),
-            pieces.rest,
+            input.rest,
             "a sealing key has one encoding"
         );
     }
-    let Some(ciphertext) = pieces.rest.first_chunk::<SEALING_CIPHERTEXT_BYTES>() else {
+    let Some(ciphertext) = input.rest.first_chunk::<SEALING_CIPHERTEXT_BYTES>() else {
         return;
     };
     let scope = SessionScope {
         cluster: [1; 16],
         dealer: [2; 16],
-        epoch: pieces.epoch,
-        roster_hash: pieces.dd,
+        epoch: input.epoch,
+        roster_hash: input.dd,
     };
     let session = session_id(&scope, std::slice::from_ref(ciphertext));
     let pair = SealingKeyPair::from_seed(&key);
     let shared = pair.decapsulate(ciphertext);
-    let once = fragment_key(&shared, &session, &pieces.dd, pieces.index);
-    let twice = fragment_key(&pair.decapsulate(ciphertext), &session, &pieces.dd, pieces.index);
-    assert_eq!(once.expose(), twice.expose(), "a ciphertext gives one key");
+    let first_key = fragment_key(&shared, &session, &input.dd, input.index);
+    let second_key = fragment_key(&pair.decapsulate(ciphertext), &session, &input.dd, input.index);
+    assert_eq!(first_key.expose(), second_key.expose(), "a ciphertext gives one key");
     assert!(
-        open_fragment(&Portable, &once, &pieces.dd, &sealed).is_err(),
+        open_fragment(&Portable, &first_key, &input.dd, &sealed).is_err(),
         "nobody made this tag"
     );
 }

@@ -1,4 +1,4 @@
-//! Files from others: an exported audit log, an identity.
+//! Fuzz targets for files that come from other people: an exported audit log and an identity file.
 
 use arbitrary::{Arbitrary, Unstructured};
 use std::fs::OpenOptions;
@@ -17,24 +17,24 @@ use tempfile::TempDir;
 
 use crate::fixture::{PATH, rng, world};
 
-/// The node that wrote the log: its place in the roster, and its number.
+/// The node that wrote the audit log, as its position in the roster and its node number.
 const NODE: (usize, u16) = (1, 2);
-/// Entries of each of its two boots.
-const ENTRIES: u8 = 3;
-/// Edits of one export.
-const EDITS: usize = 8;
-/// The files of an export.
-const NAMES: [&str; 5] = ["genesis.roster", "boots", "checkpoint", "leaves", "hashes"];
+/// The number of audit entries in each of the node's two boots.
+const ENTRIES_PER_BOOT: u8 = 3;
+/// The maximum number of edits that one input applies to the export.
+const EDITS_MAX: usize = 8;
+/// The names of the files in an export.
+const FILE_NAMES: [&str; 5] = ["genesis.roster", "boots", "checkpoint", "leaves", "hashes"];
 
-/// The only log that its node ever signed.
+/// A valid export of the only audit log that the node ever signed.
 struct Export {
-    pinned: Hash,
+    roster_hash: Hash,
     files: [Vec<u8>; 5],
     size: u64,
     root: Hash,
 }
 
-static HONEST: LazyLock<Export> = LazyLock::new(Export::new);
+static VALID_EXPORT: LazyLock<Export> = LazyLock::new(Export::new);
 
 impl Export {
     fn new() -> Self {
@@ -44,12 +44,12 @@ impl Export {
         let mut leaves = Vec::new();
         let mut hashes = Vec::new();
         let mut tree = Tree::new();
-        let piece = |to: &mut Vec<u8>, bytes: &[u8]| write_framed(to, bytes).expect("memory takes all");
+        let append_framed = |file: &mut Vec<u8>, bytes: &[u8]| write_framed(file, bytes).expect("memory takes all");
         for _ in 0..2 {
             world.nodes.get_mut(position).expect("three nodes").boots += 1;
             let statement = world.boot_statement(position);
-            piece(&mut boots, &statement.encode_to_vec());
-            for number in 0..ENTRIES {
+            append_framed(&mut boots, &statement.encode_to_vec());
+            for number in 0..ENTRIES_PER_BOOT {
                 let leaf = audit::encode(&v1::AuditLeaf {
                     salt: vec![number; 16].into(),
                     node: node.into(),
@@ -60,7 +60,7 @@ impl Export {
                 });
                 let hash = leaf_hash(&leaf);
                 tree.append(hash);
-                piece(&mut leaves, &leaf);
+                append_framed(&mut leaves, &leaf);
                 hashes.extend(hash);
             }
         }
@@ -69,7 +69,7 @@ impl Export {
         let key = world.nodes.get(position).and_then(|node| node.checkpoint.as_ref());
         let note = checkpoint.sign(key.expect("it booted")).into_bytes();
         Self {
-            pinned: world.roster.hash,
+            roster_hash: world.roster.hash,
             size: tree.size(),
             root: tree.root(),
             files: [world.roster.encoded.to_vec(), boots, note, leaves, hashes],
@@ -91,7 +91,7 @@ enum Edit {
         at: u16,
         bytes: Vec<u8>,
     },
-    /// Repeats bytes of the original file.
+    /// Inserts a copy of a range of the original file.
     Again {
         from: u16,
         bytes: u16,
@@ -103,71 +103,72 @@ enum Edit {
 }
 
 impl Edit {
-    fn make(&self, file: &mut Vec<u8>, honest: &[u8]) {
-        let place = |at: u16, length: usize| usize::from(at) % (length + 1);
+    fn apply(&self, file: &mut Vec<u8>, original: &[u8]) {
+        let wrap_offset = |at: u16, length: usize| usize::from(at) % (length + 1);
         match self {
             Self::Flip { at, bit } => {
-                let at = place(*at, file.len());
+                let at = wrap_offset(*at, file.len());
                 if let Some(byte) = file.get_mut(at) {
                     *byte ^= 1 << (bit % 8);
                 }
             }
             Self::Cut { at, bytes } => {
-                let at = place(*at, file.len());
-                let end = at + place(*bytes, file.len() - at);
+                let at = wrap_offset(*at, file.len());
+                let end = at + wrap_offset(*bytes, file.len() - at);
                 file.drain(at..end);
             }
             Self::Insert { at, bytes } => {
-                let at = place(*at, file.len());
+                let at = wrap_offset(*at, file.len());
                 file.splice(at..at, bytes.iter().copied());
             }
             Self::Again { from, bytes, at } => {
-                let from = place(*from, honest.len());
-                let again = honest.get(from..).unwrap_or_default();
-                let again = again.get(..place(*bytes, again.len())).unwrap_or_default();
-                let at = place(*at, file.len());
-                file.splice(at..at, again.iter().copied());
+                let from = wrap_offset(*from, original.len());
+                let tail = original.get(from..).unwrap_or_default();
+                let duplicate = tail.get(..wrap_offset(*bytes, tail.len())).unwrap_or_default();
+                let at = wrap_offset(*at, file.len());
+                file.splice(at..at, duplicate.iter().copied());
             }
             Self::Replace { all } => file.clone_from(all),
         }
     }
 }
 
-/// Verifies a changed export of an audit log. Signatures are checked: only the log that was signed verifies.
+/// Fuzzes the verification of an exported audit log by editing a valid export. Signatures are checked, so only the log
+/// that was signed may verify.
 pub(crate) fn export(data: &[u8]) {
     let Ok(edits) = Vec::<(u8, Edit)>::arbitrary(&mut Unstructured::new(data)) else {
         return;
     };
-    let honest = &*HONEST;
-    let mut files = honest.files.clone();
-    for (which, edit) in edits.iter().take(EDITS) {
-        let which = usize::from(*which) % NAMES.len();
-        if let (Some(file), Some(original)) = (files.get_mut(which), honest.files.get(which)) {
-            edit.make(file, original);
+    let valid = &*VALID_EXPORT;
+    let mut files = valid.files.clone();
+    for (file_choice, edit) in edits.iter().take(EDITS_MAX) {
+        let file_index = usize::from(*file_choice) % FILE_NAMES.len();
+        if let (Some(file), Some(original)) = (files.get_mut(file_index), valid.files.get(file_index)) {
+            edit.apply(file, original);
         }
     }
-    let folder = TempDir::new().expect("a folder");
-    for (name, bytes) in NAMES.iter().zip(&files) {
-        write(&folder.path().join(name), bytes);
+    let directory = TempDir::new().expect("a folder");
+    for (name, bytes) in FILE_NAMES.iter().zip(&files) {
+        write(&directory.path().join(name), bytes);
     }
-    match verify_dir(folder.path(), &honest.pinned) {
+    match verify_dir(directory.path(), &valid.roster_hash) {
         Ok(Audited { node, size, root, .. }) => {
-            assert_eq!((node, size, root), (NODE.1, honest.size, honest.root), "another log");
+            assert_eq!((node, size, root), (NODE.1, valid.size, valid.root), "another log");
         }
-        Err(why) => assert!(files != honest.files, "what nobody changed was refused: {why}"),
+        Err(error) => assert!(files != valid.files, "what nobody changed was refused: {error}"),
     }
 }
 
-/// Loads an identity file. An identity that loads can be saved, and loads again unchanged.
+/// Fuzzes the loading of an identity file. Checks that an identity that loads can be saved, and loads again unchanged.
 pub(crate) fn identity(data: &[u8]) {
-    let folder = TempDir::new().expect("a folder");
-    let [given, saved] = ["given", "saved"].map(|name| folder.path().join(name));
-    write(&given, data);
-    let Ok(first) = Identity::load(&given) else { return };
+    let directory = TempDir::new().expect("a folder");
+    let [input_file, saved_file] = ["given", "saved"].map(|name| directory.path().join(name));
+    write(&input_file, data);
+    let Ok(first) = Identity::load(&input_file) else { return };
     first
-        .save(&saved, Overwrite::Never)
+        .save(&saved_file, Overwrite::Never)
         .expect("what is read can be written");
-    let second = Identity::load(&saved).expect("what is written can be read");
+    let second = Identity::load(&saved_file).expect("what is written can be read");
     assert_eq!(
         (second.principal(), second.name(), second.spki()),
         (first.principal(), first.name(), first.spki()),
@@ -175,10 +176,10 @@ pub(crate) fn identity(data: &[u8]) {
     );
 }
 
-/// The file of a new identity.
+/// Returns the file contents of a newly generated identity, as a seed for the corpus.
 pub(crate) fn identity_seed() -> Vec<u8> {
-    let folder = TempDir::new().expect("a folder");
-    let file = folder.path().join("saved");
+    let directory = TempDir::new().expect("a folder");
+    let file = directory.path().join("saved");
     let identity = Identity::generate("spiffe://acme/billing-bot", &mut rng(10)).expect("a name");
     identity
         .save(&file, Overwrite::Never)
@@ -188,6 +189,6 @@ pub(crate) fn identity_seed() -> Vec<u8> {
 
 fn write(path: &Path, bytes: &[u8]) {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    let written = file.and_then(|mut file| file.write_all(bytes));
-    written.expect("a file of a folder of our own");
+    let result = file.and_then(|mut file| file.write_all(bytes));
+    result.expect("a file of a folder of our own");
 }

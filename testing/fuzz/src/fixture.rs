@@ -1,4 +1,5 @@
-//! The cluster that targets start from, made once per process from one seed, and the initial inputs of each corpus.
+//! The cluster state that the fuzz targets start from, and the initial inputs of each corpus. The state is built once
+//! per process from a fixed seed.
 
 use bytes::Bytes;
 use rand_chacha::ChaCha20Rng;
@@ -16,17 +17,17 @@ use symbolon_crypto::sign::{
     BadSignature, Ed25519Signature, Ed25519VerifyingKey, P256Signature, SigningKey, VerifyingKey,
 };
 use symbolon_state::Machine;
-use symbolon_state::testing::{Author, BIRTH_MS, MemoryRecords, Put, World};
+use symbolon_state::testing::{Author, CREATED_MS, MemoryRecords, Put, TestCluster};
 use symbolon_wire::epochs::Epochs;
 use symbolon_wire::ids::{PrincipalId, SecretId};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::{Message, peer_secrets, v1};
 
-/// When the cluster was born, s.
-pub(crate) const BIRTH_S: u64 = BIRTH_MS / 1000;
-/// The log whose checkpoints are checked.
+/// The time at which the cluster was created, in Unix seconds.
+pub(crate) const BIRTH_S: u64 = CREATED_MS / 1000;
+/// The origin line of the audit log whose checkpoints the targets verify.
 pub(crate) const ORIGIN: &str = "symbolon.invalid/fuzz/audit/1";
-/// Path of the first secret.
+/// The path of the first secret.
 pub(crate) const PATH: &str = "prod/stripe/key";
 /// The initial policies.
 pub(crate) const POLICIES: &str = r#"@id("agents") permit(principal in Group::"testers", action, resource);
@@ -34,32 +35,32 @@ pub(crate) const POLICIES: &str = r#"@id("agents") permit(principal in Group::"t
 when { context.sourceAddress.isInRange(ip("192.168.7.0/24")) };
 "#;
 
-/// The chain value at an index of the history that targets apply.
+/// Returns the chain value at `index` in the history that the targets apply.
 pub(crate) fn chain(index: u64) -> Hash {
     sha256(&index.to_be_bytes())
 }
 
-/// Randomness from a seed.
+/// Returns a deterministic random number generator for `seed`.
 pub(crate) fn rng(seed: u64) -> ChaCha20Rng {
     ChaCha20Rng::seed_from_u64(seed)
 }
 
-/// Runs a future that never waits.
-pub(crate) fn wait<T>(future: impl Future<Output = T>) -> T {
+/// Runs a future that never waits for a waker, and returns its output.
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     loop {
-        if let Poll::Ready(done) = future.as_mut().poll(&mut context) {
-            return done;
+        if let Poll::Ready(output) = future.as_mut().poll(&mut context) {
+            return output;
         }
     }
 }
 
-/// Accepts a signature if its first byte is even: a fuzzer cannot sign, but has to reach the code behind the check.
-/// Encryption is real.
-pub(crate) struct Lenient;
+/// A crypto provider that accepts a signature if its first byte is even, because a fuzzer cannot sign but has to reach
+/// the code behind the check. Encryption is real.
+pub(crate) struct LenientProvider;
 
-fn even(signature: &[u8; 64]) -> Result<(), BadSignature> {
+fn accept_if_even(signature: &[u8; 64]) -> Result<(), BadSignature> {
     let [first, ..] = signature;
     if first.is_multiple_of(2) {
         Ok(())
@@ -68,17 +69,17 @@ fn even(signature: &[u8; 64]) -> Result<(), BadSignature> {
     }
 }
 
-impl Verify for Lenient {
+impl Verify for LenientProvider {
     fn p256(&self, _: &VerifyingKey, _: &[u8], signature: &P256Signature) -> Result<(), BadSignature> {
-        even(signature)
+        accept_if_even(signature)
     }
 
     fn ed25519(&self, _: &Ed25519VerifyingKey, _: &[u8], signature: &Ed25519Signature) -> Result<(), BadSignature> {
-        even(signature)
+        accept_if_even(signature)
     }
 }
 
-impl Aead for Lenient {
+impl Aead for LenientProvider {
     fn seal_detached(&self, key: &Secret<32>, nonce: &Nonce, aad: &[u8], data: &mut [u8]) -> Result<Tag, SealError> {
         Portable.seal_detached(key, nonce, aad, data)
     }
@@ -103,7 +104,7 @@ pub(crate) struct Principal {
 }
 
 impl Principal {
-    fn of(author: &Author) -> Self {
+    fn from_author(author: &Author) -> Self {
         Self {
             id: author.id,
             fingerprint: author.fingerprint(),
@@ -112,33 +113,34 @@ impl Principal {
     }
 }
 
-/// Three nodes, two operators, two agents and a stranger; policies, and one secret of one version.
-pub(crate) struct Base {
+/// The cluster state that the fuzz targets start from. It has three nodes, two operators, two agents, an unregistered
+/// client, policies, and one secret with one version.
+pub(crate) struct BaseCluster {
     pub(crate) roster: Arc<Roster>,
     pub(crate) epochs: Arc<Epochs>,
     pub(crate) records: MemoryRecords,
-    /// The state that apply keeps in memory. Loading it for each input would take a third of an input's time.
+    /// The state machine's in-memory state. Loading it for each input would take a third of an input's time.
     pub(crate) machine: Machine,
-    /// Index of the last entry.
+    /// The index of the last applied log entry.
     pub(crate) index: u64,
-    /// Operators, agents, a stranger.
+    /// The operators, then the agents, then an unregistered client.
     pub(crate) principals: Vec<Principal>,
-    pub(crate) operators: usize,
+    pub(crate) operator_count: usize,
     pub(crate) secret: SecretId,
-    /// Two puts of the first agent: one opens its session, the other uses it.
+    /// Two puts by the first agent. The first opens its sealing session, and the second uses it.
     pub(crate) puts: [v1::PutSecret; 2],
-    /// A boot statement of each node, the next after those applied.
+    /// A boot statement for each node, for the boot after the last one that was applied.
     pub(crate) boots: Vec<v1::BootKeys>,
 }
 
-static BASE: LazyLock<Base> = LazyLock::new(Base::new);
+static BASE: LazyLock<BaseCluster> = LazyLock::new(BaseCluster::new);
 
-/// The cluster.
-pub(crate) fn base() -> &'static Base {
+/// Returns the shared initial cluster state, and builds it on first use.
+pub(crate) fn base() -> &'static BaseCluster {
     &BASE
 }
 
-impl Base {
+impl BaseCluster {
     fn new() -> Self {
         let (mut world, agents, puts, secret) = world();
         let boots = (0..3)
@@ -147,18 +149,18 @@ impl Base {
                 world.boot_statement(position)
             })
             .collect();
-        let stranger = world.stranger();
+        let unregistered = world.unregistered_author();
         let [first, second] = &puts;
-        let everyone = world.operators.iter().chain(&agents).chain([&stranger]);
+        let everyone = world.operators.iter().chain(&agents).chain([&unregistered]);
         Self {
             epochs: Arc::clone(&world.epochs),
             roster: Arc::clone(&world.roster),
-            machine: Machine::load(&world.records, Arc::clone(&world.epochs), Arc::new(Lenient))
+            machine: Machine::load(&world.records, Arc::clone(&world.epochs), Arc::new(LenientProvider))
                 .expect("a whole state"),
             records: world.records.clone(),
             index: world.index,
-            principals: everyone.map(Principal::of).collect(),
-            operators: world.operators.len(),
+            principals: everyone.map(Principal::from_author).collect(),
+            operator_count: world.operators.len(),
             secret,
             puts: [first.message.clone(), second.message.clone()],
             boots,
@@ -166,26 +168,28 @@ impl Base {
     }
 }
 
-/// The cluster with everyone's keys.
-pub(crate) fn world() -> (World, [Author; 2], [Put; 2], SecretId) {
-    let mut world = World::new(11, 3, 2);
+/// Builds the initial cluster with all private keys. Also returns the two agents, two puts of which only the first is
+/// applied, and the secret's ID.
+pub(crate) fn world() -> (TestCluster, [Author; 2], [Put; 2], SecretId) {
+    let mut world = TestCluster::new(11, 3, 2);
     let outcome = world.set_policies(POLICIES);
     assert_eq!(outcome.code, 0, "{}", outcome.message);
     let mut first = world.agent("first");
     let second = world.agent("second");
     let secret = world.secret_id();
-    let opening = world.put(&mut first, PATH, secret, 1, b"sk_live_canary_51f0");
-    let outcome = world.submit_put(&first, &opening);
+    let opening_put = world.put(&mut first, PATH, secret, 1, b"sk_live_canary_51f0");
+    let outcome = world.submit_put(&first, &opening_put);
     assert_eq!(outcome.code, 0, "{}", outcome.message);
-    let next = world.put(&mut first, PATH, secret, 2, b"another");
-    (world, [first, second], [opening, next], secret)
+    let next_put = world.put(&mut first, PATH, secret, 2, b"another");
+    (world, [first, second], [opening_put, next_put], secret)
 }
 
-/// The initial inputs of each corpus, by target: messages as honest programs make them.
+/// Returns the initial inputs of each corpus, with the name of their target. They are messages as honest programs
+/// produce them.
 #[must_use]
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
-    let (mut world, [agent, _], [opening, next], _) = world();
-    let command = world.put_command(&agent, &next);
+    let (mut world, [agent, _], [opening_put, next_put], _) = world();
+    let command = world.put_command(&agent, &next_put);
     let submit = v1::Request::from(v1::request::Kind::Submit(v1::Submit {
         command: Some(command.clone()),
         level: 1,
@@ -198,7 +202,7 @@ pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
         ..v1::ReadRequest::default()
     }));
     let boot = world.boot_statement(1);
-    let tick = world.tick(0, BIRTH_MS + 1_000);
+    let tick = world.tick(0, CREATED_MS + 1_000);
     let head = |node: u32| v1::Head {
         node,
         boot_counter: 1,
@@ -206,7 +210,7 @@ pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
         chain: Bytes::from_static(&[2; 32]),
         signature: Bytes::from_static(&[0; 64]),
     };
-    let vouch = |node: u32| v1::SnapshotSignature {
+    let snapshot_signature = |node: u32| v1::SnapshotSignature {
         node,
         boot_counter: 1,
         index: 256,
@@ -219,7 +223,7 @@ pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let gossip = v1::PeerRequest {
         kind: Some(v1::peer_request::Kind::Gossip(v1::Gossip {
             heads: (1..=3).map(head).collect(),
-            snapshots: (1..=3).map(vouch).collect(),
+            snapshots: (1..=3).map(snapshot_signature).collect(),
             tick: Some(tick),
             boot: Some(boot.clone()),
             boots: vec![boot.clone()],
@@ -232,27 +236,31 @@ pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
         ("request", submit.encode_to_vec()),
         ("request", read.encode_to_vec()),
         ("boot", boot.encode_to_vec()),
-        ("dealing", opening.message.encode_to_vec()),
-        ("dealing", next.message.encode_to_vec()),
+        ("dealing", opening_put.message.encode_to_vec()),
+        ("dealing", next_put.message.encode_to_vec()),
         ("gossip", gossip.encode_to_vec()),
         ("roster", world.roster.encoded.to_vec()),
         ("checkpoint", crate::notes::note(7)),
         ("policy", POLICIES.as_bytes().to_vec()),
-        ("fragment", fragment_seed(&opening.message)),
+        ("fragment", fragment_seed(&opening_put.message)),
     ];
     if let Ok(message) = v1::Roster::decode(world.roster.encoded.clone()) {
         seeds.push(("roster", message.body.to_vec()));
     }
     seeds.extend(crate::steps::seeds());
-    seeds.extend(texts().into_iter().map(|(name, text)| (name, text.as_bytes().to_vec())));
-    seeds.extend(answers());
+    seeds.extend(
+        text_seeds()
+            .into_iter()
+            .map(|(name, text)| (name, text.as_bytes().to_vec())),
+    );
+    seeds.extend(message_seeds());
     seeds.extend(
         symbolon_consensus::testing::frames()
             .into_iter()
             .map(|frame| ("frame", frame.to_vec())),
     );
     seeds.push(("snapshot", symbolon_consensus::testing::meta().to_vec()));
-    seeds.extend(peers(&boot));
+    seeds.extend(peer_seeds(&boot));
     seeds.push(("proof_file", proof_file(&world.roster, &boot)));
     seeds.push(("identity", crate::files::identity_seed()));
     seeds.extend([0, 1, 3].map(|byte| ("export", vec![byte; 48])));
@@ -265,8 +273,9 @@ pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     seeds
 }
 
-/// Answers to a booted node, a cosignature, and offers to a witness.
-fn peers(boot: &v1::BootKeys) -> Vec<(&'static str, Vec<u8>)> {
+/// Returns seeds for the `answer` and `witness` targets: answers to a booting node, a cosignature, and offers to a
+/// witness.
+fn peer_seeds(boot: &v1::BootKeys) -> Vec<(&'static str, Vec<u8>)> {
     let answers = [
         v1::peer_response::Result::Admission(v1::AdmissionAnswer {
             boot: Some(boot.clone()),
@@ -284,12 +293,16 @@ fn peers(boot: &v1::BootKeys) -> Vec<(&'static str, Vec<u8>)> {
         v1::peer_response::Result::Superseded(boot.clone()),
     ];
     let encoded = |result| v1::PeerResponse { result: Some(result) }.encode_to_vec();
-    let mut seeds: Vec<(&str, Vec<u8>)> = answers.map(encoded).into_iter().map(|one| ("answer", one)).collect();
+    let mut seeds: Vec<(&str, Vec<u8>)> = answers
+        .map(encoded)
+        .into_iter()
+        .map(|bytes| ("answer", bytes))
+        .collect();
     seeds.extend((1..=3).map(|number| ("witness", vec![number; 64])));
     seeds
 }
 
-/// A well-formed proof of an entry that is not anchored.
+/// Returns a proof file with a well-formed proof of an entry that is not anchored.
 fn proof_file(roster: &Roster, boot: &v1::BootKeys) -> Vec<u8> {
     let note = String::from_utf8(crate::notes::note(7)).expect("a note is text");
     let hash = hex::encode([5; 32]);
@@ -316,7 +329,8 @@ fn proof_file(roster: &Roster, boot: &v1::BootKeys) -> Vec<u8> {
     serde_json::to_vec(&file).expect("a proof is JSON")
 }
 
-/// Room for key, digest, index, seal and fragment, then a ciphertext of a session.
+/// Returns a seed for the `fragment` target. It has space for the key, digest, index, sealed fragment and fragment,
+/// followed by a ciphertext of a sealing session.
 fn fragment_seed(put: &v1::PutSecret) -> Vec<u8> {
     let mut seed = vec![0; 32 + 32 + 2];
     seed.extend(put.sealed.first().map(|bytes| bytes.to_vec()).unwrap_or_default());
@@ -330,7 +344,7 @@ fn fragment_seed(put: &v1::PutSecret) -> Vec<u8> {
     seed
 }
 
-fn texts() -> Vec<(&'static str, &'static str)> {
+fn text_seeds() -> Vec<(&'static str, &'static str)> {
     vec![
         ("path", "prod/stripe/key"),
         ("path", "a/../b"),
@@ -370,7 +384,7 @@ fn leaf(node: u32) -> v1::AuditLeaf {
     }
 }
 
-fn answers() -> Vec<(&'static str, Vec<u8>)> {
+fn message_seeds() -> Vec<(&'static str, Vec<u8>)> {
     let read = v1::Response {
         result: Some(v1::response::Result::Read(v1::ReadReply {
             node: 1,
@@ -379,7 +393,7 @@ fn answers() -> Vec<(&'static str, Vec<u8>)> {
             ..v1::ReadReply::default()
         })),
     };
-    let refused = v1::Response {
+    let error_response = v1::Response {
         result: Some(v1::response::Result::Error(v1::Error {
             code: 403,
             message: "no".to_owned(),
@@ -391,7 +405,7 @@ fn answers() -> Vec<(&'static str, Vec<u8>)> {
     let encode = symbolon_wire::reply::encode_response;
     vec![
         ("response", encode(&read, Some(&fragment)).as_ref().to_vec()),
-        ("response", encode(&refused, None).as_ref().to_vec()),
+        ("response", encode(&error_response, None).as_ref().to_vec()),
         ("audit_leaf", symbolon_wire::audit::encode(&leaf(1)).to_vec()),
         ("certificate", certificate()),
         (
@@ -408,6 +422,6 @@ fn answers() -> Vec<(&'static str, Vec<u8>)> {
 
 fn certificate() -> Vec<u8> {
     let key = SigningKey::generate(&mut rng(7)).to_pkcs8_der().expect("a fresh key");
-    let made = symbolon_wire::tls::self_signed(key.expose(), BIRTH_S - 10, BIRTH_S + 10);
-    made.expect("a certificate").certificate.to_vec()
+    let identity = symbolon_wire::tls::self_signed(key.expose(), BIRTH_S - 10, BIRTH_S + 10);
+    identity.expect("a certificate").certificate.to_vec()
 }

@@ -1,9 +1,9 @@
-//! The consensus messages between members of the cluster.
+//! Fuzz targets for the consensus messages between members of the cluster.
 
 use bytes::Bytes;
 use symbolon_consensus::testing::{reencoded_meta, reencoded_reply, reencoded_request};
 
-/// A request or a reply of consensus.
+/// Fuzzes the decoding of a consensus request or reply, and checks that it round-trips.
 pub(crate) fn frame(data: &[u8]) {
     let bytes = Bytes::copy_from_slice(data);
     for reencoded in [reencoded_request, reencoded_reply] {
@@ -15,7 +15,7 @@ pub(crate) fn frame(data: &[u8]) {
     }
 }
 
-/// The description of a snapshot, as stored on disk and offered to members.
+/// Fuzzes the decoding of a snapshot's metadata, as it is stored on disk and offered to members.
 pub(crate) fn snapshot(data: &[u8]) {
     if let Some(first) = reencoded_meta(data) {
         assert_eq!(

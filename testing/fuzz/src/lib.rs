@@ -1,8 +1,8 @@
-//! The fuzzing targets, independent of any fuzzer. `cargo-fuzz/` runs them under libFuzzer on a nightly compiler.
-//! `tests/corpus.rs` runs them with every kept input on the stable compiler, so that each test run checks what
-//! campaigns have found.
+//! The fuzz targets, independent of any fuzzer. `cargo-fuzz/` runs them under libFuzzer on a nightly compiler.
+//! `tests/corpus.rs` runs them with every stored input on the stable compiler, so that each test run checks the inputs
+//! that fuzzing campaigns have found.
 //!
-//! A target fails by a panic: in its own assertions or in the code under test, which also checks for overflow.
+//! A target fails by panicking, either in its own assertions or in the code under test, which also checks for overflow.
 #![forbid(unsafe_code)]
 #![expect(
     clippy::expect_used,
@@ -28,10 +28,10 @@ mod texts;
 
 pub use fixture::seeds;
 
-/// One target: takes any bytes.
+/// The entry function of a fuzz target, which accepts arbitrary bytes.
 pub type Target = fn(&[u8]);
 
-/// Every target by its name, which is also the name of its folder in `corpus/`.
+/// The table of all fuzz targets by name. A target's name is also the name of its directory in `corpus/`.
 pub const TARGETS: &[(&str, Target)] = &[
     ("answer", peers::answer),
     ("apply", apply::run),
@@ -71,13 +71,16 @@ pub const TARGETS: &[(&str, Target)] = &[
 /// Runs the target `name` with `data`.
 ///
 /// # Panics
-/// When the target finds a fault, or if there is no such target.
+/// Panics if the target finds a bug, or if there is no such target.
 pub fn run(name: &str, data: &[u8]) {
     target(name).expect("a target of the table")(data);
 }
 
-/// The target with this name.
+/// Returns the fuzz target called `name`, if there is one.
 #[must_use]
 pub fn target(name: &str) -> Option<Target> {
-    TARGETS.iter().find(|(one, _)| *one == name).map(|(_, run)| *run)
+    TARGETS
+        .iter()
+        .find(|(target_name, _)| *target_name == name)
+        .map(|(_, run)| *run)
 }

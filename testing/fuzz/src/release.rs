@@ -1,5 +1,6 @@
-//! Requests, permits, receipts and grants in any order. A fragment is released only if a policy permits it, that
-//! decision is durably recorded, and the deadline has not passed; and it is the fragment that was permitted.
+//! The fuzz target that combines requests, permits, receipts and grants in any order. It checks that a fragment is
+//! released only if a policy permits it, that decision is durably recorded, and the deadline has not passed. The
+//! released fragment must be the one that was permitted.
 
 use arbitrary::Arbitrary;
 use bytes::Bytes;
@@ -8,47 +9,48 @@ use std::sync::{Arc, LazyLock, Mutex};
 use symbolon_crypto::enc::sha256;
 use symbolon_crypto::provider::Portable;
 use symbolon_crypto::secret::Secret;
-use symbolon_custody::fragments::{Checked, Holder};
+use symbolon_custody::fragments::{FragmentCheck, Holder};
 use symbolon_custody::freshness::{Deadline, FRESH_MS_MAX};
 use symbolon_custody::gate::{
-    Asker, AuditFailed, AuditLog, GrantError, Permit, Receipt, Recorded, ReleaseGrant, Ruling, Scene, record,
-    rule_answer, rule_read,
+    AuditFailed, AuditLog, DecisionContext, GrantError, Permit, Receipt, Recorded, ReleaseGrant, Requester, Ruling,
+    decide_answer, decide_read, record,
 };
 use symbolon_policy::{Action, PolicySet};
 use symbolon_state::records::SessionRecord;
-use symbolon_state::testing::{BIRTH_MS, MemoryRecords, World};
+use symbolon_state::testing::{CREATED_MS, MemoryRecords, TestCluster};
 use symbolon_state::{View, keys, query};
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Message, audit};
 
-use crate::fixture::{PATH, POLICIES, wait, world};
+use crate::fixture::{PATH, POLICIES, block_on, world};
 use crate::steps::steps;
 
-/// Maximum number of steps in one input.
+/// The maximum number of steps in one input.
 const STEPS_MAX: usize = 64;
 
-/// One state of the cluster.
-struct Moment {
+/// The replicated state of the cluster at one point in its history.
+struct ClusterState {
     records: MemoryRecords,
     policies: PolicySet,
     log_time_ms: u64,
 }
 
-struct Stage {
-    /// In this order: both versions exist; the second is hidden; the agent is removed; there is no policy.
-    moments: Vec<Moment>,
-    /// Keys of two agents that may read, and one that belongs to nobody.
+struct ReleaseFixture {
+    /// The successive states of the cluster: both versions exist; the second version is deleted; the first agent is
+    /// removed; there is no policy.
+    states: Vec<ClusterState>,
+    /// The key fingerprints of two agents that may read, and one that belongs to no principal.
     keys: [[u8; 32]; 3],
     holder: Holder,
-    /// Own fragments at rest by version, each with the hash of its record.
-    at_rest: Vec<(Bytes, [u8; 32])>,
+    /// The node's own encrypted fragments in order of version, each with the hash of its record.
+    stored_fragments: Vec<(Bytes, [u8; 32])>,
 }
 
-static STAGE: LazyLock<Stage> = LazyLock::new(Stage::new);
+static FIXTURE: LazyLock<ReleaseFixture> = LazyLock::new(ReleaseFixture::new);
 
-impl Moment {
-    fn of(world: &World, policies: &str) -> Self {
+impl ClusterState {
+    fn capture(world: &TestCluster, policies: &str) -> Self {
         let source = symbolon_policy::Source {
             name: "test.cedar".to_owned(),
             text: policies.to_owned(),
@@ -61,7 +63,7 @@ impl Moment {
     }
 }
 
-impl Stage {
+impl ReleaseFixture {
     fn new() -> Self {
         let (mut world, [agent, other], [_, next], secret) = world();
         let outcome = world.submit_put(&agent, &next);
@@ -70,48 +72,49 @@ impl Stage {
         let at_rest = (1..=2)
             .map(|version| own_fragment(&world, &holder, secret, version))
             .collect();
-        let mut moments = vec![Moment::of(&world, POLICIES)];
-        let hide = Payload::Delete(v1::SecretVersions {
+        let mut states = vec![ClusterState::capture(&world, POLICIES)];
+        let delete_payload = Payload::Delete(v1::SecretVersions {
             tenant: Bytes::copy_from_slice(world.roster.first_tenant.bytes()),
             path: PATH.to_owned(),
             secret: Bytes::copy_from_slice(secret.bytes()),
             versions: vec![2],
             latest: 2,
         });
-        let hide = world.command(hide, &[&agent]);
-        let outcome = world.submit(&hide);
+        let delete_command = world.command(delete_payload, &[&agent]);
+        let outcome = world.submit(&delete_command);
         assert_eq!(outcome.code, 0, "{}", outcome.message);
-        moments.push(Moment::of(&world, POLICIES));
+        states.push(ClusterState::capture(&world, POLICIES));
         let id = Bytes::copy_from_slice(agent.id.bytes());
-        let outcome = world.by_operators(Payload::Remove(v1::RemovePrincipal { id }));
+        let outcome = world.submit_as_operators(Payload::Remove(v1::RemovePrincipal { id }));
         assert_eq!(outcome.code, 0, "{}", outcome.message);
-        moments.push(Moment::of(&world, POLICIES));
-        moments.push(Moment::of(&world, ""));
+        states.push(ClusterState::capture(&world, POLICIES));
+        states.push(ClusterState::capture(&world, ""));
         Self {
-            moments,
+            states,
             keys: [agent.fingerprint(), other.fingerprint(), [0xEE; 32]],
             holder,
-            at_rest,
+            stored_fragments: at_rest,
         }
     }
 
-    /// The decision expected from the gate: the version that this key may read at that moment, if any.
-    fn may(&self, moment: usize, key: usize, version: u64, source: IpAddr) -> Option<u64> {
-        let found = match (moment, version) {
+    /// Returns the decision expected from the gate: the version that `key` may read in the given state, if any.
+    fn readable_version(&self, state: usize, key: usize, version: u64, source: IpAddr) -> Option<u64> {
+        let resolved_version = match (state, version) {
             (0, 0) => 2,
             (1, 0 | 2) => return None,
             (_, version @ 1..=2) => version,
             (_, 0) => 0,
             _ => return None,
         };
-        let allowed = matches!((moment, key), (0 | 1, 0 | 1) | (2, 1));
+        let allowed = matches!((state, key), (0 | 1, 0 | 1) | (2, 1));
         let guest = matches!(source, IpAddr::V4(v4) if v4.octets().starts_with(&[192, 168, 7]));
-        // Once the second version is hidden, nobody can read the latest one.
-        (allowed && !guest && found != 0 && !(moment >= 1 && found == 2)).then_some(found)
+        // Once the second version is deleted, nobody can read the latest one.
+        (allowed && !guest && resolved_version != 0 && !(state >= 1 && resolved_version == 2))
+            .then_some(resolved_version)
     }
 }
 
-fn holder(world: &World) -> Holder {
+fn holder(world: &TestCluster) -> Holder {
     let keys = world.nodes.first().expect("three nodes");
     let node = world.roster.nodes.first().expect("three nodes").index;
     let seed = Secret::fill(|bytes: &mut [u8; 32]| *bytes = keys.seed);
@@ -126,7 +129,7 @@ fn holder(world: &World) -> Holder {
     .expect("its own keys")
 }
 
-fn own_fragment(world: &World, holder: &Holder, secret: SecretId, version: u64) -> (Bytes, [u8; 32]) {
+fn own_fragment(world: &TestCluster, holder: &Holder, secret: SecretId, version: u64) -> (Bytes, [u8; 32]) {
     let (record, _) = query::version(&world.records, secret, version)
         .expect("memory")
         .expect("was written");
@@ -137,7 +140,7 @@ fn own_fragment(world: &World, holder: &Holder, secret: SecretId, version: u64) 
         .expect("memory")
         .expect("is kept");
     let session = SessionRecord::decode(session).expect("a session");
-    let Ok(Some(Checked::Good { at_rest })) = holder.check(&record, Some(&session)) else {
+    let Ok(Some(FragmentCheck::Good { at_rest })) = holder.check(&record, Some(&session)) else {
         unreachable!("an honest dealing");
     };
     (
@@ -148,21 +151,23 @@ fn own_fragment(world: &World, holder: &Holder, secret: SecretId, version: u64) 
 
 #[derive(Arbitrary, Debug)]
 enum Step {
-    /// Sends a request, and keeps the ruling.
+    /// Sends a request to the gate, and stores the ruling.
     Ask {
+        /// The number that selects the cluster state in which the request is decided.
         moment: u8,
         key: u8,
-        path: Name,
+        path: RequestPath,
         version: u8,
         guest: bool,
-        /// Difference between the node's clock and log time, s.
+        /// The difference between the node's clock and log time, in seconds.
         apart_s: i16,
         purpose: String,
         listing: Option<u8>,
     },
-    /// Records all new rulings; a full disk records none.
+    /// Records all new rulings in the audit log. If the disk is `full`, none is recorded.
     Record { full: bool },
-    /// Makes a grant from a permit and a receipt, `waited_ms` after the sample, and releases with a fragment at rest.
+    /// Creates a grant from a permit and a receipt, `waited_ms` after the deadline started, and uses it to release a
+    /// stored fragment.
     Release {
         permit: u8,
         receipt: u8,
@@ -173,42 +178,43 @@ enum Step {
 }
 
 #[derive(Arbitrary, Debug)]
-enum Name {
+enum RequestPath {
+    /// The path of the existing secret.
     Right,
     Other(String),
 }
 
 #[derive(Default)]
-struct Log {
+struct MemoryAuditLog {
     leaves: Mutex<Vec<Bytes>>,
     full: bool,
 }
 
-impl AuditLog for Log {
+impl AuditLog for MemoryAuditLog {
     async fn append(&self, leaves: Vec<Bytes>) -> Result<u64, AuditFailed> {
         if self.full {
             return Err(AuditFailed {
                 reason: "no space left".to_owned(),
             });
         }
-        let mut kept = self.leaves.lock().expect("one thread");
-        let first = kept.len() as u64;
-        kept.extend(leaves);
+        let mut stored = self.leaves.lock().expect("one thread");
+        let first = stored.len() as u64;
+        stored.extend(leaves);
         Ok(first)
     }
 }
 
-/// A ruling, and the expected one.
+/// A ruling of the gate, with the result that the target expects.
 struct RulingCase {
     ruling: Ruling,
-    /// The version that may be released.
+    /// The version that may be released, or `None` if no fragment may be.
     version: Option<u64>,
 }
 
 #[derive(Default)]
-struct Gate {
-    asked: Vec<RulingCase>,
-    log: Log,
+struct GateHarness {
+    pending: Vec<RulingCase>,
+    log: MemoryAuditLog,
     permits: Vec<(Permit, u64, u64)>,
     receipts: Vec<Receipt>,
 }
@@ -216,12 +222,12 @@ struct Gate {
 /// Runs the steps that `data` encodes.
 ///
 /// # Panics
-/// When an invariant is broken.
+/// Panics if an invariant is violated.
 pub fn run(data: &[u8]) {
-    let mut gate = Gate::default();
+    let mut gate = GateHarness::default();
     for step in steps::<Step>(data, STEPS_MAX) {
         match step {
-            Step::Ask { .. } => gate.ask(&step),
+            Step::Ask { .. } => gate.request(&step),
             Step::Record { full } => gate.record(full),
             Step::Release {
                 permit,
@@ -234,8 +240,8 @@ pub fn run(data: &[u8]) {
     }
 }
 
-impl Gate {
-    fn ask(&mut self, step: &Step) {
+impl GateHarness {
+    fn request(&mut self, step: &Step) {
         let Step::Ask {
             moment,
             key,
@@ -249,25 +255,25 @@ impl Gate {
         else {
             return;
         };
-        let moment = usize::from(moment % 4);
+        let state_index = usize::from(moment % 4);
         let key = usize::from(key % 3);
-        let (Some(scene), Some(client_key)) = (STAGE.moments.get(moment), STAGE.keys.get(key)) else {
+        let (Some(state), Some(client_key)) = (FIXTURE.states.get(state_index), FIXTURE.keys.get(key)) else {
             return;
         };
         let source = IpAddr::from(if *guest { [192, 168, 7, 9] } else { [10, 0, 0, 7] });
-        let apart_ms = i64::from(*apart_s) * 1_000;
-        let scene = Scene {
+        let clock_skew_ms = i64::from(*apart_s) * 1_000;
+        let context = DecisionContext {
             node: 1,
             boot_counter: 1,
-            salt: [u8::try_from(self.asked.len() % 200).unwrap_or_default(); 16],
-            local_time_ms: BIRTH_MS.saturating_add_signed(apart_ms),
-            log_time_ms: scene.log_time_ms,
-            clocks_ms: scene.log_time_ms,
+            salt: [u8::try_from(self.pending.len() % 200).unwrap_or_default(); 16],
+            local_time_ms: CREATED_MS.saturating_add_signed(clock_skew_ms),
+            log_time_ms: state.log_time_ms,
+            clocks_ms: state.log_time_ms,
             state_index: 9,
-            view: &scene.records,
-            policies: &scene.policies,
+            view: &state.records,
+            policies: &state.policies,
         };
-        let asker = Asker {
+        let requester = Requester {
             secrets: 0,
             login: None,
             client_key,
@@ -277,8 +283,8 @@ impl Gate {
             purpose,
         };
         let path = match path {
-            Name::Right => PATH,
-            Name::Other(other) => other,
+            RequestPath::Right => PATH,
+            RequestPath::Other(other) => other,
         };
         if let Some(listing) = listing {
             let action = if listing % 2 == 0 {
@@ -286,55 +292,58 @@ impl Gate {
             } else {
                 Action::ReadMetadata
             };
-            let ruled = rule_answer(
-                &scene,
-                &asker,
+            let result = decide_answer(
+                &context,
+                &requester,
                 action,
                 (listing % 3 != 0).then_some(path),
                 listing % 5 == 0,
             );
-            let ruling = ruled.expect("state is whole");
+            let ruling = result.expect("state is whole");
             assert!(ruling.released_record_hash().is_none(), "an answer releases nothing");
-            self.asked.push(RulingCase { ruling, version: None });
+            self.pending.push(RulingCase { ruling, version: None });
             return;
         }
         let version = u64::from(*version % 4);
-        let ruling = rule_read(&scene, &asker, path, version).expect("state is whole");
-        let in_step = scene.log_time_ms.abs_diff(scene.local_time_ms) <= 60_000;
-        let may = STAGE
-            .may(moment, key, version, source)
-            .filter(|_| path == PATH && in_step);
+        let ruling = decide_read(&context, &requester, path, version).expect("state is whole");
+        let clock_in_sync = context.log_time_ms.abs_diff(context.local_time_ms) <= 60_000;
+        let expected_version = FIXTURE
+            .readable_version(state_index, key, version, source)
+            .filter(|_| path == PATH && clock_in_sync);
         assert_eq!(
             ruling.released_record_hash().is_some(),
-            may.is_some(),
+            expected_version.is_some(),
             "the gate and its rule differ: {step:?}"
         );
-        self.asked.push(RulingCase { ruling, version: may });
+        self.pending.push(RulingCase {
+            ruling,
+            version: expected_version,
+        });
     }
 
     fn record(&mut self, full: bool) {
         self.log.full = full;
         let (rulings, expected): (Vec<Ruling>, Vec<Option<u64>>) =
-            self.asked.drain(..).map(|asked| (asked.ruling, asked.version)).unzip();
+            self.pending.drain(..).map(|case| (case.ruling, case.version)).unzip();
         let before = self.leaves().len();
-        let Ok(recorded) = wait(record(&self.log, rulings)) else {
+        let Ok(recorded) = block_on(record(&self.log, rulings)) else {
             assert!(full && self.leaves().len() == before, "a full disk gives no permit");
             return;
         };
         assert_eq!(recorded.len(), expected.len(), "each ruling is recorded");
         let leaves = self.leaves();
-        for (one, expected) in recorded.into_iter().zip(expected) {
+        for (outcome, expected) in recorded.into_iter().zip(expected) {
             let (Recorded::Permitted(_, receipt) | Recorded::Answered(_, receipt) | Recorded::Refused(_, receipt)) =
-                &one;
-            let at = usize::try_from(receipt.index()).expect("few leaves");
-            let leaf = audit::decode(leaves.get(at).cloned().expect("a receipt is of a durable leaf"));
+                &outcome;
+            let leaf_index = usize::try_from(receipt.index()).expect("few leaves");
+            let leaf = audit::decode(leaves.get(leaf_index).cloned().expect("a receipt is of a durable leaf"));
             let leaf = leaf.expect("a leaf that can be read again");
             assert_eq!(
                 leaf.allowed,
-                !matches!(one, Recorded::Refused(..)),
+                !matches!(outcome, Recorded::Refused(..)),
                 "the leaf says what was decided"
             );
-            match one {
+            match outcome {
                 Recorded::Permitted(permit, receipt) => {
                     let version = expected.expect("only what may be read is permitted");
                     assert_eq!(leaf.version, version, "the leaf names the version");
@@ -361,19 +370,19 @@ impl Gate {
         let Some(receipt) = self.receipts.get(usize::from(receipt) % self.receipts.len()) else {
             return;
         };
-        let same = self.same_leaf(index, receipt.index());
-        let made = ReleaseGrant::new(permit, receipt, Deadline::start(1_000), 1_000 + waited_ms);
-        let grant = match made {
-            Err(GrantError::Mismatch) => return assert!(!same, "a receipt of the same decision"),
-            Err(GrantError::TooLate) => return assert!(same && waited_ms >= FRESH_MS_MAX, "there was time"),
+        let same_decision = self.same_leaf(index, receipt.index());
+        let result = ReleaseGrant::new(permit, receipt, Deadline::start(1_000), 1_000 + waited_ms);
+        let grant = match result {
+            Err(GrantError::Mismatch) => return assert!(!same_decision, "a receipt of the same decision"),
+            Err(GrantError::TooLate) => return assert!(same_decision && waited_ms >= FRESH_MS_MAX, "there was time"),
             Ok(grant) => grant,
         };
         assert!(
-            same && waited_ms < FRESH_MS_MAX,
+            same_decision && waited_ms < FRESH_MS_MAX,
             "granted without its record, or too late"
         );
-        let place = usize::from(at_rest) % STAGE.at_rest.len();
-        let Some((sealed, record_hash)) = STAGE.at_rest.get(place) else {
+        let fragment_index = usize::from(at_rest) % FIXTURE.stored_fragments.len();
+        let Some((sealed, record_hash)) = FIXTURE.stored_fragments.get(fragment_index) else {
             return;
         };
         let mut bytes = sealed.to_vec();
@@ -383,21 +392,25 @@ impl Gate {
                 *byte ^= 1 << (at % 8);
             }
         }
-        let right = place as u64 + 1 == version && flip.is_none();
+        let is_permitted_fragment = fragment_index as u64 + 1 == version && flip.is_none();
         assert!(
-            !right || grant.record().record_hash == record_hash.as_slice(),
+            !is_permitted_fragment || grant.record().record_hash == record_hash.as_slice(),
             "what was permitted is granted"
         );
-        match STAGE.holder.release(grant, &bytes.into()) {
+        match FIXTURE.holder.release(grant, &bytes.into()) {
             Ok(released) => {
-                assert!(right, "a fragment that was not asked for, or a changed one");
+                assert!(
+                    is_permitted_fragment,
+                    "a fragment that was not asked for, or a changed one"
+                );
                 assert_eq!(released.hash, sha256(released.fragment.expose()));
             }
-            Err(_) => assert!(!right, "the right fragment opens"),
+            Err(_) => assert!(!is_permitted_fragment, "the right fragment opens"),
         }
     }
 
-    /// Whether both receipts are for the same decision. Identical leaves count as the same.
+    /// Returns whether the audit entries at the two indices record the same decision. Identical leaves count as the
+    /// same.
     fn same_leaf(&self, permitted: u64, received: u64) -> bool {
         let leaves = self.leaves();
         let leaf = |index: u64| usize::try_from(index).ok().and_then(|at| leaves.get(at).cloned());

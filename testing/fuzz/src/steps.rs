@@ -1,28 +1,28 @@
-//! Makes log entries from the few bytes that a fuzzer changes. Most are well formed, so that they pass the first check,
-//! and each can be corrupted.
+//! Generates log entries from the few bytes that a fuzzer mutates. Most entries are well formed, so that they pass the
+//! first check, and each can be corrupted.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::Bytes;
 use symbolon_state::Kind;
-use symbolon_state::testing::BIRTH_MS;
+use symbolon_state::testing::CREATED_MS;
 use symbolon_wire::Message;
 use symbolon_wire::command::encode_body;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use crate::access_steps::AccessOrder;
-use crate::fixture::{Base, PATH, Principal, chain};
+use crate::access_steps::AccessPayloadSpec;
+use crate::fixture::{BaseCluster, PATH, Principal, chain};
 
-/// One entry.
+/// The fuzzer's description of one log entry.
 #[derive(Arbitrary, Debug, Clone)]
 pub(crate) enum Step {
     Command {
         author: u8,
         nonce: u8,
-        /// When it expires; mostly in a minute.
+        /// The time at which the command expires.
         expires: Time,
         signatures: Signatures,
-        payload: Order,
+        payload: PayloadSpec,
     },
     Ticks(Vec<(u8, Time)>),
     Boot {
@@ -43,20 +43,20 @@ pub(crate) enum Step {
     },
     Level(u8),
     Mark,
-    /// Bytes of any kind.
+    /// An entry with an arbitrary kind and arbitrary bytes.
     Raw(u8, Vec<u8>),
-    /// An earlier entry again.
+    /// A repetition of an earlier entry.
     Again(u8),
     /// An earlier entry with one bit changed.
     Flipped(u8, u16, u8),
 }
 
-/// A moment.
+/// A point in time that the fuzzer chooses.
 #[derive(Arbitrary, Debug, Clone)]
 pub(crate) enum Time {
-    /// Seconds after birth.
+    /// A number of seconds after the cluster's creation.
     Soon(u8),
-    /// Minutes after birth.
+    /// A number of minutes after the cluster's creation.
     Later(u16),
     Any(u64),
 }
@@ -64,8 +64,8 @@ pub(crate) enum Time {
 impl Time {
     pub(crate) fn ms(&self) -> u64 {
         match *self {
-            Self::Soon(seconds) => BIRTH_MS + u64::from(seconds) * 1_000,
-            Self::Later(minutes) => BIRTH_MS + u64::from(minutes) * 60_000,
+            Self::Soon(seconds) => CREATED_MS + u64::from(seconds) * 1_000,
+            Self::Later(minutes) => CREATED_MS + u64::from(minutes) * 60_000,
             Self::Any(ms) => ms,
         }
     }
@@ -74,25 +74,27 @@ impl Time {
 /// The signers of a command.
 #[derive(Arbitrary, Debug, Clone)]
 pub(crate) enum Signatures {
-    /// Everyone who must sign.
+    /// Valid signatures of everyone who must sign.
     Right,
-    /// The author, with an invalid signature.
+    /// An invalid signature of the author.
     Wrong,
+    /// The signatures of the listed principals, each valid or invalid.
     These(Vec<(u8, bool)>),
 }
 
-/// The payload of a command.
+/// The fuzzer's description of a command's payload.
 #[derive(Arbitrary, Debug, Clone)]
-pub(crate) enum Order {
+pub(crate) enum PayloadSpec {
     Put {
-        /// Whether the put opens its session, or uses an open one.
+        /// Whether the put opens its sealing session, rather than using an open one.
         opens: bool,
         path: u8,
         secret: u8,
         version: u8,
         previous: u8,
         ttl_ms: u64,
-        bend: Option<Bend>,
+        /// The change to apply to one field of the put, if any.
+        bend: Option<PutMutation>,
     },
     Versions {
         kind: u8,
@@ -125,12 +127,12 @@ pub(crate) enum Order {
         remove: Vec<u8>,
         settings: Option<(u8, bool)>,
     },
-    Access(AccessOrder),
+    Access(AccessPayloadSpec),
 }
 
 /// A change to one field of a put.
 #[derive(Arbitrary, Debug, Clone)]
-pub(crate) enum Bend {
+pub(crate) enum PutMutation {
     Tenant(Vec<u8>),
     Epoch(u64),
     Counts(u32, u32),
@@ -146,15 +148,15 @@ pub(crate) enum Bend {
 
 pub(crate) const PATHS: [&str; 5] = [PATH, "prod/stripe", "prod/stripe/key/deeper", "a", "a/../b"];
 
-const SETS: [&str; 4] = [
+const POLICY_SETS: [&str; 4] = [
     crate::fixture::POLICIES,
     "",
     "@id(\"one\") permit(principal == Agent::\"spiffe://test/first\", action, resource);",
     "this is no policy",
 ];
 
-pub(crate) fn pick<'a, T: ?Sized>(list: &[&'a T], at: u8) -> &'a T {
-    list.get(usize::from(at) % list.len())
+pub(crate) fn pick<'a, T: ?Sized>(list: &[&'a T], index: u8) -> &'a T {
+    list.get(usize::from(index) % list.len())
         .copied()
         .expect("a list that is not empty")
 }
@@ -163,24 +165,24 @@ pub(crate) fn copy(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-fn cut(mut list: Vec<Bytes>, bent: &[u8]) -> Vec<Bytes> {
+fn replace_or_drop_last(mut list: Vec<Bytes>, replacement: &[u8]) -> Vec<Bytes> {
     match list.last_mut() {
-        Some(last) if !bent.is_empty() => *last = copy(bent),
+        Some(last) if !replacement.is_empty() => *last = copy(replacement),
         _ => list.truncate(list.len().saturating_sub(1)),
     }
     list
 }
 
-impl Order {
-    fn payload(&self, base: &Base) -> Payload {
-        let secret = |at: u8| {
-            if at == 0 {
+impl PayloadSpec {
+    fn payload(&self, base: &BaseCluster) -> Payload {
+        let secret = |number: u8| {
+            if number == 0 {
                 copy(base.secret.bytes())
             } else {
-                copy(&[at; 16])
+                copy(&[number; 16])
             }
         };
-        let key = |at: u8| person(base, at).spki.clone();
+        let key = |index: u8| pick_principal(base, index).spki.clone();
         match self {
             Self::Put {
                 opens,
@@ -191,15 +193,15 @@ impl Order {
                 ttl_ms,
                 bend,
             } => {
-                let [opening, using] = &base.puts;
-                let mut put = if *opens { opening.clone() } else { using.clone() };
+                let [opening_put, next_put] = &base.puts;
+                let mut put = if *opens { opening_put.clone() } else { next_put.clone() };
                 put.path = pick(&PATHS, *path).to_owned();
                 put.secret = secret(*id);
                 put.version = (*version).into();
                 put.previous = (*previous).into();
                 put.ttl_ms = *ttl_ms;
-                if let Some(bend) = bend {
-                    bend.apply(&mut put);
+                if let Some(mutation) = bend {
+                    mutation.apply(&mut put);
                 }
                 Payload::Put(put)
             }
@@ -210,7 +212,7 @@ impl Order {
                 versions,
                 latest,
             } => {
-                let named = v1::SecretVersions {
+                let selection = v1::SecretVersions {
                     tenant: copy(base.roster.first_tenant.bytes()),
                     path: pick(&PATHS, *path).to_owned(),
                     secret: secret(*id),
@@ -218,16 +220,16 @@ impl Order {
                     latest: (*latest).into(),
                 };
                 match kind % 3 {
-                    0 => Payload::Delete(named),
-                    1 => Payload::Undelete(named),
-                    _ => Payload::Destroy(named),
+                    0 => Payload::Delete(selection),
+                    1 => Payload::Undelete(selection),
+                    _ => Payload::Destroy(selection),
                 }
             }
             Self::Policies { previous, set } => Payload::Policies(v1::SetPolicies {
                 previous: (*previous).into(),
                 sources: vec![v1::PolicySource {
                     name: "test.cedar".to_owned(),
-                    text: pick(&SETS, *set).to_owned(),
+                    text: pick(&POLICY_SETS, *set).to_owned(),
                 }],
             }),
             Self::Register {
@@ -248,12 +250,12 @@ impl Order {
                 groups: groups.iter().map(|group| format!("group-{group}")).collect(),
                 keys: vec![key(*number)],
             }),
-            Self::Access(order) => order.payload(base),
-            Self::Remove(at) => Payload::Remove(v1::RemovePrincipal {
-                id: copy(person(base, *at).id.bytes()),
+            Self::Access(spec) => spec.payload(base),
+            Self::Remove(index) => Payload::Remove(v1::RemovePrincipal {
+                id: copy(pick_principal(base, *index).id.bytes()),
             }),
-            Self::Rekey(at, numbers) => Payload::Rekey(v1::RekeyPrincipal {
-                id: copy(person(base, *at).id.bytes()),
+            Self::Rekey(index, numbers) => Payload::Rekey(v1::RekeyPrincipal {
+                id: copy(pick_principal(base, *index).id.bytes()),
                 keys: numbers.iter().map(|number| key(*number)).collect(),
             }),
             Self::Session(changed) => {
@@ -298,11 +300,11 @@ impl Order {
         matches!(
             self,
             Self::Policies { .. } | Self::Register { .. } | Self::Remove(_) | Self::Rekey(..)
-        ) || matches!(self, Self::Access(order) if order.needs_operators())
+        ) || matches!(self, Self::Access(spec) if spec.needs_operators())
     }
 }
 
-impl Bend {
+impl PutMutation {
     fn apply(&self, put: &mut v1::PutSecret) {
         match self {
             Self::Tenant(tenant) => put.tenant = copy(tenant),
@@ -310,9 +312,13 @@ impl Bend {
             Self::Counts(n, t) => (put.n, put.t) = (*n, *t),
             Self::Header(header) => put.header = copy(header),
             Self::Ciphertext(ciphertext) => put.ciphertext = copy(ciphertext),
-            Self::Commitment(bent) => put.commitments = cut(std::mem::take(&mut put.commitments), bent),
-            Self::Z(bent) => put.z = cut(std::mem::take(&mut put.z), bent),
-            Self::Sealed(bent) => put.sealed = cut(std::mem::take(&mut put.sealed), bent),
+            Self::Commitment(replacement) => {
+                put.commitments = replace_or_drop_last(std::mem::take(&mut put.commitments), replacement)
+            }
+            Self::Z(replacement) => put.z = replace_or_drop_last(std::mem::take(&mut put.z), replacement),
+            Self::Sealed(replacement) => {
+                put.sealed = replace_or_drop_last(std::mem::take(&mut put.sealed), replacement)
+            }
             Self::Session(session) => put.session = copy(session),
             Self::Suite(suite) => put.suite = *suite,
             Self::Cas => put.cas = true,
@@ -320,23 +326,24 @@ impl Bend {
     }
 }
 
-pub(crate) fn person(base: &Base, at: u8) -> &Principal {
-    let at = usize::from(at) % base.principals.len();
-    base.principals.get(at).expect("a place in the list")
+pub(crate) fn pick_principal(base: &BaseCluster, choice: u8) -> &Principal {
+    let index = usize::from(choice) % base.principals.len();
+    base.principals.get(index).expect("a place in the list")
 }
 
-/// A signature that [`crate::fixture::Lenient`] accepts, or not.
-fn signature(right: bool) -> Bytes {
-    copy(&[u8::from(!right); 64])
+/// Returns a signature that [`crate::fixture::LenientProvider`] accepts if `valid` is true, and rejects otherwise.
+fn signature(valid: bool) -> Bytes {
+    copy(&[u8::from(!valid); 64])
 }
 
 impl Step {
-    /// The kind and payload of the entry, given those before it.
-    pub(crate) fn entry(&self, base: &Base, earlier: &[(u16, Bytes)]) -> (u16, Bytes) {
-        let before = |at: u8| {
-            let at = usize::from(at) % earlier.len().max(1);
+    /// Returns the kind and payload of the log entry. `earlier` holds the entries before it, which a step may repeat or
+    /// corrupt.
+    pub(crate) fn entry(&self, base: &BaseCluster, earlier: &[(u16, Bytes)]) -> (u16, Bytes) {
+        let earlier_entry = |choice: u8| {
+            let index = usize::from(choice) % earlier.len().max(1);
             earlier
-                .get(at)
+                .get(index)
                 .cloned()
                 .unwrap_or((Kind::SnapshotMark.number(), Bytes::new()))
         };
@@ -352,21 +359,21 @@ impl Step {
                 (Kind::Command.number(), command.encode_to_vec().into())
             }
             Self::Raw(kind, bytes) => (Kind::Command.number() + u16::from(*kind % 8), copy(bytes)),
-            Self::Again(at) => before(*at),
-            Self::Flipped(at, place, bit) => {
-                let (kind, payload) = before(*at);
+            Self::Again(choice) => earlier_entry(*choice),
+            Self::Flipped(choice, byte_choice, bit) => {
+                let (kind, payload) = earlier_entry(*choice);
                 let mut payload = payload.to_vec();
-                let place = usize::from(*place) % payload.len().max(1);
-                if let Some(byte) = payload.get_mut(place) {
+                let offset = usize::from(*byte_choice) % payload.len().max(1);
+                if let Some(byte) = payload.get_mut(offset) {
                     *byte ^= 1 << (bit % 8);
                 }
                 (kind, payload.into())
             }
-            by_nodes => by_nodes.of_nodes(base),
+            node_step => node_step.node_entry(base),
         }
     }
 
-    fn of_nodes(&self, base: &Base) -> (u16, Bytes) {
+    fn node_entry(&self, base: &BaseCluster) -> (u16, Bytes) {
         match self {
             Self::Ticks(ticks) => {
                 let tick = |(node, time): &(u8, Time)| v1::Tick {
@@ -381,8 +388,8 @@ impl Step {
                 (Kind::Ticks.number(), v1::Ticks { ticks }.encode_to_vec().into())
             }
             Self::Boot { node, counter, level } => {
-                let at = usize::from(*node) % base.boots.len();
-                let mut boot = base.boots.get(at).cloned().unwrap_or_default();
+                let index = usize::from(*node) % base.boots.len();
+                let mut boot = base.boots.get(index).cloned().unwrap_or_default();
                 boot.boot_counter = counter.unwrap_or(boot.boot_counter);
                 boot.feature_level = *level;
                 (boot.signature, boot.feature_signature) = (signature(true), signature(true));
@@ -417,37 +424,44 @@ impl Step {
     }
 }
 
-fn command(base: &Base, author: u8, nonce: u8, expires: &Time, signatures: &Signatures, change: &Order) -> v1::Command {
+fn command(
+    base: &BaseCluster,
+    author: u8,
+    nonce: u8,
+    expires: &Time,
+    signatures: &Signatures,
+    change: &PayloadSpec,
+) -> v1::Command {
     let payload = change.payload(base);
     // One author has an id that belongs to no principal.
     let id = if author == u8::MAX {
         PrincipalId([0xEE; 16])
     } else {
-        person(base, author).id
+        pick_principal(base, author).id
     };
     let body = encode_body(base.roster.cluster, id, &[nonce; 32], expires.ms(), payload);
-    let signed = |one: &Principal, right| v1::CommandSignature {
-        key: copy(&one.fingerprint),
-        signature: signature(right),
+    let sign = |principal: &Principal, valid| v1::CommandSignature {
+        key: copy(&principal.fingerprint),
+        signature: signature(valid),
     };
     let signatures = match signatures {
         Signatures::Right if change.needs_operators() => base
             .principals
             .iter()
-            .take(base.operators)
-            .map(|one| signed(one, true))
+            .take(base.operator_count)
+            .map(|operator| sign(operator, true))
             .collect(),
-        Signatures::Right => vec![signed(person(base, author), true)],
-        Signatures::Wrong => vec![signed(person(base, author), false)],
+        Signatures::Right => vec![sign(pick_principal(base, author), true)],
+        Signatures::Wrong => vec![sign(pick_principal(base, author), false)],
         Signatures::These(list) => list
             .iter()
-            .map(|(at, right)| signed(person(base, *at), *right))
+            .map(|(index, valid)| sign(pick_principal(base, *index), *valid))
             .collect(),
     };
     v1::Command { body, signatures }
 }
 
-/// Random inputs of several lengths for the structured targets, whose format only the fuzzer learns.
+/// Returns random inputs of several lengths for the structured targets, whose format only the fuzzer learns.
 pub(crate) fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     use rand_core::Rng;
     let mut rng = crate::fixture::rng(3);
@@ -462,7 +476,7 @@ pub(crate) fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     seeds
 }
 
-/// The steps that an input encodes, at most `max`.
+/// Decodes at most `max` steps from a fuzzer input.
 pub(crate) fn steps<'a, T: Arbitrary<'a>>(data: &'a [u8], max: usize) -> Vec<T> {
     let mut unstructured = Unstructured::new(data);
     let mut steps = Vec::new();

@@ -1,11 +1,11 @@
-//! Texts that people and programs write: paths, names, policies, configurations, addresses.
+//! Fuzz targets for text that people and programs write: paths, names, policies, configurations and addresses.
 
 use symbolon_client::Endpoint;
 use symbolon_policy::{Action, Context, Local, PolicySet, Principal, PrincipalKind, Request, Resource, Source};
 use symbolon_wire::limits::PATH_BYTES_MAX;
 use symbolon_wire::path::{Path, SpiffeId};
 
-/// Paths, SPIFFE IDs and endpoints.
+/// Fuzzes the parsing of paths, SPIFFE IDs and endpoints.
 pub(crate) fn path(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Ok(path) = Path::parse(text) {
@@ -13,7 +13,7 @@ pub(crate) fn path(data: &[u8]) {
         assert!(text.len() <= PATH_BYTES_MAX && text.is_ascii() && text == text.to_ascii_lowercase());
         let segments: Vec<&str> = text.split('/').collect();
         assert!(
-            segments.iter().all(|one| !matches!(*one, "" | "." | "..")),
+            segments.iter().all(|segment| !matches!(*segment, "" | "." | "..")),
             "segments have names"
         );
         let (folder, name) = path.split();
@@ -36,13 +36,14 @@ pub(crate) fn path(data: &[u8]) {
     }
 }
 
-/// Longest policy text that is tried: the check costs about 0.3 ms a policy.
-const POLICY_BYTES: usize = 4 * 1024;
+/// The maximum length of a policy text that the target tries, in bytes. The check costs about 0.3 ms per policy.
+const POLICY_BYTES_MAX: usize = 4 * 1024;
 
-/// Policies: what is accepted decides without failing, alike each time, and an error is never a permit.
+/// Fuzzes the compilation and evaluation of policies. An accepted policy set must decide without panicking and the same
+/// way each time, and an evaluation error must never result in a permit.
 pub(crate) fn policy(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
-    if text.len() > POLICY_BYTES {
+    if text.len() > POLICY_BYTES_MAX {
         return;
     }
     let sources: Vec<Source> = (0..)
@@ -53,8 +54,8 @@ pub(crate) fn policy(data: &[u8]) {
         })
         .collect();
     let Ok(set) = PolicySet::compile(&sources) else { return };
-    let again = PolicySet::compile(&sources).expect("what is accepted once is accepted again");
-    assert_eq!(set.hash(), again.hash());
+    let recompiled = PolicySet::compile(&sources).expect("what is accepted once is accepted again");
+    assert_eq!(set.hash(), recompiled.hash());
     assert_eq!(set.policies().count(), set.len());
     let groups = ["testers".to_owned()];
     for (action, path) in [(Action::Read, "prod/stripe/key"), (Action::Write, "a/b")] {
@@ -85,10 +86,10 @@ pub(crate) fn policy(data: &[u8]) {
                 },
             };
             let decision = set.decide(&request);
-            assert_eq!(decision.inputs_digest(), again.decide(&request).inputs_digest());
+            assert_eq!(decision.inputs_digest(), recompiled.decide(&request).inputs_digest());
             assert_eq!(
                 decision.allowed(),
-                again.decide(&request).allowed(),
+                recompiled.decide(&request).allowed(),
                 "a decision is the same each time"
             );
             assert!(!decision.allowed() || decision.errors().is_empty(), "an error denies");
@@ -102,13 +103,17 @@ pub(crate) fn policy(data: &[u8]) {
 }
 
 #[cfg(feature = "node")]
-/// A node's configuration: what is accepted is shown as a configuration that is accepted.
+/// Fuzzes the parsing of a node's configuration. An accepted configuration must be printed in a form that is accepted
+/// again.
 pub(crate) fn config(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     let file = std::path::Path::new("/etc/symbolon/node.toml");
-    let Ok(shown) = symbolon_node::check_config(file, text) else {
+    let Ok(printed) = symbolon_node::check_config(file, text) else {
         return;
     };
-    let again = symbolon_node::check_config(file, &shown);
-    assert!(again.is_ok(), "what is in force is a configuration: {again:?}\n{shown}");
+    let reparsed = symbolon_node::check_config(file, &printed);
+    assert!(
+        reparsed.is_ok(),
+        "what is in force is a configuration: {reparsed:?}\n{printed}"
+    );
 }

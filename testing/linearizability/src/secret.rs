@@ -8,21 +8,21 @@ use std::sync::Arc;
 /// SHA-256 of a value.
 pub type Hash = [u8; 32];
 
-/// Clients, by number.
+/// The number that identifies a client.
 pub type Reader = u16;
 
 /// A change of a version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionChange {
-    /// Hide it from readers.
+    /// Hide the version from readers.
     Delete,
-    /// Show it again.
+    /// Make the version visible again.
     Undelete,
-    /// Destroy it for good.
+    /// Destroy the version permanently.
     Destroy,
 }
 
-/// A request.
+/// A request to the modelled secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
     /// Read the latest version, or a given one.
@@ -48,21 +48,21 @@ pub enum Call {
         /// The latest version that the author saw.
         latest: Option<u64>,
     },
-    /// Let exactly these clients read, if the rights are at version `previous`.
+    /// Let exactly these clients read, if the permissions are at version `previous`.
     Rights {
-        /// The latest version of the rights that the operators saw.
+        /// The latest version of the permissions that the operators saw.
         previous: u64,
         /// The clients that may read from then on.
         readers: BTreeSet<Reader>,
     },
-    /// Remove a client for good.
+    /// Remove a client permanently.
     Removed {
         /// The client to remove.
         reader: Reader,
     },
 }
 
-/// An answer.
+/// The modelled secret's answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The request was carried out.
@@ -75,14 +75,14 @@ pub enum Answer {
     Denied,
     /// A value was read.
     Value {
-        /// Its version.
+        /// The version that was read.
         version: u64,
-        /// SHA-256 of it.
+        /// SHA-256 of the value.
         value: Hash,
     },
 }
 
-/// One version.
+/// One version of the secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Version {
     value: Hash,
@@ -94,7 +94,7 @@ struct Version {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Secret {
     versions: Arc<BTreeMap<u64, Version>>,
-    rights: u64,
+    policy_version: u64,
     readers: Arc<BTreeSet<Reader>>,
     removed: Arc<BTreeSet<Reader>>,
 }
@@ -103,17 +103,17 @@ pub struct Secret {
 impl std::hash::Hash for Secret {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         self.versions.last_key_value().hash(state);
-        self.rights.hash(state);
+        self.policy_version.hash(state);
         self.removed.len().hash(state);
     }
 }
 
 impl Secret {
-    /// A secret without versions. The rights are at version `rights` and let `readers` read.
+    /// Creates a secret without versions. Its permissions are at `policy_version` and let `readers` read.
     #[must_use]
-    pub fn new(rights: u64, readers: BTreeSet<Reader>) -> Self {
+    pub fn new(policy_version: u64, readers: BTreeSet<Reader>) -> Self {
         Self {
-            rights,
+            policy_version,
             readers: Arc::new(readers),
             ..Self::default()
         }
@@ -129,17 +129,17 @@ impl Secret {
         }
         let number = version.unwrap_or_else(|| self.latest());
         match self.versions.get(&number) {
-            Some(found) if !found.hidden => Answer::Value {
+            Some(stored) if !stored.hidden => Answer::Value {
                 version: number,
-                value: found.value,
+                value: stored.value,
             },
             _ => Answer::NotFound,
         }
     }
 
-    /// The answer to a command, and the changed secret if the command changes it.
-    fn command(&self, call: &Call) -> (Answer, Option<Self>) {
-        let mut then = self.clone();
+    /// Returns the answer to a call, and the changed secret if the call changes it.
+    fn execute(&self, call: &Call) -> (Answer, Option<Self>) {
+        let mut updated = self.clone();
         match call {
             Call::Read { reader, version } => (self.read(*reader, *version), None),
             Call::Write { previous, .. } if *previous != self.latest() => (Answer::Conflict, None),
@@ -149,15 +149,15 @@ impl Secret {
                     hidden: false,
                     destroyed: false,
                 };
-                Arc::make_mut(&mut then.versions).insert(previous + 1, version);
-                (Answer::Done, Some(then))
+                Arc::make_mut(&mut updated.versions).insert(previous + 1, version);
+                (Answer::Done, Some(updated))
             }
             Call::Change { .. } if self.versions.is_empty() => (Answer::NotFound, None),
             Call::Change {
                 latest: Some(latest), ..
             } if *latest != self.latest() => (Answer::Conflict, None),
             Call::Change { change, version, .. } => {
-                let Some(changed) = Arc::make_mut(&mut then.versions).get_mut(version) else {
+                let Some(changed) = Arc::make_mut(&mut updated.versions).get_mut(version) else {
                     return (Answer::NotFound, None);
                 };
                 match change {
@@ -166,18 +166,18 @@ impl Secret {
                     VersionChange::Undelete => changed.hidden = false,
                     VersionChange::Destroy => (changed.hidden, changed.destroyed) = (true, true),
                 }
-                (Answer::Done, Some(then))
+                (Answer::Done, Some(updated))
             }
-            Call::Rights { previous, .. } if *previous != self.rights => (Answer::Conflict, None),
+            Call::Rights { previous, .. } if *previous != self.policy_version => (Answer::Conflict, None),
             Call::Rights { previous, readers } => {
-                then.rights = previous + 1;
-                then.readers = Arc::new(readers.clone());
-                (Answer::Done, Some(then))
+                updated.policy_version = previous + 1;
+                updated.readers = Arc::new(readers.clone());
+                (Answer::Done, Some(updated))
             }
             Call::Removed { reader } if self.removed.contains(reader) => (Answer::NotFound, None),
             Call::Removed { reader } => {
-                Arc::make_mut(&mut then.removed).insert(*reader);
-                (Answer::Done, Some(then))
+                Arc::make_mut(&mut updated.removed).insert(*reader);
+                (Answer::Done, Some(updated))
             }
         }
     }
@@ -187,16 +187,16 @@ impl Object for Secret {
     type Call = Call;
     type Answer = Answer;
 
-    fn after(&self, call: &Call, answer: Option<&Answer>) -> Option<Self> {
-        let (right, then) = self.command(call);
+    fn apply(&self, call: &Call, answer: Option<&Answer>) -> Option<Self> {
+        let (expected, updated) = self.execute(call);
         match answer {
-            Some(answer) if *answer != right => None,
-            Some(_) => Some(then.unwrap_or_else(|| self.clone())),
-            None => then,
+            Some(answer) if *answer != expected => None,
+            Some(_) => Some(updated.unwrap_or_else(|| self.clone())),
+            None => updated,
         }
     }
 
-    fn observes(_: &Call, answer: &Answer) -> bool {
+    fn is_read_only(_: &Call, answer: &Answer) -> bool {
         *answer != Answer::Done
     }
 }

@@ -1,5 +1,4 @@
-//! Histories that no order explains, each with a similar one that is sound: the checker must reject the first
-//! and pass the second.
+//! Pairs of similar histories, of which one is linearizable and the other is not. The checker must tell them apart.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::collections::BTreeSet;
@@ -40,7 +39,7 @@ fn reading(version: Option<u64>) -> Call {
     Call::Read { reader: 1, version }
 }
 
-/// Reader 1 reads the latest version and gets this one.
+/// Returns a read of the latest version by reader 1 that yields `version` and `value`.
 fn read(version: u64, value: u8, began: u64, ended: u64) -> Op {
     let value = [value; 32];
     op(reading(None), began, ended, Answer::Value { version, value })
@@ -66,9 +65,9 @@ fn done(call: Call, began: u64, ended: u64) -> Op {
     op(call, began, ended, Answer::Done)
 }
 
-/// Lets reader 1 read, or forbids it.
-fn rights(previous: u64, may: bool) -> Call {
-    let readers = if may { BTreeSet::from([1]) } else { BTreeSet::new() };
+/// Returns a call that allows or forbids reader 1 to read.
+fn set_access(previous: u64, allowed: bool) -> Call {
+    let readers = if allowed { BTreeSet::from([1]) } else { BTreeSet::new() };
     Call::Rights { previous, readers }
 }
 
@@ -77,7 +76,7 @@ fn passes(history: &[Op]) -> bool {
 }
 
 /// Checks that the first history passes and the second does not.
-fn told_apart(sound: &[Op], broken: &[Op]) {
+fn assert_only_first_passes(sound: &[Op], broken: &[Op]) {
     assert_eq!(check(Secret::new(1, BTreeSet::from([1, 2])), sound), Ok(()));
     assert!(!passes(broken), "the broken history passes");
 }
@@ -86,24 +85,24 @@ fn told_apart(sound: &[Op], broken: &[Op]) {
 fn a_stale_read() {
     let writes = [write(0, 1, 1, 2), write(1, 2, 3, 4)];
     let with = |last| [&writes[..], &[last]].concat();
-    told_apart(&with(read(2, 2, 5, 6)), &with(read(1, 1, 5, 6)));
+    assert_only_first_passes(&with(read(2, 2, 5, 6)), &with(read(1, 1, 5, 6)));
 }
 
 #[test]
 fn a_read_that_goes_back_behind_another() {
     let during = [write(0, 1, 1, 2), write(1, 2, 3, 20), read(2, 2, 4, 5)];
     let with = |last| [&during[..], &[last]].concat();
-    told_apart(&with(read(2, 2, 6, 7)), &with(read(1, 1, 6, 7)));
+    assert_only_first_passes(&with(read(2, 2, 6, 7)), &with(read(1, 1, 6, 7)));
 }
 
 #[test]
 fn nothing_where_something_was_written() {
-    told_apart(&[write(0, 1, 1, 4), nothing(2, 3)], &[write(0, 1, 1, 2), nothing(3, 4)]);
+    assert_only_first_passes(&[write(0, 1, 1, 4), nothing(2, 3)], &[write(0, 1, 1, 2), nothing(3, 4)]);
 }
 
 #[test]
 fn a_value_that_nobody_wrote() {
-    told_apart(
+    assert_only_first_passes(
         &[write(0, 1, 1, 2), read(1, 1, 3, 4)],
         &[write(0, 1, 1, 2), read(1, 9, 3, 4)],
     );
@@ -111,7 +110,7 @@ fn a_value_that_nobody_wrote() {
 
 #[test]
 fn a_value_before_its_write_began() {
-    told_apart(
+    assert_only_first_passes(
         &[read(1, 1, 1, 4), write(0, 1, 2, 5)],
         &[read(1, 1, 1, 2), write(0, 1, 3, 4)],
     );
@@ -121,18 +120,18 @@ fn a_value_before_its_write_began() {
 fn a_value_under_the_number_of_another_version() {
     let writes = [write(0, 1, 1, 2), write(1, 2, 3, 4)];
     let with = |last| [&writes[..], &[last]].concat();
-    told_apart(&with(read(2, 2, 5, 6)), &with(read(2, 1, 5, 6)));
+    assert_only_first_passes(&with(read(2, 2, 5, 6)), &with(read(2, 1, 5, 6)));
 }
 
 #[test]
 fn two_writes_that_both_made_one_version() {
     let conflict = op(writing(0, 2), 1, 3, Answer::Conflict);
-    told_apart(&[write(0, 1, 1, 2), conflict], &[write(0, 1, 1, 2), write(0, 2, 1, 3)]);
+    assert_only_first_passes(&[write(0, 1, 1, 2), conflict], &[write(0, 1, 1, 2), write(0, 2, 1, 3)]);
 }
 
 #[test]
 fn a_write_that_skips_a_version() {
-    told_apart(
+    assert_only_first_passes(
         &[write(0, 1, 1, 2), write(1, 2, 3, 4)],
         &[write(0, 1, 1, 2), write(2, 2, 3, 4)],
     );
@@ -141,13 +140,13 @@ fn a_write_that_skips_a_version() {
 #[test]
 fn a_conflict_with_nobody() {
     let conflict = op(writing(0, 2), 3, 4, Answer::Conflict);
-    told_apart(&[write(0, 1, 1, 2), conflict.clone()], &[conflict]);
+    assert_only_first_passes(&[write(0, 1, 1, 2), conflict.clone()], &[conflict]);
 }
 
 #[test]
 fn a_lost_acknowledged_write_under_a_later_one() {
     // The last write follows version 1 again, so the acknowledged version 2 is lost.
-    told_apart(
+    assert_only_first_passes(
         &[
             write(0, 1, 1, 2),
             write(1, 2, 3, 4),
@@ -165,15 +164,15 @@ fn a_lost_acknowledged_write_under_a_later_one() {
 
 #[test]
 fn an_unknown_write_that_happened_before_it_began() {
-    let told = |began| [write(0, 1, 1, 2), unknown(writing(1, 2), began), read(2, 2, 4, 5)];
-    told_apart(&told(3), &told(6));
+    let history = |began| [write(0, 1, 1, 2), unknown(writing(1, 2), began), read(2, 2, 4, 5)];
+    assert_only_first_passes(&history(3), &history(6));
 }
 
 #[test]
 fn an_unknown_write_that_is_seen_and_gone_again() {
     let seen = [write(0, 1, 1, 2), unknown(writing(1, 2), 3), read(2, 2, 10, 11)];
     let with = |last| [&seen[..], &[last]].concat();
-    told_apart(&with(read(2, 2, 12, 13)), &with(read(1, 1, 12, 13)));
+    assert_only_first_passes(&with(read(2, 2, 12, 13)), &with(read(1, 1, 12, 13)));
 }
 
 #[test]
@@ -186,14 +185,14 @@ fn two_unknown_writes_of_one_version_that_are_both_seen() {
             read(1, second, 5, 6),
         ]
     };
-    told_apart(&with(2, 2), &with(1, 2));
+    assert_only_first_passes(&with(2, 2), &with(1, 2));
 }
 
 #[test]
 fn a_deleted_version_that_is_still_read() {
     let gone = [write(0, 1, 1, 2), done(changing(VersionChange::Delete, 1, 1), 3, 4)];
     let with = |last| [&gone[..], &[last]].concat();
-    told_apart(&with(nothing(5, 6)), &with(read(1, 1, 5, 6)));
+    assert_only_first_passes(&with(nothing(5, 6)), &with(read(1, 1, 5, 6)));
 }
 
 #[test]
@@ -204,7 +203,7 @@ fn a_version_shown_again_that_is_not_there() {
         done(changing(VersionChange::Undelete, 1, 1), 5, 6),
     ];
     let with = |last| [&shown[..], &[last]].concat();
-    told_apart(&with(read(1, 1, 7, 8)), &with(nothing(7, 8)));
+    assert_only_first_passes(&with(read(1, 1, 7, 8)), &with(nothing(7, 8)));
 }
 
 #[test]
@@ -213,7 +212,7 @@ fn a_destroyed_version_that_comes_back() {
     let refused = op(changing(VersionChange::Undelete, 1, 1), 5, 6, Answer::NotFound);
     let shown = done(changing(VersionChange::Undelete, 1, 1), 5, 6);
     let with = |last| [&gone[..], &[last]].concat();
-    told_apart(&with(refused), &with(shown));
+    assert_only_first_passes(&with(refused), &with(shown));
 }
 
 #[test]
@@ -221,33 +220,33 @@ fn a_deletion_by_somebody_who_had_not_seen_the_newer_version() {
     let writes = [write(0, 1, 1, 2), write(1, 2, 3, 4)];
     let delete = |latest| done(changing(VersionChange::Delete, 1, latest), 5, 6);
     let with = |last| [&writes[..], &[last]].concat();
-    told_apart(&with(delete(2)), &with(delete(1)));
+    assert_only_first_passes(&with(delete(2)), &with(delete(1)));
 }
 
 #[test]
 fn a_read_after_an_acknowledged_revocation() {
-    let revoked = [write(0, 1, 1, 2), done(rights(1, false), 3, 4)];
+    let revoked = [write(0, 1, 1, 2), done(set_access(1, false), 3, 4)];
     let with = |last| [&revoked[..], &[last]].concat();
-    told_apart(&with(denied(5, 6)), &with(read(1, 1, 5, 6)));
+    assert_only_first_passes(&with(denied(5, 6)), &with(read(1, 1, 5, 6)));
 }
 
 #[test]
 fn a_denial_after_an_acknowledged_grant() {
     let granted = [
         write(0, 1, 1, 2),
-        done(rights(1, false), 3, 4),
-        done(rights(2, true), 5, 6),
+        done(set_access(1, false), 3, 4),
+        done(set_access(2, true), 5, 6),
     ];
     let with = |last| [&granted[..], &[last]].concat();
-    told_apart(&with(read(1, 1, 7, 8)), &with(denied(7, 8)));
+    assert_only_first_passes(&with(read(1, 1, 7, 8)), &with(denied(7, 8)));
 }
 
 #[test]
 fn two_changes_of_rights_that_follow_the_same_one() {
-    let conflict = op(rights(1, true), 3, 4, Answer::Conflict);
-    told_apart(
-        &[done(rights(1, false), 1, 2), conflict],
-        &[done(rights(1, false), 1, 2), done(rights(1, true), 3, 4)],
+    let conflict = op(set_access(1, true), 3, 4, Answer::Conflict);
+    assert_only_first_passes(
+        &[done(set_access(1, false), 1, 2), conflict],
+        &[done(set_access(1, false), 1, 2), done(set_access(1, true), 3, 4)],
     );
 }
 
@@ -255,12 +254,12 @@ fn two_changes_of_rights_that_follow_the_same_one() {
 fn a_removed_reader_who_reads_on() {
     let removed = [write(0, 1, 1, 2), done(Call::Removed { reader: 1 }, 3, 4)];
     let with = |last| [&removed[..], &[last]].concat();
-    told_apart(&with(denied(5, 6)), &with(read(1, 1, 5, 6)));
+    assert_only_first_passes(&with(denied(5, 6)), &with(read(1, 1, 5, 6)));
 }
 
 #[test]
 fn an_unknown_revocation_that_comes_and_goes() {
-    let asked = [write(0, 1, 1, 2), unknown(rights(1, false), 3), denied(4, 5)];
-    let with = |last| [&asked[..], &[last]].concat();
-    told_apart(&with(denied(6, 7)), &with(read(1, 1, 6, 7)));
+    let prefix = [write(0, 1, 1, 2), unknown(set_access(1, false), 3), denied(4, 5)];
+    let with = |last| [&prefix[..], &[last]].concat();
+    assert_only_first_passes(&with(denied(6, 7)), &with(read(1, 1, 6, 7)));
 }

@@ -1,4 +1,4 @@
-//! Crates that must not be built: those that `deny.toml` denies.
+//! Checks that no crate that `deny.toml` denies is built.
 
 use serde::Deserialize;
 
@@ -17,10 +17,10 @@ struct Bans {
 /// A denied crate.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Ban {
-    /// Its name.
+    /// The name of the crate.
     #[serde(rename = "crate")]
     pub name: String,
-    /// Why it is denied, or how it probably came in.
+    /// The reason why the crate is denied, or how it probably came in.
     pub reason: String,
 }
 
@@ -32,7 +32,7 @@ pub fn parse(deny: &str) -> Result<Vec<Ban>, toml::de::Error> {
     Ok(toml::from_str::<Policy>(deny)?.bans.deny)
 }
 
-/// Checks the names of the packages that are built.
+/// Returns a finding for each denied crate among the packages in `built`.
 #[must_use]
 pub fn check(bans: &[Ban], built: &[String]) -> Vec<Finding> {
     let banned = bans.iter().filter(|ban| built.contains(&ban.name));

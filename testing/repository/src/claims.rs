@@ -1,6 +1,6 @@
 //! Checks that docs/evidence.md names tests for every claim in SECURITY.md, and that these tests exist.
 //!
-//! Documents name a test in backticks as `folder::name`, with the crate's folder in front. Sources are searched line by
+//! Documents name a test in backticks as `directory::name`, with the crate's folder in front. Sources are searched line by
 //! line, comments and strings included. That is enough: a test that is commented out has no `fn` at the beginning of
 //! its line.
 
@@ -8,39 +8,39 @@ use std::collections::BTreeMap;
 
 use crate::Finding;
 
-/// Claims of the design (SECURITY.md), each with a row of its own.
+/// The number of claims in SECURITY.md, each of which has its own row.
 pub const CLAIMS: usize = 24;
 
-/// What a row without a proof must say.
-const OPEN: &str = "not yet";
+/// The words that a row without a proof must contain.
+const UNPROVEN_MARKER: &str = "not yet";
 
 /// A test that a document names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedTest<'a> {
-    /// Its line, from 1.
+    /// The line of the document that names the test, starting at 1.
     pub line: usize,
-    /// Its crate's folder; for a crate within a crate, the last part.
-    pub folder: &'a str,
-    /// Its function.
+    /// The directory of the test's crate. For a crate within a crate, this is the last path component.
+    pub directory: &'a str,
+    /// The name of the test function.
     pub test: &'a str,
 }
 
-/// Every test that `text` names.
+/// Returns every test that `text` names.
 #[must_use]
-pub fn named(text: &str) -> Vec<NamedTest<'_>> {
-    let mut found = Vec::new();
+pub fn named_tests(text: &str) -> Vec<NamedTest<'_>> {
+    let mut tests = Vec::new();
     for (line, content) in (1..).zip(text.lines()) {
         // Every second piece was between backticks.
         for piece in content.split('`').skip(1).step_by(2) {
-            if let Some((folder, test)) = piece.split_once("::")
-                && is_name(folder)
+            if let Some((directory, test)) = piece.split_once("::")
+                && is_name(directory)
                 && is_name(test)
             {
-                found.push(NamedTest { line, folder, test });
+                tests.push(NamedTest { line, directory, test });
             }
         }
     }
-    found
+    tests
 }
 
 fn is_name(text: &str) -> bool {
@@ -50,35 +50,38 @@ fn is_name(text: &str) -> bool {
             .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_' || byte == b'-')
 }
 
-/// The tests in one source: functions marked `#[test]` or `#[tokio::test]`.
+/// Returns the names of the functions in `source` that are marked `#[test]` or `#[tokio::test]`.
 #[must_use]
 pub fn tests_of(source: &str) -> Vec<&str> {
-    let mut found = Vec::new();
-    let mut attribute = false;
+    let mut tests = Vec::new();
+    let mut after_test_attribute = false;
     for line in source.lines().map(str::trim_start) {
         if line.starts_with("#[test]") || line.starts_with("#[tokio::test") {
-            attribute = true;
-        } else if attribute && !line.starts_with('#') && !line.starts_with("//") {
-            attribute = false;
+            after_test_attribute = true;
+        } else if after_test_attribute && !line.starts_with('#') && !line.starts_with("//") {
+            after_test_attribute = false;
             let function = line.trim_start_matches("async ").strip_prefix("fn ");
-            found.extend(function.and_then(|rest| rest.split('(').next()));
+            tests.extend(function.and_then(|rest| rest.split('(').next()));
         }
     }
-    found
+    tests
 }
 
 /// Checks that each test that `text` names exists. `tests` are (file, name) of all tests.
 #[must_use]
 pub fn check_named(file: &str, text: &str, tests: &[(&str, &str)]) -> Vec<Finding> {
-    let exists = |named: &NamedTest<'_>| {
-        let inside = |path: &str| path.split('/').any(|part| part == named.folder);
-        tests.iter().any(|(path, test)| *test == named.test && inside(path))
+    let exists = |reference: &NamedTest<'_>| {
+        let inside = |path: &str| path.split('/').any(|part| part == reference.directory);
+        tests.iter().any(|(path, test)| *test == reference.test && inside(path))
     };
-    let missing = named(text).into_iter().filter(|named| !exists(named));
+    let missing = named_tests(text).into_iter().filter(|named| !exists(named));
     missing
-        .map(|named| {
-            let what = format!("names the test {}::{}, which does not exist", named.folder, named.test);
-            Finding::new(format!("{file}:{}", named.line), what)
+        .map(|reference| {
+            let problem = format!(
+                "names the test {}::{}, which does not exist",
+                reference.directory, reference.test
+            );
+            Finding::new(format!("{file}:{}", reference.line), problem)
         })
         .collect()
 }
@@ -86,7 +89,7 @@ pub fn check_named(file: &str, text: &str, tests: &[(&str, &str)]) -> Vec<Findin
 /// Checks that `text` has one row for each claim, in order, and that each names a test or says that there is none yet.
 #[must_use]
 pub fn check_rows(file: &str, text: &str) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     let mut expected = 1;
     for (line, content) in (1..).zip(text.lines()) {
         let cell = content.strip_prefix("| ").and_then(|rest| rest.split(" |").next());
@@ -95,23 +98,23 @@ pub fn check_rows(file: &str, text: &str) -> Vec<Finding> {
         };
         let place = format!("{file}:{line}");
         if number != expected {
-            found.push(Finding::new(
+            findings.push(Finding::new(
                 &place,
                 format!("claim {number} stands where {expected} belongs"),
             ));
         }
         expected = number + 1;
-        if named(content).is_empty() && !content.contains(OPEN) {
-            found.push(Finding::new(
+        if named_tests(content).is_empty() && !content.contains(UNPROVEN_MARKER) {
+            findings.push(Finding::new(
                 place,
-                format!("claim {number} names no test and does not say \"{OPEN}\""),
+                format!("claim {number} names no test and does not say \"{UNPROVEN_MARKER}\""),
             ));
         }
     }
     if expected != CLAIMS + 1 {
-        found.push(Finding::new(file, format!("has no row for claim {expected}")));
+        findings.push(Finding::new(file, format!("has no row for claim {expected}")));
     }
-    found
+    findings
 }
 
 /// Returns the id of the claim in a table row, such as `7` or `L2`.
@@ -131,8 +134,8 @@ pub fn check_against_evidence(file: &str, claims: &str, evidence: &str) -> Vec<F
         let Some(id) = claim_id(row) else { continue };
         // Evidence is a test, a test file or a command, all of which are written in backticks.
         let has_evidence = evidence_rows.remove(id).is_some_and(|row| row.contains('`'));
-        if !has_evidence && !row.to_lowercase().contains(OPEN) {
-            let problem = format!("claim {id} has no evidence and does not say \"{OPEN}\"");
+        if !has_evidence && !row.to_lowercase().contains(UNPROVEN_MARKER) {
+            let problem = format!("claim {id} has no evidence and does not say \"{UNPROVEN_MARKER}\"");
             findings.push(Finding::new(format!("{file}:{line}"), problem));
         }
     }
@@ -174,8 +177,11 @@ mod tests {
     #[test]
     fn names_stand_in_backticks_with_their_crate() {
         let text = "`store::a_b` and `x.rs`\nnot store::c, but `crypto::d_1`, `Type::new` and `a::b::c`";
-        let named = named(text);
-        let short: Vec<_> = named.iter().map(|one| (one.line, one.folder, one.test)).collect();
+        let named = named_tests(text);
+        let short: Vec<_> = named
+            .iter()
+            .map(|reference| (reference.line, reference.directory, reference.test))
+            .collect();
         assert_eq!(short, [(1, "store", "a_b"), (2, "crypto", "d_1")]);
     }
 
@@ -186,14 +192,14 @@ mod tests {
             ("crypto/hsm/src/pin.rs", "a_pin"),
         ];
         assert_eq!(check_named("SECURITY.md", "`store::it_holds` `hsm::a_pin`", &tests), []);
-        for (wrong, why) in [
+        for (wrong, case) in [
             ("`store::it_hold`", "another name"),
             ("`client::it_holds`", "another crate"),
             ("`stor::it_holds`", "part of a folder"),
         ] {
-            let found = check_named("SECURITY.md", &format!("\n{wrong}"), &tests);
-            assert_eq!(found.len(), 1, "{why}");
-            assert_eq!(found[0].place, "SECURITY.md:2", "{why}");
+            let findings = check_named("SECURITY.md", &format!("\n{wrong}"), &tests);
+            assert_eq!(findings.len(), 1, "{case}");
+            assert_eq!(findings[0].location, "SECURITY.md:2", "{case}");
         }
     }
 
@@ -203,7 +209,7 @@ mod tests {
         let claims = "| 1 | claim | Tested. |\n| 2 | claim | Not yet. |\n| L1 | claim |";
         let places = |claims: &str| -> Vec<String> {
             let findings = check_against_evidence("SECURITY.md", claims, evidence);
-            findings.into_iter().map(|finding| finding.place).collect()
+            findings.into_iter().map(|finding| finding.location).collect()
         };
         assert!(places(claims).is_empty());
         assert_eq!(places(&claims.replace("Not yet", "Tested")), ["SECURITY.md:2"]);

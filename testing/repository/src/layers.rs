@@ -56,8 +56,8 @@ const CLIENT_SIDE: [&str; 3] = ["cli", "gateway", "client"];
 /// Top-level directories of server code.
 const SERVER_SIDE: [&str; 2] = ["node", "consensus"];
 
-/// Crates that must not depend on another at any depth, and why.
-const KEPT_OUT: &[(&str, &str, &str)] = &[
+/// Forbidden dependencies at any depth, as the crate, the dependency and the reason.
+const FORBIDDEN_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("symbolon-client", "cedar-policy", "only nodes evaluate policies"),
     ("symbolon-settings", "clap", "libraries use it too"),
     ("symbolon-consensus", "cedar-policy", "consensus agrees on opaque bytes"),
@@ -92,9 +92,9 @@ pub type Edge = (String, String);
 /// A crate of the workspace.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Its package name.
+    /// The crate's package name.
     pub name: String,
-    /// Its directory, relative to the repository's root.
+    /// The crate's directory, relative to the repository's root.
     pub directory: String,
 }
 
@@ -169,27 +169,27 @@ fn exclusions() -> impl Iterator<Item = (&'static str, &'static str, &'static st
     let rocksdb = WITHOUT_ROCKSDB
         .iter()
         .map(|name| (*name, "librocksdb-sys", "`make check` builds without RocksDB"));
-    KEPT_OUT.iter().copied().chain(rocksdb)
+    FORBIDDEN_DEPENDENCIES.iter().copied().chain(rocksdb)
 }
 
 /// Checks the dependencies that are forbidden at any depth. `edges` are those of all packages, ours and others'.
 #[must_use]
-pub fn check_kept_out(edges: &[Edge]) -> Vec<Finding> {
+pub fn check_forbidden_dependencies(edges: &[Edge]) -> Vec<Finding> {
     exclusions()
         .filter(|(from, to, _)| reaches(edges, from, to))
-        .map(|(from, to, why)| Finding::new(from, format!("is built from {to} at some depth, but {why}")))
+        .map(|(from, to, reason)| Finding::new(from, format!("is built from {to} at some depth, but {reason}")))
         .collect()
 }
 
 fn reaches(edges: &[Edge], from: &str, to: &str) -> bool {
     let mut seen = BTreeSet::new();
-    let mut open = vec![from];
-    while let Some(next) = open.pop() {
+    let mut stack = vec![from];
+    while let Some(next) = stack.pop() {
         if next == to {
             return true;
         }
         if seen.insert(next) {
-            open.extend(
+            stack.extend(
                 edges
                     .iter()
                     .filter(|(above, _)| above == next)
@@ -272,9 +272,9 @@ mod tests {
             "tools/a",
             "tools/b",
         ];
-        let found = check_top_level(&files.map(str::to_owned));
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].place, "tools");
+        let findings = check_top_level(&files.map(str::to_owned));
+        assert_eq!(findings.len(), 1);
+        assert_eq!(findings[0].location, "tools");
     }
 
     #[test]
@@ -282,7 +282,7 @@ mod tests {
         assert!(
             check_names(&[])
                 .iter()
-                .any(|finding| finding.place == "symbolon-client")
+                .any(|finding| finding.location == "symbolon-client")
         );
     }
 
@@ -293,15 +293,15 @@ mod tests {
             edge("helper", "deeper"),
             edge("deeper", "cedar-policy"),
         ];
-        let found = check_kept_out(&edges);
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].place, "symbolon-client");
-        assert_eq!(check_kept_out(&edges[..2]), []);
+        let findings = check_forbidden_dependencies(&edges);
+        assert_eq!(findings.len(), 1);
+        assert_eq!(findings[0].location, "symbolon-client");
+        assert_eq!(check_forbidden_dependencies(&edges[..2]), []);
     }
 
     #[test]
     fn dependency_cycles_terminate() {
-        let circle = [edge("symbolon-client", "a"), edge("a", "b"), edge("b", "a")];
-        assert_eq!(check_kept_out(&circle), []);
+        let cycle = [edge("symbolon-client", "a"), edge("a", "b"), edge("b", "a")];
+        assert_eq!(check_forbidden_dependencies(&cycle), []);
     }
 }

@@ -1,7 +1,7 @@
 //! Rules that the repository itself must keep, as tests (docs/contributing/architecture.md).
 //!
-//! Each module is one rule: a function from plain data to [`Finding`]s, with tests that show it a breach.
-//! `tests/repository.rs` runs them all on this repository. Nothing here needs RocksDB or the network.
+//! Each module is one rule: a function from plain data to [`Finding`]s, with tests that show that it detects a
+//! violation. `tests/repository.rs` runs them all on this repository. Nothing here needs RocksDB or the network.
 #![forbid(unsafe_code)]
 
 pub mod bans;
@@ -19,27 +19,27 @@ pub mod unsafe_code;
 
 use std::fmt;
 
-/// One breach of one rule.
+/// One violation of a repository rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
-    /// Where: a file, with a line if there is one, or a crate.
-    pub place: String,
-    /// What is wrong there, and what would be right.
-    pub what: String,
+    /// The location of the violation: a file, with a line if there is one, or a crate.
+    pub location: String,
+    /// A description of the problem, and of what would be correct.
+    pub message: String,
 }
 
 impl Finding {
-    /// A finding.
-    pub fn new(place: impl Into<String>, what: impl Into<String>) -> Self {
+    /// Creates a finding from its location and message.
+    pub fn new(location: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
-            place: place.into(),
-            what: what.into(),
+            location: location.into(),
+            message: message.into(),
         }
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.place, self.what)
+        write!(f, "{}: {}", self.location, self.message)
     }
 }

@@ -1,5 +1,5 @@
-//! Licences of all packages that are built, against the list in `deny.toml`: the part of `cargo deny` that needs no
-//! network.
+//! Checks the licences of all packages that are built against the list in `deny.toml`. This is the part of `cargo deny`
+//! that needs no network.
 
 use serde::Deserialize;
 use spdx::{Expression, Licensee, ParseMode};
@@ -7,25 +7,25 @@ use thiserror::Error;
 
 use crate::Finding;
 
-/// What `deny.toml` allows.
+/// The licences that `deny.toml` allows, for all packages and as exceptions for single ones.
 #[derive(Debug)]
-pub struct Allowed {
-    everyone: Vec<Licensee>,
+pub struct AllowedLicences {
+    for_all_packages: Vec<Licensee>,
     exceptions: Vec<(String, Vec<Licensee>)>,
 }
 
-/// Why `deny.toml` can not be used.
+/// The reason why `deny.toml` cannot be used.
 #[derive(Debug, Error)]
 pub enum BadPolicy {
-    /// It is not TOML, or lacks a required part.
+    /// The file is not TOML, or lacks a required part.
     #[error("deny.toml: {0}")]
     Toml(#[from] toml::de::Error),
-    /// It allows something that is not an SPDX licence.
+    /// The file allows something that is not an SPDX licence.
     #[error("deny.toml allows {licence:?}, which is no SPDX licence: {reason}")]
     Licence {
-        /// What it allows.
+        /// The invalid entry in the list of allowed licences.
         licence: String,
-        /// Why that is not an SPDX licence.
+        /// The error from parsing the entry as an SPDX licence.
         reason: spdx::ParseError,
     },
 }
@@ -49,8 +49,8 @@ struct Exception {
     allow: Vec<String>,
 }
 
-impl Allowed {
-    /// Reads the text of `deny.toml`.
+impl AllowedLicences {
+    /// Parses the allowed licences from the text of `deny.toml`.
     ///
     /// # Errors
     /// [`BadPolicy`].
@@ -58,14 +58,14 @@ impl Allowed {
         let Policy { licenses } = toml::from_str(deny)?;
         let exceptions = licenses.exceptions.into_iter();
         Ok(Self {
-            everyone: licensees(licenses.allow)?,
+            for_all_packages: licensees(licenses.allow)?,
             exceptions: exceptions
-                .map(|one| Ok((one.name, licensees(one.allow)?)))
+                .map(|exception| Ok((exception.name, licensees(exception.allow)?)))
                 .collect::<Result<_, BadPolicy>>()?,
         })
     }
 
-    /// Checks one package: its name, and the SPDX expression that it states.
+    /// Checks that the SPDX licence expression of `package` is allowed.
     #[must_use]
     pub fn check(&self, package: &str, expression: Option<&str>) -> Vec<Finding> {
         let Some(text) = expression else {
@@ -76,12 +76,12 @@ impl Allowed {
             Ok(expression) => expression,
             Err(error) => return vec![Finding::new(package, format!("states a licence that is none: {error}"))],
         };
-        let own = self
+        let package_exceptions = self
             .exceptions
             .iter()
             .filter(|(name, _)| name == package)
             .flat_map(|(_, allowed)| allowed);
-        let allowed: Vec<&Licensee> = self.everyone.iter().chain(own).collect();
+        let allowed: Vec<&Licensee> = self.for_all_packages.iter().chain(package_exceptions).collect();
         if expression.evaluate(|wanted| allowed.iter().any(|licence| licence.satisfies(wanted))) {
             Vec::new()
         } else {
@@ -108,8 +108,8 @@ mod tests {
         exceptions = [{ crate = "special", allow = ["MPL-2.0"] }]
     "#;
 
-    fn refused(package: &str, expression: &str) -> bool {
-        !Allowed::parse(DENY)
+    fn is_rejected(package: &str, expression: &str) -> bool {
+        !AllowedLicences::parse(DENY)
             .unwrap()
             .check(package, Some(expression))
             .is_empty()
@@ -124,7 +124,7 @@ mod tests {
             "MIT AND ISC",
             "(MIT OR GPL-2.0-only) AND ISC",
         ] {
-            assert!(!refused("any", text), "{text}");
+            assert!(!is_rejected("any", text), "{text}");
         }
     }
 
@@ -137,34 +137,34 @@ mod tests {
             "Apache-2.0",
             "AGPL-3.0-only OR SSPL-1.0",
         ] {
-            assert!(refused("any", text), "{text}");
+            assert!(is_rejected("any", text), "{text}");
         }
     }
 
     #[test]
     fn an_exception_holds_for_its_crate_only() {
-        assert!(!refused("special", "MPL-2.0"));
-        assert!(refused("other", "MPL-2.0"));
+        assert!(!is_rejected("special", "MPL-2.0"));
+        assert!(is_rejected("other", "MPL-2.0"));
     }
 
     #[test]
     fn an_addition_to_a_licence_counts() {
-        assert!(!refused("any", "Apache-2.0 WITH LLVM-exception"));
-        assert!(refused("any", "Apache-2.0 WITH Classpath-exception-2.0"));
+        assert!(!is_rejected("any", "Apache-2.0 WITH LLVM-exception"));
+        assert!(is_rejected("any", "Apache-2.0 WITH Classpath-exception-2.0"));
     }
 
     #[test]
     fn no_licence_and_nonsense_are_found() {
-        let allowed = Allowed::parse(DENY).unwrap();
+        let allowed = AllowedLicences::parse(DENY).unwrap();
         assert_eq!(allowed.check("any", None), [Finding::new("any", "states no licence")]);
         assert_eq!(allowed.check("any", Some("do what you like")).len(), 1);
     }
 
     #[test]
     fn a_list_that_can_not_be_read_is_refused() {
-        assert!(matches!(Allowed::parse("[licenses]"), Err(BadPolicy::Toml(_))));
+        assert!(matches!(AllowedLicences::parse("[licenses]"), Err(BadPolicy::Toml(_))));
         assert!(matches!(
-            Allowed::parse("[licenses]\nallow = [\"Mit License\"]"),
+            AllowedLicences::parse("[licenses]\nallow = [\"Mit License\"]"),
             Err(BadPolicy::Licence { .. })
         ));
     }

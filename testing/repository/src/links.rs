@@ -1,20 +1,21 @@
-//! References in texts must exist: relative links of documents, and paths of the repository in backticks anywhere.
+//! Checks that references point to existing files: relative links in documents, and repository paths in backticks in
+//! any file.
 
 use crate::Finding;
 
-/// Checks one file. `files` are all files of the repository, relative to its root.
+/// Checks the links and quoted paths in one file. `files` are all files of the repository, relative to its root.
 pub fn check(file: &str, text: &str, files: &[String]) -> Vec<Finding> {
-    let there = |path: &str| {
+    let exists = |path: &str| {
         let path = path.trim_end_matches('/');
-        let inside = |one: &String| one.strip_prefix(path).is_some_and(|rest| rest.starts_with('/'));
-        files.iter().any(|one| one == path || inside(one))
+        let inside = |candidate: &String| candidate.strip_prefix(path).is_some_and(|rest| rest.starts_with('/'));
+        files.iter().any(|candidate| candidate == path || inside(candidate))
     };
     let top_level = |path: &str| {
         path.split_once('/')
-            .is_some_and(|(top, _)| there(top) && !top.starts_with('.'))
+            .is_some_and(|(top, _)| exists(top) && !top.starts_with('.'))
     };
     let lines = text.lines().enumerate();
-    let pointed = lines.flat_map(|(number, line)| {
+    let references = lines.flat_map(|(number, line)| {
         let linked = links(line).filter_map(|link| resolve(file, link));
         let linked = linked.filter(|_| file.ends_with(".md"));
         let quoted = line
@@ -28,8 +29,8 @@ pub fn check(file: &str, text: &str, files: &[String]) -> Vec<Finding> {
             .map(move |path| (number + 1, path))
             .collect::<Vec<_>>()
     });
-    pointed
-        .filter(|(_, path)| !there(path))
+    references
+        .filter(|(_, path)| !exists(path))
         .map(|(number, path)| {
             Finding::new(
                 format!("{file}:{number}"),
@@ -86,7 +87,7 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
     paths.filter(|path| !path.is_empty())
 }
 
-/// The link's path from the repository's root; `None` if it leads outside.
+/// Returns the link's path from the repository's root, or `None` if it leads outside the repository.
 fn resolve(file: &str, link: &str) -> Option<String> {
     let folder = file.rsplit_once('/').map_or("", |(folder, _)| folder);
     let mut path: Vec<&str> = Vec::new();
@@ -109,7 +110,7 @@ mod tests {
     use super::*;
 
     // The repository does not have these folders, so this file itself passes the check.
-    fn found(file: &str, text: &str) -> usize {
+    fn count_findings(file: &str, text: &str) -> usize {
         let files = ["README.md", "texts/one.md", "texts/deep/two.md", "tool/src/read/mod.rs"];
         check(file, text, &files.map(str::to_owned)).len()
     }
@@ -118,9 +119,9 @@ mod tests {
     fn existing_links_pass() {
         let text =
             "[a](one.md#part) [b](../README.md) [c](deep/) [d](https://example.org/x) [e](#here) `tool/src/read/`";
-        assert_eq!(found("texts/index.md", text), 0);
+        assert_eq!(count_findings("texts/index.md", text), 0);
         assert_eq!(
-            found(
+            count_findings(
                 "texts/deep/index.md",
                 "[a](../one.md), `no/path/of/ours`, `docs` and `a/b c`"
             ),
@@ -139,8 +140,14 @@ mod tests {
 
     #[test]
     fn missing_targets_are_found() {
-        assert_eq!(found("texts/index.md", "[a](two.md) and [b](../texts/none.md)"), 2);
-        assert_eq!(found("texts/index.md", "`tool/src/read.rs`"), 1);
-        assert_eq!(found("tool/src/lib.rs", "//! `texts/none.md`, [`not::a_link`](x)"), 1);
+        assert_eq!(
+            count_findings("texts/index.md", "[a](two.md) and [b](../texts/none.md)"),
+            2
+        );
+        assert_eq!(count_findings("texts/index.md", "`tool/src/read.rs`"), 1);
+        assert_eq!(
+            count_findings("tool/src/lib.rs", "//! `texts/none.md`, [`not::a_link`](x)"),
+            1
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Manifests: crates inherit lints, each dependency of the workspace has a reason, every test file is run.
+//! Checks Cargo manifests: every crate inherits the lints, every workspace dependency has a reason, and every test file
+//! is run.
 
 use toml::Table;
 
@@ -19,60 +20,60 @@ pub fn check_lints(file: &str, text: &str) -> Vec<Finding> {
 /// line between. Our own crates need no reason.
 #[must_use]
 pub fn check_reasons(file: &str, text: &str) -> Vec<Finding> {
-    let mut found = Vec::new();
-    let mut inside = false;
-    let mut reason = false;
+    let mut findings = Vec::new();
+    let mut in_dependencies = false;
+    let mut has_reason = false;
     let mut open_brackets = 0_usize;
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if open_brackets > 0 {
-            open_brackets = (open_brackets + opened(line)).saturating_sub(closed(line));
+            open_brackets = (open_brackets + count_opening_brackets(line)).saturating_sub(count_closing_brackets(line));
         } else if line.starts_with('[') {
-            inside = line == "[workspace.dependencies]";
-            reason = false;
+            in_dependencies = line == "[workspace.dependencies]";
+            has_reason = false;
         } else if line.is_empty() {
-            reason = false;
+            has_reason = false;
         } else if let Some(comment) = line.strip_prefix('#') {
-            reason = !comment.trim().is_empty();
+            has_reason = !comment.trim().is_empty();
         } else {
-            open_brackets = opened(line).saturating_sub(closed(line));
+            open_brackets = count_opening_brackets(line).saturating_sub(count_closing_brackets(line));
             let name = line.split(['=', '.', ' ']).next().unwrap_or_default();
-            if inside && !reason && !line.contains("path =") {
-                found.push(Finding::new(
+            if in_dependencies && !has_reason && !line.contains("path =") {
+                findings.push(Finding::new(
                     format!("{file}:{number}"),
                     format!("{name} stands under no reason"),
                 ));
             }
         }
     }
-    found
+    findings
 }
 
 /// Checks that a test file is part of its crate's one test program, or a program of its own: without `autotests`, cargo
 /// does not find it. `text` returns the content of a file, if it exists.
 #[must_use]
-pub fn check_run(file: &str, text: impl Fn(&str) -> Option<String>) -> Vec<Finding> {
+pub fn check_test_file_is_run(file: &str, text: impl Fn(&str) -> Option<String>) -> Vec<Finding> {
     let Some((member, test)) = file.strip_suffix(".rs").and_then(|file| file.rsplit_once("/tests/")) else {
         return Vec::new();
     };
     let manifest = text(&format!("{member}/Cargo.toml")).unwrap_or_default();
     let program = text(&format!("{member}/tests/main.rs")).unwrap_or_default();
     let found_by_cargo = !manifest.contains("autotests = false");
-    let run = found_by_cargo
+    let is_run = found_by_cargo
         || manifest.contains(&format!("path = \"tests/{test}.rs\""))
         || program.lines().any(|line| line == format!("mod {test};"));
-    let told = format!("is not run: {member}/tests/main.rs lacks `mod {test};`");
-    (!test.contains('/') && !run)
-        .then(|| Finding::new(file, told))
+    let message = format!("is not run: {member}/tests/main.rs lacks `mod {test};`");
+    (!test.contains('/') && !is_run)
+        .then(|| Finding::new(file, message))
         .into_iter()
         .collect()
 }
 
-fn opened(line: &str) -> usize {
+fn count_opening_brackets(line: &str) -> usize {
     line.matches(['[', '{']).count()
 }
 
-fn closed(line: &str) -> usize {
+fn count_closing_brackets(line: &str) -> usize {
     line.matches([']', '}']).count()
 }
 
@@ -132,9 +133,9 @@ mod tests {
             "b/tests/any.rs",
             "a/src/lib.rs",
         ] {
-            assert_eq!(check_run(file, text), [], "{file}");
+            assert_eq!(check_test_file_is_run(file, text), [], "{file}");
         }
-        assert_eq!(check_run("a/tests/forgotten.rs", text).len(), 1);
+        assert_eq!(check_test_file_is_run("a/tests/forgotten.rs", text).len(), 1);
     }
 
     #[test]

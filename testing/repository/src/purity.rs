@@ -1,10 +1,10 @@
-//! `crypto`, `wire`, `policy`, `state` and `custody` open nothing, read no clock and draw no randomness: their results
-//! depend only on their input, so that they can be simulated from a seed and are the same on every node.
+//! Checks that `crypto`, `wire`, `policy`, `state` and `custody` do no I/O, read no clock and draw no randomness. Their
+//! results depend only on their input, so that they can be simulated from a seed and are the same on every node.
 
 use crate::{Finding, source};
 
-/// Folders of pure crates.
-pub const PURE: [&str; 5] = [
+/// The directories of the crates that must be pure.
+pub const PURE_CRATES: [&str; 5] = [
     "crypto",
     "protocol/wire",
     "protocol/policy",
@@ -13,7 +13,7 @@ pub const PURE: [&str; 5] = [
 ];
 
 /// Names that must not be in any path of a pure crate, and what they stand for.
-const NAMES: &[(&str, &str)] = &[
+const FORBIDDEN_NAMES: &[(&str, &str)] = &[
     ("tokio", "a runtime"),
     ("SystemTime", "a clock"),
     ("Instant", "a clock"),
@@ -27,8 +27,8 @@ const NAMES: &[(&str, &str)] = &[
     ("try_generate", "ambient randomness"),
 ];
 
-/// Beginnings of paths that a pure crate may not use, and what they stand for.
-const PATHS: &[(&[&str], &str)] = &[
+/// Path prefixes that a pure crate may not use, and what they stand for.
+const FORBIDDEN_PATHS: &[(&[&str], &str)] = &[
     (&["std", "fs"], "files"),
     (&["std", "net"], "the network (addresses alone are in core::net)"),
     (&["std", "process"], "processes"),
@@ -39,7 +39,7 @@ const PATHS: &[(&[&str], &str)] = &[
 
 /// Further names that `state` may not use: it must do the same on every node, down to the last bit and the order of
 /// steps.
-const NOT_IN_STATE: &[(&str, &str)] = &[
+const FORBIDDEN_IN_STATE: &[(&str, &str)] = &[
     ("HashMap", "an order that differs from run to run (use BTreeMap)"),
     ("HashSet", "an order that differs from run to run (use BTreeSet)"),
     ("f32", "floating point"),
@@ -48,51 +48,55 @@ const NOT_IN_STATE: &[(&str, &str)] = &[
     ("await", "asynchrony"),
 ];
 
-/// Files that may use one of these names, and why.
+/// Exceptions to the rules, as the file, the forbidden name that it may use, and the reason.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[];
 
-/// Checks one source file, named relative to the repository.
+/// Checks that a source file of a pure crate uses no forbidden name or path. `file` is relative to the repository.
 #[must_use]
 pub fn check(file: &str, text: &str) -> Vec<Finding> {
-    let Some(folder) = pure_folder(file) else {
+    let Some(directory) = pure_crate_of(file) else {
         return Vec::new();
     };
     let paths = match source::paths(text) {
         Ok(paths) => paths,
         Err(error) => return vec![Finding::new(file, format!("can not be read as Rust: {error}"))],
     };
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for path in paths {
-        let mut breach = |name: &str, what: &str| {
+        let mut report = |name: &str, description: &str| {
             if !EXCEPTIONS
                 .iter()
                 .any(|(excepted, excepted_name, _)| *excepted == file && *excepted_name == name)
             {
-                found.push(Finding::new(
+                findings.push(Finding::new(
                     format!("{file}:{}", path.line),
-                    format!("uses {name}: {what} has no place in {folder}"),
+                    format!("uses {name}: {description} has no place in {directory}"),
                 ));
             }
         };
-        let own = if folder == "node/state" { NOT_IN_STATE } else { &[] };
-        for (name, what) in NAMES.iter().chain(own) {
+        let extra_names = if directory == "node/state" {
+            FORBIDDEN_IN_STATE
+        } else {
+            &[]
+        };
+        for (name, description) in FORBIDDEN_NAMES.iter().chain(extra_names) {
             if path.segments.iter().any(|segment| segment == name) {
-                breach(name, what);
+                report(name, description);
             }
         }
-        for (start, what) in PATHS {
+        for (start, description) in FORBIDDEN_PATHS {
             if path.segments.windows(start.len()).any(|window| window == *start) {
-                breach(&start.join("::"), what);
+                report(&start.join("::"), description);
             }
         }
     }
-    found
+    findings
 }
 
-/// The pure crate whose library `file` belongs to. Tests, benches and build scripts are not the library; `crypto/hsm`
-/// is a crate of its own.
-fn pure_folder(file: &str) -> Option<&'static str> {
-    let folder = PURE
+/// Returns the directory of the pure crate whose library `file` belongs to, if any. Tests, benches and build scripts
+/// are not part of the library, and `crypto/hsm` is a separate crate.
+fn pure_crate_of(file: &str) -> Option<&'static str> {
+    let folder = PURE_CRATES
         .into_iter()
         .find(|folder| file.starts_with(&format!("{folder}/src/")))?;
     let only_for_tests = file.ends_with("/tests.rs") || file.contains("/tests/");
@@ -105,18 +109,18 @@ mod tests {
 
     #[test]
     fn each_forbidden_name_is_found_in_each_pure_crate() {
-        for folder in PURE {
-            for (name, _) in NAMES {
-                let found = check(&format!("{folder}/src/lib.rs"), &format!("fn f() {{ {name}::x(); }}"));
-                assert_eq!(found.len(), 1, "{name} in {folder}");
-                assert_eq!(found[0].place, format!("{folder}/src/lib.rs:1"));
+        for folder in PURE_CRATES {
+            for (name, _) in FORBIDDEN_NAMES {
+                let findings = check(&format!("{folder}/src/lib.rs"), &format!("fn f() {{ {name}::x(); }}"));
+                assert_eq!(findings.len(), 1, "{name} in {folder}");
+                assert_eq!(findings[0].location, format!("{folder}/src/lib.rs:1"));
             }
         }
     }
 
     #[test]
     fn each_forbidden_path_is_found_alone_and_in_a_group() {
-        for (path, _) in PATHS {
+        for (path, _) in FORBIDDEN_PATHS {
             let (first, second) = (path[0], path[1]);
             for text in [
                 format!("use {first}::{second};"),
@@ -134,7 +138,7 @@ mod tests {
 
     #[test]
     fn state_may_not_use_what_differs_between_nodes() {
-        for (name, _) in NOT_IN_STATE {
+        for (name, _) in FORBIDDEN_IN_STATE {
             let text = format!("fn f() {{ let x: {name} = y; }}");
             assert_eq!(check("node/state/src/lib.rs", &text).len(), 1, "{name}");
             assert_eq!(check("protocol/policy/src/lib.rs", &text), [], "{name}");

@@ -1,4 +1,4 @@
-//! This repository, as git and cargo see it.
+//! Reads this repository's files and dependency graph through git and cargo.
 
 use std::{
     env, fs, io,
@@ -15,39 +15,39 @@ use crate::layers::{Edge, Member};
 /// The platform whose dependencies are checked (Linux first). Those of others may not even be downloaded.
 const PLATFORM: &str = "x86_64-unknown-linux-gnu";
 
-/// Why the repository can not be read.
+/// The reason why the repository cannot be read.
 #[derive(Debug, Error)]
 pub enum ReadError {
     /// A file can not be read.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
     /// A command can not be started.
     #[error("{command} can not be started: {source}")]
     Start {
-        /// Which.
+        /// The name of the command.
         command: &'static str,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
     /// A command failed.
     #[error("{command} failed: {stderr}")]
     Failed {
-        /// Which.
+        /// The name of the command.
         command: &'static str,
-        /// What it said.
+        /// The command's standard error output.
         stderr: String,
     },
     /// A command's output is not text.
     #[error("the output of {command} is not UTF-8: {source}")]
     Output {
-        /// Which.
+        /// The name of the command.
         command: &'static str,
-        /// Why.
+        /// The decoding error.
         source: FromUtf8Error,
     },
     /// Cargo's metadata can not be read.
@@ -58,7 +58,7 @@ pub enum ReadError {
     NoResolve,
 }
 
-/// The repository.
+/// A checkout of the repository, with its cargo metadata.
 #[derive(Debug)]
 pub struct Repository {
     root: PathBuf,
@@ -66,16 +66,17 @@ pub struct Repository {
 }
 
 impl Repository {
-    /// The repository that this crate is part of.
+    /// Opens the repository that this crate is part of.
     ///
     /// # Errors
     /// [`ReadError`].
     pub fn open() -> Result<Self, ReadError> {
         // Cargo names the crate's folder at run time. The folder from compile time may be in another checkout, if two
         // of them share a build directory.
-        let here = env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+        let manifest_dir =
+            env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
         let metadata = MetadataCommand::new()
-            .current_dir(&here)
+            .current_dir(&manifest_dir)
             .features(CargoOpt::AllFeatures)
             .other_options(["--filter-platform".to_owned(), PLATFORM.to_owned()])
             .exec()?;
@@ -83,17 +84,17 @@ impl Repository {
         Ok(Self { root, metadata })
     }
 
-    /// Every file that is committed or about to be, relative to the root.
+    /// Returns every file that is committed or about to be, relative to the root.
     ///
     /// # Errors
     /// [`ReadError`], if git fails.
     pub fn files(&self) -> Result<Vec<String>, ReadError> {
-        let listed = self.run("git", &["ls-files", "--cached", "--others", "--exclude-standard"])?;
+        let output = self.run("git", &["ls-files", "--cached", "--others", "--exclude-standard"])?;
         let exists = |file: &&str| self.root.join(file).is_file();
-        Ok(listed.lines().filter(exists).map(str::to_owned).collect())
+        Ok(output.lines().filter(exists).map(str::to_owned).collect())
     }
 
-    /// The text of a file; `None` if it is not UTF-8.
+    /// Returns the text of a file, or `None` if it is not UTF-8.
     ///
     /// # Errors
     /// [`ReadError::File`].
@@ -119,7 +120,7 @@ impl Repository {
             .collect()
     }
 
-    /// Manifests of the crates of the workspace, relative to the root.
+    /// Returns the manifests of the workspace's crates, relative to the root.
     #[must_use]
     pub fn manifests(&self) -> Vec<String> {
         let packages = self.metadata.workspace_packages();
@@ -129,7 +130,7 @@ impl Repository {
             .collect()
     }
 
-    /// Root files of the libraries and binaries of the workspace, relative to the root.
+    /// Returns the root files of the workspace's libraries and binaries, relative to the root.
     #[must_use]
     pub fn crate_roots(&self) -> Vec<String> {
         let packages = self.metadata.workspace_packages();
@@ -140,14 +141,14 @@ impl Repository {
             .collect()
     }
 
-    /// Every package that may be built, ours among them: its name and the licence that it states.
+    /// Returns the name and stated licence of every package that may be built, including ours.
     #[must_use]
     pub fn licences(&self) -> Vec<(String, Option<String>)> {
         let licence = |package: &Package| (package.name.to_string(), package.license.clone());
         self.metadata.packages.iter().map(licence).collect()
     }
 
-    /// Every dependency that is linked or runs in a build, between all packages; not those of tests.
+    /// Returns the normal and build dependencies between all packages, without dev-dependencies.
     ///
     /// # Errors
     /// [`ReadError::NoResolve`].
@@ -158,7 +159,7 @@ impl Repository {
                 .packages
                 .iter()
                 .find(|package| package.id == *id)
-                .map(|found| found.name.to_string())
+                .map(|package| package.name.to_string())
         };
         let mut edges = Vec::new();
         for node in &resolve.nodes {
@@ -175,12 +176,12 @@ impl Repository {
         Ok(edges)
     }
 
-    /// Names of the packages that a build with tests and all features compiles. They come from `cargo tree`, because
-    /// `cargo metadata` also names optional dependencies that nothing switches on.
+    /// Returns the names of the packages that a build with tests and all features compiles. They come from
+    /// `cargo tree`, because `cargo metadata` also names optional dependencies that nothing enables.
     ///
     /// # Errors
     /// [`ReadError`], if cargo fails.
-    pub fn built(&self) -> Result<Vec<String>, ReadError> {
+    pub fn built_packages(&self) -> Result<Vec<String>, ReadError> {
         let options = [
             "tree",
             "--workspace",
@@ -192,25 +193,26 @@ impl Repository {
             "--format",
             "{p}",
         ];
-        let listed = self.run("cargo", &options)?;
-        Ok(listed
+        let output = self.run("cargo", &options)?;
+        Ok(output
             .lines()
             .filter_map(|line| line.split(' ').next())
             .map(str::to_owned)
             .collect())
     }
 
-    /// Names of the packages that are linked into `packages`, built with `features` besides their default ones.
+    /// Returns the names of the packages that are linked into `packages`, when built with `features` besides their
+    /// default ones.
     ///
     /// # Errors
     /// [`ReadError`], if cargo fails.
-    pub fn linked(&self, packages: &[&str], features: &[&str]) -> Result<Vec<String>, ReadError> {
+    pub fn linked_packages(&self, packages: &[&str], features: &[&str]) -> Result<Vec<String>, ReadError> {
         let mut options = vec!["tree", "--edges", "normal,build", "--target", PLATFORM];
         options.extend(["--prefix", "none", "--format", "{p}"]);
         options.extend(packages.iter().flat_map(|package| ["--package", package]));
         options.extend(features.iter().flat_map(|feature| ["--features", feature]));
-        let listed = self.run("cargo", &options)?;
-        let names = listed.lines().filter_map(|line| line.split(' ').next());
+        let output = self.run("cargo", &options)?;
+        let names = output.lines().filter_map(|line| line.split(' ').next());
         Ok(names.map(str::to_owned).collect())
     }
 

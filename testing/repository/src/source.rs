@@ -1,5 +1,5 @@
-//! Rust sources as the compiler's lexer sees them: names and paths with their lines, without comments, strings and code
-//! that is compiled only for tests.
+//! Extracts names and paths from Rust source code, with their line numbers. It skips comments, strings and code that is
+//! compiled only for tests.
 
 use std::str::FromStr;
 
@@ -9,23 +9,23 @@ use proc_macro2::{Delimiter, LexError, TokenStream, TokenTree};
 /// A single name is a path of one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path {
-    /// Its names.
+    /// The segments of the path.
     pub segments: Vec<String>,
-    /// The line of its last name, from 1.
+    /// The line of the path's last segment, starting at 1.
     pub line: usize,
 }
 
-/// Every path in `text` outside `#[cfg(test)]` items.
+/// Returns every path in `text` outside `#[cfg(test)]` items.
 ///
 /// # Errors
 /// If `text` is not made of Rust's tokens.
 pub fn paths(text: &str) -> Result<Vec<Path>, LexError> {
-    let mut found = Vec::new();
-    collect(TokenStream::from_str(text)?, &[], &mut found);
-    Ok(found)
+    let mut paths = Vec::new();
+    collect(TokenStream::from_str(text)?, &[], &mut paths);
+    Ok(paths)
 }
 
-/// Whether `text` begins with the inner attribute `attribute`, such as `forbid(unsafe_code)`, possibly among others.
+/// Returns whether `text` has the inner attribute `attribute`, such as `forbid(unsafe_code)`, at its top level.
 ///
 /// # Errors
 /// If `text` is not made of Rust's tokens.
@@ -39,15 +39,15 @@ pub fn has_inner_attribute(text: &str, attribute: &str) -> Result<bool, LexError
     }))
 }
 
-fn collect(stream: TokenStream, prefix: &[String], found: &mut Vec<Path>) {
+fn collect(stream: TokenStream, prefix: &[String], paths: &mut Vec<Path>) {
     let tokens: Vec<TokenTree> = stream.into_iter().collect();
     let mut rest = tokens.as_slice();
     while let [first, after @ ..] = rest {
         rest = match first {
             hash if is_punct(hash, '#') && starts_test_item(after) => skip_item(after),
-            TokenTree::Ident(_) => follow(rest, prefix, found),
+            TokenTree::Ident(_) => read_path(rest, prefix, paths),
             TokenTree::Group(group) => {
-                collect(group.stream(), &[], found);
+                collect(group.stream(), &[], paths);
                 after
             }
             _ => after,
@@ -56,7 +56,7 @@ fn collect(stream: TokenStream, prefix: &[String], found: &mut Vec<Path>) {
 }
 
 /// Reads one path from the name that `tokens` begin with; returns what follows it.
-fn follow<'a>(tokens: &'a [TokenTree], prefix: &[String], found: &mut Vec<Path>) -> &'a [TokenTree] {
+fn read_path<'a>(tokens: &'a [TokenTree], prefix: &[String], paths: &mut Vec<Path>) -> &'a [TokenTree] {
     let mut segments = prefix.to_vec();
     let mut rest = tokens;
     let mut line = 0;
@@ -64,21 +64,21 @@ fn follow<'a>(tokens: &'a [TokenTree], prefix: &[String], found: &mut Vec<Path>)
         segments.push(name.to_string().trim_start_matches("r#").to_owned());
         line = name.span().start().line;
         rest = match after {
-            [one, two, further @ ..] if is_punct(one, ':') && is_punct(two, ':') => further,
+            [first, second, further @ ..] if is_punct(first, ':') && is_punct(second, ':') => further,
             _ => {
-                found.push(Path { segments, line });
+                paths.push(Path { segments, line });
                 return after;
             }
         };
         if let [TokenTree::Group(group), after @ ..] = rest
             && group.delimiter() == Delimiter::Brace
         {
-            collect(group.stream(), &segments, found);
+            collect(group.stream(), &segments, paths);
             return after;
         }
     }
     // A glob or generic arguments follow the last `::`; the part before them is still a path.
-    found.push(Path { segments, line });
+    paths.push(Path { segments, line });
     rest
 }
 
@@ -102,8 +102,8 @@ fn skip_item(tokens: &[TokenTree]) -> &[TokenTree] {
     end.and_then(|end| tokens.get(end + 1..)).unwrap_or_default()
 }
 
-fn is_punct(token: &TokenTree, mark: char) -> bool {
-    matches!(token, TokenTree::Punct(punct) if punct.as_char() == mark)
+fn is_punct(token: &TokenTree, expected: char) -> bool {
+    matches!(token, TokenTree::Punct(punct) if punct.as_char() == expected)
 }
 
 fn without_spaces(stream: &TokenStream) -> String {
@@ -114,7 +114,7 @@ fn without_spaces(stream: &TokenStream) -> String {
 mod tests {
     use super::*;
 
-    fn written(text: &str) -> Vec<String> {
+    fn path_strings(text: &str) -> Vec<String> {
         paths(text)
             .unwrap()
             .iter()
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn groups_of_imports_are_resolved() {
-        let found = written("use std::{fs, io::{self, Read}, net::*};");
+        let found = path_strings("use std::{fs, io::{self, Read}, net::*};");
         for path in ["std::fs", "std::io::self", "std::io::Read", "std::net"] {
             assert!(found.contains(&path.to_owned()), "{path} in {found:?}");
         }
@@ -134,7 +134,7 @@ mod tests {
     fn comments_and_strings_are_no_code() {
         let text = "// std::fs\n/* std::net */ /// tokio\nconst A: &str = \"std::fs\"; const B: char = 'I';";
         assert!(
-            !written(text)
+            !path_strings(text)
                 .iter()
                 .any(|path| path.contains("fs") || path.contains("tokio"))
         );
@@ -142,22 +142,22 @@ mod tests {
 
     #[test]
     fn code_in_macros_counts() {
-        assert!(written("fn f() { println!(\"{:?}\", Instant::now()); }").contains(&"Instant::now".to_owned()));
+        assert!(path_strings("fn f() { println!(\"{:?}\", Instant::now()); }").contains(&"Instant::now".to_owned()));
     }
 
     #[test]
     fn test_only_code_is_skipped_but_not_the_code_after_it() {
         let text = "#[cfg(test)] mod tests { use std::fs; }\n#[cfg(all(test, unix))] use std::net;\n\
                     #[test] fn t() { std::env::args(); }\nfn after() { tokio::spawn(); }";
-        let found = written(text);
+        let found = path_strings(text);
         assert!(!found.iter().any(|path| path.starts_with("std")), "{found:?}");
         assert!(found.contains(&"tokio::spawn".to_owned()), "{found:?}");
     }
 
     #[test]
     fn what_is_compiled_outside_tests_is_not_left_out() {
-        assert!(written("#[cfg(not(test))] use std::fs;").contains(&"std::fs".to_owned()));
-        assert!(written("#[cfg(any(test, unix))] use std::fs;").contains(&"std::fs".to_owned()));
+        assert!(path_strings("#[cfg(not(test))] use std::fs;").contains(&"std::fs".to_owned()));
+        assert!(path_strings("#[cfg(any(test, unix))] use std::fs;").contains(&"std::fs".to_owned()));
     }
 
     #[test]
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn generic_arguments_end_a_path_and_are_read_themselves() {
-        let found = written("let x = Vec::<std::fs::File>::new();");
+        let found = path_strings("let x = Vec::<std::fs::File>::new();");
         assert!(
             found.contains(&"Vec".to_owned()) && found.contains(&"std::fs::File".to_owned()),
             "{found:?}"

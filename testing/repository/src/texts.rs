@@ -1,12 +1,12 @@
-//! Files as text: their length, and traces of a developer's machine.
+//! Checks text files for excessive length, and for paths and registry settings from a developer's machine.
 
 use crate::Finding;
 
-/// The longest file, in lines: a longer one should be split by topic (docs/contributing/architecture.md).
+/// The maximum length of a file, in lines. A longer one should be split by topic (docs/contributing/architecture.md).
 pub const LINES_MAX: usize = 800;
 
 /// Extensions of files that people write and read.
-const WRITTEN: [&str; 10] = [
+const HANDWRITTEN_EXTENSIONS: [&str; 10] = [
     "rs",
     "proto",
     "cedar",
@@ -34,37 +34,39 @@ const REGISTRY_SETTINGS: [(&str, &str); 5] = [
 /// The only registry from which `Cargo.lock` may take crates.
 const PUBLIC_REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
 
-/// Checks one file, named relative to the repository.
+/// Checks one file's length, and that it has no machine paths or registry settings. `file` is relative to the
+/// repository.
 #[must_use]
 pub fn check(file: &str, text: &str) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     let lines = text.lines().count();
     let extension = file.rsplit_once('.').map_or("", |(_, extension)| extension);
-    if WRITTEN.contains(&extension) && lines > LINES_MAX {
-        found.push(Finding::new(
+    if HANDWRITTEN_EXTENSIONS.contains(&extension) && lines > LINES_MAX {
+        findings.push(Finding::new(
             file,
             format!("has {lines} lines; past {LINES_MAX} it wants splitting by topic"),
         ));
     }
     for (number, line) in (1..).zip(text.lines()) {
-        let place = || format!("{file}:{number}");
-        for (one, two) in MACHINE_PATHS {
-            let path = [one, two].concat();
+        let location = || format!("{file}:{number}");
+        for (head, tail) in MACHINE_PATHS {
+            let path = [head, tail].concat();
             if names_path(line, &path) {
-                found.push(Finding::new(place(), format!("names {path}, a path of one machine")));
+                findings.push(Finding::new(location(), format!("names {path}, a path of one machine")));
             }
         }
-        for (one, two) in REGISTRY_SETTINGS {
-            let setting = [one, two].concat();
+        for (head, tail) in REGISTRY_SETTINGS {
+            let setting = [head, tail].concat();
             if line.contains(&setting) {
-                found.push(Finding::new(place(), format!("sets a registry ({setting})")));
+                findings.push(Finding::new(location(), format!("sets a registry ({setting})")));
             }
         }
     }
-    found
+    findings
 }
 
-/// Whether `line` names an absolute path that begins with `path`: `src/work/` does not.
+/// Returns whether `line` contains an absolute path that begins with `path`. A relative path such as `src/work/` does
+/// not count.
 fn names_path(line: &str, path: &str) -> bool {
     line.match_indices(path).any(|(at, _)| {
         let before = line.get(..at).and_then(|before| before.chars().next_back());
@@ -86,16 +88,16 @@ pub fn check_lock(file: &str, text: &str) -> Vec<Finding> {
 /// Checks that the README names the commands that a newcomer needs, and that the Makefile has them.
 #[must_use]
 pub fn check_commands(readme: &str, makefile: &str) -> Vec<Finding> {
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for target in ["demo", "test"] {
         if !readme.contains(&format!("make {target}")) {
-            found.push(Finding::new("README.md", format!("does not name `make {target}`")));
+            findings.push(Finding::new("README.md", format!("does not name `make {target}`")));
         }
         if !makefile.lines().any(|line| line.starts_with(&format!("{target}:"))) {
-            found.push(Finding::new("Makefile", format!("has no target {target}")));
+            findings.push(Finding::new("Makefile", format!("has no target {target}")));
         }
     }
-    found
+    findings
 }
 
 #[cfg(test)]
@@ -115,12 +117,12 @@ mod tests {
 
     #[test]
     fn each_machine_path_is_found_with_its_line() {
-        for (one, two) in MACHINE_PATHS {
+        for (head, tail) in MACHINE_PATHS {
             for line in ["run {}x", "\"{}x\"", "({}x)", "`{}x`", "cd {}", "PATH={}bin"] {
-                let text = format!("\n{}", line.replace("{}", &[one, two].concat()));
-                let found = check("docs/guide.md", &text);
-                assert_eq!(found.len(), 1, "{text}");
-                assert_eq!(found[0].place, "docs/guide.md:2");
+                let text = format!("\n{}", line.replace("{}", &[head, tail].concat()));
+                let findings = check("docs/guide.md", &text);
+                assert_eq!(findings.len(), 1, "{text}");
+                assert_eq!(findings[0].location, "docs/guide.md:2");
             }
         }
     }
@@ -138,8 +140,12 @@ mod tests {
 
     #[test]
     fn each_setting_of_a_registry_is_found() {
-        for (one, two) in REGISTRY_SETTINGS {
-            assert_eq!(check(".cargo/config.toml", &[one, two].concat()).len(), 1, "{one}{two}");
+        for (head, tail) in REGISTRY_SETTINGS {
+            assert_eq!(
+                check(".cargo/config.toml", &[head, tail].concat()).len(),
+                1,
+                "{head}{tail}"
+            );
         }
     }
 
@@ -151,9 +157,9 @@ mod tests {
             "registry+https://mirror.example/index",
             "git+https://example.org/a?rev=1#2",
         ] {
-            let found = check_lock("Cargo.lock", &format!("{public}source = \"{source}\"\n"));
+            let findings = check_lock("Cargo.lock", &format!("{public}source = \"{source}\"\n"));
             assert_eq!(
-                found,
+                findings,
                 [Finding::new("Cargo.lock:4", format!("takes a crate from {source}"))]
             );
         }

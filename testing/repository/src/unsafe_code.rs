@@ -6,7 +6,7 @@ use crate::{Finding, source};
 /// Roots of crates that may have unsafe code, and why. There are none: even the PKCS#11 binding is an external crate.
 const EXCEPTIONS: &[(&str, &str)] = &[];
 
-/// Checks the root file of one library or binary.
+/// Checks that the root file of a library or binary forbids unsafe code.
 #[must_use]
 pub fn check(file: &str, text: &str) -> Vec<Finding> {
     if EXCEPTIONS.iter().any(|(excepted, _)| *excepted == file) {

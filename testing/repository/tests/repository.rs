@@ -1,23 +1,28 @@
-//! This repository keeps its rules.
+//! Runs every repository rule on this repository.
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail as tests do")]
 
 use std::sync::LazyLock;
 
 use symbolon_repository::{
-    Finding, bans, claims, layers, licences::Allowed, links, manifests, purity, repository::Repository, sabotage,
-    texts, unsafe_code,
+    Finding, bans, claims, layers, licences::AllowedLicences, links, manifests, purity, repository::Repository,
+    sabotage, texts, unsafe_code,
 };
 use symbolon_sabotage::Bug;
 
 static REPOSITORY: LazyLock<Repository> = LazyLock::new(|| Repository::open().unwrap());
 
 fn assert_none(findings: impl IntoIterator<Item = Finding>) {
-    let told: Vec<String> = findings.into_iter().map(|finding| finding.to_string()).collect();
-    assert!(told.is_empty(), "{} breaches:\n{}", told.len(), told.join("\n"));
+    let messages: Vec<String> = findings.into_iter().map(|finding| finding.to_string()).collect();
+    assert!(
+        messages.is_empty(),
+        "{} breaches:\n{}",
+        messages.len(),
+        messages.join("\n")
+    );
 }
 
-/// Runs `check` on those of `files` that are text.
-fn in_texts(files: Vec<String>, check: impl Fn(&str, &str) -> Vec<Finding>) -> Vec<Finding> {
+/// Runs `check` on each of `files` that is text, and returns all findings.
+fn check_text_files(files: Vec<String>, check: impl Fn(&str, &str) -> Vec<Finding>) -> Vec<Finding> {
     let texts = files
         .into_iter()
         .filter_map(|file| Some((REPOSITORY.text(&file).unwrap()?, file)));
@@ -47,38 +52,42 @@ fn the_layering_rules_name_only_crates_that_exist() {
 fn what_is_kept_out_of_a_crate_is_not_in_it_at_any_depth() {
     let edges = REPOSITORY.edges().unwrap();
     assert!(edges.len() > 100, "cargo resolved the whole workspace");
-    assert_none(layers::check_kept_out(&edges));
+    assert_none(layers::check_forbidden_dependencies(&edges));
 }
 
 #[test]
 fn pure_crates_open_nothing_read_no_clock_and_draw_no_randomness() {
     let files = REPOSITORY.files().unwrap();
-    for folder in purity::PURE {
+    for folder in purity::PURE_CRATES {
         assert!(
             files.contains(&format!("{folder}/src/lib.rs")),
             "{folder} is where it is looked for"
         );
     }
-    assert_none(in_texts(files, purity::check));
+    assert_none(check_text_files(files, purity::check));
 }
 
 #[test]
 fn every_crate_forbids_unsafe_code() {
     let roots = REPOSITORY.crate_roots();
     assert!(roots.len() >= REPOSITORY.members().len());
-    assert_none(in_texts(roots, unsafe_code::check));
+    assert_none(check_text_files(roots, unsafe_code::check));
 }
 
 #[test]
 fn every_crate_inherits_the_lints() {
-    assert_none(in_texts(REPOSITORY.manifests(), manifests::check_lints));
+    assert_none(check_text_files(REPOSITORY.manifests(), manifests::check_lints));
 }
 
 #[test]
 fn every_file_of_tests_is_run() {
     let files = REPOSITORY.files().unwrap();
-    let there = |file: &str| files.iter().any(|one| one == file).then(|| text(file));
-    assert_none(files.iter().flat_map(|file| manifests::check_run(file, there)));
+    let read_file = |file: &str| files.iter().any(|candidate| candidate == file).then(|| text(file));
+    assert_none(
+        files
+            .iter()
+            .flat_map(|file| manifests::check_test_file_is_run(file, read_file)),
+    );
 }
 
 #[test]
@@ -88,7 +97,7 @@ fn every_dependency_stands_under_a_reason() {
 
 #[test]
 fn every_licence_is_allowed() {
-    let allowed = Allowed::parse(&text("deny.toml")).unwrap();
+    let allowed = AllowedLicences::parse(&text("deny.toml")).unwrap();
     let packages = REPOSITORY.licences();
     assert_none(
         packages
@@ -99,7 +108,7 @@ fn every_licence_is_allowed() {
 
 #[test]
 fn no_denied_crate_is_built() {
-    let built = REPOSITORY.built().unwrap();
+    let built = REPOSITORY.built_packages().unwrap();
     for expected in ["symbolon-crypto", "sha2"] {
         assert!(built.iter().any(|name| name == expected), "{expected} is built");
     }
@@ -108,14 +117,14 @@ fn no_denied_crate_is_built() {
 
 #[test]
 fn files_are_short_and_free_of_machine_paths_and_registries() {
-    assert_none(in_texts(REPOSITORY.files().unwrap(), texts::check));
+    assert_none(check_text_files(REPOSITORY.files().unwrap(), texts::check));
 }
 
 #[test]
 fn references_in_texts_exist() {
     let files = REPOSITORY.files().unwrap();
     let check = |file: &str, text: &str| links::check(file, text, &files);
-    assert_none(in_texts(files.clone(), check));
+    assert_none(check_text_files(files.clone(), check));
 }
 
 #[test]
@@ -134,16 +143,16 @@ fn crates_come_from_the_public_registry_only() {
 #[test]
 fn the_readme_names_the_commands_that_a_newcomer_needs() {
     let files = REPOSITORY.files().unwrap();
-    let text_if_there = |file: &str| {
-        if files.iter().any(|one| one == file) {
+    let text_or_empty = |file: &str| {
+        if files.iter().any(|candidate| candidate == file) {
             text(file)
         } else {
             String::new()
         }
     };
     assert_none(texts::check_commands(
-        &text_if_there("README.md"),
-        &text_if_there("Makefile"),
+        &text_or_empty("README.md"),
+        &text_or_empty("Makefile"),
     ));
 }
 
@@ -159,7 +168,7 @@ fn every_claim_is_proved_by_a_test_that_exists_or_says_that_it_is_not_yet() {
     assert!(tests.len() > 200, "the tests were found");
     let security = text("SECURITY.md");
     let evidence = text("docs/evidence.md");
-    assert!(claims::named(&evidence).len() > 200, "the names were found");
+    assert!(claims::named_tests(&evidence).len() > 200, "the names were found");
     assert_none(claims::check_rows("docs/evidence.md", &evidence));
     assert_none(claims::check_against_evidence("SECURITY.md", &security, &evidence));
     for file in ["SECURITY.md", "docs/evidence.md"] {
@@ -170,20 +179,20 @@ fn every_claim_is_proved_by_a_test_that_exists_or_says_that_it_is_not_yet() {
 #[test]
 fn every_seeded_bug_is_where_the_list_says_and_is_found_by_a_test_that_exists() {
     let files = REPOSITORY.files().unwrap();
-    let there = |file: &str| files.iter().any(|one| one == file).then(|| text(file));
-    assert_none(Bug::ALL.iter().flat_map(|bug| sabotage::check(*bug, there)));
+    let read_file = |file: &str| files.iter().any(|candidate| candidate == file).then(|| text(file));
+    assert_none(Bug::ALL.iter().flat_map(|bug| sabotage::check(*bug, read_file)));
 }
 
 #[test]
 fn no_build_that_ships_has_the_seeded_bugs_in_it() {
     let linked = REPOSITORY
-        .linked(&sabotage::SHIPPED, &["symbolon-cli/evidence"])
+        .linked_packages(&sabotage::SHIPPED, &["symbolon-cli/evidence"])
         .unwrap();
     assert!(
         linked.iter().any(|name| name == "symbolon-crypto"),
         "cargo told what is linked"
     );
     assert_none(sabotage::check_linked(&linked));
-    let sabotaged = REPOSITORY.linked(&["symbolon-node"], &["sabotage"]).unwrap();
+    let sabotaged = REPOSITORY.linked_packages(&["symbolon-node"], &["sabotage"]).unwrap();
     assert_eq!(sabotage::check_linked(&sabotaged).len(), 1, "the check would see them");
 }

@@ -1,28 +1,28 @@
 //! The list of seeded bugs. Numbers of claims are those of SECURITY.md.
 
-/// Which test finds a bug, and how.
+/// The test that detects a seeded bug, and how it does so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caught {
     /// The test fails with the bug and passes without it; [`crate::caught_in`] proves that in each run of the tests.
     Fails {
-        /// Source of the test, relative to the repository.
+        /// The test's source file, relative to the repository.
         file: &'static str,
-        /// The test, as its test program names it.
+        /// The test's name within its test program.
         test: &'static str,
     },
-    /// The test switches the bug on, and asserts who detects it.
+    /// The test enables the bug itself, and asserts who detects it.
     Found {
-        /// Source of the test, relative to the repository.
+        /// The test's source file, relative to the repository.
         file: &'static str,
-        /// The test, as its test program names it.
+        /// The test's name within its test program.
         test: &'static str,
     },
 }
 
 impl Caught {
-    /// Source and name of the test.
+    /// Returns the source file and the name of the test.
     #[must_use]
-    pub fn by(self) -> (&'static str, &'static str) {
+    pub fn file_and_test(self) -> (&'static str, &'static str) {
         match self {
             Self::Fails { file, test } | Self::Found { file, test } => (file, test),
         }
@@ -41,19 +41,19 @@ macro_rules! bugs {
             /// All bugs.
             pub const ALL: &[Self] = &[$(Self::$bug),*];
 
-            /// Its name, for the variable and on command lines.
+            /// Returns the bug's name, as used in `SYMBOLON_SABOTAGE` and on command lines.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$bug => $name,)* }
             }
 
-            /// The source that it is in, relative to the repository.
+            /// Returns the source file that contains the bug, relative to the repository.
             #[must_use]
             pub const fn site(self) -> &'static str {
                 match self { $(Self::$bug => $site,)* }
             }
 
-            /// The test that finds it.
+            /// Returns the test that detects the bug.
             #[must_use]
             pub const fn caught(self) -> Caught {
                 match self { $(Self::$bug => Caught::$caught { file: $file, test: $test },)* }

@@ -4,17 +4,17 @@
 use std::cell::Cell;
 use std::sync::OnceLock;
 
-/// `1` makes a process the next build.
+/// The environment variable that makes a process act as the next build when it is set to `1`.
 pub const NEXT_BUILD_VARIABLE: &str = "SYMBOLON_NEXT_BUILD";
 
 thread_local! {
     static HANDED_IN: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// What the variable says, read once.
+/// Returns the parsed value of [`NEXT_BUILD_VARIABLE`], which is read only once.
 fn variable() -> &'static Result<bool, String> {
-    static READ: OnceLock<Result<bool, String>> = OnceLock::new();
-    READ.get_or_init(|| parse(&std::env::var(NEXT_BUILD_VARIABLE).unwrap_or_default()))
+    static VALUE: OnceLock<Result<bool, String>> = OnceLock::new();
+    VALUE.get_or_init(|| parse(&std::env::var(NEXT_BUILD_VARIABLE).unwrap_or_default()))
 }
 
 fn parse(text: &str) -> Result<bool, String> {
@@ -25,7 +25,8 @@ fn parse(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Whether this code runs as the next build: as set for this thread, or else by the variable.
+/// Returns whether this code runs as the next build. The setting for this thread takes precedence over the environment
+/// variable.
 ///
 /// # Panics
 /// If the variable has any other value: one build would be taken for the other.
@@ -35,19 +36,19 @@ pub fn next_build() -> bool {
     match (HANDED_IN.get(), variable()) {
         (Some(next), _) => next,
         (None, Ok(next)) => *next,
-        (None, Err(wrong)) => panic!("{wrong}"),
+        (None, Err(error)) => panic!("{error}"),
     }
 }
 
-/// Runs `run` as the next build, or as this one, on this thread only.
+/// Calls `run` as the next build if `next` is true, or else as the current build. It affects only this thread.
 pub fn as_build<T>(next: bool, run: impl FnOnce() -> T) -> T {
-    struct Before(Option<bool>);
-    impl Drop for Before {
+    struct RestoreGuard(Option<bool>);
+    impl Drop for RestoreGuard {
         fn drop(&mut self) {
             HANDED_IN.set(self.0);
         }
     }
-    let _before = Before(HANDED_IN.replace(Some(next)));
+    let _guard = RestoreGuard(HANDED_IN.replace(Some(next)));
     run()
 }
 

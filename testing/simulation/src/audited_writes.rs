@@ -4,27 +4,28 @@
 //! on a busy machine. This test keeps a node in it.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use crate::grants::Key;
-use crate::schedule::parts;
+use crate::grants::SecretRef;
+use crate::schedule::wait_for_roles;
 use crate::workload::{Agent, Level};
 use crate::world::{World, simulate};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_node_core::Member;
-use symbolon_node_core::machine::Published;
+use symbolon_node_core::machine::PublishedState;
 use symbolon_wire::audit;
 
 const WRITES_PER_AGENT: u8 = 8;
-/// Much longer than the pause between two batches of audit entries.
-const RECORDED_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for writes to reach the audit log. It is much longer than the pause between two batches of audit
+/// entries.
+const RECORDING_DELAY: Duration = Duration::from_secs(1);
 
 /// Sets the node's published index back whenever the node advances it. Never returns.
 async fn keep_published_state_behind(member: &Member) {
-    let stale_index = member.shown.load().applied;
+    let stale_index = member.published.load().applied;
     loop {
-        member.shown.store(Arc::new(Published {
+        member.published.store(Arc::new(PublishedState {
             applied: stale_index,
-            ..(**member.shown.load()).clone()
+            ..(**member.published.load()).clone()
         }));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -34,7 +35,7 @@ async fn keep_published_state_behind(member: &Member) {
 async fn write_secrets(agent: &mut Agent, folder: u8) -> Vec<String> {
     let mut paths = Vec::new();
     for secret in 0..WRITES_PER_AGENT {
-        let key = Key { folder, secret };
+        let key = SecretRef { folder, secret };
         assert!(agent.put(key, Level::Committed).await, "{}", key.path());
         paths.push(key.path());
     }
@@ -57,13 +58,13 @@ fn a_node_records_applied_writes_while_its_published_state_is_behind() {
         let mut world = World::start(1, 2, None, None).await.unwrap();
         let mut first = world.agents.pop().unwrap();
         let mut second = world.agents.pop().unwrap();
-        let (_, followers) = parts(&world.cluster).await.unwrap();
+        let (_, followers) = wait_for_roles(&world.cluster).await.unwrap();
         let follower = world.cluster.member(*followers.first().unwrap()).unwrap();
 
         // With two writers, some entries arrive while the recorder pauses, and are recorded after the index was set back.
         let writing = async {
             let paths = tokio::join!(write_secrets(&mut first, 0), write_secrets(&mut second, 1));
-            tokio::time::sleep(RECORDED_WITHIN).await;
+            tokio::time::sleep(RECORDING_DELAY).await;
             [paths.0, paths.1].concat()
         };
         let written = tokio::select! {

@@ -1,8 +1,8 @@
-//! What surrounds clients: the simulated clock, and connections over the simulated network.
+//! The environment of simulated clients: the simulated clock, and connections over the simulated network.
 
-use crate::environment::Site;
+use crate::environment::Environment;
 use crate::net::{IncomingRequest, Net, NoAnswer, Party};
-use crate::workload::OPERATORS;
+use crate::workload::OPERATOR_CLIENT;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -13,27 +13,27 @@ use symbolon_client::v1;
 use symbolon_crypto::Hash;
 use symbolon_wire::Message;
 
-/// Longer than any client waits.
+/// A timeout that is longer than any client waits.
 const FOREVER: Duration = Duration::from_secs(3_600);
-/// A round trip, as a client estimates it.
+/// The round-trip time that a connection reports to its client.
 const RTT: Duration = Duration::from_millis(6);
 
-/// The clients' world.
-pub(crate) struct Surroundings(pub(crate) Arc<Site>);
+/// The clock and network that simulated clients use.
+pub(crate) struct ClientEnvironment(pub(crate) Arc<Environment>);
 
-struct Line {
+struct Connection {
     net: Net,
     client: u16,
     key: Hash,
     node: u16,
     boot: v1::BootKeys,
-    /// When the node could last be heard, ms since the epoch.
-    heard_ms: AtomicU64,
+    /// The last time at which the node was reachable, in milliseconds since the simulation began.
+    last_reachable_ms: AtomicU64,
 }
 
-impl simulation::World for Surroundings {
+impl simulation::World for ClientEnvironment {
     fn wall_ms(&self) -> u64 {
-        self.0.epoch.wall_ms()
+        self.0.start_time.wall_ms()
     }
 
     fn connect(
@@ -41,38 +41,38 @@ impl simulation::World for Surroundings {
         host: &str,
         client_key: &Hash,
     ) -> BoxFuture<'static, Option<(Arc<dyn simulation::Line>, v1::Hello)>> {
-        let site = Arc::clone(&self.0);
-        let node = site.node_at(host);
+        let environment = Arc::clone(&self.0);
+        let node = environment.node_at(host);
         let key = *client_key;
-        let client = site.agents.get(client_key).copied().unwrap_or(OPERATORS);
+        let client = environment.agents.get(client_key).copied().unwrap_or(OPERATOR_CLIENT);
         Box::pin(async move {
             let node = node?;
-            let hello = site
+            let hello = environment
                 .net
                 .ask(Party::Client(client), node, IncomingRequest::Hello, FOREVER)
                 .await;
             let hello = v1::Hello::decode(hello.ok()?).ok()?;
-            let line = Line {
-                net: site.net.clone(),
+            let connection = Connection {
+                net: environment.net.clone(),
                 client,
                 key,
                 node,
                 boot: hello.boot.clone()?,
-                heard_ms: AtomicU64::default(),
+                last_reachable_ms: AtomicU64::default(),
             };
-            Some((Arc::new(line) as _, hello))
+            Some((Arc::new(connection) as _, hello))
         })
     }
 }
 
-impl simulation::Line for Line {
+impl simulation::Line for Connection {
     fn exchange(&self, request: Bytes) -> BoxFuture<'_, Result<Vec<u8>, Lost>> {
         Box::pin(async move {
-            let asked = IncomingRequest::Client {
+            let incoming = IncomingRequest::Client {
                 key: self.key,
                 bytes: request,
             };
-            let answer = self.net.ask(Party::Client(self.client), self.node, asked, FOREVER);
+            let answer = self.net.ask(Party::Client(self.client), self.node, incoming, FOREVER);
             match answer.await {
                 Ok(answer) => Ok(answer.to_vec()),
                 Err(NoAnswer::Unreachable) => Err(Lost::NotSent),
@@ -82,17 +82,18 @@ impl simulation::Line for Line {
     }
 
     fn is_open(&self) -> bool {
-        // A node that has restarted resets the connections of its earlier boots, and one that goes on among other nodes closes them.
+        // A node that has restarted resets the connections of its earlier boots, and one that switches to a new roster
+        // closes them.
         self.net
             .boot_of(self.node)
-            .is_none_or(|now| now.tls_key == self.boot.tls_key && now.roster_hash == self.boot.roster_hash)
+            .is_none_or(|current| current.tls_key == self.boot.tls_key && current.roster_hash == self.boot.roster_hash)
     }
 
     fn received(&self) -> u64 {
-        if self.net.connects(self.client, self.node) {
-            self.heard_ms.store(self.net.now_ms(), Ordering::Relaxed);
+        if self.net.is_reachable(self.client, self.node) {
+            self.last_reachable_ms.store(self.net.now_ms(), Ordering::Relaxed);
         }
-        self.heard_ms.load(Ordering::Relaxed)
+        self.last_reachable_ms.load(Ordering::Relaxed)
     }
 
     fn rtt(&self) -> Duration {

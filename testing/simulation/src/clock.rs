@@ -3,86 +3,86 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use symbolon_state::testing::BIRTH_MS;
+use symbolon_state::testing::CREATED_MS;
 use tokio::time::Instant;
 
-/// When the simulation began.
+/// The instant at which the simulation began.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Epoch(Instant);
+pub(crate) struct StartTime(Instant);
 
-impl Epoch {
-    /// An epoch that begins now.
+impl StartTime {
+    /// Returns a start time of now.
     pub(crate) fn start() -> Self {
         Self(Instant::now())
     }
 
-    /// Virtual ms since the epoch.
+    /// Returns the virtual milliseconds since the simulation began.
     pub(crate) fn elapsed_ms(self) -> u64 {
         u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// The moment `at_ms` after the epoch.
-    pub(crate) fn moment(self, at_ms: u64) -> Instant {
+    /// Returns the instant `at_ms` milliseconds after the simulation began.
+    pub(crate) fn instant_at(self, at_ms: u64) -> Instant {
         self.0 + std::time::Duration::from_millis(at_ms)
     }
 
-    /// Milliseconds since 1970, by a correct clock.
+    /// Returns the correct wall-clock time, in milliseconds since 1970.
     pub(crate) fn wall_ms(self) -> u64 {
-        BIRTH_MS.saturating_add(self.elapsed_ms())
+        CREATED_MS.saturating_add(self.elapsed_ms())
     }
 }
 
-/// The value of `Clock::still_ms` while the clock runs.
-const RUNS: u64 = u64::MAX;
+/// The value of `Clock::stopped_at_ms` while the clock runs.
+const NOT_STOPPED: u64 = u64::MAX;
 
-/// One node's clocks. They outlive its boots.
+/// One node's wall clock and boot-time clock. They persist across the node's boots.
 #[derive(Debug, Clone)]
 pub(crate) struct Clock {
-    epoch: Epoch,
-    off_ms: Arc<AtomicI64>,
-    /// The time that the wall clock shows while it stands still; [`RUNS`] if it runs.
-    still_ms: Arc<AtomicU64>,
+    start_time: StartTime,
+    offset_ms: Arc<AtomicI64>,
+    /// The time that the wall clock shows while it is stopped, or [`NOT_STOPPED`] if it runs.
+    stopped_at_ms: Arc<AtomicU64>,
 }
 
 impl Clock {
-    /// A correct clock.
-    pub(crate) fn new(epoch: Epoch) -> Self {
+    /// Creates a clock that shows the correct time.
+    pub(crate) fn new(start_time: StartTime) -> Self {
         Self {
-            epoch,
-            off_ms: Arc::default(),
-            still_ms: Arc::new(AtomicU64::new(RUNS)),
+            start_time,
+            offset_ms: Arc::default(),
+            stopped_at_ms: Arc::new(AtomicU64::new(NOT_STOPPED)),
         }
     }
 
-    /// Sets the error of the wall clock, ms.
-    pub(crate) fn set_off_ms(&self, off_ms: i64) {
-        self.off_ms.store(off_ms, Ordering::Relaxed);
+    /// Sets the wall clock's offset from the correct time, in milliseconds.
+    pub(crate) fn set_offset_ms(&self, offset_ms: i64) {
+        self.offset_ms.store(offset_ms, Ordering::Relaxed);
     }
 
     /// Stops the wall clock.
-    pub(crate) fn stand_still(&self) {
-        self.still_ms.store(self.wall_ms(), Ordering::Relaxed);
+    pub(crate) fn stop(&self) {
+        self.stopped_at_ms.store(self.wall_ms(), Ordering::Relaxed);
     }
 
     /// Corrects the wall clock and lets it run again.
-    pub(crate) fn set_right(&self) {
-        self.set_off_ms(0);
-        self.still_ms.store(RUNS, Ordering::Relaxed);
+    pub(crate) fn reset(&self) {
+        self.set_offset_ms(0);
+        self.stopped_at_ms.store(NOT_STOPPED, Ordering::Relaxed);
     }
 
-    /// The time that the wall clock shows, ms since 1970.
+    /// Returns the time that the wall clock shows, in milliseconds since 1970.
     pub(crate) fn wall_ms(&self) -> u64 {
-        let still_ms = self.still_ms.load(Ordering::Relaxed);
-        if still_ms != RUNS {
-            return still_ms;
+        let stopped_at_ms = self.stopped_at_ms.load(Ordering::Relaxed);
+        if stopped_at_ms != NOT_STOPPED {
+            return stopped_at_ms;
         }
-        self.epoch
+        self.start_time
             .wall_ms()
-            .saturating_add_signed(self.off_ms.load(Ordering::Relaxed))
+            .saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
     }
 
-    /// The boot-time clock, ms.
+    /// Returns the time of the boot-time clock, in milliseconds.
     pub(crate) fn boot_ms(&self) -> u64 {
-        self.epoch.elapsed_ms()
+        self.start_time.elapsed_ms()
     }
 }

@@ -1,14 +1,14 @@
-//! The clocks of one node or of all jump by an hour or stand still. Meanwhile a reader asks every node every second for
-//! a lasting secret and for one that expires.
+//! A scenario in which the clocks of one node or of all nodes jump by an hour or stop. Meanwhile a reader asks every
+//! node every second for two secrets, one of which expires.
 
 use crate::check::{self, Violation};
 use crate::cluster::Cluster;
 use crate::error::RunError;
-use crate::grants::Key;
+use crate::grants::SecretRef;
 use crate::hardware::Hardware;
 use crate::history::EventKind;
-use crate::limits::{REQUEST_WITHIN, SETUP};
-use crate::rng::Dice;
+use crate::limits::{REQUEST_TIMEOUT, SETUP_TIMEOUT};
+use crate::rng::SeededRng;
 use crate::workload::{Level, Probe};
 use crate::world::{World, simulate};
 use bytes::Bytes;
@@ -21,69 +21,69 @@ use tokio::time::Instant;
 
 const HOUR_MS: i64 = 3_600_000;
 /// The node with the wrong clock, unless all clocks are wrong. Which node leads depends on the seed.
-pub const ODD: u16 = 2;
+pub const FAULTY_NODE: u16 = 2;
 
-/// The clocks go wrong this many seconds after the writes.
-pub const WRONG_FROM_S: u64 = 5;
-/// The clocks are right again this many seconds after the writes: late enough for a stopped clock to be more than the
-/// tolerated minute off log time.
-pub const RIGHT_FROM_S: u64 = 110;
+/// The time at which the clock fault begins, in seconds after the writes.
+pub const FAULT_START_S: u64 = 5;
+/// The time at which the clocks are corrected, in seconds after the writes. It is late enough for a stopped clock to
+/// differ from log time by more than the tolerated minute.
+pub const FAULT_END_S: u64 = 110;
 /// Lifetime of the expiring secret, ms of log time.
 pub const EXPIRES_AFTER_MS: u64 = 40_000;
-/// The reader stops this many seconds after the writes.
-pub const UNTIL_S: u64 = 140;
+/// The time at which the reader stops, in seconds after the writes.
+pub const END_S: u64 = 140;
 
-/// Whose clocks are wrong.
+/// The set of nodes whose clocks are wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultyClocks {
-    /// The clock of [`ODD`].
+    /// Only the clock of [`FAULTY_NODE`].
     One,
     /// All clocks.
     All,
 }
 
-/// How the clocks are wrong.
+/// The kind of clock fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockFault {
-    /// They jump an hour ahead.
+    /// The clocks jump an hour ahead.
     Ahead,
-    /// They jump an hour back.
+    /// The clocks jump an hour back.
     Back,
-    /// They stand still.
+    /// The clocks stop.
     Still,
 }
 
 /// The requested secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestedSecret {
-    /// The one without an expiry.
+    /// The secret without an expiry.
     Lasting,
-    /// The one that expires.
+    /// The secret that expires.
     Expiring,
 }
 
 /// A node's answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeAnswer {
-    /// It released its fragment.
+    /// The node released its fragment.
     Released,
-    /// It refused.
+    /// The node refused the request with this code.
     Refused(Code),
-    /// It gave no answer, or an unexpected one.
+    /// The node gave no answer, or an unexpected one.
     Nothing,
 }
 
 /// One request and its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestOutcome {
-    /// Seconds after the writes, by a correct clock.
+    /// The time of the request, in seconds after the writes, by a correct clock.
     pub at_s: u64,
-    /// The node.
+    /// The node that was asked.
     pub node: u16,
     /// The requested secret.
-    pub which: RequestedSecret,
-    /// Its answer.
-    pub told: NodeAnswer,
+    pub secret: RequestedSecret,
+    /// The node's answer.
+    pub answer: NodeAnswer,
 }
 
 /// Result of a case.
@@ -92,97 +92,103 @@ pub struct CaseResult {
     /// Violated invariants.
     pub violations: Vec<Violation>,
     /// All requests, with their answers.
-    pub asked: Vec<RequestOutcome>,
+    pub requests: Vec<RequestOutcome>,
 }
 
-/// Plays one case. With `again`, the clocks jump an hour ahead once more for the last ten seconds, as if that hour had
-/// passed.
+/// Runs one case. With `jump_again`, the clocks jump an hour ahead once more for the last ten seconds, as if that hour
+/// had passed.
 ///
 /// # Errors
 /// [`RunError`] if the cluster cannot be set up.
-pub fn play(seed: u64, who: FaultyClocks, how: ClockFault, again: bool) -> Result<CaseResult, RunError> {
+pub fn run_case(seed: u64, clocks: FaultyClocks, fault: ClockFault, jump_again: bool) -> Result<CaseResult, RunError> {
     simulate(seed, None, async {
         let world = World::start(seed, 1, None, None).await?;
-        perform(world, who, how, again).await
+        run_in_world(world, clocks, fault, jump_again).await
     })?
 }
 
-fn disturb(cluster: &Cluster, who: FaultyClocks, disturb: impl Fn(&Hardware)) {
+fn disturb(cluster: &Cluster, clocks: FaultyClocks, disturb: impl Fn(&Hardware)) {
     for (node, machine) in &cluster.machines {
-        if who == FaultyClocks::All || *node == ODD {
+        if clocks == FaultyClocks::All || *node == FAULTY_NODE {
             disturb(machine);
         }
     }
 }
 
-async fn perform(world: World, who: FaultyClocks, how: ClockFault, again: bool) -> Result<CaseResult, RunError> {
+async fn run_in_world(
+    world: World,
+    clocks: FaultyClocks,
+    fault: ClockFault,
+    jump_again: bool,
+) -> Result<CaseResult, RunError> {
     let World {
-        site,
+        environment: site,
         cluster,
         mut agents,
         ..
     } = world;
-    let late = || RunError::Late {
+    let timeout_error = || RunError::Late {
         what: "the writes",
-        within_s: SETUP.as_secs(),
+        within_s: SETUP_TIMEOUT.as_secs(),
     };
-    let mut agent = agents.pop().ok_or_else(late)?;
-    let lasting = Key { folder: 0, secret: 0 };
-    let expiring = Key { folder: 1, secret: 0 };
+    let mut agent = agents.pop().ok_or_else(timeout_error)?;
+    let lasting = SecretRef { folder: 0, secret: 0 };
+    let expiring = SecretRef { folder: 1, secret: 0 };
     let written = agent.put(lasting, Level::Full).await;
-    if !written || !agent.put_for(expiring, Level::Full, EXPIRES_AFTER_MS).await {
-        return Err(late());
+    if !written || !agent.put_with_ttl(expiring, Level::Full, EXPIRES_AFTER_MS).await {
+        return Err(timeout_error());
     }
     let probe = Probe::new(Arc::clone(&site), agent.agent, &agent.identity);
-    let (began, mut asked) = (Instant::now(), Vec::new());
-    for at_s in 0..UNTIL_S {
+    let (began, mut requests) = (Instant::now(), Vec::new());
+    for at_s in 0..END_S {
         match at_s {
-            WRONG_FROM_S => {
-                site.recorder.note(EventKind::Fault(format!("clocks: {who:?} {how:?}")));
-                disturb(&cluster, who, |machine| match how {
-                    ClockFault::Ahead => machine.clock.set_off_ms(HOUR_MS),
-                    ClockFault::Back => machine.clock.set_off_ms(-HOUR_MS),
-                    ClockFault::Still => machine.clock.stand_still(),
+            FAULT_START_S => {
+                site.recorder
+                    .record(EventKind::Fault(format!("clocks: {clocks:?} {fault:?}")));
+                disturb(&cluster, clocks, |machine| match fault {
+                    ClockFault::Ahead => machine.clock.set_offset_ms(HOUR_MS),
+                    ClockFault::Back => machine.clock.set_offset_ms(-HOUR_MS),
+                    ClockFault::Still => machine.clock.stop(),
                 });
             }
-            RIGHT_FROM_S => disturb(&cluster, who, |machine| machine.clock.set_right()),
-            at_s if again && at_s == UNTIL_S - 10 => {
-                disturb(&cluster, who, |machine| machine.clock.set_off_ms(HOUR_MS));
+            FAULT_END_S => disturb(&cluster, clocks, |machine| machine.clock.reset()),
+            at_s if jump_again && at_s == END_S - 10 => {
+                disturb(&cluster, clocks, |machine| machine.clock.set_offset_ms(HOUR_MS));
             }
             _ => {}
         }
         for node in site.nodes() {
-            for (which, key) in [
+            for (secret, key) in [
                 (RequestedSecret::Lasting, lasting),
                 (RequestedSecret::Expiring, expiring),
             ] {
-                let told = ask(&probe, node, key, &mut agent.dice).await;
-                asked.push(RequestOutcome {
+                let answer = request_fragment(&probe, node, key, &mut agent.rng).await;
+                requests.push(RequestOutcome {
                     at_s,
                     node,
-                    which,
-                    told,
+                    secret,
+                    answer,
                 });
             }
         }
         tokio::time::sleep_until(began + Duration::from_secs(at_s + 1)).await;
     }
     Ok(CaseResult {
-        violations: check::meanwhile(&site.recorder.events()),
-        asked,
+        violations: check::partial_run(&site.recorder.events()),
+        requests,
     })
 }
 
-async fn ask(probe: &Probe, node: u16, key: Key, dice: &mut Dice) -> NodeAnswer {
+async fn request_fragment(probe: &Probe, node: u16, key: SecretRef, rng: &mut SeededRng) -> NodeAnswer {
     let request = v1::ReadRequest {
-        nonce: Bytes::copy_from_slice(&dice.bytes::<32>()),
+        nonce: Bytes::copy_from_slice(&rng.bytes::<32>()),
         path: key.path(),
         purpose: "clocks".to_owned(),
         ..v1::ReadRequest::default()
     };
     let request = v1::Request::from(request::Kind::Read(request));
     let bytes = Bytes::from(request.encode_to_vec());
-    match probe.ask(node, bytes, REQUEST_WITHIN).await {
+    match probe.ask(node, bytes, REQUEST_TIMEOUT).await {
         Ok((response::Result::Read(_), Some(_))) => NodeAnswer::Released,
         Ok((response::Result::Error(error), _)) => {
             NodeAnswer::Refused(Code::from_number(error.code).unwrap_or(Code::Internal))

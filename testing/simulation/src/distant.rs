@@ -1,67 +1,67 @@
-//! Reads a secret that is rewritten all the time, from two followers at different distances from the leader. They hardly
-//! ever have the same latest version.
+//! A scenario that reads a constantly rewritten secret from two followers with different latencies to the leader. The
+//! followers hardly ever have the same latest version.
 
 use crate::check::{self, Violation};
 use crate::error::RunError;
-use crate::grants::Key;
+use crate::grants::SecretRef;
 use crate::history::{Answer, EventKind};
-use crate::limits::SETUP;
+use crate::limits::SETUP_TIMEOUT;
 use crate::net::{Party, Rule};
-use crate::schedule::parts;
+use crate::schedule::wait_for_roles;
 use crate::workload::Level;
 use crate::world::{World, simulate};
 use std::time::Duration;
 use symbolon_sabotage::Bug;
 
 /// How much longer the leader's messages take to the distant follower, ms: the time of several writes.
-const DISTANCE_MS: u64 = 300;
+const EXTRA_LATENCY_MS: u64 = 300;
 /// Time for the clients to find out which nodes they cannot reach.
 const WARM_UP: Duration = Duration::from_secs(4);
 /// How long the reader reads.
 const DURATION: Duration = Duration::from_secs(4);
 
-/// What the reader got.
+/// The result of the scenario.
 #[derive(Debug)]
-pub struct Reads {
+pub struct ScenarioResult {
     /// Violated invariants, linearizability among them.
     pub violations: Vec<Violation>,
-    /// Reads that returned a value while the secret was being rewritten.
+    /// The number of reads that returned a value while the secret was being rewritten.
     pub values: usize,
-    /// Acknowledged writes.
+    /// The number of acknowledged writes.
     pub writes: usize,
 }
 
-/// Plays the scenario.
+/// Runs the scenario, with a seeded bug if one is given.
 ///
 /// # Errors
 /// [`RunError`] if the cluster cannot be set up.
-pub fn play(seed: u64, bug: Option<Bug>) -> Result<Reads, RunError> {
+pub fn run_scenario(seed: u64, bug: Option<Bug>) -> Result<ScenarioResult, RunError> {
     simulate(seed, bug, async {
-        perform(World::start(seed, 2, None, None).await?).await
+        run_in_world(World::start(seed, 2, None, None).await?).await
     })?
 }
 
-async fn perform(mut world: World) -> Result<Reads, RunError> {
-    let late = |what| RunError::Late {
+async fn run_in_world(mut world: World) -> Result<ScenarioResult, RunError> {
+    let timeout_error = |what| RunError::Late {
         what,
-        within_s: SETUP.as_secs(),
+        within_s: SETUP_TIMEOUT.as_secs(),
     };
-    let key = Key { folder: 0, secret: 0 };
+    let key = SecretRef { folder: 0, secret: 0 };
     let (Some(mut reader), Some(mut writer)) = (world.agents.pop(), world.agents.pop()) else {
-        return Err(late("two agents"));
+        return Err(timeout_error("two agents"));
     };
     if !writer.put(key, Level::Full).await {
-        return Err(late("the first write"));
+        return Err(timeout_error("the first write"));
     }
-    let (leader, followers) = parts(&world.cluster)
+    let (leader, followers) = wait_for_roles(&world.cluster)
         .await
-        .ok_or_else(|| late("agreement on a leader"))?;
-    let distant = *followers.first().ok_or_else(|| late("a follower"))?;
-    let net = &world.site.net;
-    net.impose(Rule::Slow(Party::Node(leader), Party::Node(distant), DISTANCE_MS));
+        .ok_or_else(|| timeout_error("agreement on a leader"))?;
+    let distant = *followers.first().ok_or_else(|| timeout_error("a follower"))?;
+    let net = &world.environment.net;
+    net.add_rule(Rule::Slow(Party::Node(leader), Party::Node(distant), EXTRA_LATENCY_MS));
     // The reader needs both followers, and the writer does not wait for the distant one.
-    net.impose(Rule::Cut(Party::Client(reader.agent), Party::Node(leader)));
-    net.impose(Rule::Cut(Party::Client(writer.agent), Party::Node(distant)));
+    net.add_rule(Rule::Cut(Party::Client(reader.agent), Party::Node(leader)));
+    net.add_rule(Rule::Cut(Party::Client(writer.agent), Party::Node(distant)));
 
     let mut writes = 0;
     let writing = async {
@@ -82,18 +82,18 @@ async fn perform(mut world: World) -> Result<Reads, RunError> {
         _ = writing => {}
         _ = reading => {}
     }
-    let events = world.site.recorder.events();
-    let is_value = |what: &&EventKind| {
+    let events = world.environment.recorder.events();
+    let is_value = |kind: &&EventKind| {
         matches!(
-            what,
+            kind,
             EventKind::Answered {
                 answer: Answer::Value { .. },
                 ..
             }
         )
     };
-    Ok(Reads {
-        violations: check::meanwhile(&events),
+    Ok(ScenarioResult {
+        violations: check::partial_run(&events),
         values: events.iter().map(|event| &event.what).filter(is_value).count(),
         writes,
     })

@@ -1,41 +1,54 @@
-//! A two-faced node: it shows each other node a boot of its own, and under it agrees with whatever that node believes.
+//! An equivocating node. It shows each other node a different boot, and under that boot signs whatever history that
+//! node has.
 
-use crate::environment::Site;
-use crate::hardware::{Hardware, Keys};
+use crate::environment::Environment;
+use crate::hardware::{BootCredentials, Hardware};
 use crate::history::EventKind;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use symbolon_node_core::sabotage::Faces;
+use symbolon_node_core::sabotage::FakeHeads;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// One boot for each other node.
-pub(crate) fn make(hardware: &Hardware, site: &Arc<Site>, own: &Signer) -> Faces {
-    let faces = site.others(hardware.node).into_iter().map(|other| {
-        let boot_counter = own.boot_counter.saturating_add(other.into());
-        let signer = Signer { boot_counter, ..*own };
-        (other, (signer, hardware.keys(&site.roster, &signer)))
+/// Creates a separate boot for each other node, and returns the function that produces the gossip for each of them.
+pub(crate) fn create_boots(hardware: &Hardware, environment: &Arc<Environment>, real_signer: &Signer) -> FakeHeads {
+    let faces = environment.others(hardware.node).into_iter().map(|other| {
+        let boot_counter = real_signer.boot_counter.saturating_add(other.into());
+        let signer = Signer {
+            boot_counter,
+            ..*real_signer
+        };
+        (
+            other,
+            (signer, hardware.generate_boot_keys(&environment.roster, &signer)),
+        )
     });
-    let faces: BTreeMap<u16, (Signer, Keys)> = faces.collect();
-    let site = Arc::clone(site);
-    Arc::new(move |with, contested| Some(agree(&site, with, faces.get(&with)?, contested)))
+    let faces: BTreeMap<u16, (Signer, BootCredentials)> = faces.collect();
+    let environment = Arc::clone(environment);
+    Arc::new(move |peer, contested| Some(matching_gossip(&environment, peer, faces.get(&peer)?, contested)))
 }
 
-/// It knows the other node's history because it made it up.
-fn agree(site: &Site, with: u16, (signer, keys): &(Signer, Keys), contested: &[u64]) -> v1::Gossip {
-    let events = site.recorder.events();
-    let heads = contested.iter().filter_map(|asked| {
+/// Returns gossip with signed heads that match `peer`'s chain at the `contested` indices. The malicious node knows the
+/// peer's history because it made that history up.
+fn matching_gossip(
+    environment: &Environment,
+    peer: u16,
+    (signer, keys): &(Signer, BootCredentials),
+    contested: &[u64],
+) -> v1::Gossip {
+    let events = environment.recorder.events();
+    let heads = contested.iter().filter_map(|contested_index| {
         let chain = events.iter().find_map(|event| match &event.what {
-            EventKind::Applied { node, index, chain, .. } if *node == with && index == asked => Some(*chain),
+            EventKind::Applied { node, index, chain, .. } if *node == peer && index == contested_index => Some(*chain),
             _ => None,
         })?;
         Some(v1::Head {
             node: signer.node.into(),
             boot_counter: signer.boot_counter,
-            index: *asked,
+            index: *contested_index,
             chain: Bytes::copy_from_slice(&chain),
-            signature: Bytes::copy_from_slice(&keys.signing.sign(&signer.head(*asked, &chain))),
+            signature: Bytes::copy_from_slice(&keys.signing.sign(&signer.head(*contested_index, &chain))),
         })
     });
     v1::Gossip {

@@ -2,20 +2,20 @@
 
 use crate::cluster::Cluster;
 use crate::history::EventKind;
-use crate::limits::{CLOCK_OFF_MS, NODES, SYNC};
+use crate::limits::{CLOCK_SKEW_MAX_MS, NODES, SYNC_DELAY};
 use crate::net::{Party, Rule};
-use crate::rng::Dice;
+use crate::rng::SeededRng;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a node is down while its failed disk is replaced.
-const SWAP: Duration = Duration::from_millis(100);
-/// Clocks jump by one hour, ms.
+const DISK_SWAP_TIME: Duration = Duration::from_millis(100);
+/// The size of a clock jump: one hour, in milliseconds.
 const HOUR_MS: i64 = 3_600_000;
-/// One node's clock is wrong for at most this long, ms.
-const CLOCK_MS: u64 = 90_000;
+/// The longest time for which one node's clock is wrong, in milliseconds.
+const CLOCK_FAULT_MAX_MS: u64 = 90_000;
 
-/// One thing that goes wrong.
+/// A fault that the simulation injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// A node loses power, and with it its unsynced data.
@@ -46,7 +46,7 @@ pub enum Fault {
     SlowDisk(u16, u64),
     /// A node's disk fails its syncs, until the node restarts with a working one.
     BadDisk(u16),
-    /// A node's disk is full but for its reserve.
+    /// A node's disk is full except for its reserved space.
     FullDisk(u16),
     /// A node's wall clock is off by this much, ms.
     ClockOff(u16, i64),
@@ -62,49 +62,49 @@ pub enum Fault {
 
 /// A fault, when it begins and how long it lasts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Scheduled {
-    /// Its start, virtual ms after the workload began.
+pub struct ScheduledFault {
+    /// The start of the fault, in virtual milliseconds after the workload began.
     pub at_ms: u64,
-    /// Its duration, ms.
-    pub lasts_ms: u64,
+    /// The duration of the fault, in milliseconds.
+    pub duration_ms: u64,
     /// The fault.
     pub fault: Fault,
 }
 
-/// Draws the faults of a run of `for_ms`. All of them end by then.
-pub fn schedule(seed: u64, for_ms: u64) -> Vec<Scheduled> {
+/// Generates the faults of a run that lasts `run_ms`. All of them end within the run.
+pub fn schedule(seed: u64, run_ms: u64) -> Vec<ScheduledFault> {
     let nodes: Vec<u16> = (1..=NODES).collect();
-    let mut faults = Faults::new(seed, for_ms);
+    let mut faults = FaultGenerator::new(seed, run_ms);
     std::iter::from_fn(|| faults.next(&nodes)).collect()
 }
 
-/// Draws one fault after the other.
-pub(crate) struct Faults {
-    dice: Dice,
+/// A seeded generator of the faults of one run.
+pub(crate) struct FaultGenerator {
+    rng: SeededRng,
     at_ms: u64,
-    for_ms: u64,
-    clocks_right_from_ms: u64,
+    run_ms: u64,
+    clock_fault_end_ms: u64,
 }
 
-impl Faults {
-    /// For a run of `for_ms`.
-    pub(crate) fn new(seed: u64, for_ms: u64) -> Self {
-        let mut dice = Dice::new(seed, "faults");
+impl FaultGenerator {
+    /// Creates the generator for a run that lasts `run_ms`.
+    pub(crate) fn new(seed: u64, run_ms: u64) -> Self {
+        let mut rng = SeededRng::new(seed, "faults");
         Self {
-            at_ms: dice.between((200, 1_000)),
-            for_ms,
-            clocks_right_from_ms: 0,
-            dice,
+            at_ms: rng.between((200, 1_000)),
+            run_ms,
+            clock_fault_end_ms: 0,
+            rng,
         }
     }
 
-    /// The next one, which concerns some of `nodes`; `None` once the time is up.
-    pub(crate) fn next(&mut self, nodes: &[u16]) -> Option<Scheduled> {
+    /// Returns the next fault, which affects some of `nodes`, or `None` once the run's time is up.
+    pub(crate) fn next(&mut self, nodes: &[u16]) -> Option<ScheduledFault> {
         let Self {
-            dice,
+            rng: dice,
             at_ms: next_ms,
-            for_ms,
-            clocks_right_from_ms,
+            run_ms: for_ms,
+            clock_fault_end_ms: clocks_right_from_ms,
         } = self;
         let (at_ms, for_ms) = (*next_ms, *for_ms);
         if at_ms >= for_ms {
@@ -112,38 +112,38 @@ impl Faults {
         }
         // Only one clock fault at a time: if t clocks are ahead by the same amount, log time follows them permanently.
         let fault = loop {
-            let fault = draw(dice, nodes);
-            if !fault.is_of_clocks() || at_ms >= *clocks_right_from_ms {
+            let fault = random_fault(dice, nodes);
+            if !fault.affects_clocks() || at_ms >= *clocks_right_from_ms {
                 break fault;
             }
         };
-        let lasts_ms = match fault {
+        let duration_ms = match fault {
             // Some outages are long enough to require an election or a snapshot.
             Fault::PowerCut(_) | Fault::PowerCutEverywhere | Fault::PowerCutAfterRelease(_) => {
                 dice.between((50, 4_000))
             }
             // Some last until the clock and log time differ by more than is tolerated, if the run is long enough.
-            Fault::ClockOff(..) | Fault::ClockStill(_) => dice.between((1_000, CLOCK_MS)),
+            Fault::ClockOff(..) | Fault::ClockStill(_) => dice.between((1_000, CLOCK_FAULT_MAX_MS)),
             _ => dice.between((200, 4_000)),
         };
-        if fault.is_of_clocks() {
-            *clocks_right_from_ms = at_ms + lasts_ms;
+        if fault.affects_clocks() {
+            *clocks_right_from_ms = at_ms + duration_ms;
         }
         *next_ms += dice.between((200, 2_500));
-        Some(Scheduled {
+        Some(ScheduledFault {
             at_ms,
-            lasts_ms: lasts_ms.min(for_ms - at_ms),
+            duration_ms: duration_ms.min(for_ms - at_ms),
             fault,
         })
     }
 }
 
-fn draw(dice: &mut Dice, nodes: &[u16]) -> Fault {
-    let a = dice.pick(nodes).copied().unwrap_or(1);
+fn random_fault(rng: &mut SeededRng, nodes: &[u16]) -> Fault {
+    let a = rng.pick(nodes).copied().unwrap_or(1);
     let after = nodes.iter().skip_while(|node| **node != a).nth(1);
     let b = after.or(nodes.first()).copied().unwrap_or(a);
-    let (from, to) = if dice.percent(50) { (a, b) } else { (b, a) };
-    match dice.between((1, 100)) {
+    let (from, to) = if rng.percent(50) { (a, b) } else { (b, a) };
+    match rng.between((1, 100)) {
         1..=12 => Fault::PowerCut(a),
         13..=14 => Fault::BadDisk(a),
         15..=18 => Fault::PowerCutEverywhere,
@@ -154,49 +154,49 @@ fn draw(dice: &mut Dice, nodes: &[u16]) -> Fault {
         53..=54 => Fault::FullDisk(a),
         55..=59 => Fault::Unplugged(a),
         60..=66 => Fault::CutWay(from, to),
-        67..=72 => Fault::Slow(a, dice.between((20, 600))),
-        73..=79 => Fault::SlowWay(from, to, dice.between((50, 1_800))),
-        80..=84 => Fault::Lossy(dice.between((2, 25))),
-        85..=88 => Fault::Twice(dice.between((5, 50))),
-        89..=93 => Fault::SlowDisk(a, dice.between((10, 400))),
+        67..=72 => Fault::Slow(a, rng.between((20, 600))),
+        73..=79 => Fault::SlowWay(from, to, rng.between((50, 1_800))),
+        80..=84 => Fault::Lossy(rng.between((2, 25))),
+        85..=88 => Fault::Twice(rng.between((5, 50))),
+        89..=93 => Fault::SlowDisk(a, rng.between((10, 400))),
         94..=96 => {
-            let far = match dice.percent(50) {
+            let offset_ms = match rng.percent(50) {
                 true => HOUR_MS,
-                false => i64::try_from(dice.between((CLOCK_OFF_MS, 90_000))).unwrap_or(0),
+                false => i64::try_from(rng.between((CLOCK_SKEW_MAX_MS, 90_000))).unwrap_or(0),
             };
-            Fault::ClockOff(a, if dice.percent(50) { far } else { -far })
+            Fault::ClockOff(a, if rng.percent(50) { offset_ms } else { -offset_ms })
         }
         97 => Fault::ClockStill(a),
-        98 if dice.percent(50) => Fault::ClocksStill,
+        98 if rng.percent(50) => Fault::ClocksStill,
         98 => Fault::ClocksOff(-HOUR_MS),
         _ => Fault::Election(a),
     }
 }
 
 impl Fault {
-    /// Whether it affects clocks.
-    const fn is_of_clocks(self) -> bool {
+    /// Returns whether this fault affects clocks.
+    const fn affects_clocks(self) -> bool {
         matches!(
             self,
             Self::ClockOff(..) | Self::ClockStill(_) | Self::ClocksOff(_) | Self::ClocksStill
         )
     }
 
-    /// The network rules that this fault imposes.
+    /// Returns the network rules that this fault imposes.
     fn rules(self, nodes: &[u16], clients: u16) -> Vec<Rule> {
         let node = Party::Node;
         let others = |a: u16| nodes.iter().copied().filter(move |other| *other != a);
         let deaf = |a: u16| others(a).map(move |other| Rule::Cut(node(other), node(a)));
         let mute = |a: u16| others(a).map(move |other| Rule::Cut(node(a), node(other)));
-        let alone = |a: u16| deaf(a).chain(mute(a));
+        let isolate = |a: u16| deaf(a).chain(mute(a));
         match self {
-            Self::Isolated(a) => alone(a).collect(),
+            Self::Isolated(a) => isolate(a).collect(),
             Self::Deaf(a) => deaf(a).collect(),
             Self::Mute(a) => mute(a).collect(),
             Self::Unplugged(a) => {
                 let clients = (1..=clients).map(Party::Client);
                 let cut = clients.flat_map(|client| [Rule::Cut(client, node(a)), Rule::Cut(node(a), client)]);
-                alone(a).chain(cut).collect()
+                isolate(a).chain(cut).collect()
             }
             Self::CutWay(a, b) => vec![Rule::Cut(node(a), node(b))],
             Self::SlowWay(a, b, ms) => vec![Rule::Slow(node(a), node(b), ms)],
@@ -216,26 +216,30 @@ impl Fault {
     }
 }
 
-/// Starts one fault at its time, and ends it.
-pub(crate) async fn play(cluster: Arc<Cluster>, scheduled: Scheduled, clients: u16) {
-    let Scheduled { at_ms, lasts_ms, fault } = scheduled;
+/// Injects one fault at its scheduled time, and removes it after its duration.
+pub(crate) async fn inject(cluster: Arc<Cluster>, scheduled: ScheduledFault, clients: u16) {
+    let ScheduledFault {
+        at_ms,
+        duration_ms: lasts_ms,
+        fault,
+    } = scheduled;
     tokio::time::sleep(Duration::from_millis(at_ms)).await;
-    let net = &cluster.site.net;
-    let lasts = Duration::from_millis(lasts_ms);
+    let net = &cluster.environment.net;
+    let duration = Duration::from_millis(lasts_ms);
     cluster
-        .site
+        .environment
         .recorder
-        .note(EventKind::Fault(format!("{fault:?} for {lasts_ms} ms")));
+        .record(EventKind::Fault(format!("{fault:?} for {lasts_ms} ms")));
     let machine = |node: u16| cluster.machines.get(&node);
     match fault {
-        Fault::PowerCut(node) => return cluster.cut_power_for(node, lasts),
+        Fault::PowerCut(node) => return cluster.cut_power_for(node, duration),
         Fault::PowerCutEverywhere => {
             for node in cluster.nodes() {
-                cluster.cut_power_for(node, lasts);
+                cluster.cut_power_for(node, duration);
             }
             return;
         }
-        Fault::PowerCutAfterRelease(node) => return cluster.arm(node, lasts),
+        Fault::PowerCutAfterRelease(node) => return cluster.cut_power_after_release(node, duration),
         Fault::SlowDisk(node, ms) => {
             if let Some(machine) = machine(node) {
                 machine.disk.set_sync_delay(Duration::from_millis(ms));
@@ -248,27 +252,27 @@ pub(crate) async fn play(cluster: Arc<Cluster>, scheduled: Scheduled, clients: u
         }
         Fault::FullDisk(node) => {
             if let Some(machine) = machine(node) {
-                machine.disk.set_reserve_used(true);
+                machine.disk.set_only_reserve_left(true);
             }
         }
         Fault::ClockOff(node, off_ms) => {
             if let Some(machine) = machine(node) {
-                machine.clock.set_off_ms(off_ms);
+                machine.clock.set_offset_ms(off_ms);
             }
         }
         Fault::ClockStill(node) => {
             if let Some(machine) = machine(node) {
-                machine.clock.stand_still();
+                machine.clock.stop();
             }
         }
         Fault::ClocksOff(off_ms) => {
             for machine in cluster.machines.values() {
-                machine.clock.set_off_ms(off_ms);
+                machine.clock.set_offset_ms(off_ms);
             }
         }
         Fault::ClocksStill => {
             for machine in cluster.machines.values() {
-                machine.clock.stand_still();
+                machine.clock.stop();
             }
         }
         Fault::Election(node) => {
@@ -279,37 +283,41 @@ pub(crate) async fn play(cluster: Arc<Cluster>, scheduled: Scheduled, clients: u
         }
         _ => {}
     }
+
+    // Apply the fault's network rules for its duration.
     let rules = fault.rules(&cluster.nodes(), clients).into_iter();
-    let rules: Vec<_> = rules.map(|rule| net.impose(rule)).collect();
-    tokio::time::sleep(lasts).await;
+    let rules: Vec<_> = rules.map(|rule| net.add_rule(rule)).collect();
+    tokio::time::sleep(duration).await;
     for rule in rules {
-        net.lift(rule);
+        net.remove_rule(rule);
     }
+
+    // Repair the disks and clocks.
     match fault {
         Fault::SlowDisk(node, _) => {
             if let Some(machine) = machine(node) {
-                machine.disk.set_sync_delay(SYNC);
+                machine.disk.set_sync_delay(SYNC_DELAY);
             }
         }
         Fault::BadDisk(node) => {
             if let Some(machine) = machine(node) {
                 machine.disk.set_syncs_fail(false);
             }
-            cluster.cut_power_for(node, SWAP);
+            cluster.cut_power_for(node, DISK_SWAP_TIME);
         }
         Fault::FullDisk(node) => {
             if let Some(machine) = machine(node) {
-                machine.disk.set_reserve_used(false);
+                machine.disk.set_only_reserve_left(false);
             }
         }
         Fault::ClockOff(node, _) | Fault::ClockStill(node) => {
             if let Some(machine) = machine(node) {
-                machine.clock.set_right();
+                machine.clock.reset();
             }
         }
         Fault::ClocksOff(_) | Fault::ClocksStill => {
             for machine in cluster.machines.values() {
-                machine.clock.set_right();
+                machine.clock.reset();
             }
         }
         _ => {}
@@ -326,7 +334,11 @@ mod tests {
         for seed in 0..200 {
             let faults = schedule(seed, 20_000);
             assert!(faults.len() >= 5, "seed {seed}: {}", faults.len());
-            assert!(faults.iter().all(|one| one.at_ms + one.lasts_ms <= 20_000));
+            assert!(
+                faults
+                    .iter()
+                    .all(|scheduled| scheduled.at_ms + scheduled.duration_ms <= 20_000)
+            );
         }
     }
 
@@ -334,10 +346,13 @@ mod tests {
     fn clock_faults_never_overlap() {
         for seed in 0..300 {
             let faults = schedule(seed, 300_000);
-            let of_clocks: Vec<_> = faults.iter().filter(|one| one.fault.is_of_clocks()).collect();
-            for pair in of_clocks.windows(2) {
+            let clock_faults: Vec<_> = faults
+                .iter()
+                .filter(|scheduled| scheduled.fault.affects_clocks())
+                .collect();
+            for pair in clock_faults.windows(2) {
                 assert!(
-                    pair[0].at_ms + pair[0].lasts_ms <= pair[1].at_ms,
+                    pair[0].at_ms + pair[0].duration_ms <= pair[1].at_ms,
                     "seed {seed}: {pair:?}"
                 );
             }
@@ -346,11 +361,11 @@ mod tests {
 
     #[test]
     fn every_kind_of_fault_happens() {
-        let all: Vec<Fault> = (0..600)
+        let faults: Vec<Fault> = (0..600)
             .flat_map(|seed| schedule(seed, 20_000))
-            .map(|one| one.fault)
+            .map(|scheduled| scheduled.fault)
             .collect();
-        let mut kinds: Vec<_> = all.iter().map(discriminant).collect();
+        let mut kinds: Vec<_> = faults.iter().map(discriminant).collect();
         kinds.dedup();
         let mut distinct = Vec::new();
         for kind in kinds {

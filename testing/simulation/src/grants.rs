@@ -8,57 +8,57 @@ pub const FOLDERS: u8 = 2;
 /// Number of secrets in each folder.
 pub const SECRETS_PER_FOLDER: u8 = 2;
 
-/// Policy files that grant a right have this prefix, then agent and folder.
-const READ: &str = "read-";
-const CEDAR: &str = ".cedar";
+/// The name prefix of policy files that grant read access. The agent and the folder follow it.
+const READ_POLICY_PREFIX: &str = "read-";
+const POLICY_EXTENSION: &str = ".cedar";
 
-/// Name of an agent in policies.
+/// Returns the name of an agent in policies.
 pub(crate) fn agent_name(agent: u16) -> String {
     format!("spiffe://sim/agent/{agent}")
 }
 
-/// One secret of the simulation.
+/// The identifier of one secret in the simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key {
-    /// Its folder.
+pub struct SecretRef {
+    /// The number of the secret's folder.
     pub folder: u8,
-    /// Its number within the folder.
+    /// The secret's number within its folder.
     pub secret: u8,
 }
 
-impl Key {
-    /// All secrets.
+impl SecretRef {
+    /// Returns all secrets of the simulation.
     pub fn all() -> Vec<Self> {
-        let of = |folder| (0..SECRETS_PER_FOLDER).map(move |secret| Self { folder, secret });
-        (0..FOLDERS).flat_map(of).collect()
+        let in_folder = |folder| (0..SECRETS_PER_FOLDER).map(move |secret| Self { folder, secret });
+        (0..FOLDERS).flat_map(in_folder).collect()
     }
 
-    /// Its path.
+    /// Returns the secret's path.
     #[must_use]
     pub fn path(self) -> String {
         format!("folder-{}/secret-{}", self.folder, self.secret)
     }
 }
 
-/// Which agent may read in which folder. Every registered agent may write everywhere.
+/// The read permissions, as pairs of an agent and a folder. Every registered agent may write everywhere.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Grants(BTreeSet<(u16, u8)>);
 
 impl Grants {
-    /// All agents up to `agents` read everything.
+    /// Returns grants that let agents 1 to `agents` read every folder.
     #[must_use]
     pub fn everything(agents: u16) -> Self {
-        let of = |agent| (0..FOLDERS).map(move |folder| (agent, folder));
-        Self((1..=agents).flat_map(of).collect())
+        let for_agent = |agent| (0..FOLDERS).map(move |folder| (agent, folder));
+        Self((1..=agents).flat_map(for_agent).collect())
     }
 
-    /// Whether `agent` may read in `folder`.
+    /// Returns whether `agent` may read in `folder`.
     #[must_use]
-    pub fn allow(&self, agent: u16, folder: u8) -> bool {
+    pub fn allows(&self, agent: u16, folder: u8) -> bool {
         self.0.contains(&(agent, folder))
     }
 
-    /// These grants with one of them added, or removed if it was there.
+    /// Returns a copy in which `agent`'s access to `folder` is added, or removed if it was there.
     #[must_use]
     pub fn toggled(&self, agent: u16, folder: u8) -> Self {
         let mut other = self.clone();
@@ -68,8 +68,8 @@ impl Grants {
         other
     }
 
-    /// As Cedar policies: one file for the writers' rights and one for each grant, so that a change only needs the
-    /// changed file to be checked.
+    /// Converts the grants to Cedar policies. There is one file for write access and one for each grant, so that a
+    /// change only needs the changed file to be checked.
     #[must_use]
     pub fn to_sources(&self) -> Vec<v1::PolicySource> {
         let write = "@id(\"write\") permit(principal, action in [Action::\"write\", Action::\"delete\", \
@@ -79,7 +79,7 @@ impl Grants {
             text: write.to_owned(),
         }];
         sources.extend(self.0.iter().map(|(agent, folder)| v1::PolicySource {
-            name: format!("{READ}{agent}-{folder}{CEDAR}"),
+            name: format!("{READ_POLICY_PREFIX}{agent}-{folder}{POLICY_EXTENSION}"),
             text: format!(
                 "@id(\"read-{agent}-{folder}\") permit(principal == Agent::\"{}\", action == Action::\"read\", resource in \
                  Folder::\"folder-{folder}\");\n",
@@ -92,11 +92,15 @@ impl Grants {
     /// Parses the output of [`Grants::to_sources`]; `None` for anything else.
     #[must_use]
     pub fn parse(sources: &[v1::PolicySource]) -> Option<Self> {
-        let one = |source: &v1::PolicySource| {
-            let (agent, folder) = source.name.strip_prefix(READ)?.strip_suffix(CEDAR)?.split_once('-')?;
+        let parse_grant = |source: &v1::PolicySource| {
+            let (agent, folder) = source
+                .name
+                .strip_prefix(READ_POLICY_PREFIX)?
+                .strip_suffix(POLICY_EXTENSION)?
+                .split_once('-')?;
             Some((agent.parse().ok()?, folder.parse().ok()?))
         };
-        let grants = Self(sources.iter().filter_map(one).collect());
+        let grants = Self(sources.iter().filter_map(parse_grant).collect());
         (grants.to_sources() == sources).then_some(grants)
     }
 }
@@ -109,7 +113,7 @@ mod tests {
     #[test]
     fn grants_are_parsed_only_from_their_own_policies() {
         let grants = Grants::everything(4).toggled(2, 1);
-        assert!(grants.allow(2, 0) && !grants.allow(2, 1));
+        assert!(grants.allows(2, 0) && !grants.allows(2, 1));
         let mut sources = grants.to_sources();
         assert_eq!(Grants::parse(&sources), Some(grants));
         sources[1].text = "permit(principal, action, resource);".to_owned();

@@ -1,7 +1,8 @@
-//! The events of a run, in order of time, because everything runs on one thread. Checkers read nothing else.
+//! The history of a run: its events, which are totally ordered because everything runs on one thread. The checkers read
+//! nothing else.
 
-use crate::clock::Epoch;
-use crate::grants::{Grants, Key};
+use crate::clock::StartTime;
+use crate::grants::{Grants, SecretRef};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use symbolon_crypto::Hash;
@@ -9,19 +10,19 @@ use symbolon_crypto::enc::sha256;
 use symbolon_linearizability::secret::VersionChange as Alteration;
 use symbolon_wire::Code;
 
-/// A place in the history.
+/// The position of an event in the history.
 pub type Moment = usize;
 
-/// One event.
+/// One event in the history of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// Virtual time, ms.
     pub at_ms: u64,
-    /// What happened.
+    /// The kind of the event, with its details.
     pub what: EventKind,
 }
 
-/// What can happen.
+/// The kinds of events in a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventKind {
     /// A fault began.
@@ -30,7 +31,7 @@ pub enum EventKind {
     Started {
         /// The node.
         node: u16,
-        /// Its boot.
+        /// The node's boot counter.
         boot: u64,
     },
     /// A node lost power, and with it its unsynced data.
@@ -42,7 +43,7 @@ pub enum EventKind {
     Kept {
         /// The node.
         node: u16,
-        /// Its leaves, from the first.
+        /// All leaves of the audit log, in order.
         leaves: Vec<Leaf>,
     },
     /// A node applied an entry.
@@ -53,10 +54,10 @@ pub enum EventKind {
         index: u64,
         /// The chain value at that index.
         chain: Hash,
-        /// Its content, as far as the checkers need it.
+        /// The parts of the entry that the checkers need.
         entry: Entry,
     },
-    /// A node signed its state root at a mark.
+    /// A node signed its state root at a snapshot mark.
     Marked {
         /// The node.
         node: u16,
@@ -69,13 +70,13 @@ pub enum EventKind {
     TookOver {
         /// The node.
         node: u16,
-        /// The index of the last entry in it.
+        /// The index of the last entry in the snapshot.
         index: u64,
     },
-    /// A fragment left a node.
+    /// A node released a fragment to a client.
     Released(Release),
-    /// A node froze: its log is contradicted, and fewer than t nodes agree with it. It releases nothing and takes no
-    /// part in the agreement.
+    /// A node froze, because its log is contradicted and fewer than t nodes agree with it. It releases nothing and
+    /// takes no part in consensus.
     Froze {
         /// The node.
         node: u16,
@@ -94,18 +95,18 @@ pub enum EventKind {
         /// The node that noticed.
         by: u16,
     },
-    /// A node blamed another node or a dealing. Without a liar that is a violation.
+    /// A node blamed another node or a dealing. In a run without a malicious node, this is a violation.
     Blamed {
         /// The node that blames.
         by: u16,
         /// The reason.
         what: String,
     },
-    /// A client found that a node lies.
+    /// A client reported a node as misbehaving.
     Named {
         /// The node.
         node: u16,
-        /// What the client found.
+        /// A description of the misbehaviour.
         what: String,
     },
     /// A client began an operation.
@@ -121,38 +122,38 @@ pub enum EventKind {
     Answered {
         /// The operation's number.
         op: u64,
-        /// Its result.
+        /// The operation's result.
         answer: Answer,
     },
     /// All faults have ended, and all nodes run.
     Healed,
-    /// A write was acknowledged after healing.
+    /// The first write after the faults ended was acknowledged, which shows that there is a leader.
     Led,
-    /// All nodes serve, with one log.
+    /// All nodes are serving and have the same log.
     Healthy,
-    /// What a node still has of an acknowledged command after all nodes have lost their unsynced data.
+    /// The result of checking one node for an acknowledged command, after all nodes have lost their unsynced data.
     Found {
         /// The node.
         node: u16,
         /// The operation's number.
         op: u64,
-        /// Whether it has applied the log up to the index of the acknowledgement.
+        /// Whether the node has applied the log up to the acknowledged index.
         applied: bool,
-        /// Its chain value there; `None` on a node that installed a later snapshot.
+        /// The node's chain value at the acknowledged index, or `None` if the node installed a later snapshot.
         chain: Option<Hash>,
         /// The record hash of the version that was written.
         record: Option<Hash>,
     },
 }
 
-/// A log entry, as far as the checkers need it.
+/// The parts of a log entry that the checkers need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
-    /// It changed who may read.
+    /// A change of read permissions.
     Change(RightsChange),
-    /// It wrote the version with this record hash.
+    /// A write of the version with this record hash.
     Dealt(Hash),
-    /// A node confirmed its fragments of these entries.
+    /// A node's confirmation that its fragments of some dealings are valid.
     Confirmed {
         /// The node.
         node: u16,
@@ -163,32 +164,32 @@ pub enum Entry {
     Other,
 }
 
-/// An audit record, as far as the checkers need it.
+/// The parts of an audit record that the checkers need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leaf {
     /// Hash of the request.
     pub request: Hash,
     /// Fingerprint of the client's key.
     pub client_key: Hash,
-    /// Whether it was allowed to read.
+    /// Whether the request was a read and was allowed.
     pub allowed: bool,
     /// The version that the request was for.
     pub version: u64,
 }
 
-/// A change of the rights to read. The same signed command may be logged twice; only its first entry takes effect.
+/// A change of read permissions. The same signed command may be logged twice; only its first entry takes effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RightsChange {
     /// The command's nonce.
     pub nonce: Hash,
-    /// What it changed.
+    /// The change that the command made.
     pub kind: ChangeKind,
 }
 
-/// What changed.
+/// The kinds of changes to read permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeKind {
-    /// The policies.
+    /// The policies were replaced with these grants.
     Policies(Grants),
     /// An agent was registered.
     Registered(u16),
@@ -196,22 +197,22 @@ pub enum ChangeKind {
     Removed(u16),
 }
 
-/// A fragment that left a node.
+/// The release of a fragment by a node to an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release {
     /// The node.
     pub node: u16,
-    /// The agent that got it.
+    /// The agent that received the fragment.
     pub agent: u16,
     /// The secret.
-    pub key: Key,
-    /// Its version.
+    pub key: SecretRef,
+    /// The version of the secret.
     pub version: u64,
-    /// Its record hash: over value context, sharing context and dealing.
+    /// The version's record hash, which covers the value context, the sharing context and the dealing.
     pub record: Hash,
-    /// When the whole request had arrived.
+    /// The position in the history at which the whole request had arrived.
     pub arrived: Moment,
-    /// Applied index at the decision.
+    /// The log index that the node had applied when it decided.
     pub state_index: u64,
     /// Hash of the request.
     pub request: Hash,
@@ -225,44 +226,44 @@ pub struct Release {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Call {
     /// Reads the latest version.
-    Read(Key),
+    Read(SecretRef),
     /// Writes a version.
     Write {
         /// The secret.
-        key: Key,
+        key: SecretRef,
         /// The new version.
         version: u64,
         /// SHA-256 of the value.
         value: Hash,
-        /// How many nodes must have confirmed their fragment before it is acknowledged.
+        /// The number of nodes that must confirm their fragment before the write is acknowledged.
         confirmed_by: usize,
     },
     /// Deletes, undeletes or destroys a version.
     Alter {
         /// The secret.
-        key: Key,
+        key: SecretRef,
         /// The change.
         alteration: Alteration,
         /// The version.
         version: u64,
     },
-    /// Changes the rights to read.
+    /// Changes the read permissions.
     Change {
         /// The change.
         kind: ChangeKind,
-        /// The policy version that it replaces.
+        /// The policy version that the change replaces.
         previous: u64,
     },
 }
 
-/// How an operation ended.
+/// The outcome of a client's operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// A value was read.
     Value {
-        /// Its version.
+        /// The version that was read.
         version: u64,
-        /// Its record hash.
+        /// The version's record hash.
         record: Hash,
         /// SHA-256 of the value.
         value: Hash,
@@ -271,64 +272,65 @@ pub enum Answer {
     Nothing,
     /// A command was applied.
     Done {
-        /// Its log index.
+        /// The command's log index.
         index: u64,
-        /// The chain value there.
+        /// The chain value at the command's log index.
         chain: Hash,
         /// The record hash of the version that a write made.
         record: Option<Hash>,
     },
-    /// It was refused, without effect.
+    /// The operation was refused and had no effect.
     Refused(Code),
-    /// It failed: a read returned nothing, a command had no effect.
+    /// The operation failed: a read returned nothing, or a command had no effect.
     Failed(Code),
     /// A command may or may not have been applied.
     Unknown,
-    /// Something that honest nodes never answer, such as fragments that do not open: always a bug in the program.
+    /// An answer that honest nodes never give, such as fragments that do not decrypt the value. It always indicates a
+    /// bug.
     Wrong(String),
 }
 
-/// Writes the history.
+/// A shared handle that appends events to the history.
 #[derive(Debug, Clone)]
 pub(crate) struct Recorder {
-    epoch: Epoch,
+    start_time: StartTime,
     events: Arc<Mutex<Vec<Event>>>,
 }
 
 impl Recorder {
-    /// An empty history.
-    pub(crate) fn new(epoch: Epoch) -> Self {
+    /// Creates a recorder with an empty history.
+    pub(crate) fn new(start_time: StartTime) -> Self {
         Self {
-            epoch,
+            start_time,
             events: Arc::default(),
         }
     }
 
-    /// Records an event that happens now, and returns its place.
-    pub(crate) fn note(&self, what: EventKind) -> Moment {
-        let at_ms = self.epoch.elapsed_ms();
+    /// Records an event that happens now, and returns its position.
+    pub(crate) fn record(&self, kind: EventKind) -> Moment {
+        let at_ms = self.start_time.elapsed_ms();
         let mut events = self.events.lock();
-        events.push(Event { at_ms, what });
+        events.push(Event { at_ms, what: kind });
         events.len() - 1
     }
 
-    /// The place of the next event.
-    pub(crate) fn now(&self) -> Moment {
+    /// Returns the position that the next event will have.
+    pub(crate) fn next_position(&self) -> Moment {
         self.events.lock().len()
     }
 
-    /// Whether any event since `from` matches.
-    pub(crate) fn has(&self, from: Moment, like: impl Fn(&Event) -> bool) -> bool {
-        self.events.lock().iter().skip(from).any(like)
+    /// Returns whether any event from position `from` on matches `predicate`.
+    pub(crate) fn any_since(&self, from: Moment, predicate: impl Fn(&Event) -> bool) -> bool {
+        self.events.lock().iter().skip(from).any(predicate)
     }
 
-    /// All events so far.
+    /// Returns a copy of all events so far.
     pub(crate) fn events(&self) -> Vec<Event> {
         self.events.lock().clone()
     }
 }
 
-/// A digest of all events, in order. The same seed always gives the same digest.
+/// Returns a digest of all events, in order. The same seed always gives the same digest.
 pub fn trace(events: &[Event]) -> Hash {
     let lines: Vec<String> = events.iter().map(|event| format!("{event:?}\n")).collect();
     sha256(lines.concat().as_bytes())

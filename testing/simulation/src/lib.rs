@@ -1,9 +1,10 @@
 //! Simulates `state`, `custody` and `consensus` under faults, from one seed.
 //!
-//! One seed determines one run: three nodes (the real agreement, state machine, release gate, fragments and heads, over
-//! the in-memory twin of the real store), agents that write and read, operators that grant and revoke, and faults:
-//! power cuts that lose unsynced data, messages that are lost, late or duplicated, slow disks, wrong clocks. Time is
-//! virtual, everything runs on one thread, and all randomness comes from the seed, so a seed that fails always fails.
+//! One seed determines one run. A run has three nodes, agents that write and read, and operators that grant and revoke
+//! access. The nodes use the real consensus, state machine, release gate, fragments and heads, over an in-memory
+//! version of the real store. The faults are power cuts that lose unsynced data, messages that are lost, late or
+//! duplicated, slow disks and wrong clocks. Time is virtual, everything runs on one thread, and all randomness comes
+//! from the seed, so a seed that fails always fails.
 //!
 //! | module | is |
 //! |---|---|
@@ -16,13 +17,13 @@
 //! | `losses` | nodes that are lost, restored and replaced |
 //! | [`schedule`] | one follower held back, at every point of a policy change |
 //! | [`succession`] | nodes and operators before those of a run |
-//! | `hardware`, `way` | what a member runs on: disk, clocks, keys, ways to others |
-//! | `observe`, `watched` | what is recorded of members |
-//! | `line`, `workload` | what surrounds clients, and what they do |
-//! | `net`, `cluster`, `clock`, `dice` | network, machines, time, randomness |
+//! | `hardware`, `transport` | a member's disk, clocks, keys and connections |
+//! | `observe`, `recording_machine` | records the members' status and applied entries |
+//! | `client_environment`, `workload` | the clients' clock and connections, and their operations |
+//! | `net`, `cluster`, `clock`, `rng` | network, machines, time, randomness |
 //!
-//! Left out are the token, and TLS and QUIC: their randomness cannot be seeded, and tests with real processes cover
-//! them. See `docs/contributing/testing.md`.
+//! The HSM token, TLS and QUIC are not simulated, because their randomness cannot be seeded. Tests with real processes
+//! cover them. See `docs/contributing/testing.md`.
 #![forbid(unsafe_code)]
 
 #[cfg(test)]

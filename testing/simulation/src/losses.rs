@@ -1,15 +1,16 @@
-//! Nodes die for good and are replaced, others get old copies of their disks back, and replaced ones run on: all under the
-//! faults of every run, while agents write and read. At the end, any t nodes open everything.
+//! A scenario in which nodes are destroyed and replaced, are restored from old copies of their disks, or keep running
+//! after their replacement. The usual faults are injected meanwhile, and agents write and read. At the end, any t nodes
+//! must be enough to decrypt every secret.
 
 use crate::check::{self, Violation};
 use crate::cluster::{Cluster, SPARES};
-use crate::faults::{self, Faults, Scheduled};
-use crate::grants::Key;
+use crate::faults::{self, FaultGenerator, ScheduledFault};
+use crate::grants::SecretRef;
 use crate::history::{EventKind, trace};
-use crate::limits::HEALTH_WITHIN;
+use crate::limits::HEALTH_TIMEOUT;
 use crate::net::{Party, Rule};
-use crate::rng::Dice;
-use crate::run::{Report, heal, lose_power, recover, work};
+use crate::rng::SeededRng;
+use crate::run::{Report, heal, power_cycle_and_inspect, run_agent, wait_for_recovery};
 use crate::workload::{Agent, Operator};
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,55 +23,57 @@ use tokio::time::Instant;
 
 /// How often nodes are lost in a run.
 const ROUNDS: usize = 3;
-/// Faults end by then at the latest, virtual ms.
-const FAULTS_MS: u64 = 600_000;
-/// Time between a copy of a disk and its return, ms.
-const COPIED_MS: (u64, u64) = (500, 6_000);
-/// A client finds the other nodes within this time once some cannot be reached.
-const FOUND_WITHIN: Duration = Duration::from_secs(10);
+/// The time by which all faults have ended, in virtual milliseconds.
+const FAULT_PERIOD_MS: u64 = 600_000;
+/// The range of the time between copying a disk and restoring the copy, in milliseconds.
+const BACKUP_AGE_MS: (u64, u64) = (500, 6_000);
+/// The time that a client needs to find the other nodes once some are unreachable.
+const FAILOVER_TIME: Duration = Duration::from_secs(10);
 
-/// A replacement that takes longer has failed: it has outlasted all faults.
-const REPLACED_WITHIN: Duration = Duration::from_millis(FAULTS_MS + 120_000);
+/// The time limit for replacing nodes. A replacement that takes longer has outlasted all faults, and counts as failed.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_millis(FAULT_PERIOD_MS + 120_000);
 
-/// Plays one run in a cluster that has started.
-pub(crate) async fn play(world: World) -> Report {
+/// Runs the scenario in a cluster that has started.
+pub(crate) async fn run_scenario(world: World) -> Report {
     let World {
-        site,
+        environment: site,
         cluster,
         operator,
         mut agents,
-        clients: _surroundings,
+        client_guard: _client_environment,
     } = world;
-    let over = Arc::new(AtomicBool::new(false));
+    let stop = Arc::new(AtomicBool::new(false));
     let clients = u16::try_from(agents.len()).unwrap_or_default();
-    // It takes no part in the workload, and reads at the end.
+    // This agent takes no part in the workload, and reads at the end.
     let mut reader = agents.remove(0);
-    let working = agents
+    let workers = agents
         .into_iter()
-        .map(|agent| tokio::spawn(work(agent, Arc::clone(&over))));
-    let working: Vec<_> = working.collect();
-    let striking = tokio::spawn(strike(Arc::clone(&cluster), clients));
+        .map(|agent| tokio::spawn(run_agent(agent, Arc::clone(&stop))));
+    let workers: Vec<_> = workers.collect();
+    let fault_task = tokio::spawn(inject_faults(Arc::clone(&cluster), clients));
     let mut violations = lose_nodes(&cluster, &operator, &reader).await;
-    striking.abort();
+    fault_task.abort();
     heal(&cluster).await;
-    recover(&cluster, &mut reader).await;
-    over.store(true, Ordering::Relaxed);
-    for one in working {
+    wait_for_recovery(&cluster, &mut reader).await;
+    stop.store(true, Ordering::Relaxed);
+    for worker in workers {
         // A panic shows in the history: that client's operation never ends.
-        let _ = one.await;
+        let _ = worker.await;
     }
-    violations.extend(whole(&cluster).await);
-    violations.extend(open_everything(&cluster, &reader).await);
-    lose_power(&cluster).await;
-    let broken = |detail: String| violation("a node starts from what its disk holds", detail);
-    let troubles = cluster.troubles();
-    violations.extend(troubles.iter().map(|trouble| broken(trouble.to_string())));
+
+    // Check the invariants.
+    violations.extend(wait_for_repair(&cluster).await);
+    violations.extend(read_from_every_quorum(&cluster, &reader).await);
+    power_cycle_and_inspect(&cluster).await;
+    let start_violation = |detail: String| violation("a node starts from what its disk holds", detail);
+    let start_errors = cluster.take_start_errors();
+    violations.extend(start_errors.iter().map(|error| start_violation(error.to_string())));
     let events = site.recorder.events();
-    violations.extend(check::despite_losses(&events));
+    violations.extend(check::run_with_losses(&events));
     Report {
         seed: site.seed,
         trace: trace(&events),
-        virtual_ms: site.epoch.elapsed_ms(),
+        virtual_ms: site.start_time.elapsed_ms(),
         violations,
         events,
     }
@@ -80,57 +83,61 @@ fn violation(invariant: &'static str, detail: String) -> Violation {
     Violation { invariant, detail }
 }
 
-/// Faults, one after the other, at nodes that are there.
-async fn strike(cluster: Arc<Cluster>, clients: u16) {
+/// Injects faults, one after the other, into the current nodes.
+async fn inject_faults(cluster: Arc<Cluster>, clients: u16) {
     let began = Instant::now();
-    let mut faults = Faults::new(cluster.site.seed, FAULTS_MS);
+    let mut faults = FaultGenerator::new(cluster.environment.seed, FAULT_PERIOD_MS);
     while let Some(next) = faults.next(&cluster.nodes()) {
         tokio::time::sleep_until(began + Duration::from_millis(next.at_ms)).await;
-        tokio::spawn(faults::play(
+        tokio::spawn(faults::inject(
             Arc::clone(&cluster),
-            Scheduled { at_ms: 0, ..next },
+            ScheduledFault { at_ms: 0, ..next },
             clients,
         ));
     }
 }
 
-/// Loses up to n − t nodes at a time, and waits each time until the cluster is whole.
+/// Loses up to n − t nodes in each round, and waits each time until every node has its fragments again.
 async fn lose_nodes(cluster: &Arc<Cluster>, operator: &Operator, reader: &Agent) -> Vec<Violation> {
-    let roster = &cluster.site.roster;
-    let most = roster.nodes.len() - usize::from(roster.threshold);
-    let mut dice = Dice::new(cluster.site.seed, "lost nodes");
+    let roster = &cluster.environment.roster;
+    let max_lost = roster.nodes.len() - usize::from(roster.threshold);
+    let mut rng = SeededRng::new(cluster.environment.seed, "lost nodes");
     let mut spares = SPARES;
     for _ in 0..ROUNDS {
-        let late = whole(cluster).await;
-        if !late.is_empty() {
-            return late;
+        let violations = wait_for_repair(cluster).await;
+        if !violations.is_empty() {
+            return violations;
         }
         let disks = cluster.nodes().into_iter().filter_map(|node| {
             let machine = cluster.machines.get(&node)?;
             Some((node, machine.disk.copy()))
         });
         let copies: BTreeMap<u16, MemoryDisk> = disks.collect();
-        tokio::time::sleep(Duration::from_millis(dice.between(COPIED_MS))).await;
+        tokio::time::sleep(Duration::from_millis(rng.between(BACKUP_AGE_MS))).await;
+
+        // Choose the nodes to lose.
         let mut lost = BTreeSet::new();
-        let count = dice.between((1, u64::try_from(most).unwrap_or(1)));
+        let count = rng.between((1, u64::try_from(max_lost).unwrap_or(1)));
         while lost.len() < usize::try_from(count).unwrap_or(1) {
-            lost.extend(dice.pick(&cluster.nodes()));
+            lost.extend(rng.pick(&cluster.nodes()));
         }
+
+        // Restore each of them from its copy, destroy it, or replace it while it runs.
         let mut replaced = Vec::new();
         for node in lost {
-            let fate = dice.between((1, 5));
-            let what = match fate {
+            let fate = rng.between((1, 5));
+            let description = match fate {
                 1 | 2 => "gets an old copy of its disk back",
                 3 | 4 => "burns down",
                 _ => "is replaced while it runs",
             };
             cluster
-                .site
+                .environment
                 .recorder
-                .note(EventKind::Fault(format!("node {node} {what}")));
+                .record(EventKind::Fault(format!("node {node} {description}")));
             match fate {
-                1 | 2 => put_back(cluster, node, &copies).await,
-                3 | 4 => cluster.burn(node),
+                1 | 2 => restore_disk(cluster, node, &copies).await,
+                3 | 4 => cluster.destroy(node),
                 _ => {}
             }
             if fate > 2 {
@@ -140,13 +147,13 @@ async fn lose_nodes(cluster: &Arc<Cluster>, operator: &Operator, reader: &Agent)
         let joining: Vec<u16> = spares.by_ref().take(replaced.len()).collect();
         if !replaced.is_empty() {
             let replacing = replace(cluster, (operator, reader), &replaced, &joining);
-            if tokio::time::timeout(REPLACED_WITHIN, replacing).await.is_err() {
+            if tokio::time::timeout(REPLACEMENT_TIMEOUT, replacing).await.is_err() {
                 let detail = format!("{replaced:?} by {joining:?}: {}", describe(cluster));
                 return vec![violation("lost nodes are replaced", detail)];
             }
         }
     }
-    whole(cluster).await
+    wait_for_repair(cluster).await
 }
 
 /// Replaces nodes, and waits until the reader knows the new ones.
@@ -157,32 +164,32 @@ async fn replace(cluster: &Arc<Cluster>, (operator, reader): (&Operator, &Agent)
     while joining.iter().any(is_unknown) {
         // The call makes the client look for new nodes; its result does not matter.
         let _ = reader.client().successor().await;
-        tokio::time::sleep(FOUND_WITHIN / 10).await;
+        tokio::time::sleep(FAILOVER_TIME / 10).await;
     }
 }
 
-async fn put_back(cluster: &Arc<Cluster>, node: u16, copies: &BTreeMap<u16, MemoryDisk>) {
+async fn restore_disk(cluster: &Arc<Cluster>, node: u16, copies: &BTreeMap<u16, MemoryDisk>) {
     cluster.cut_power(node);
     if let (Some(machine), Some(copy)) = (cluster.machines.get(&node), copies.get(&node)) {
-        machine.disk.put_back(copy);
+        machine.disk.restore_from(copy);
     }
     cluster.start(node).await;
 }
 
-/// Waits until each node serves and has a proven fragment of everything.
-async fn whole(cluster: &Cluster) -> Vec<Violation> {
-    let is_whole = |member: &Arc<Member>| {
+/// Waits until each node serves and has a proven fragment of every secret. Returns a violation on timeout.
+async fn wait_for_repair(cluster: &Cluster) -> Vec<Violation> {
+    let is_repaired = |member: &Arc<Member>| {
         let status = status(member);
         status.state == "serving" && status.fragments > 0 && status.fragments_missing + status.fragments_unproven == 0
     };
-    let all = |cluster: &Cluster| cluster.complete() && cluster.members().iter().all(is_whole);
-    if cluster.eventually(HEALTH_WITHIN * 3, all).await {
+    let all_repaired = |cluster: &Cluster| cluster.all_running() && cluster.members().iter().all(is_repaired);
+    if cluster.eventually(HEALTH_TIMEOUT * 3, all_repaired).await {
         return Vec::new();
     }
     vec![violation("each node has its fragments again", describe(cluster))]
 }
 
-/// Says how each node stands.
+/// Describes the state of each node.
 fn describe(cluster: &Cluster) -> String {
     let describe = |member: Arc<Member>| {
         let status = status(&member);
@@ -190,57 +197,57 @@ fn describe(cluster: &Cluster) -> String {
         let unproven = status.fragments_unproven;
         let node = member.node;
         let state = status.state;
-        let waits = status.reason;
+        let reason = status.reason;
         let roster = status.roster_version;
-        format!("node {node} {state} {waits}: roster {roster}, lacks {missing} fragments, cannot prove {unproven}")
+        format!("node {node} {state} {reason}: roster {roster}, lacks {missing} fragments, cannot prove {unproven}")
     };
     let members: Vec<String> = cluster.members().into_iter().map(describe).collect();
     format!("of nodes {:?}: {}", cluster.nodes(), members.join("; "))
 }
 
-/// Reads all secrets from each t nodes alone.
-async fn open_everything(cluster: &Cluster, reader: &Agent) -> Vec<Violation> {
+/// Reads all secrets from every subset of t nodes, and returns a violation for each read that fails or blames somebody.
+async fn read_from_every_quorum(cluster: &Cluster, reader: &Agent) -> Vec<Violation> {
     let nodes = cluster.nodes();
-    let away = nodes.len() - usize::from(cluster.site.roster.threshold);
-    let net = &cluster.site.net;
+    let excluded_count = nodes.len() - usize::from(cluster.environment.roster.threshold);
+    let net = &cluster.environment.net;
     let client = Party::Client(reader.agent);
-    let mut found = Vec::new();
-    for away in subsets(&nodes, away) {
-        let cut = away.iter().map(|node| Party::Node(*node));
+    let mut violations = Vec::new();
+    for excluded in subsets(&nodes, excluded_count) {
+        let cut = excluded.iter().map(|node| Party::Node(*node));
         let cut = cut.flat_map(|node| [Rule::Cut(client, node), Rule::Cut(node, client)]);
-        let cut: Vec<_> = cut.map(|rule| net.impose(rule)).collect();
-        tokio::time::sleep(FOUND_WITHIN).await;
-        for key in Key::all() {
+        let cut: Vec<_> = cut.map(|rule| net.add_rule(rule)).collect();
+        tokio::time::sleep(FAILOVER_TIME).await;
+        for key in SecretRef::all() {
             let path = key.path();
-            let told = match reader.client().get(&path, None, "").await {
+            let problem = match reader.client().get(&path, None, "").await {
                 Ok(opened) if opened.culprits.is_empty() => continue,
-                Err(error) if is_gone(&error) => continue,
+                Err(error) if is_not_found(&error) => continue,
                 Ok(opened) => format!("{:?}", opened.culprits),
                 Err(error) => error.to_string(),
             };
-            let detail = format!("{path} without nodes {away:?}: {told}");
-            found.push(violation("any t nodes open everything", detail));
+            let detail = format!("{path} without nodes {excluded:?}: {problem}");
+            violations.push(violation("any t nodes open everything", detail));
         }
-        cut.into_iter().for_each(|rule| net.lift(rule));
+        cut.into_iter().for_each(|rule| net.remove_rule(rule));
     }
-    found
+    violations
 }
 
-/// Whether somebody has deleted the version, or never written one.
-fn is_gone(error: &symbolon_client::Error) -> bool {
+/// Returns whether the error means that the version was deleted or never written.
+fn is_not_found(error: &symbolon_client::Error) -> bool {
     error.code == symbolon_client::Code::NotFound
 }
 
-/// All subsets of this size.
-fn subsets(of: &[u16], size: usize) -> Vec<Vec<u16>> {
-    match (size, of.split_first()) {
+/// Returns all subsets of `nodes` that have `size` elements.
+fn subsets(nodes: &[u16], size: usize) -> Vec<Vec<u16>> {
+    match (size, nodes.split_first()) {
         (0, _) => vec![Vec::new()],
         (_, None) => Vec::new(),
         (_, Some((first, rest))) => {
-            let mut with = subsets(rest, size - 1);
-            with.iter_mut().for_each(|subset| subset.push(*first));
-            with.extend(subsets(rest, size));
-            with
+            let mut result = subsets(rest, size - 1);
+            result.iter_mut().for_each(|subset| subset.push(*first));
+            result.extend(subsets(rest, size));
+            result
         }
     }
 }

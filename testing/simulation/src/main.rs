@@ -1,4 +1,4 @@
-//! `symbolon-simulation`: plays seeds and reports which of them break an invariant.
+//! `symbolon-simulation` runs seeds and reports which of them violate an invariant.
 #![forbid(unsafe_code)]
 
 use clap::Parser;
@@ -18,7 +18,7 @@ use tracing_subscriber::filter::LevelFilter;
 #[command(version)]
 struct Arguments {
     /// Seeds to play: `A..B`, B not included.
-    #[arg(long, default_value = "0..100", value_parser = seeds)]
+    #[arg(long, default_value = "0..100", value_parser = parse_seeds)]
     seeds: Range<u64>,
     /// How long workload and faults last in each, virtual seconds.
     #[arg(long, default_value_t = Settings::default().virtual_seconds)]
@@ -37,7 +37,7 @@ struct Arguments {
     verbose: bool,
 }
 
-fn seeds(text: &str) -> Result<Range<u64>, String> {
+fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let (from, until) = text.split_once("..").ok_or("write two numbers: 0..100")?;
     let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text}: {error}"));
     Ok(number(from)?..number(until)?)
@@ -64,25 +64,25 @@ fn main() -> ExitCode {
     let started = Instant::now();
     let total = Mutex::new(Tally::default());
     let failed = AtomicUsize::new(0);
-    campaign::play(arguments.seeds.clone(), &settings, |seed, played| {
-        let good = match played {
+    campaign::run_seeds(arguments.seeds.clone(), &settings, |seed, result| {
+        let passed = match result {
             Ok(report) => {
                 total.lock().add(report.tally());
-                show(&report, &settings, &arguments)
+                print_report(&report, &settings, &arguments)
             }
             Err(error) => {
                 println!("seed {seed}: {error}");
                 false
             }
         };
-        failed.fetch_add(usize::from(!good), Ordering::Relaxed);
+        failed.fetch_add(usize::from(!passed), Ordering::Relaxed);
     });
-    let took = started.elapsed().as_secs_f64();
+    let elapsed_s = started.elapsed().as_secs_f64();
     let failed = failed.into_inner();
     let seeds = arguments.seeds.end.saturating_sub(arguments.seeds.start);
     println!("{:?}", total.into_inner());
     #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
-    let rate = seeds as f64 / took;
+    let rate = seeds as f64 / elapsed_s;
     println!(
         "{seeds} seeds of {} virtual seconds, {failed} failed, {rate:.2} seeds/s",
         settings.virtual_seconds
@@ -94,8 +94,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints the result of a seed; `false` if it failed.
-fn show(report: &Report, settings: &Settings, arguments: &Arguments) -> bool {
+/// Prints the result of a seed, and reruns the seed if `--twice-every` selects it. Returns `false` if the seed failed.
+fn print_report(report: &Report, settings: &Settings, arguments: &Arguments) -> bool {
     let seed = report.seed;
     let mut lines = Vec::new();
     if arguments.verbose {
@@ -111,7 +111,7 @@ fn show(report: &Report, settings: &Settings, arguments: &Arguments) -> bool {
         }
     }
     if !problems.is_empty() {
-        lines.push(format!("seed {seed}: again with {}", report.command(settings)));
+        lines.push(format!("seed {seed}: again with {}", report.rerun_command(settings)));
         lines.extend(problems.iter().map(|problem| format!("  {problem}")));
     }
     for line in lines {

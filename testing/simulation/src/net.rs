@@ -1,11 +1,11 @@
-//! The network: messages are delayed, lost, duplicated, reordered or cut off.
+//! The simulated network, in which messages are delayed, lost, duplicated, reordered or cut off.
 //!
 //! All messages wait in one queue, ordered by arrival time, receiver, sender and number. So the order in which tasks
 //! run at one moment does not affect delivery.
 
-use crate::clock::Epoch;
-use crate::limits::{DETOUR_MS, DETOUR_ONE_IN, LOST_MS, WAY_MS};
-use crate::rng::Dice;
+use crate::clock::StartTime;
+use crate::limits::{EXTRA_DELAY_MS, EXTRA_DELAY_ONE_IN, LATENCY_MS, LOST_MESSAGE_TIMEOUT_MS};
+use crate::rng::SeededRng;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -30,11 +30,11 @@ pub enum Party {
 /// A request, by the kind of its sender; channels are authenticated.
 #[derive(Debug, Clone)]
 pub(crate) enum IncomingRequest {
-    /// From another node, whose connection shows this boot.
+    /// A request from another node, whose connection is authenticated as `boot`.
     Peer { boot: Arc<v1::BootKeys>, bytes: Bytes },
-    /// From a client that connects: the node introduces itself.
+    /// A new connection from a client, which the node answers with its hello.
     Hello,
-    /// From a client whose connection shows this key.
+    /// A request from a client, whose connection is authenticated with the key that has the fingerprint `key`.
     Client { key: Hash, bytes: Bytes },
 }
 
@@ -43,20 +43,20 @@ pub(crate) enum IncomingRequest {
 pub(crate) struct NodeResponse {
     /// The answer; `None` breaks the connection.
     pub(crate) bytes: Option<Bytes>,
-    /// Whether it contains a fragment.
+    /// Whether the answer contains a fragment.
     pub(crate) released: bool,
 }
 
-/// A future answer.
-pub(crate) type Serving = Pin<Box<dyn Future<Output = NodeResponse> + Send>>;
+/// A future that resolves to a node's answer.
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = NodeResponse> + Send>>;
 
-/// A node as the network sees it.
-pub(crate) trait Serve: Send + Sync + 'static {
+/// The interface through which the network delivers requests to a node.
+pub(crate) trait RequestHandler: Send + Sync + 'static {
     /// Answers a request.
-    fn serve(self: Arc<Self>, from: Party, asked: IncomingRequest) -> Serving;
+    fn serve(self: Arc<Self>, from: Party, request: IncomingRequest) -> ResponseFuture;
 }
 
-/// Why no answer came.
+/// The reason why a request got no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoAnswer {
     /// The node is down; nothing was delivered.
@@ -82,54 +82,54 @@ pub enum Rule {
 
 type Sender = oneshot::Sender<Result<Bytes, NoAnswer>>;
 
-enum Parcel {
+enum Message {
     Request {
-        asked: IncomingRequest,
+        request: IncomingRequest,
         sender: Option<Sender>,
     },
     Reply {
         result: Result<Bytes, NoAnswer>,
         sender: Sender,
     },
-    /// A lost message; its sender is not told.
+    /// A lost message. Its sender is not notified.
     Lost { _sender: Option<Sender> },
 }
 
-/// Order of delivery: arrival time, receiver, sender, number.
-type Slot = (u64, Party, Party, u64);
+/// The sort key of a queued message: arrival time, receiver, sender and sequence number.
+type DeliveryKey = (u64, Party, Party, u64);
 
-struct Way {
-    dice: Dice,
+struct Link {
+    rng: SeededRng,
     sent: u64,
 }
 
-struct Online {
-    node: Arc<dyn Serve>,
+struct OnlineNode {
+    node: Arc<dyn RequestHandler>,
     tasks: Tasks,
-    /// Its TLS key tells its boots apart: an old disk makes the counter repeat.
+    /// The node's current boot. Boots are distinguished by their TLS key, because an old disk makes the counter repeat.
     boot: v1::BootKeys,
 }
 
 struct State {
     seed: u64,
-    queue: BTreeMap<Slot, Parcel>,
-    ways: BTreeMap<(Party, Party), Way>,
+    queue: BTreeMap<DeliveryKey, Message>,
+    links: BTreeMap<(Party, Party), Link>,
     rules: BTreeMap<u64, Rule>,
-    rules_made: u64,
-    online: BTreeMap<u16, Online>,
+    last_rule_id: u64,
+    online: BTreeMap<u16, OnlineNode>,
 }
 
-/// Called when an answer with a fragment has left a node.
+/// A callback that runs when a node has sent an answer with a fragment.
 type AfterRelease = Box<dyn Fn(u16) + Send + Sync>;
 
 struct Shared {
-    epoch: Epoch,
+    start_time: StartTime,
     state: Mutex<State>,
-    more: Notify,
+    message_queued: Notify,
     after_release: Mutex<Option<AfterRelease>>,
 }
 
-/// The network; clones share it.
+/// A handle to the simulated network. Clones share the same network.
 #[derive(Clone)]
 pub(crate) struct Net(Arc<Shared>);
 
@@ -138,20 +138,21 @@ pub(crate) struct Net(Arc<Shared>);
 pub(crate) struct RuleId(u64);
 
 impl State {
-    fn way(&mut self, from: Party, to: Party) -> &mut Way {
+    fn link(&mut self, from: Party, to: Party) -> &mut Link {
         let seed = self.seed;
-        self.ways.entry((from, to)).or_insert_with(|| Way {
-            dice: Dice::new(seed, &format!("way {from:?} {to:?}")),
+        self.links.entry((from, to)).or_insert_with(|| Link {
+            rng: SeededRng::new(seed, &format!("way {from:?} {to:?}")),
             sent: 0,
         })
     }
 
-    fn cut(&self, from: Party, to: Party) -> bool {
+    fn is_cut(&self, from: Party, to: Party) -> bool {
         self.rules.values().any(|rule| *rule == Rule::Cut(from, to))
     }
 
-    /// When a message that leaves now arrives, and its number; `None` if it gets lost.
-    fn travel(&mut self, now_ms: u64, from: Party, to: Party) -> (Option<u64>, u64) {
+    /// Returns the arrival time of a message that is sent now, or `None` if it gets lost, and the message's sequence
+    /// number.
+    fn plan_delivery(&mut self, now_ms: u64, from: Party, to: Party) -> (Option<u64>, u64) {
         let (mut extra, mut lossy) = (0, 0);
         for rule in self.rules.values() {
             match *rule {
@@ -160,73 +161,75 @@ impl State {
                 _ => {}
             }
         }
-        let cut = self.cut(from, to);
-        let way = self.way(from, to);
-        way.sent += 1;
-        let mut taken = way.dice.between(WAY_MS) + extra;
-        if way.dice.one_in(DETOUR_ONE_IN) {
-            taken += way.dice.between(DETOUR_MS);
+        let cut = self.is_cut(from, to);
+        let link = self.link(from, to);
+        link.sent += 1;
+        let mut latency_ms = link.rng.between(LATENCY_MS) + extra;
+        if link.rng.one_in(EXTRA_DELAY_ONE_IN) {
+            latency_ms += link.rng.between(EXTRA_DELAY_MS);
         }
-        let lost = way.dice.percent(lossy) || cut;
-        ((!lost).then_some(now_ms + taken), way.sent)
+        let lost = link.rng.percent(lossy) || cut;
+        ((!lost).then_some(now_ms + latency_ms), link.sent)
     }
 
-    fn twice(&mut self, from: Party, to: Party) -> bool {
+    fn should_duplicate(&mut self, from: Party, to: Party) -> bool {
         let percent = self.rules.values().map(|rule| match rule {
             Rule::Twice(percent) => *percent,
             _ => 0,
         });
         let percent = percent.sum();
-        self.way(from, to).dice.percent(percent)
+        self.link(from, to).rng.percent(percent)
     }
 
-    fn post(&mut self, now_ms: u64, from: Party, to: Party, parcel: Parcel) {
-        let (arrives, number) = self.travel(now_ms, from, to);
-        match (arrives, parcel) {
-            (Some(at_ms), parcel) => {
-                self.queue.insert((at_ms, to, from, number), parcel);
+    fn enqueue(&mut self, now_ms: u64, from: Party, to: Party, message: Message) {
+        let (arrives, number) = self.plan_delivery(now_ms, from, to);
+        match (arrives, message) {
+            (Some(at_ms), message) => {
+                self.queue.insert((at_ms, to, from, number), message);
             }
-            (None, Parcel::Request { sender, .. }) => self.lose(now_ms, from, to, number, sender),
-            (None, Parcel::Reply { sender, .. }) => self.lose(now_ms, from, to, number, Some(sender)),
-            (None, Parcel::Lost { .. }) => {}
+            (None, Message::Request { sender, .. }) => self.lose(now_ms, from, to, number, sender),
+            (None, Message::Reply { sender, .. }) => self.lose(now_ms, from, to, number, Some(sender)),
+            (None, Message::Lost { .. }) => {}
         }
     }
 
     fn lose(&mut self, now_ms: u64, from: Party, to: Party, number: u64, sender: Option<Sender>) {
-        self.queue
-            .insert((now_ms + LOST_MS, to, from, number), Parcel::Lost { _sender: sender });
+        self.queue.insert(
+            (now_ms + LOST_MESSAGE_TIMEOUT_MS, to, from, number),
+            Message::Lost { _sender: sender },
+        );
     }
 }
 
 impl Net {
     /// Starts a network with nobody in it.
-    pub(crate) fn start(seed: u64, epoch: Epoch) -> Self {
+    pub(crate) fn start(seed: u64, start_time: StartTime) -> Self {
         let state = State {
             seed,
             queue: BTreeMap::new(),
-            ways: BTreeMap::new(),
+            links: BTreeMap::new(),
             rules: BTreeMap::new(),
-            rules_made: 0,
+            last_rule_id: 0,
             online: BTreeMap::new(),
         };
         let net = Self(Arc::new(Shared {
-            epoch,
+            start_time,
             state: Mutex::new(state),
-            more: Notify::new(),
+            message_queued: Notify::new(),
             after_release: Mutex::new(None),
         }));
         tokio::spawn(net.clone().deliver());
         net
     }
 
-    /// Sets what to do when an answer with a fragment has left a node.
-    pub(crate) fn after_release(&self, act: impl Fn(u16) + Send + Sync + 'static) {
-        *self.0.after_release.lock() = Some(Box::new(act));
+    /// Sets the callback that runs when a node has sent an answer with a fragment.
+    pub(crate) fn after_release(&self, callback: impl Fn(u16) + Send + Sync + 'static) {
+        *self.0.after_release.lock() = Some(Box::new(callback));
     }
 
     /// Makes a boot of a node reachable.
-    pub(crate) fn join(&self, node: u16, boot: &v1::BootKeys, serve: Arc<dyn Serve>, tasks: Tasks) {
-        let online = Online {
+    pub(crate) fn join(&self, node: u16, boot: &v1::BootKeys, serve: Arc<dyn RequestHandler>, tasks: Tasks) {
+        let online = OnlineNode {
             node: serve,
             tasks,
             boot: boot.clone(),
@@ -237,44 +240,45 @@ impl Net {
     /// Makes a node unreachable.
     pub(crate) fn leave(&self, node: u16) {
         // Dropped outside the lock.
-        let gone = self.0.state.lock().online.remove(&node);
-        drop(gone);
+        let removed = self.0.state.lock().online.remove(&node);
+        drop(removed);
     }
 
-    /// Whether this boot of a node is the one that can be reached.
-    pub(crate) fn online(&self, node: u16, boot: &v1::BootKeys) -> bool {
-        self.boot_of(node).is_some_and(|now| now.tls_key == boot.tls_key)
+    /// Returns whether `boot` is the boot of `node` that is currently reachable.
+    pub(crate) fn is_online(&self, node: u16, boot: &v1::BootKeys) -> bool {
+        self.boot_of(node)
+            .is_some_and(|current| current.tls_key == boot.tls_key)
     }
 
-    /// Virtual ms since the epoch.
+    /// Returns the virtual milliseconds since the simulation began.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.0.epoch.elapsed_ms()
+        self.0.start_time.elapsed_ms()
     }
 
-    /// The boot of a node that can be reached.
+    /// Returns the current boot of `node`, or `None` if the node is offline.
     pub(crate) fn boot_of(&self, node: u16) -> Option<v1::BootKeys> {
         self.0.state.lock().online.get(&node).map(|online| online.boot.clone())
     }
 
-    /// Whether messages get from a client to a node and back.
-    pub(crate) fn connects(&self, client: u16, node: u16) -> bool {
+    /// Returns whether messages get from a client to a node and back.
+    pub(crate) fn is_reachable(&self, client: u16, node: u16) -> bool {
         let here = Party::Client(client);
         let there = Party::Node(node);
         let state = self.0.state.lock();
-        state.online.contains_key(&node) && !state.cut(here, there) && !state.cut(there, here)
+        state.online.contains_key(&node) && !state.is_cut(here, there) && !state.is_cut(there, here)
     }
 
-    /// Adds a fault.
-    pub(crate) fn impose(&self, rule: Rule) -> RuleId {
+    /// Adds a network fault, and returns the id with which to remove it.
+    pub(crate) fn add_rule(&self, rule: Rule) -> RuleId {
         let mut state = self.0.state.lock();
-        state.rules_made += 1;
-        let id = state.rules_made;
+        state.last_rule_id += 1;
+        let id = state.last_rule_id;
         state.rules.insert(id, rule);
         RuleId(id)
     }
 
     /// Removes a fault.
-    pub(crate) fn lift(&self, rule: RuleId) {
+    pub(crate) fn remove_rule(&self, rule: RuleId) {
         self.0.state.lock().rules.remove(&rule.0);
     }
 
@@ -283,34 +287,34 @@ impl Net {
         self.0.state.lock().rules.clear();
     }
 
-    /// Asks node `to` and waits for the answer.
+    /// Sends a request to node `to` and waits for the answer.
     pub(crate) async fn ask(
         &self,
         from: Party,
         to: u16,
-        asked: IncomingRequest,
-        within: Duration,
+        request: IncomingRequest,
+        timeout: Duration,
     ) -> Result<Bytes, NoAnswer> {
         let (sender, answer) = oneshot::channel();
         {
-            let now_ms = self.0.epoch.elapsed_ms();
-            let place = Party::Node(to);
+            let now_ms = self.0.start_time.elapsed_ms();
+            let receiver = Party::Node(to);
             let mut state = self.0.state.lock();
-            if state.twice(from, place) {
-                let copy = Parcel::Request {
-                    asked: asked.clone(),
+            if state.should_duplicate(from, receiver) {
+                let copy = Message::Request {
+                    request: request.clone(),
                     sender: None,
                 };
-                state.post(now_ms, from, place, copy);
+                state.enqueue(now_ms, from, receiver, copy);
             }
-            let parcel = Parcel::Request {
-                asked,
+            let message = Message::Request {
+                request,
                 sender: Some(sender),
             };
-            state.post(now_ms, from, place, parcel);
+            state.enqueue(now_ms, from, receiver, message);
         }
-        self.0.more.notify_one();
-        match tokio::time::timeout(within, answer).await {
+        self.0.message_queued.notify_one();
+        match tokio::time::timeout(timeout, answer).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(NoAnswer::Broken),
             Err(_) => Err(NoAnswer::Timeout),
@@ -319,7 +323,7 @@ impl Net {
 
     async fn deliver(self) {
         loop {
-            let now_ms = self.0.epoch.elapsed_ms();
+            let now_ms = self.0.start_time.elapsed_ms();
             let (next, due) = {
                 let mut state = self.0.state.lock();
                 match state.queue.first_key_value().map(|(slot, _)| slot.0) {
@@ -327,46 +331,46 @@ impl Net {
                     next => (next, None),
                 }
             };
-            if let Some((slot, parcel)) = due {
-                self.hand_over(slot, parcel);
+            if let Some((key, message)) = due {
+                self.deliver_message(key, message);
                 continue;
             }
             let until = async {
                 match next {
-                    Some(at_ms) => tokio::time::sleep_until(self.0.epoch.moment(at_ms)).await,
+                    Some(at_ms) => tokio::time::sleep_until(self.0.start_time.instant_at(at_ms)).await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 biased;
                 () = until => {}
-                () = self.0.more.notified() => {}
+                () = self.0.message_queued.notified() => {}
             }
         }
     }
 
-    fn hand_over(&self, (_, to, from, _): Slot, parcel: Parcel) {
-        let now_ms = self.0.epoch.elapsed_ms();
-        match parcel {
-            Parcel::Lost { .. } => {}
-            Parcel::Reply { result, sender } => {
+    fn deliver_message(&self, (_, to, from, _): DeliveryKey, message: Message) {
+        let now_ms = self.0.start_time.elapsed_ms();
+        match message {
+            Message::Lost { .. } => {}
+            Message::Reply { result, sender } => {
                 // The sender may have given up.
                 let _ = sender.send(result);
             }
-            Parcel::Request { asked, sender } => {
+            Message::Request { request: asked, sender } => {
                 let Party::Node(node) = to else { return };
                 let mut state = self.0.state.lock();
-                if state.cut(from, to) {
+                if state.is_cut(from, to) {
                     // The connection was cut while the message was in transit.
-                    let way = state.way(from, to);
-                    way.sent += 1;
-                    let number = way.sent;
+                    let link = state.link(from, to);
+                    link.sent += 1;
+                    let number = link.sent;
                     return state.lose(now_ms, from, to, number, sender);
                 }
                 let Some(online) = state.online.get(&node) else {
                     if let Some(sender) = sender {
                         let result = Err(NoAnswer::Unreachable);
-                        state.post(now_ms, to, from, Parcel::Reply { result, sender });
+                        state.enqueue(now_ms, to, from, Message::Reply { result, sender });
                     }
                     return;
                 };
@@ -376,28 +380,28 @@ impl Net {
                 let net = self.clone();
                 let serving = serve.serve(from, asked);
                 tasks.spawn(async move {
-                    let served = serving.await;
-                    net.send_back(node, from, served, sender);
+                    let response = serving.await;
+                    net.send_back(node, from, response, sender);
                 });
             }
         }
     }
 
-    fn send_back(&self, node: u16, to: Party, served: NodeResponse, sender: Option<Sender>) {
+    fn send_back(&self, node: u16, to: Party, response: NodeResponse, sender: Option<Sender>) {
         // Without bytes the sender is dropped, which breaks the connection.
-        if let (Some(bytes), Some(sender)) = (served.bytes, sender) {
-            let now_ms = self.0.epoch.elapsed_ms();
-            let parcel = Parcel::Reply {
+        if let (Some(bytes), Some(sender)) = (response.bytes, sender) {
+            let now_ms = self.0.start_time.elapsed_ms();
+            let message = Message::Reply {
                 result: Ok(bytes),
                 sender,
             };
-            self.0.state.lock().post(now_ms, Party::Node(node), to, parcel);
-            self.0.more.notify_one();
+            self.0.state.lock().enqueue(now_ms, Party::Node(node), to, message);
+            self.0.message_queued.notify_one();
         }
-        if served.released
-            && let Some(act) = self.0.after_release.lock().as_ref()
+        if response.released
+            && let Some(callback) = self.0.after_release.lock().as_ref()
         {
-            act(node);
+            callback(node);
         }
     }
 }

@@ -1,7 +1,6 @@
-//! The node's own state machine, with an observer that records each applied entry and its changes of the rights to
-//! read.
+//! Wraps a node's state machine to record each applied entry and its changes of read permissions.
 
-use crate::environment::Site;
+use crate::environment::Environment;
 use crate::grants::Grants;
 use crate::history::{ChangeKind, Entry, EventKind, RightsChange};
 use bytes::Bytes;
@@ -14,31 +13,31 @@ use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// See the module.
-pub(crate) struct Watched {
+/// A node's state machine that also records applied entries and installed snapshots in the history.
+pub(crate) struct RecordingMachine {
     machine: NodeMachine,
     node: u16,
-    site: Arc<Site>,
+    environment: Arc<Environment>,
     /// Whether the state on disk has been read: any later restore is a snapshot.
     opened: bool,
 }
 
-impl Watched {
-    pub(crate) fn new(machine: NodeMachine, node: u16, site: Arc<Site>) -> Self {
+impl RecordingMachine {
+    pub(crate) fn new(machine: NodeMachine, node: u16, environment: Arc<Environment>) -> Self {
         Self {
             machine,
             node,
-            site,
+            environment,
             opened: false,
         }
     }
 
-    fn entry(&self, kind: u16, payload: &[u8], reply: &Bytes) -> Option<Entry> {
+    fn decode_entry(&self, kind: u16, payload: &[u8], reply: &Bytes) -> Option<Entry> {
         let payload = Bytes::copy_from_slice(payload);
         match Kind::from_number(kind)? {
             Kind::Command => {
                 let outcome = v1::Outcome::decode(reply.clone()).ok()?;
-                self.command(payload, &outcome)
+                self.decode_command(payload, &outcome)
             }
             Kind::FragmentOk => {
                 let confirmed = v1::FragmentOk::decode(payload).ok()?;
@@ -51,14 +50,14 @@ impl Watched {
         }
     }
 
-    fn command(&self, payload: Bytes, outcome: &v1::Outcome) -> Option<Entry> {
+    fn decode_command(&self, payload: Bytes, outcome: &v1::Outcome) -> Option<Entry> {
         if outcome.code != 0 {
             return None;
         }
         let command = ParsedCommand::parse(payload).ok()?;
         let agent = |id: &Bytes| {
             let id = PrincipalId::parse(id).ok()?;
-            self.site.principals.get(&id).copied()
+            self.environment.principals.get(&id).copied()
         };
         let kind = match &command.payload {
             Payload::Put(_) => return Some(Entry::Dealt(outcome.record_hash.as_ref().try_into().ok()?)),
@@ -74,18 +73,18 @@ impl Watched {
     }
 }
 
-impl StateMachine for Watched {
+impl StateMachine for RecordingMachine {
     fn apply(&mut self, records: &mut dyn RecordsMut, entry: Committed<'_>) -> Result<Outcome, Fatal> {
         let index = entry.index;
         let chain = entry.chain;
         let kind = entry.kind;
         let payload = entry.payload;
         let outcome = self.machine.apply(records, entry)?;
-        self.site.recorder.note(EventKind::Applied {
+        self.environment.recorder.record(EventKind::Applied {
             node: self.node,
             index,
             chain,
-            entry: self.entry(kind, payload, &outcome.reply).unwrap_or(Entry::Other),
+            entry: self.decode_entry(kind, payload, &outcome.reply).unwrap_or(Entry::Other),
         });
         Ok(outcome)
     }
@@ -97,7 +96,7 @@ impl StateMachine for Watched {
     fn restored(&mut self, records: &dyn View, index: u64) -> Result<(), Fatal> {
         if std::mem::replace(&mut self.opened, true) {
             let node = self.node;
-            self.site.recorder.note(EventKind::TookOver { node, index });
+            self.environment.recorder.record(EventKind::TookOver { node, index });
         }
         self.machine.restored(records, index)
     }

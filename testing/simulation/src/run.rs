@@ -1,4 +1,4 @@
-//! One run: a cluster, its clients, the faults, and the verdict.
+//! Runs one seed: starts a cluster and its clients, injects faults, and checks the invariants.
 //!
 //! ```text
 //! start ──► workload under faults ──► heal, lead, health ──► power cut everywhere ──► what is left ──► invariants
@@ -6,13 +6,13 @@
 
 use crate::check::{self, Violation};
 use crate::cluster::{Cluster, PrepareDisk};
-use crate::environment::Site;
+use crate::environment::Environment;
 use crate::error::{BootError, RunError};
 use crate::faults;
-use crate::grants::{FOLDERS, Key};
-use crate::hardware::{Hardware, note_audit};
+use crate::grants::{FOLDERS, SecretRef};
+use crate::hardware::{Hardware, record_audit_log};
 use crate::history::{Answer, Call, Event, EventKind, trace};
-use crate::limits::{HEALTH_WITHIN, LEADER_WITHIN, SYNC};
+use crate::limits::{HEALTH_TIMEOUT, LEADER_TIMEOUT, SYNC_DELAY};
 use crate::losses;
 use crate::workload::{Agent, Level, Operator};
 use crate::world::{World, simulate};
@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use symbolon_crypto::Hash;
 use symbolon_node_core::machine::ViewAdapter;
-use symbolon_node_core::{Member, Standing};
+use symbolon_node_core::{Member, ServingState};
 use symbolon_sabotage::Bug;
 use symbolon_state::query;
 use symbolon_wire::path::Path;
@@ -30,22 +30,22 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// Extra time for the after-effects of the last fault.
-const LAST_ENDS: Duration = Duration::from_millis(300);
-/// Between two attempts of a client to write.
-const RETRY: Duration = Duration::from_millis(100);
+const SETTLE_TIME: Duration = Duration::from_millis(300);
+/// The pause between two attempts of a client to write.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How to run a seed.
+/// The settings of a run.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// How long faults and workload last, virtual seconds.
     pub virtual_seconds: u64,
-    /// Agents that write and read.
+    /// The number of agents that write and read.
     pub agents: u16,
     /// A seeded bug in all nodes.
     pub bug: Option<Bug>,
-    /// A seeded fault of disks.
+    /// A function that seeds a fault in each node's disk.
     pub prepare_disk: Option<PrepareDisk>,
-    /// A cluster of this many nodes also loses some of them ([`crate::losses`]).
+    /// If set, the run uses a cluster of this many nodes and loses some of them ([`crate::losses`]).
     pub losses_of: Option<u16>,
 }
 
@@ -79,7 +79,7 @@ pub struct Report {
 /// Counts of what happened in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
-    /// Faults.
+    /// The number of injected faults.
     pub faults: usize,
     /// Power cuts, including those at the end of the run.
     pub power_cuts: usize,
@@ -89,15 +89,15 @@ pub struct Tally {
     pub empty: usize,
     /// Acknowledged writes, deletions among them.
     pub writes: usize,
-    /// Acknowledged changes of rights.
+    /// Acknowledged permission changes.
     pub changes: usize,
     /// Refused operations.
     pub refusals: usize,
     /// Operations that failed, or whose outcome stayed unknown.
     pub failures: usize,
-    /// Fragments that left nodes.
+    /// Fragments that nodes released.
     pub releases: usize,
-    /// Marks whose state root was signed.
+    /// Snapshot marks whose state root was signed.
     pub marks: usize,
     /// Snapshots that nodes installed.
     pub snapshots: usize,
@@ -160,9 +160,9 @@ impl Report {
         tally
     }
 
-    /// The command that plays this seed again.
+    /// Returns the shell command that reruns this seed.
     #[must_use]
-    pub fn command(&self, settings: &Settings) -> String {
+    pub fn rerun_command(&self, settings: &Settings) -> String {
         let (seed, after) = (self.seed, self.seed + 1);
         let kind = match settings.losses_of {
             Some(nodes) => format!("--losses-of {nodes}"),
@@ -172,98 +172,102 @@ impl Report {
     }
 }
 
-/// Plays one seed.
+/// Runs the simulation with one seed.
 ///
 /// # Errors
 /// [`RunError`] if the cluster cannot be set up, before any fault.
 pub fn run(seed: u64, settings: &Settings) -> Result<Report, RunError> {
     simulate(seed, settings.bug, async {
         if let Some(nodes) = settings.losses_of {
-            let world = World::of_nodes(nodes, seed, settings.agents, None, None).await?;
-            return Ok(losses::play(world).await);
+            let world = World::start_with_nodes(nodes, seed, settings.agents, None, None).await?;
+            return Ok(losses::run_scenario(world).await);
         }
         let world = World::start(seed, settings.agents, settings.prepare_disk, None).await?;
-        Ok(play(world, settings).await)
+        Ok(run_with_faults(world, settings).await)
     })?
 }
 
-async fn play(world: World, settings: &Settings) -> Report {
+async fn run_with_faults(world: World, settings: &Settings) -> Report {
     let World {
-        site,
+        environment: site,
         cluster,
         operator,
         mut agents,
-        clients: _clients,
+        client_guard: _clients,
     } = world;
     let seed = site.seed;
-    let for_ms = settings.virtual_seconds * 1000;
-    let over = Arc::new(AtomicBool::new(false));
-    let mut working: Vec<JoinHandle<()>> = Vec::new();
+    let run_ms = settings.virtual_seconds * 1000;
+    let stop = Arc::new(AtomicBool::new(false));
+    let mut workers: Vec<JoinHandle<()>> = Vec::new();
     // One agent takes no part in the workload: it finds out when writes work again.
     let mut prober = agents.pop();
     for agent in agents {
-        working.push(tokio::spawn(work(agent, Arc::clone(&over))));
+        workers.push(tokio::spawn(run_agent(agent, Arc::clone(&stop))));
     }
     let removable = settings.agents.saturating_sub(1);
-    working.push(tokio::spawn(operate(operator, removable, Arc::clone(&over))));
+    workers.push(tokio::spawn(run_operators(operator, removable, Arc::clone(&stop))));
+
+    // Inject the faults, then wait for the cluster to recover.
     let began = Instant::now();
-    for fault in faults::schedule(seed, for_ms) {
-        tokio::spawn(faults::play(Arc::clone(&cluster), fault, settings.agents));
+    for fault in faults::schedule(seed, run_ms) {
+        tokio::spawn(faults::inject(Arc::clone(&cluster), fault, settings.agents));
     }
-    tokio::time::sleep_until(began + Duration::from_millis(for_ms) + LAST_ENDS).await;
+    tokio::time::sleep_until(began + Duration::from_millis(run_ms) + SETTLE_TIME).await;
     heal(&cluster).await;
     if let Some(prober) = &mut prober {
-        recover(&cluster, prober).await;
+        wait_for_recovery(&cluster, prober).await;
     }
-    over.store(true, Ordering::Relaxed);
-    for one in working {
+    stop.store(true, Ordering::Relaxed);
+    for worker in workers {
         // A panic shows in the history: that client's operation never ends.
-        let _ = one.await;
+        let _ = worker.await;
     }
-    lose_power(&cluster).await;
+
+    // Restart all nodes from their disks, and check the invariants.
+    power_cycle_and_inspect(&cluster).await;
     let mut violations = Vec::new();
-    let broken = |detail: String| Violation {
+    let start_violation = |detail: String| Violation {
         invariant: "a node starts from what its disk holds",
         detail,
     };
     violations.extend(
         cluster
-            .troubles()
+            .take_start_errors()
             .into_iter()
-            .map(|trouble| broken(trouble.to_string())),
+            .map(|error| start_violation(error.to_string())),
     );
-    violations.extend(keep(&cluster).into_iter().map(broken));
+    violations.extend(inspect_audit_logs(&cluster).into_iter().map(start_violation));
     let events = site.recorder.events();
-    violations.extend(check::all(&events));
+    violations.extend(check::complete_run(&events));
     Report {
         seed,
         trace: trace(&events),
-        virtual_ms: site.epoch.elapsed_ms(),
+        virtual_ms: site.start_time.elapsed_ms(),
         violations,
         events,
     }
 }
 
-/// The workload of one agent: reads and writes, one after the other.
-pub(crate) async fn work(mut agent: Agent, over: Arc<AtomicBool>) {
-    let keys = Key::all();
-    while !over.load(Ordering::Relaxed) {
-        let pause = agent.dice.between((10, 200));
+/// Runs the workload of one agent, which reads and writes random secrets until `stop` is set.
+pub(crate) async fn run_agent(mut agent: Agent, stop: Arc<AtomicBool>) {
+    let keys = SecretRef::all();
+    while !stop.load(Ordering::Relaxed) {
+        let pause = agent.rng.between((10, 200));
         tokio::time::sleep(Duration::from_millis(pause)).await;
-        let Some(key) = agent.dice.pick(&keys).copied() else {
+        let Some(key) = agent.rng.pick(&keys).copied() else {
             return;
         };
-        let kind = agent.dice.between((1, 100));
+        let kind = agent.rng.between((1, 100));
         if kind <= 4 {
             agent.alter(key).await;
         } else if kind <= 34 {
-            let level = match agent.dice.between((0, 9)) {
+            let level = match agent.rng.between((0, 9)) {
                 0 => Level::Verified,
                 1 => Level::Full,
                 _ => Level::Committed,
             };
             // Reading back its own write is what reveals a node that answers from an old state.
-            if agent.put(key, level).await && agent.dice.percent(50) {
+            if agent.put(key, level).await && agent.rng.percent(50) {
                 agent.read(key).await;
             }
         } else {
@@ -272,75 +276,75 @@ pub(crate) async fn work(mut agent: Agent, over: Arc<AtomicBool>) {
     }
 }
 
-/// The operators' workload.
-async fn operate(mut operator: Operator, agents: u16, over: Arc<AtomicBool>) {
+/// Runs the operators' workload, which changes permissions at random until `stop` is set.
+async fn run_operators(mut operator: Operator, agents: u16, stop: Arc<AtomicBool>) {
     let mut removable = agents / 2;
-    while !over.load(Ordering::Relaxed) {
+    while !stop.load(Ordering::Relaxed) {
         let pause = operator.pause_ms();
         tokio::time::sleep(Duration::from_millis(pause)).await;
-        operator.operate(agents, FOLDERS, &mut removable).await;
+        operator.make_random_change(agents, FOLDERS, &mut removable).await;
     }
 }
 
 /// Ends all faults and starts all nodes that are down.
 pub(crate) async fn heal(cluster: &Arc<Cluster>) {
-    let site = &cluster.site;
-    site.net.heal();
-    cluster.disarm();
+    let environment = &cluster.environment;
+    environment.net.heal();
+    cluster.cancel_power_cuts();
     for machine in cluster.machines.values() {
-        machine.clock.set_right();
-        machine.disk.set_sync_delay(SYNC);
+        machine.clock.reset();
+        machine.disk.set_sync_delay(SYNC_DELAY);
         machine.disk.set_syncs_fail(false);
-        machine.disk.set_reserve_used(false);
+        machine.disk.set_only_reserve_left(false);
     }
     cluster.start_all().await;
-    cluster.eventually(LEADER_WITHIN, Cluster::complete).await;
-    site.recorder.note(EventKind::Healed);
+    cluster.eventually(LEADER_TIMEOUT, Cluster::all_running).await;
+    environment.recorder.record(EventKind::Healed);
 }
 
 /// Waits until a write is acknowledged, and until all nodes serve with one log.
-pub(crate) async fn recover(cluster: &Arc<Cluster>, prober: &mut Agent) {
-    let recorder = &cluster.site.recorder;
-    let until = Instant::now() + HEALTH_WITHIN;
-    let Some(key) = Key::all().into_iter().next() else {
+pub(crate) async fn wait_for_recovery(cluster: &Arc<Cluster>, prober: &mut Agent) {
+    let recorder = &cluster.environment.recorder;
+    let deadline = Instant::now() + HEALTH_TIMEOUT;
+    let Some(key) = SecretRef::all().into_iter().next() else {
         return;
     };
     while !prober.put(key, Level::Committed).await {
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             return;
         }
-        // Simulated time passes only while everybody waits, and nodes that are gone refuse at once.
-        tokio::time::sleep(RETRY).await;
+        // Simulated time passes only while every task waits, and nodes that are gone refuse immediately.
+        tokio::time::sleep(RETRY_DELAY).await;
     }
-    recorder.note(EventKind::Led);
+    recorder.record(EventKind::Led);
     let healthy = |cluster: &Cluster| {
         let members = cluster.members();
         let accepted = members
             .iter()
             .map(|member| member.consensus.progress().accepted())
             .max();
-        let level = |member: &Arc<Member>| {
+        let is_caught_up = |member: &Arc<Member>| {
             let applied = member.consensus.progress().applied();
-            member.standing() == Standing::Serving && Some(applied + 8) >= accepted
+            member.serving_state() == ServingState::Serving && Some(applied + 8) >= accepted
         };
-        cluster.complete() && members.iter().all(level)
+        cluster.all_running() && members.iter().all(is_caught_up)
     };
-    if cluster.eventually(HEALTH_WITHIN, healthy).await {
-        recorder.note(EventKind::Healthy);
+    if cluster.eventually(HEALTH_TIMEOUT, healthy).await {
+        recorder.record(EventKind::Healthy);
     }
 }
 
 /// Cuts the power of all nodes at once, starts them again, and records what they still have of each acknowledged
 /// command.
-pub(crate) async fn lose_power(cluster: &Arc<Cluster>) {
-    let site = &cluster.site;
+pub(crate) async fn power_cycle_and_inspect(cluster: &Arc<Cluster>) {
+    let environment = &cluster.environment;
     for node in cluster.nodes() {
         cluster.cut_power(node);
     }
     cluster.start_all().await;
     let mut acknowledged: Vec<(u64, u64)> = Vec::new();
-    let mut writes: BTreeMap<u64, (Key, u64)> = BTreeMap::new();
-    for event in site.recorder.events() {
+    let mut writes: BTreeMap<u64, (SecretRef, u64)> = BTreeMap::new();
+    for event in environment.recorder.events() {
         match event.what {
             EventKind::Called {
                 op,
@@ -357,48 +361,48 @@ pub(crate) async fn lose_power(cluster: &Arc<Cluster>) {
         }
     }
     let last = acknowledged.iter().map(|(_, index)| *index).max().unwrap_or(0);
-    let all_there = |cluster: &Cluster| {
+    let all_caught_up = |cluster: &Cluster| {
         let members = cluster.members();
-        cluster.complete()
+        cluster.all_running()
             && members
                 .iter()
                 .all(|member| member.consensus.progress().applied() >= last)
     };
-    cluster.eventually(HEALTH_WITHIN, all_there).await;
+    cluster.eventually(HEALTH_TIMEOUT, all_caught_up).await;
     for member in cluster.members() {
         for (op, index) in &acknowledged {
             let written = writes.get(op).copied();
-            site.recorder.note(EventKind::Found {
+            environment.recorder.record(EventKind::Found {
                 node: member.node,
                 op: *op,
                 applied: member.consensus.progress().applied() >= *index,
                 chain: member.consensus.chain_at(*index).ok().flatten(),
-                record: written.and_then(|(key, version)| record_of(&member, key, version)),
+                record: written.and_then(|(key, version)| stored_record_hash(&member, key, version)),
             });
         }
     }
 }
 
-/// Cuts the power for good and records the content of the audit logs. Returns the faults found in them.
-fn keep(cluster: &Cluster) -> Vec<String> {
-    let mut wrong = Vec::new();
+/// Powers all machines off and records the content of their audit logs. Returns the faults found in the logs.
+fn inspect_audit_logs(cluster: &Cluster) -> Vec<String> {
+    let mut faults = Vec::new();
     for (node, machine) in &cluster.machines {
         cluster.cut_power(*node);
-        if let Err(fault) = look(machine, &cluster.site) {
-            wrong.push(format!("the audit log of node {node}: {fault}"));
+        if let Err(fault) = inspect_audit_log(machine, &cluster.environment) {
+            faults.push(format!("the audit log of node {node}: {fault}"));
         }
     }
-    wrong
+    faults
 }
 
-fn look(machine: &Hardware, site: &Site) -> Result<(), BootError> {
-    let log = machine.open(site)?.audit()?;
+fn inspect_audit_log(machine: &Hardware, environment: &Environment) -> Result<(), BootError> {
+    let log = machine.open_store(environment)?.audit()?;
     log.verify()?;
-    note_audit(machine.node, &log, site)
+    record_audit_log(machine.node, &log, environment)
 }
 
-/// The record hash of a version, as a member has it.
-fn record_of(member: &Member, key: Key, version: u64) -> Option<Hash> {
+/// Returns the record hash that `member` stores for a version, if any.
+fn stored_record_hash(member: &Member, key: SecretRef, version: u64) -> Option<Hash> {
     let reader = member.store.reader();
     let view = ViewAdapter::new(&reader);
     let path = Path::parse(&key.path()).ok()?;

@@ -1,59 +1,59 @@
 //! Holds back one follower at every point of a policy change, while a reader keeps asking all nodes. Requests that
 //! arrive after the change was committed must never get t releases.
 //!
-//! The dangerous moment: the leader and one follower have the change, the other follower does not. The held-back
-//! follower releases by the old policy, which cannot be prevented. So the follower that has the change must not, even
-//! if it has not heard yet that the change is committed, and whatever happens to the leader then.
+//! The dangerous moment is when the leader and one follower have the change, but the other follower does not. The
+//! held-back follower releases by the old policy, which cannot be prevented. So the follower that has the change must
+//! not release, even if it has not heard yet that the change is committed, and whatever happens to the leader then.
 
 use crate::check::{self, Violation};
 use crate::cluster::Cluster;
-use crate::environment::Site;
+use crate::environment::Environment;
 use crate::error::RunError;
-use crate::grants::Key;
+use crate::grants::SecretRef;
 use crate::history::{ChangeKind, Entry, Event, EventKind, Moment};
-use crate::limits::{REQUEST_WITHIN, SETUP};
+use crate::limits::{REQUEST_TIMEOUT, SETUP_TIMEOUT};
 use crate::net::{Party, Rule};
-use crate::rng::Dice;
+use crate::rng::SeededRng;
 use crate::workload::{ChangeOutcome, Level, Probe};
 use crate::world::{World, simulate};
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
-use symbolon_node_core::Standing;
+use symbolon_node_core::ServingState;
 use symbolon_sabotage::Bug;
 use symbolon_wire::v1::{self, request};
 
 /// Time from the first read to the proposal of the change, ms.
 pub const CHANGE_AT_MS: u64 = 30;
-/// How long reading goes on after that, ms: longer than an election, and longer than the 2 s after which a node gives
-/// up.
+/// How long reading continues after the change is proposed, in milliseconds. It is longer than an election, and longer
+/// than the 2 s after which a node gives up.
 const READ_FOR_MS: u64 = 3_500;
-/// The reader asks all nodes at this interval around the change, ms, and less often later.
-const OFTEN_MS: u64 = 6;
-const OFTEN_FOR_MS: u64 = 150;
-const SELDOM_MS: u64 = 80;
+/// The interval at which the reader asks all nodes around the time of the change, in milliseconds.
+const FAST_INTERVAL_MS: u64 = 6;
+const FAST_PERIOD_MS: u64 = 150;
+const SLOW_INTERVAL_MS: u64 = 80;
 /// Delay of the leader's messages in [`Hold::LateFromLeader`], ms: longer than an election.
-const LATE_MS: u64 = 1_600;
+const LEADER_DELAY_MS: u64 = 1_600;
 
 /// How long a follower that restarts is down.
-const RESTART: Duration = Duration::from_millis(10);
+const RESTART_DELAY: Duration = Duration::from_millis(10);
 
-/// How the follower is held back.
+/// The network fault that holds the follower back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Hold {
-    /// It does not hear the leader.
+    /// The follower gets no messages from the leader.
     DeafToLeader,
-    /// It gets the leader's messages late.
+    /// The follower gets the leader's messages late.
     LateFromLeader,
-    /// It and the other nodes cannot reach each other.
+    /// The follower and the other nodes cannot reach each other.
     Isolated,
 }
 
-/// What happens when the change has been committed.
+/// The fault that follows once the change has been committed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FollowUp {
-    /// Nothing.
+    /// No further fault.
     Nothing,
     /// The leader and the other nodes cannot reach each other any more; clients still reach it.
     LeaderIsolated,
@@ -65,7 +65,7 @@ pub enum FollowUp {
     OtherRestarts,
 }
 
-/// What is revoked.
+/// The target of the revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Revoked {
     /// The policy that let the reader read.
@@ -74,27 +74,28 @@ pub enum Revoked {
     Reader,
 }
 
-/// One interleaving.
+/// One interleaving of a revocation, reads and faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Scenario {
     /// Which follower is held back: the lower (0) or the higher (1) index.
     pub follower: usize,
-    /// How it is held back.
+    /// The network fault that holds the follower back.
     pub hold: Hold,
-    /// When that begins, ms after the first read; the change is proposed at [`CHANGE_AT_MS`].
+    /// The time from which the follower is held back, in milliseconds after the first read. The change is proposed at
+    /// [`CHANGE_AT_MS`].
     pub from_ms: u64,
-    /// What happens once the change is committed.
-    pub then: FollowUp,
-    /// What is revoked.
+    /// The fault that follows once the change is committed.
+    pub follow_up: FollowUp,
+    /// The target of the revocation.
     pub revoked: Revoked,
 }
 
-/// Every follower, every way of holding it, at points before, during and after the change.
+/// Returns the scenarios that hold back each follower in each way, at points before, during and after the change.
 pub fn scenarios() -> Vec<Scenario> {
-    let mut all = Vec::new();
+    let mut scenarios = Vec::new();
     for follower in [0, 1] {
         for hold in [Hold::DeafToLeader, Hold::LateFromLeader, Hold::Isolated] {
-            for then in [
+            for follow_up in [
                 FollowUp::Nothing,
                 FollowUp::LeaderIsolated,
                 FollowUp::LeaderOff,
@@ -110,18 +111,18 @@ pub fn scenarios() -> Vec<Scenario> {
                     } else {
                         Revoked::Policy
                     };
-                    all.push(Scenario {
+                    scenarios.push(Scenario {
                         follower,
                         hold,
                         from_ms,
-                        then,
+                        follow_up,
                         revoked,
                     });
                 }
             }
         }
     }
-    all
+    scenarios
 }
 
 /// Result of an interleaving.
@@ -133,74 +134,84 @@ pub struct InterleavingResult {
     pub committed: bool,
     /// Whether the change was acknowledged.
     pub acknowledged: bool,
-    /// Releases to requests that arrived after the commit. Fewer than t nodes may make such releases, but some must:
-    /// otherwise the interleaving shows nothing.
-    pub stale: usize,
+    /// The number of releases to requests that arrived after the commit. Fewer than t nodes may make such releases, but
+    /// some must: otherwise the interleaving shows nothing.
+    pub stale_releases: usize,
 }
 
-/// Plays one interleaving.
+/// Runs one interleaving.
 ///
 /// # Errors
 /// [`RunError`] if the cluster cannot be set up.
-pub fn play(seed: u64, scenario: Scenario, bug: Option<Bug>) -> Result<InterleavingResult, RunError> {
+pub fn run_scenario(seed: u64, scenario: Scenario, bug: Option<Bug>) -> Result<InterleavingResult, RunError> {
     simulate(seed, bug, async {
         let world = World::start(seed, 2, None, None).await?;
-        perform(world, scenario).await
+        run_in_world(world, scenario).await
     })?
 }
 
-/// The leader, and the followers in ascending order, once all nodes agree on the leader and have one log.
-pub(crate) async fn parts(cluster: &Cluster) -> Option<(u16, Vec<u16>)> {
-    let mut found = None;
+/// Waits until all nodes agree on the leader and have the same log. Returns the leader and the followers in ascending
+/// order, or `None` on timeout.
+pub(crate) async fn wait_for_roles(cluster: &Cluster) -> Option<(u16, Vec<u16>)> {
+    let mut agreed_leader = None;
     let settled = |cluster: &Cluster| {
         let members = cluster.members();
         let leader = members.first().and_then(|member| member.leader());
         let applied = members.first().map(|member| member.consensus.progress().applied());
         let same = members.iter().all(|member| {
             let progress = member.consensus.progress();
-            let level = Some(progress.applied()) == applied && progress.accepted() == progress.applied();
-            member.standing() == Standing::Serving && level && member.leader() == leader
+            let is_caught_up = Some(progress.applied()) == applied && progress.accepted() == progress.applied();
+            member.serving_state() == ServingState::Serving && is_caught_up && member.leader() == leader
         });
-        found = leader.filter(|_| same);
-        found.is_some()
+        agreed_leader = leader.filter(|_| same);
+        agreed_leader.is_some()
     };
-    cluster.eventually(SETUP, settled).await;
-    found.map(|leader| (leader, cluster.site.others(leader)))
+    cluster.eventually(SETUP_TIMEOUT, settled).await;
+    agreed_leader.map(|leader| (leader, cluster.environment.others(leader)))
 }
 
-async fn perform(world: World, scenario: Scenario) -> Result<InterleavingResult, RunError> {
+async fn run_in_world(world: World, scenario: Scenario) -> Result<InterleavingResult, RunError> {
     let World {
-        site,
+        environment: site,
         cluster,
         mut operator,
         mut agents,
-        clients: _clients,
+        client_guard: _clients,
     } = world;
-    let late = |what| RunError::Late {
+    let timeout_error = |what| RunError::Late {
         what,
-        within_s: SETUP.as_secs(),
+        within_s: SETUP_TIMEOUT.as_secs(),
     };
-    let key = Key { folder: 0, secret: 0 };
+    let key = SecretRef { folder: 0, secret: 0 };
     let (Some(reader), Some(mut writer)) = (agents.pop(), agents.pop()) else {
-        return Err(late("two agents"));
+        return Err(timeout_error("two agents"));
     };
     if !writer.put(key, Level::Full).await {
-        return Err(late("the write"));
+        return Err(timeout_error("the write"));
     }
-    let (leader, followers) = parts(&cluster).await.ok_or_else(|| late("agreement on a leader"))?;
+    let (leader, followers) = wait_for_roles(&cluster)
+        .await
+        .ok_or_else(|| timeout_error("agreement on a leader"))?;
     let (held, other) = match (followers.as_slice(), scenario.follower) {
         ([low, high], 0) => (*low, *high),
         ([low, high], _) => (*high, *low),
-        _ => return Err(late("two followers")),
+        _ => return Err(timeout_error("two followers")),
     };
-    operator.first = Some(leader);
-    let before = site.recorder.now();
-    let reading = tokio::spawn(read_on(
+    operator.first_node = Some(leader);
+    let before = site.recorder.next_position();
+    let reading = tokio::spawn(keep_reading(
         Probe::new(Arc::clone(&site), reader.agent, &reader.identity),
         key,
-        reader.dice.clone(),
+        reader.rng.clone(),
     ));
-    let holding = tokio::spawn(hold(Arc::clone(&cluster), scenario, leader, held, other, before));
+    let holding = tokio::spawn(hold_back_follower(
+        Arc::clone(&cluster),
+        scenario,
+        leader,
+        held,
+        other,
+        before,
+    ));
     tokio::time::sleep(Duration::from_millis(CHANGE_AT_MS)).await;
     let agent = reader.agent;
     let changed = async {
@@ -213,22 +224,23 @@ async fn perform(world: World, scenario: Scenario) -> Result<InterleavingResult,
         }
     };
     // If the leader goes down with the change, its outcome stays unknown for a while; the reads do not wait for that.
-    let reads_last = Duration::from_millis(READ_FOR_MS + 2_500);
-    let operated = tokio::time::timeout(reads_last, changed).await;
+    let read_duration = Duration::from_millis(READ_FOR_MS + 2_500);
+    let outcome = tokio::time::timeout(read_duration, changed).await;
     // These tasks can only fail by a panic, which the history would show.
     let _ = tokio::join!(reading, holding);
     let events = site.recorder.events();
-    let committed = commit_of(&events, before);
+    let committed = commit_position(&events, before);
     Ok(InterleavingResult {
-        violations: check::meanwhile(&events),
+        violations: check::partial_run(&events),
         committed: committed.is_some(),
-        acknowledged: operated == Ok(ChangeOutcome::Done),
-        stale: committed.map_or(0, |committed| stale(&events, committed)),
+        acknowledged: outcome == Ok(ChangeOutcome::Done),
+        stale_releases: committed.map_or(0, |committed| count_stale_releases(&events, committed)),
     })
 }
 
-/// Whether a node applied the revocation. No other change of rights happens after the world has started.
-fn revokes(event: &Event) -> bool {
+/// Returns whether the event is a node applying the revocation. No other permission change happens after the world has
+/// started.
+fn is_revocation(event: &Event) -> bool {
     let EventKind::Applied {
         entry: Entry::Change(change),
         ..
@@ -239,71 +251,81 @@ fn revokes(event: &Event) -> bool {
     matches!(change.kind, ChangeKind::Policies(_) | ChangeKind::Removed(_))
 }
 
-/// When the revocation was known to be committed.
-fn commit_of(events: &[Event], after: Moment) -> Option<Moment> {
+/// Returns the position in the history at which the revocation was first known to be committed.
+fn commit_position(events: &[Event], after: Moment) -> Option<Moment> {
     let mut places = events.iter().enumerate().skip(after);
-    places.find(|(_, event)| revokes(event)).map(|(place, _)| place)
+    places.find(|(_, event)| is_revocation(event)).map(|(place, _)| place)
 }
 
-fn stale(events: &[Event], committed: Moment) -> usize {
+fn count_stale_releases(events: &[Event], committed: Moment) -> usize {
     let late = |event: &&Event| matches!(&event.what, EventKind::Released(release) if release.arrived > committed);
     events.iter().filter(late).count()
 }
 
-fn alone(site: &Site, node: u16) -> Vec<Rule> {
-    let ways = |other| {
+fn isolation_rules(environment: &Environment, node: u16) -> Vec<Rule> {
+    let both_directions = |other| {
         let (a, b) = (Party::Node(node), Party::Node(other));
         [Rule::Cut(a, b), Rule::Cut(b, a)]
     };
-    site.others(node).into_iter().flat_map(ways).collect()
+    environment.others(node).into_iter().flat_map(both_directions).collect()
 }
 
-/// Holds the follower back from `from_ms` on, and does what `then` says once the change is committed.
-async fn hold(cluster: Arc<Cluster>, scenario: Scenario, leader: u16, held: u16, other: u16, before: Moment) {
-    let site = &cluster.site;
+/// Holds the follower back from `from_ms` on, and injects the follow-up fault once the change is committed.
+async fn hold_back_follower(
+    cluster: Arc<Cluster>,
+    scenario: Scenario,
+    leader: u16,
+    held: u16,
+    other: u16,
+    before: Moment,
+) {
+    let environment = &cluster.environment;
     let rules_for = |node: u16| match scenario.hold {
         Hold::DeafToLeader => vec![Rule::Cut(Party::Node(leader), Party::Node(node))],
-        Hold::LateFromLeader => vec![Rule::Slow(Party::Node(leader), Party::Node(node), LATE_MS)],
-        Hold::Isolated => alone(site, node),
+        Hold::LateFromLeader => vec![Rule::Slow(Party::Node(leader), Party::Node(node), LEADER_DELAY_MS)],
+        Hold::Isolated => isolation_rules(environment, node),
     };
     tokio::time::sleep(Duration::from_millis(scenario.from_ms)).await;
-    let imposed: Vec<_> = rules_for(held).into_iter().map(|rule| site.net.impose(rule)).collect();
+    let imposed: Vec<_> = rules_for(held)
+        .into_iter()
+        .map(|rule| environment.net.add_rule(rule))
+        .collect();
     for _ in 0..READ_FOR_MS {
-        if site.recorder.has(before, revokes) {
+        if environment.recorder.any_since(before, is_revocation) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    match scenario.then {
+    match scenario.follow_up {
         FollowUp::Nothing => {}
         FollowUp::LeaderIsolated | FollowUp::OtherRestarts => {
-            for rule in alone(site, leader) {
-                site.net.impose(rule);
+            for rule in isolation_rules(environment, leader) {
+                environment.net.add_rule(rule);
             }
-            if scenario.then == FollowUp::OtherRestarts {
-                cluster.cut_power_for(other, RESTART);
+            if scenario.follow_up == FollowUp::OtherRestarts {
+                cluster.cut_power_for(other, RESTART_DELAY);
             }
         }
         FollowUp::LeaderOff => cluster.cut_power(leader),
         FollowUp::Swapped => {
             for rule in imposed {
-                site.net.lift(rule);
+                environment.net.remove_rule(rule);
             }
             for rule in rules_for(other) {
-                site.net.impose(rule);
+                environment.net.add_rule(rule);
             }
         }
     }
 }
 
 /// Keeps asking every node for its fragment.
-async fn read_on(probe: Probe, key: Key, mut dice: Dice) {
-    let mut asked = tokio::task::JoinSet::new();
+async fn keep_reading(probe: Probe, key: SecretRef, mut rng: SeededRng) {
+    let mut requests = tokio::task::JoinSet::new();
     let mut passed_ms = 0;
     while passed_ms < CHANGE_AT_MS + READ_FOR_MS {
-        for node in probe.site.nodes() {
+        for node in probe.environment.nodes() {
             let request = v1::ReadRequest {
-                nonce: Bytes::copy_from_slice(&dice.bytes::<32>()),
+                nonce: Bytes::copy_from_slice(&rng.bytes::<32>()),
                 path: key.path(),
                 purpose: "schedule".to_owned(),
                 ..v1::ReadRequest::default()
@@ -311,18 +333,18 @@ async fn read_on(probe: Probe, key: Key, mut dice: Dice) {
             let request = v1::Request::from(request::Kind::Read(request));
             let probe = probe.clone();
             let bytes = Bytes::from(request.encode_to_vec());
-            asked.spawn(async move {
+            requests.spawn(async move {
                 // The answer does not matter: the history has what leaves the node.
-                let _ = probe.ask(node, bytes, REQUEST_WITHIN).await;
+                let _ = probe.ask(node, bytes, REQUEST_TIMEOUT).await;
             });
         }
-        let pause = if passed_ms < CHANGE_AT_MS + OFTEN_FOR_MS {
-            OFTEN_MS
+        let pause = if passed_ms < CHANGE_AT_MS + FAST_PERIOD_MS {
+            FAST_INTERVAL_MS
         } else {
-            SELDOM_MS
+            SLOW_INTERVAL_MS
         };
         passed_ms += pause;
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
-    while asked.join_next().await.is_some() {}
+    while requests.join_next().await.is_some() {}
 }

@@ -1,9 +1,9 @@
-//! The ways between members, and from clients to them: what QUIC does on real machines.
+//! The simulated transport between members, and from clients to members. It stands in for QUIC.
 
-use crate::environment::Site;
-use crate::grants::Key;
+use crate::environment::Environment;
+use crate::grants::SecretRef;
 use crate::history::{EventKind, Moment, Release};
-use crate::net::{IncomingRequest, Net, NoAnswer, NodeResponse, Party, Serve, Serving};
+use crate::net::{IncomingRequest, Net, NoAnswer, NodeResponse, Party, RequestHandler, ResponseFuture};
 use bytes::Bytes;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use futures::future::BoxFuture;
@@ -29,44 +29,44 @@ use tokio::sync::mpsc;
 /// Source address of all clients: the simulation has no real ones.
 const SOURCE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// How one boot of a node reaches the others. Messages of an earlier boot are not sent.
-pub(crate) struct Way {
+/// The transport with which one boot of a node reaches the other nodes. Messages of an earlier boot are not sent.
+pub(crate) struct PeerTransport {
     net: Net,
     node: u16,
     others: Vec<u16>,
     boot: Arc<v1::BootKeys>,
     excluded: Mutex<BTreeSet<u16>>,
-    /// Why another node refuses every boot of this one.
+    /// The reason that another node gave for refusing every boot of this node.
     refusal: Mutex<Option<String>>,
     /// Steps to a later roster that another node has shown.
-    shown: Mutex<Vec<v1::RosterStep>>,
-    /// Takes the statements with which other nodes refuse this boot.
-    refused: mpsc::UnboundedSender<v1::BootKeys>,
+    received_steps: Mutex<Vec<v1::RosterStep>>,
+    /// The channel for the newer boot statements with which other nodes refuse this boot.
+    refusal_sender: mpsc::UnboundedSender<v1::BootKeys>,
 }
 
-impl Way {
+impl PeerTransport {
     pub(crate) fn new(
-        site: &Site,
+        environment: &Environment,
         roster: &Roster,
         boot: &v1::BootKeys,
     ) -> (Self, mpsc::UnboundedReceiver<v1::BootKeys>) {
-        let (refused, refusals) = mpsc::unbounded_channel();
+        let (refusal_sender, refusals) = mpsc::unbounded_channel();
         let node = u16::try_from(boot.node).unwrap_or_default();
-        let way = Self {
-            net: site.net.clone(),
+        let transport = Self {
+            net: environment.net.clone(),
             node,
             others: roster.indices().into_iter().filter(|other| *other != node).collect(),
             boot: Arc::new(boot.clone()),
             excluded: Mutex::default(),
             refusal: Mutex::default(),
-            shown: Mutex::default(),
-            refused,
+            received_steps: Mutex::default(),
+            refusal_sender,
         };
-        (way, refusals)
+        (transport, refusals)
     }
 }
 
-impl Peers for Way {
+impl Peers for PeerTransport {
     fn nodes(&self) -> Vec<u16> {
         self.others.clone()
     }
@@ -90,14 +90,14 @@ impl Peers for Way {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<(peer_response::Result, SecretBytes), PeerError>> {
         Box::pin(async move {
-            if self.excluded.lock().contains(&node) || !self.net.online(self.node, &self.boot) {
+            if self.excluded.lock().contains(&node) || !self.net.is_online(self.node, &self.boot) {
                 return Err(PeerError::Unreachable(node));
             }
-            let asked = IncomingRequest::Peer {
+            let request = IncomingRequest::Peer {
                 boot: Arc::clone(&self.boot),
                 bytes: v1::PeerRequest { kind: Some(kind) }.encode_to_vec().into(),
             };
-            let answer = match self.net.ask(Party::Node(self.node), node, asked, timeout).await {
+            let answer = match self.net.ask(Party::Node(self.node), node, request, timeout).await {
                 Ok(answer) => answer,
                 Err(NoAnswer::Unreachable) => return Err(PeerError::Unreachable(node)),
                 Err(NoAnswer::Broken | NoAnswer::Timeout) => return Err(PeerError::NoAnswer(node)),
@@ -106,15 +106,15 @@ impl Peers for Way {
             match answer.result {
                 Some(peer_response::Result::Superseded(newer)) => {
                     // The receiver lives as long as the node.
-                    let _ = self.refused.send(newer);
+                    let _ = self.refusal_sender.send(newer);
                     Err(PeerError::NoAnswer(node))
                 }
-                Some(peer_response::Result::Rosters(shown)) => {
-                    *self.shown.lock() = shown.steps;
+                Some(peer_response::Result::Rosters(reply)) => {
+                    *self.received_steps.lock() = reply.steps;
                     Err(PeerError::Unreachable(node))
                 }
-                Some(peer_response::Result::Error(refused)) if refused.code == Code::Superseded as u32 => {
-                    *self.refusal.lock() = Some(refused.message);
+                Some(peer_response::Result::Error(error)) if error.code == Code::Superseded as u32 => {
+                    *self.refusal.lock() = Some(error.message);
                     Err(PeerError::Unreachable(node))
                 }
                 answer => answer.map(|answer| (answer, secret)).ok_or(PeerError::NoAnswer(node)),
@@ -122,12 +122,12 @@ impl Peers for Way {
         })
     }
 
-    fn answers<'a>(&'a self, _: u16, _: &'a VerifyingKey) -> BoxFuture<'a, bool> {
+    fn is_responding<'a>(&'a self, _: u16, _: &'a VerifyingKey) -> BoxFuture<'a, bool> {
         // A node has one process: the one that asks.
         Box::pin(std::future::ready(false))
     }
 
-    fn leave_older(&self, _: u16) -> BoxFuture<'_, ()> {
+    fn disconnect_old_boot(&self, _: u16) -> BoxFuture<'_, ()> {
         // Only the boot that is online answers.
         Box::pin(std::future::ready(()))
     }
@@ -137,43 +137,43 @@ impl Peers for Way {
         Box::pin(std::future::ready(()))
     }
 
-    fn refusal(&self) -> Option<String> {
+    fn rejection_reason(&self) -> Option<String> {
         self.refusal.lock().clone()
     }
 
-    fn rosters_shown(&self) -> Vec<v1::RosterStep> {
-        std::mem::take(&mut self.shown.lock())
+    fn take_roster_steps(&self) -> Vec<v1::RosterStep> {
+        std::mem::take(&mut self.received_steps.lock())
     }
 
-    fn moved(&self) -> BTreeMap<u16, SocketAddr> {
+    fn moved_nodes(&self) -> BTreeMap<u16, SocketAddr> {
         BTreeMap::new()
     }
 }
 
-/// Where a member's messages arrive.
-pub(crate) struct Door {
+/// The server side of a member, which answers requests from peers and clients.
+pub(crate) struct MemberServer {
     member: Arc<Member>,
-    site: Arc<Site>,
+    environment: Arc<Environment>,
     /// The boots that have introduced themselves.
     introduced: Mutex<BTreeMap<u16, Arc<v1::BootKeys>>>,
 }
 
-impl Door {
-    pub(crate) fn new(member: Arc<Member>, site: Arc<Site>) -> Self {
+impl MemberServer {
+    pub(crate) fn new(member: Arc<Member>, environment: Arc<Environment>) -> Self {
         Self {
             member,
-            site,
+            environment,
             introduced: Mutex::default(),
         }
     }
 
-    /// Whether this node is malicious and drops the commands that it gets.
+    /// Returns whether this node is malicious and drops the commands that it gets.
     fn censors(&self) -> bool {
-        let liar = self.site.liar(self.member.node);
-        liar.is_some_and(|liar| liar.censors && liar.lies.on())
+        let liar = self.environment.liar(self.member.node);
+        liar.is_some_and(|liar| liar.censors && liar.lies.is_active())
     }
 
-    async fn peer(&self, node: u16, boot: Arc<v1::BootKeys>, bytes: Bytes) -> Option<Bytes> {
+    async fn answer_peer(&self, node: u16, boot: Arc<v1::BootKeys>, bytes: Bytes) -> Option<Bytes> {
         if self.member.is_excluded(node) {
             return None;
         }
@@ -181,45 +181,45 @@ impl Door {
         if !known {
             let hello = v1::PeerRequest::decode(peer_requests::introduction(&boot)).ok()?;
             let tls_key = VerifyingKey::parse(&boot.tls_key).ok()?;
-            match peer_requests::introduced(&self.member, node, &tls_key, &hello) {
+            match peer_requests::verify_introduction(&self.member, node, &tls_key, &hello) {
                 Ok(_) => drop(self.introduced.lock().insert(node, Arc::clone(&boot))),
-                Err(IntroductionError::Told(refusal)) => return Some(refusal),
-                Err(IntroductionError::Stranger) => return None,
+                Err(IntroductionError::Rejected(refusal)) => return Some(refusal),
+                Err(IntroductionError::Untrusted) => return None,
             }
         }
-        let proposes = |bytes: &Bytes| {
+        let is_proposal = |bytes: &Bytes| {
             let kind = v1::PeerRequest::decode(bytes.clone())
                 .ok()
                 .and_then(|request| request.kind);
             matches!(kind, Some(peer_request::Kind::Propose(_)))
         };
-        if self.censors() && proposes(&bytes) {
+        if self.censors() && is_proposal(&bytes) {
             return None;
         }
         peer_requests::answer(&self.member, (node, &boot), bytes).await
     }
 
-    /// The steps to a forged roster, if this node shows one.
-    fn forged(&self) -> Option<Vec<v1::RosterStep>> {
-        self.site.forged.lock().get(&self.member.node).cloned()
+    /// Returns the steps to a forged roster, if this node shows one.
+    fn forged_steps(&self) -> Option<Vec<v1::RosterStep>> {
+        self.environment.forged_steps.lock().get(&self.member.node).cloned()
     }
 
     fn forged_hello(&self) -> Option<Bytes> {
-        let newest = self.forged()?.pop()?.roster?;
+        let newest = self.forged_steps()?.pop()?.roster?;
         let mut hello = v1::Hello::decode(self.member.hello.clone()).ok()?;
         *hello.rosters.last_mut()? = newest;
         Some(hello.encode_to_vec().into())
     }
 
-    async fn client(&self, key: Hash, bytes: Bytes) -> NodeResponse {
+    async fn answer_client(&self, key: Hash, bytes: Bytes) -> NodeResponse {
         // The whole request has arrived.
-        let arrived = self.site.recorder.now();
+        let arrived = self.environment.recorder.next_position();
         let kind = v1::Request::decode(bytes.clone()).ok().and_then(|request| request.kind);
         if self.censors() && matches!(kind, Some(request::Kind::Submit(_))) {
             return NodeResponse::default();
         }
-        if let (Some(request::Kind::Rosters(asked)), Some(steps)) = (&kind, self.forged()) {
-            let known = usize::try_from(asked.after).unwrap_or(usize::MAX);
+        if let (Some(request::Kind::Rosters(query)), Some(steps)) = (&kind, self.forged_steps()) {
+            let known = usize::try_from(query.after).unwrap_or(usize::MAX);
             let steps = steps.into_iter().skip(known).collect();
             let result = Some(response::Result::Rosters(v1::RostersReply { steps, successor: None }));
             let frame = encode_response(&v1::Response { result }, None);
@@ -230,14 +230,14 @@ impl Door {
         }
         let client = Client::new(key, SOURCE);
         let request_hash = sha256(&bytes);
-        let stranger = !requests::is_registered(&self.member, &client);
+        let is_unregistered = !requests::is_registered(&self.member, &client);
         let waits = std::future::pending::<()>();
-        let Some((frame, _)) = requests::answer(&self.member, client, stranger, bytes, waits).await else {
+        let Some((frame, _)) = requests::answer(&self.member, client, is_unregistered, bytes, waits).await else {
             return NodeResponse::default();
         };
         let bytes = Bytes::copy_from_slice(frame.as_ref());
         let released = match kind {
-            Some(request::Kind::Read(read)) => self.note(&read, (key, request_hash, arrived), &bytes),
+            Some(request::Kind::Read(read)) => self.record_release(&read, (key, request_hash, arrived), &bytes),
             _ => false,
         };
         NodeResponse {
@@ -246,8 +246,8 @@ impl Door {
         }
     }
 
-    /// Records the fragment that leaves with an answer, if there is one.
-    fn note(
+    /// Records the release in the history if `answer` contains a fragment, and returns whether it does.
+    fn record_release(
         &self,
         read: &v1::ReadRequest,
         (client_key, request, arrived): (Hash, Hash, Moment),
@@ -260,9 +260,9 @@ impl Door {
             return false;
         };
         let node = self.member.node;
-        let agent = self.site.agents.get(&client_key).copied();
-        let key = Key::all().into_iter().find(|key| key.path() == read.path);
-        self.site.recorder.note(match (agent, key) {
+        let agent = self.environment.agents.get(&client_key).copied();
+        let key = SecretRef::all().into_iter().find(|key| key.path() == read.path);
+        self.environment.recorder.record(match (agent, key) {
             (Some(agent), Some(key)) => EventKind::Released(Release {
                 node,
                 agent,
@@ -284,15 +284,15 @@ impl Door {
     }
 }
 
-impl Serve for Door {
-    fn serve(self: Arc<Self>, from: Party, asked: IncomingRequest) -> Serving {
+impl RequestHandler for MemberServer {
+    fn serve(self: Arc<Self>, from: Party, request: IncomingRequest) -> ResponseFuture {
         Box::pin(async move {
-            match (asked, from) {
+            match (request, from) {
                 (IncomingRequest::Peer { boot, bytes }, Party::Node(node)) => NodeResponse {
-                    bytes: self.peer(node, boot, bytes).await,
+                    bytes: self.answer_peer(node, boot, bytes).await,
                     released: false,
                 },
-                (IncomingRequest::Client { key, bytes }, Party::Client(_)) => self.client(key, bytes).await,
+                (IncomingRequest::Client { key, bytes }, Party::Client(_)) => self.answer_client(key, bytes).await,
                 (IncomingRequest::Hello, Party::Client(_)) => NodeResponse {
                     bytes: self.forged_hello().or_else(|| Some(self.member.hello.clone())),
                     released: false,

@@ -1,15 +1,15 @@
 //! Starts a new cluster for a run: roster, machines, operators, agents.
 
-use crate::client_environment::Surroundings;
-use crate::clock::Epoch;
+use crate::client_environment::ClientEnvironment;
+use crate::clock::StartTime;
 use crate::cluster::{Cluster, PrepareDisk};
-use crate::environment::{Liar, Site};
+use crate::environment::{Environment, Liar};
 use crate::error::RunError;
 use crate::grants::{Grants, agent_name};
 use crate::history::Recorder;
-use crate::limits::{NODES, SETUP};
+use crate::limits::{NODES, SETUP_TIMEOUT};
 use crate::net::Net;
-use crate::rng::Dice;
+use crate::rng::SeededRng;
 use crate::succession;
 use crate::workload::{Agent, ChangeOutcome, OpCounter, Operator, connect};
 use parking_lot::Mutex;
@@ -20,19 +20,19 @@ use symbolon_consensus::Runtime;
 use symbolon_crypto::provider::{AwsLc, Remembering};
 use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::SigningKey;
-use symbolon_node_core::Standing;
+use symbolon_node_core::ServingState;
 use symbolon_sabotage::Bug;
-use symbolon_state::testing::World as Fixture;
+use symbolon_state::testing::TestCluster as Fixture;
 use symbolon_wire::ids::PrincipalId;
 use tokio::time::Instant;
 
-/// Signatures to remember: three nodes and all clients check the same ones again and again, which would take most of a
-/// run's time.
-const SIGNATURES_REMEMBERED: usize = 1 << 17;
+/// The capacity of the cache of verified signatures. Three nodes and all clients check the same ones again and again,
+/// which would take most of a run's time.
+const SIGNATURE_CACHE_SIZE: usize = 1 << 17;
 /// How many operators there are; all of them sign.
 const OPERATORS: usize = 2;
 
-/// Runs on one thread, with virtual time and one seed, and with a seeded bug if one is given.
+/// Runs the future `run` on one thread, with virtual time and one seed, and with a seeded bug if one is given.
 ///
 /// # Errors
 /// [`RunError::Runtime`].
@@ -47,27 +47,27 @@ pub(crate) fn simulate<T>(seed: u64, bug: Option<Bug>, run: impl Future<Output =
 
 /// A running cluster, its operators, and agents that are registered and may read everything.
 pub(crate) struct World {
-    pub(crate) site: Arc<Site>,
+    pub(crate) environment: Arc<Environment>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) operator: Operator,
     pub(crate) agents: Vec<Agent>,
-    /// What surrounds the clients, for as long as it lives.
-    pub(crate) clients: simulation::Guard,
+    /// The guard that keeps the clients' simulated clock and network installed until it is dropped.
+    pub(crate) client_guard: simulation::Guard,
 }
 
 impl World {
-    /// Starts everything and waits until it works.
+    /// Starts a cluster of the default size with its operators and agents, and waits until all nodes serve.
     pub(crate) async fn start(
         seed: u64,
         agents: u16,
         prepare: Option<PrepareDisk>,
         liar: Option<Liar>,
     ) -> Result<Self, RunError> {
-        Self::of_nodes(NODES, seed, agents, prepare, liar).await
+        Self::start_with_nodes(NODES, seed, agents, prepare, liar).await
     }
 
-    /// The same with any number of nodes.
-    pub(crate) async fn of_nodes(
+    /// Like [`World::start`], but with any number of nodes.
+    pub(crate) async fn start_with_nodes(
         nodes: u16,
         seed: u64,
         agents: u16,
@@ -75,102 +75,116 @@ impl World {
         liar: Option<Liar>,
     ) -> Result<Self, RunError> {
         let mut fixture = Fixture::new(seed, usize::from(nodes), OPERATORS);
-        let succession = succession::before(&mut fixture)?;
+        let succession = succession::generate_history(&mut fixture)?;
         let Fixture { nodes, operators, .. } = fixture;
-        let identities = (1..=agents).map(|agent| identity(seed, agent));
+        let identities = (1..=agents).map(|agent| agent_identity(seed, agent));
         let identities: Vec<Arc<Identity>> = identities.collect::<Result<_, _>>()?;
         let numbered = || (1..).zip(&identities);
-        let epoch = Epoch::start();
-        let site = Arc::new(Site {
+        let start_time = StartTime::start();
+        let environment = Arc::new(Environment {
             seed,
             roster: Arc::new(succession.rosters.newest().clone()),
             succession,
-            forged: Mutex::default(),
-            provider: Arc::new(Remembering::new(AwsLc, SIGNATURES_REMEMBERED)),
-            epoch,
-            net: Net::start(seed, epoch),
-            recorder: Recorder::new(epoch),
-            agents: numbered().map(|(agent, one)| (*one.fingerprint(), agent)).collect(),
-            principals: numbered().map(|(agent, one)| (one.principal(), agent)).collect(),
+            forged_steps: Mutex::default(),
+            provider: Arc::new(Remembering::new(AwsLc, SIGNATURE_CACHE_SIZE)),
+            start_time,
+            net: Net::start(seed, start_time),
+            recorder: Recorder::new(start_time),
+            agents: numbered()
+                .map(|(agent, identity)| (*identity.fingerprint(), agent))
+                .collect(),
+            principals: numbered()
+                .map(|(agent, identity)| (identity.principal(), agent))
+                .collect(),
             liar,
         });
-        let clients = simulation::install(seed, Surroundings(Arc::clone(&site)));
-        let cluster = Cluster::new(Arc::clone(&site), nodes, prepare);
+        let client_guard = simulation::install(seed, ClientEnvironment(Arc::clone(&environment)));
+        let cluster = Cluster::new(Arc::clone(&environment), nodes, prepare);
         cluster.start_all().await;
-        if let Some(trouble) = cluster.troubles().into_iter().next() {
-            return Err(trouble);
+        if let Some(error) = cluster.take_start_errors().into_iter().next() {
+            return Err(error);
         }
+
+        // Connect the operators, set the policies and register the agents.
         let ops = OpCounter::default();
-        let late = || RunError::Late {
+        let timeout_error = || RunError::Late {
             what: "the first command",
-            within_s: SETUP.as_secs(),
+            within_s: SETUP_TIMEOUT.as_secs(),
         };
-        let operators = (1..).zip(operators).map(|(number, one): (u16, _)| {
+        let operators = (1..).zip(operators).map(|(number, author): (u16, _)| {
             let name = format!("spiffe://sim/operator/{number}");
-            let secret = Dice::new(seed, &name).secret();
-            named(one.id, &name, one.key, secret)
+            let secret = SeededRng::new(seed, &name).secret();
+            build_identity(author.id, &name, author.key, secret)
         });
         let operators: Vec<Arc<Identity>> = operators.collect::<Result<_, _>>()?;
-        let first = operators.first().map(Arc::clone).ok_or_else(late)?;
-        let client = connect(&site, first).await?;
-        let mut operator = Operator::new(Arc::clone(&site), client, operators, ops.clone());
-        let until = Instant::now() + SETUP;
+        let first = operators.first().map(Arc::clone).ok_or_else(timeout_error)?;
+        let client = connect(&environment, first).await?;
+        let mut operator = Operator::new(Arc::clone(&environment), client, operators, ops.clone());
+        let deadline = Instant::now() + SETUP_TIMEOUT;
         while operator.grant(Grants::everything(agents)).await != ChangeOutcome::Done {
-            if Instant::now() >= until {
-                return Err(late());
+            if Instant::now() >= deadline {
+                return Err(timeout_error());
             }
         }
         for (agent, identity) in numbered() {
             if operator.register(agent, identity).await != ChangeOutcome::Done {
-                return Err(late());
+                return Err(timeout_error());
             }
         }
         // A booted node answers once its keys are in the log.
-        let serve = |cluster: &Cluster| {
+        let all_serving = |cluster: &Cluster| {
             cluster
                 .members()
                 .iter()
-                .all(|member| member.standing() == Standing::Serving)
+                .all(|member| member.serving_state() == ServingState::Serving)
         };
-        if !cluster.eventually(SETUP, serve).await {
+        if !cluster.eventually(SETUP_TIMEOUT, all_serving).await {
             return Err(RunError::Late {
                 what: "the boot of all nodes",
-                within_s: SETUP.as_secs(),
+                within_s: SETUP_TIMEOUT.as_secs(),
             });
         }
         let mut agents = Vec::new();
         for (agent, identity) in numbered() {
-            let client = connect(&site, Arc::clone(identity)).await?;
+            let client = connect(&environment, Arc::clone(identity)).await?;
             let identity = Arc::clone(identity);
-            agents.push(Agent::new(Arc::clone(&site), agent, identity, client, ops.clone()));
+            agents.push(Agent::new(
+                Arc::clone(&environment),
+                agent,
+                identity,
+                client,
+                ops.clone(),
+            ));
         }
         Ok(Self {
-            site,
+            environment,
             cluster,
             operator,
             agents,
-            clients,
+            client_guard,
         })
     }
 }
 
-/// An agent's identity, drawn before the run because `Site` lists all agents.
-fn identity(seed: u64, agent: u16) -> Result<Arc<Identity>, RunError> {
-    let mut dice = Dice::new(seed, &format!("identity {agent}"));
-    let id = PrincipalId(dice.bytes());
-    let key = SigningKey::generate(dice.rng());
-    named(id, &agent_name(agent), key, dice.secret())
+/// Generates an agent's identity. This happens before the run, because `Environment` lists all agents.
+fn agent_identity(seed: u64, agent: u16) -> Result<Arc<Identity>, RunError> {
+    let mut rng = SeededRng::new(seed, &format!("identity {agent}"));
+    let id = PrincipalId(rng.bytes());
+    let key = SigningKey::generate(rng.inner_mut());
+    build_identity(id, &agent_name(agent), key, rng.secret())
 }
 
-/// The identity of a machine that joins: nodes do not know it.
-pub(crate) fn stranger(seed: u64, node: u16) -> Result<Arc<Identity>, RunError> {
-    let mut dice = Dice::new(seed, &format!("stranger {node}"));
-    let id = PrincipalId(dice.bytes());
-    let key = SigningKey::generate(dice.rng());
-    named(id, &format!("spiffe://sim/stranger/{node}"), key, dice.secret())
+/// Generates the identity of a joining machine, which the nodes do not know.
+pub(crate) fn unregistered_identity(seed: u64, node: u16) -> Result<Arc<Identity>, RunError> {
+    let mut rng = SeededRng::new(seed, &format!("stranger {node}"));
+    let id = PrincipalId(rng.bytes());
+    let key = SigningKey::generate(rng.inner_mut());
+    build_identity(id, &format!("spiffe://sim/stranger/{node}"), key, rng.secret())
 }
 
-fn named(id: PrincipalId, name: &str, key: SigningKey, secret: Secret<32>) -> Result<Arc<Identity>, RunError> {
+fn build_identity(id: PrincipalId, name: &str, key: SigningKey, secret: Secret<32>) -> Result<Arc<Identity>, RunError> {
     let identity = Identity::with_key(id, name, key, secret);
-    identity.map(Arc::new).map_err(|bad| RunError::Client(bad.to_string()))
+    identity
+        .map(Arc::new)
+        .map_err(|error| RunError::Client(error.to_string()))
 }

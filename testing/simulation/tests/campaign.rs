@@ -1,5 +1,5 @@
-//! Plays the seeds that every change must pass; `SYMBOLON_SEEDS` sets their number. For a failing seed the test prints
-//! the command that plays it again.
+//! Runs the seeds that every change must pass; `SYMBOLON_SEEDS` sets their number. For a failing seed, the test prints
+//! the command that reruns it.
 
 use std::sync::Mutex;
 use std::time::Instant;
@@ -17,23 +17,23 @@ fn no_seed_breaks_an_invariant() {
     let failures = Mutex::new(Vec::new());
     let seeds = seeds();
     let total = Mutex::new(Tally::default());
-    campaign::play(0..seeds, &settings, |seed, report| {
+    campaign::run_seeds(0..seeds, &settings, |seed, report| {
         let report = report.unwrap();
         let tally = report.tally();
         assert!(tally.faults >= 5, "seed {seed}: only {} faults", tally.faults);
         total.lock().unwrap().add(tally);
         if !report.violations.is_empty() {
-            let told: Vec<String> = report.violations.iter().map(ToString::to_string).collect();
-            let again = report.command(&settings);
-            let failure = format!("seed {seed}: {}\n  again: {again}", told.join("; "));
+            let messages: Vec<String> = report.violations.iter().map(ToString::to_string).collect();
+            let command = report.rerun_command(&settings);
+            let failure = format!("seed {seed}: {}\n  again: {command}", messages.join("; "));
             failures.lock().unwrap().push(failure);
         }
     });
-    let took = started.elapsed().as_secs_f64();
+    let elapsed_s = started.elapsed().as_secs_f64();
     let total = total.into_inner().unwrap();
     println!(
-        "{seeds} seeds in {took:.0} s, {:.2} seeds/s: {total:?}",
-        seeds as f64 / took
+        "{seeds} seeds in {elapsed_s:.0} s, {:.2} seeds/s: {total:?}",
+        seeds as f64 / elapsed_s
     );
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
@@ -55,15 +55,15 @@ fn one_seed_gives_one_trace_and_another_seed_another() {
     let settings = Settings::default();
     for seed in [3, 17, 71] {
         let first = run(seed, &settings).unwrap();
-        let again = run(seed, &settings).unwrap();
-        let differ = first.events.iter().zip(&again.events).position(|(a, b)| a != b);
-        if let Some(place) = differ {
+        let second = run(seed, &settings).unwrap();
+        let first_difference = first.events.iter().zip(&second.events).position(|(a, b)| a != b);
+        if let Some(position) = first_difference {
             panic!(
-                "seed {seed} differs at event {place}: {:?} and {:?}",
-                first.events[place], again.events[place]
+                "seed {seed} differs at event {position}: {:?} and {:?}",
+                first.events[position], second.events[position]
             );
         }
-        assert_eq!(first.trace, again.trace, "seed {seed}");
+        assert_eq!(first.trace, second.trace, "seed {seed}");
         assert_ne!(first.trace, run(seed + 1, &settings).unwrap().trace);
     }
 }

@@ -1,9 +1,10 @@
-//! Clocks that jump by an hour or stand still: no node releases a version that has expired by its own clock or by log
-//! time. A node more than a minute off log time stops releasing and recovers later; the others serve on.
+//! Tests clocks that jump by an hour or stop. No node releases a version that has expired by its own clock or by log
+//! time. A node that is more than a minute off log time stops releasing and recovers later, while the others keep
+//! serving.
 
 use symbolon_simulation::clocks::{
-    ClockFault, EXPIRES_AFTER_MS, FaultyClocks, NodeAnswer, ODD, RIGHT_FROM_S, RequestOutcome, RequestedSecret,
-    UNTIL_S, WRONG_FROM_S, play,
+    ClockFault, END_S, EXPIRES_AFTER_MS, FAULT_END_S, FAULT_START_S, FAULTY_NODE, FaultyClocks, NodeAnswer,
+    RequestOutcome, RequestedSecret, run_case,
 };
 use symbolon_wire::Code;
 
@@ -13,83 +14,86 @@ const SEEDS: [u64; 3] = [1, 2, 3];
 /// of log time.
 const EXPIRED_S: u64 = EXPIRES_AFTER_MS / 1000 + 4;
 /// The nodes recover within this many seconds.
-const SOON_S: u64 = 10;
+const RECOVERY_S: u64 = 10;
 
-fn asked(who: FaultyClocks, how: ClockFault, again: bool) -> Vec<Vec<RequestOutcome>> {
-    let one = |seed: u64| {
-        let played = play(seed, who, how, again).unwrap();
-        assert_eq!(played.violations, [], "seed {seed}");
-        played.asked
+fn run_seeds(clocks: FaultyClocks, fault: ClockFault, jump_again: bool) -> Vec<Vec<RequestOutcome>> {
+    let run_seed = |seed: u64| {
+        let result = run_case(seed, clocks, fault, jump_again).unwrap();
+        assert_eq!(result.violations, [], "seed {seed}");
+        result.requests
     };
-    SEEDS.into_iter().map(one).collect()
+    SEEDS.into_iter().map(run_seed).collect()
 }
 
-/// The requests for `which` in those seconds.
-fn of(
-    asked: &[RequestOutcome],
-    which: RequestedSecret,
+/// Returns the requests for `secret` that were made from second `from_s` up to, but not including, `until_s`.
+fn select(
+    requests: &[RequestOutcome],
+    secret: RequestedSecret,
     from_s: u64,
     until_s: u64,
 ) -> impl Iterator<Item = &RequestOutcome> {
-    let within = move |one: &&RequestOutcome| one.which == which && (from_s..until_s).contains(&one.at_s);
-    asked.iter().filter(within)
+    let within = move |request: &&RequestOutcome| request.secret == secret && (from_s..until_s).contains(&request.at_s);
+    requests.iter().filter(within)
 }
 
 #[track_caller]
-fn all_are<'a>(asked: impl Iterator<Item = &'a RequestOutcome>, told: NodeAnswer) {
-    let mut some = false;
-    for one in asked {
-        assert_eq!(one.told, told, "{one:?}");
-        some = true;
+fn assert_answers<'a>(requests: impl Iterator<Item = &'a RequestOutcome>, expected: NodeAnswer) {
+    let mut any_request = false;
+    for request in requests {
+        assert_eq!(request.answer, expected, "{request:?}");
+        any_request = true;
     }
-    assert!(some, "nothing was asked");
+    assert!(any_request, "nothing was asked");
 }
 
-const APART: NodeAnswer = NodeAnswer::Refused(Code::ClockApart);
+const CLOCK_APART: NodeAnswer = NodeAnswer::Refused(Code::ClockApart);
 
 #[test]
 fn a_node_whose_clock_jumps_an_hour_stops_and_recovers_while_the_others_serve_on() {
-    for how in [ClockFault::Ahead, ClockFault::Back] {
-        for asked in asked(FaultyClocks::One, how, false) {
-            for which in [RequestedSecret::Lasting, RequestedSecret::Expiring] {
-                all_are(of(&asked, which, 0, WRONG_FROM_S), NodeAnswer::Released);
-                let odd = of(&asked, which, WRONG_FROM_S, RIGHT_FROM_S).filter(|one| one.node == ODD);
-                all_are(odd, APART);
+    for fault in [ClockFault::Ahead, ClockFault::Back] {
+        for requests in run_seeds(FaultyClocks::One, fault, false) {
+            for secret in [RequestedSecret::Lasting, RequestedSecret::Expiring] {
+                assert_answers(select(&requests, secret, 0, FAULT_START_S), NodeAnswer::Released);
+                let faulty =
+                    select(&requests, secret, FAULT_START_S, FAULT_END_S).filter(|request| request.node == FAULTY_NODE);
+                assert_answers(faulty, CLOCK_APART);
             }
-            let others = of(&asked, RequestedSecret::Lasting, WRONG_FROM_S, RIGHT_FROM_S).filter(|one| one.node != ODD);
-            all_are(others, NodeAnswer::Released);
-            all_are(
-                of(&asked, RequestedSecret::Lasting, RIGHT_FROM_S + SOON_S, u64::MAX),
+            let others = select(&requests, RequestedSecret::Lasting, FAULT_START_S, FAULT_END_S)
+                .filter(|request| request.node != FAULTY_NODE);
+            assert_answers(others, NodeAnswer::Released);
+            assert_answers(
+                select(&requests, RequestedSecret::Lasting, FAULT_END_S + RECOVERY_S, u64::MAX),
                 NodeAnswer::Released,
             );
-            let others = of(&asked, RequestedSecret::Expiring, EXPIRED_S, u64::MAX).filter(|one| one.node != ODD);
-            all_are(others, NodeAnswer::Refused(Code::NotFound));
+            let others = select(&requests, RequestedSecret::Expiring, EXPIRED_S, u64::MAX)
+                .filter(|request| request.node != FAULTY_NODE);
+            assert_answers(others, NodeAnswer::Refused(Code::NotFound));
         }
     }
 }
 
 #[test]
 fn a_node_whose_clock_stands_still_releases_nothing_that_expired_by_log_time_and_stops_after_a_minute() {
-    for asked in asked(FaultyClocks::One, ClockFault::Still, false) {
-        all_are(
-            of(&asked, RequestedSecret::Lasting, 0, WRONG_FROM_S + 55),
+    for requests in run_seeds(FaultyClocks::One, ClockFault::Still, false) {
+        assert_answers(
+            select(&requests, RequestedSecret::Lasting, 0, FAULT_START_S + 55),
             NodeAnswer::Released,
         );
-        // By the odd node's own clock the secret has not expired.
-        all_are(
-            of(&asked, RequestedSecret::Expiring, EXPIRED_S, WRONG_FROM_S + 55),
+        // By the faulty node's own clock, the secret has not expired.
+        assert_answers(
+            select(&requests, RequestedSecret::Expiring, EXPIRED_S, FAULT_START_S + 55),
             NodeAnswer::Refused(Code::NotFound),
         );
-        let odd = |one: &&RequestOutcome| one.node == ODD;
-        all_are(
-            of(&asked, RequestedSecret::Lasting, WRONG_FROM_S + 65, RIGHT_FROM_S).filter(odd),
-            APART,
+        let is_faulty = |request: &&RequestOutcome| request.node == FAULTY_NODE;
+        assert_answers(
+            select(&requests, RequestedSecret::Lasting, FAULT_START_S + 65, FAULT_END_S).filter(is_faulty),
+            CLOCK_APART,
         );
-        let others =
-            of(&asked, RequestedSecret::Lasting, WRONG_FROM_S + 65, RIGHT_FROM_S).filter(|one| one.node != ODD);
-        all_are(others, NodeAnswer::Released);
-        all_are(
-            of(&asked, RequestedSecret::Lasting, RIGHT_FROM_S + SOON_S, u64::MAX),
+        let others = select(&requests, RequestedSecret::Lasting, FAULT_START_S + 65, FAULT_END_S)
+            .filter(|request| request.node != FAULTY_NODE);
+        assert_answers(others, NodeAnswer::Released);
+        assert_answers(
+            select(&requests, RequestedSecret::Lasting, FAULT_END_S + RECOVERY_S, u64::MAX),
             NodeAnswer::Released,
         );
     }
@@ -97,17 +101,22 @@ fn a_node_whose_clock_stands_still_releases_nothing_that_expired_by_log_time_and
 
 #[test]
 fn when_all_clocks_jump_back_the_nodes_serve_on_and_log_time_waits_for_them() {
-    for asked in asked(FaultyClocks::All, ClockFault::Back, false) {
-        all_are(
-            of(&asked, RequestedSecret::Lasting, WRONG_FROM_S + SOON_S, RIGHT_FROM_S),
+    for requests in run_seeds(FaultyClocks::All, ClockFault::Back, false) {
+        assert_answers(
+            select(
+                &requests,
+                RequestedSecret::Lasting,
+                FAULT_START_S + RECOVERY_S,
+                FAULT_END_S,
+            ),
             NodeAnswer::Released,
         );
-        all_are(
-            of(&asked, RequestedSecret::Lasting, RIGHT_FROM_S + SOON_S, u64::MAX),
+        assert_answers(
+            select(&requests, RequestedSecret::Lasting, FAULT_END_S + RECOVERY_S, u64::MAX),
             NodeAnswer::Released,
         );
-        all_are(
-            of(&asked, RequestedSecret::Expiring, RIGHT_FROM_S + SOON_S, u64::MAX),
+        assert_answers(
+            select(&requests, RequestedSecret::Expiring, FAULT_END_S + RECOVERY_S, u64::MAX),
             NodeAnswer::Refused(Code::NotFound),
         );
     }
@@ -115,24 +124,36 @@ fn when_all_clocks_jump_back_the_nodes_serve_on_and_log_time_waits_for_them() {
 
 #[test]
 fn when_all_clocks_jump_ahead_log_time_follows_and_never_goes_back() {
-    for asked in asked(FaultyClocks::All, ClockFault::Ahead, true) {
-        all_are(
-            of(&asked, RequestedSecret::Lasting, WRONG_FROM_S + SOON_S, RIGHT_FROM_S),
+    for requests in run_seeds(FaultyClocks::All, ClockFault::Ahead, true) {
+        assert_answers(
+            select(
+                &requests,
+                RequestedSecret::Lasting,
+                FAULT_START_S + RECOVERY_S,
+                FAULT_END_S,
+            ),
             NodeAnswer::Released,
         );
-        let expired = of(&asked, RequestedSecret::Expiring, WRONG_FROM_S, u64::MAX);
+        let expired = select(&requests, RequestedSecret::Expiring, FAULT_START_S, u64::MAX);
         assert!(
-            expired.into_iter().all(|one| one.told != NodeAnswer::Released),
+            expired
+                .into_iter()
+                .all(|request| request.answer != NodeAnswer::Released),
             "by the nodes' clocks its hour has passed"
         );
-        // The corrected clocks are an hour behind log time, and the nodes serve on.
-        all_are(
-            of(&asked, RequestedSecret::Lasting, RIGHT_FROM_S + SOON_S, UNTIL_S - 10),
+        // The corrected clocks are an hour behind log time, and the nodes keep serving.
+        assert_answers(
+            select(
+                &requests,
+                RequestedSecret::Lasting,
+                FAULT_END_S + RECOVERY_S,
+                END_S - 10,
+            ),
             NodeAnswer::Released,
         );
         // They jump ahead once more, as if that hour had passed.
-        all_are(
-            of(&asked, RequestedSecret::Lasting, UNTIL_S - 10 + 4, u64::MAX),
+        assert_answers(
+            select(&requests, RequestedSecret::Lasting, END_S - 10 + 4, u64::MAX),
             NodeAnswer::Released,
         );
     }
@@ -140,18 +161,18 @@ fn when_all_clocks_jump_ahead_log_time_follows_and_never_goes_back() {
 
 #[test]
 fn when_all_clocks_stand_still_log_time_does_too_and_catches_up_afterwards() {
-    for asked in asked(FaultyClocks::All, ClockFault::Still, false) {
+    for requests in run_seeds(FaultyClocks::All, ClockFault::Still, false) {
         // Nothing expires: the cluster knows the time only from its nodes' clocks, and all of them stand still.
-        all_are(
-            of(&asked, RequestedSecret::Lasting, 0, RIGHT_FROM_S),
+        assert_answers(
+            select(&requests, RequestedSecret::Lasting, 0, FAULT_END_S),
             NodeAnswer::Released,
         );
-        all_are(
-            of(&asked, RequestedSecret::Lasting, RIGHT_FROM_S + SOON_S, u64::MAX),
+        assert_answers(
+            select(&requests, RequestedSecret::Lasting, FAULT_END_S + RECOVERY_S, u64::MAX),
             NodeAnswer::Released,
         );
-        all_are(
-            of(&asked, RequestedSecret::Expiring, RIGHT_FROM_S + SOON_S, u64::MAX),
+        assert_answers(
+            select(&requests, RequestedSecret::Expiring, FAULT_END_S + RECOVERY_S, u64::MAX),
             NodeAnswer::Refused(Code::NotFound),
         );
     }

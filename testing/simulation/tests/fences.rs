@@ -7,14 +7,14 @@ use symbolon_crypto::provider::Portable;
 use symbolon_crypto::secret::Secret;
 use symbolon_custody::admission::BootId;
 use symbolon_node_core::fences::Fences;
-use symbolon_state::testing::World;
+use symbolon_state::testing::TestCluster;
 use symbolon_store::{MemoryDisk, Options, Store};
 use symbolon_wire::v1::BootKeys;
 
-/// The node that reboots, as its statements name it.
+/// The index of the node that reboots, as it appears in the node's boot statements.
 const NODE: u16 = 1;
 
-fn open(disk: &MemoryDisk, world: &World) -> (Store, Fences) {
+fn open(disk: &MemoryDisk, world: &TestCluster) -> (Store, Fences) {
     let rng = Box::new(rand_chacha::ChaCha20Rng::from_seed([1; 32]));
     let key = Secret::fill(|bytes: &mut [u8; 32]| bytes.fill(7));
     let store = Store::open_in_memory(disk, Options::new(key, Arc::new(Portable), rng)).unwrap();
@@ -22,8 +22,8 @@ fn open(disk: &MemoryDisk, world: &World) -> (Store, Fences) {
     (store, fences)
 }
 
-/// Two boots of one node, the older first.
-fn boots(world: &mut World) -> [BootKeys; 2] {
+/// Returns two boot statements of one node, the older first.
+fn boots(world: &mut TestCluster) -> [BootKeys; 2] {
     let older = world.boot_statement(0);
     world.boot(0);
     [older, world.boot_statement(0)]
@@ -32,7 +32,7 @@ fn boots(world: &mut World) -> [BootKeys; 2] {
 #[tokio::test]
 async fn a_raised_fence_survives_a_power_cut() {
     let disk = MemoryDisk::new();
-    let mut world = World::new(1, 3, 1);
+    let mut world = TestCluster::new(1, 3, 1);
     let [older, newer] = boots(&mut world);
     let (store, fences) = open(&disk, &world);
     assert_eq!(fences.raise(NODE, &newer).await.unwrap(), None);
@@ -50,20 +50,20 @@ async fn a_raised_fence_survives_a_power_cut() {
 #[tokio::test(start_paused = true)]
 async fn a_fence_waits_for_current_frames_then_blocks_the_older_boot() {
     let disk = MemoryDisk::new();
-    let mut world = World::new(1, 3, 1);
+    let mut world = TestCluster::new(1, 3, 1);
     let [older, newer] = boots(&mut world);
     let (_store, fences) = open(&disk, &world);
-    let of_older = BootId::of(&older);
-    let frame = fences.pass(NODE, &of_older).await.unwrap();
+    let older_id = BootId::of(&older);
+    let frame = fences.admit_frame(NODE, &older_id).await.unwrap();
     let mut rising = Box::pin(fences.raise(NODE, &newer));
     let raised = tokio::time::timeout(Duration::from_secs(1), &mut rising).await;
     assert!(raised.is_err(), "it rose while a frame was worked on");
     drop(frame);
     assert_eq!(rising.await.unwrap(), None);
-    assert_eq!(fences.pass(NODE, &of_older).await.unwrap_err().as_ref(), &newer);
-    assert!(fences.pass(NODE, &BootId::of(&newer)).await.is_ok());
+    assert_eq!(fences.admit_frame(NODE, &older_id).await.unwrap_err().as_ref(), &newer);
+    assert!(fences.admit_frame(NODE, &BootId::of(&newer)).await.is_ok());
     assert!(
-        fences.pass(2, &of_older).await.is_ok(),
+        fences.admit_frame(2, &older_id).await.is_ok(),
         "another node's boots are their own"
     );
 }

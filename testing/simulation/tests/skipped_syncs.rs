@@ -1,5 +1,5 @@
-//! Disks that skip their syncs: the campaign must fail on them. This test has its own file, because the agreement
-//! panics when an acknowledged log is gone, and here such panics are expected.
+//! Tests that the campaign fails on disks that skip their syncs. This test has its own file, because consensus panics
+//! when an acknowledged log is gone, and here such panics are expected.
 
 use std::collections::BTreeSet;
 use symbolon_simulation::run::{Settings, run};
@@ -11,20 +11,20 @@ fn with_skipped_syncs_acknowledged_writes_and_audit_records_are_lost() {
         prepare_disk: Some(|disk| disk.set_syncs_skipped(true)),
         ..Settings::default()
     };
-    let found: BTreeSet<&str> = (0..3)
+    let violated: BTreeSet<&str> = (0..3)
         .filter_map(|seed| run(seed, &settings).ok())
         .flat_map(|report| report.violations)
         .map(|violation| violation.invariant)
         .collect();
     // The hook belongs to this process alone. From here on, failed assertions are shown again.
     let _ = std::panic::take_hook();
-    assert!(found.contains("no acknowledged write is lost"), "{found:?}");
+    assert!(violated.contains("no acknowledged write is lost"), "{violated:?}");
     assert!(
-        found.contains("a durable audit record before each release"),
-        "{found:?}"
+        violated.contains("a durable audit record before each release"),
+        "{violated:?}"
     );
     assert!(
-        found.contains("equal chains and state roots at equal index"),
-        "{found:?}"
+        violated.contains("equal chains and state roots at equal index"),
+        "{violated:?}"
     );
 }

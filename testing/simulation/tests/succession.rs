@@ -1,14 +1,14 @@
-//! Clients find the way from the first roster to the newest, and are not led to another one. Each run's clients do the
-//! former: every simulated cluster has changed twice.
+//! Tests that clients follow the steps from the first roster to the newest, and reject forged rosters. The clients of
+//! every run follow those steps, because every simulated cluster has changed twice.
 
 use symbolon_client::Code;
-use symbolon_simulation::succession::{Forgery, newcomer};
+use symbolon_simulation::succession::{Forgery, connect_new_client};
 
-/// What a client is told while all nodes show it a forged roster.
+/// Returns the reasons in a client's error when all nodes show it a forged roster.
 fn refusal(forgery: Forgery) -> String {
-    let refused = newcomer(1, forgery, &[1, 2, 3]).unwrap().unwrap_err();
-    assert_eq!(refused.code, Code::NotTheNode, "{refused}");
-    refused.because.join("\n")
+    let error = connect_new_client(1, forgery, &[1, 2, 3]).unwrap().unwrap_err();
+    assert_eq!(error.code, Code::NotTheNode, "{error}");
+    error.because.join("\n")
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn a_removed_operator_names_no_nodes() {
 #[test]
 fn a_node_that_shows_a_forged_roster_keeps_nobody_away() {
     for node in 1..=3 {
-        let answered = newcomer(1, Forgery::OneSignature, &[node]).unwrap();
-        assert!(answered.is_ok(), "{answered:?}");
+        let result = connect_new_client(1, Forgery::OneSignature, &[node]).unwrap();
+        assert!(result.is_ok(), "{result:?}");
     }
 }

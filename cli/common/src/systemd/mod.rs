@@ -12,12 +12,12 @@ use rustix::process::geteuid;
 
 pub use sandbox::Sandbox;
 
-/// Variables that name the certificates which this user trusts.
+/// The environment variables that locate the CA certificates which this user trusts.
 const CERTIFICATE_VARIABLES: [&str; 2] = ["SSL_CERT_FILE", "SSL_CERT_DIR"];
-/// Variables that name the corporate proxy. Their lower-case forms apply too.
+/// The environment variables that configure a corporate proxy. Their lower-case forms apply too.
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"];
 
-/// A systemd instance: that of the machine, or that of this user.
+/// A systemd instance: either the system's, or the current user's.
 pub struct Systemd {
     folder: PathBuf,
     /// Whether the units belong to this user (`systemctl --user`) instead of the machine.
@@ -25,9 +25,9 @@ pub struct Systemd {
 }
 
 impl Systemd {
-    /// Selects the system instance for root, unless `of_user` is set, and otherwise the user's instance.
-    pub fn new(of_user: bool) -> Result<Self, Error> {
-        let is_user_instance = of_user || !geteuid().is_root();
+    /// Selects the system instance for root, unless `force_user_instance` is set, and otherwise the user's instance.
+    pub fn new(force_user_instance: bool) -> Result<Self, Error> {
+        let is_user_instance = force_user_instance || !geteuid().is_root();
         let folder = match is_user_instance {
             true => std::env::home_dir()
                 .ok_or_else(|| local("HOME is not set"))?
@@ -54,21 +54,21 @@ impl Systemd {
         }
     }
 
-    fn systemctl(&self, words: &[&str]) -> Result<(), Error> {
-        let failed =
-            |reason: &str| local(format!("{} {} fails", self.command(), words.join(" "))).because(reason.trim());
+    fn systemctl(&self, arguments: &[&str]) -> Result<(), Error> {
+        let to_error =
+            |reason: &str| local(format!("{} {} fails", self.command(), arguments.join(" "))).because(reason.trim());
         let output = Command::new("systemctl")
             .args(self.is_user_instance.then_some("--user"))
-            .args(words)
+            .args(arguments)
             .output();
-        match output.map_err(|error| failed(&error.to_string()))? {
+        match output.map_err(|error| to_error(&error.to_string()))? {
             output if output.status.success() => Ok(()),
-            output => Err(failed(&String::from_utf8_lossy(&output.stderr))),
+            output => Err(to_error(&String::from_utf8_lossy(&output.stderr))),
         }
     }
 
     /// Returns whether systemd is running. In containers it is not.
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.systemctl(&["show", "--property=Version"]).is_ok()
     }
 
@@ -78,8 +78,9 @@ impl Systemd {
         replace_file(&self.path(unit), text.as_bytes(), Readers::All)
     }
 
-    /// Returns the sandbox if the unit is to have one, after preparing for it. A user's services have none.
-    pub fn confine(&self, unit: &str, sandbox: Sandbox, no_sandbox: bool) -> Result<Option<Sandbox>, Error> {
+    /// Prepares the sandbox for a unit, and returns it. Returns `None` if the unit runs without one: for a user
+    /// service, with `no_sandbox`, or if the installed unit already runs the user's programs as root.
+    pub fn prepare_sandbox(&self, unit: &str, sandbox: Sandbox, no_sandbox: bool) -> Result<Option<Sandbox>, Error> {
         if self.is_user_instance || no_sandbox {
             return Ok(None);
         }
@@ -98,9 +99,10 @@ impl Systemd {
         Ok(Some(sandbox))
     }
 
-    /// Gives a unit this process's proxy settings, and returns the line that loads them. They may hold a password, so they
-    /// get a file of their own. Without such settings, the unit keeps those that it has.
-    pub fn pass_on_proxy(&self, unit: &str) -> Result<String, Error> {
+    /// Writes this process's proxy variables to an environment file for a unit, and returns the unit's line that loads
+    /// it. They get a file of their own because they may hold a password. If none is set, the unit keeps its existing
+    /// file.
+    pub fn write_proxy_environment(&self, unit: &str) -> Result<String, Error> {
         let names = PROXY_VARIABLES
             .iter()
             .flat_map(|name| [(*name).to_owned(), name.to_lowercase()]);
@@ -121,60 +123,63 @@ impl Systemd {
         })
     }
 
-    /// Installs and starts a unit that runs this program with these arguments, now and after each boot. If the check
+    /// Installs and starts a unit that runs this program with these arguments, now and after each boot. If
     /// `health_check` then fails, the unit is restored to its previous state.
     pub async fn start<T>(
         &self,
         unit: &str,
         (description, sandbox): (&str, Option<&Sandbox>),
-        words: &[String],
+        arguments: &[String],
         health_check: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
         let path = self.path(unit);
-        let before = std::fs::read_to_string(&path).ok();
+        let previous_unit = std::fs::read_to_string(&path).ok();
         let target = if self.is_user_instance { "default" } else { "multi-user" };
         let proxy_file = self.path(&format!("{unit}.env"));
-        let proxy_before = std::fs::read(&proxy_file).ok();
+        let previous_proxy_file = std::fs::read(&proxy_file).ok();
         let confinement = sandbox.map(Sandbox::settings).transpose()?.unwrap_or_default();
         let settings = format!(
             "Restart=always\nRestartSec=5s\n{confinement}{}",
-            self.pass_on_proxy(unit)?
+            self.write_proxy_environment(unit)?
         );
-        let service = service(description, &settings, words)?;
-        let run = |text: &str| {
+        let service = service_unit_text(description, &settings, arguments)?;
+
+        let install_and_restart = |text: &str| {
             self.write(unit, text)?;
             [&["daemon-reload"][..], &["enable", unit], &["restart", unit]]
                 .into_iter()
-                .try_for_each(|words| self.systemctl(words))
+                .try_for_each(|arguments| self.systemctl(arguments))
         };
-        let result = match run(&format!("{service}\n[Install]\nWantedBy={target}.target\n")) {
+        let result = match install_and_restart(&format!("{service}\n[Install]\nWantedBy={target}.target\n")) {
             Ok(()) => health_check.await,
             Err(error) => Err(error),
         };
         if result.is_ok() && self.is_user_instance {
             say("note: a user's service runs only while that user is logged in, until: loginctl enable-linger");
         }
+
+        // On failure, roll back to the previous files.
         result.map_err(|error| {
-            let proxy_rollback = match proxy_before {
-                Some(before) => replace_file(&proxy_file, &before, Readers::Owner),
+            let proxy_rollback = match previous_proxy_file {
+                Some(previous) => replace_file(&proxy_file, &previous, Readers::Owner),
                 None if proxy_file.exists() => {
                     std::fs::remove_file(&proxy_file).map_err(|error| file(&proxy_file, &error))
                 }
                 None => Ok(()),
             };
-            let rollback = proxy_rollback.and(match before {
-                Some(before) => run(&before),
+            let rollback = proxy_rollback.and(match previous_unit {
+                Some(previous) => install_and_restart(&previous),
                 None => self
                     .systemctl(&["disable", "--now", unit])
                     .and(std::fs::remove_file(&path).map_err(|error| file(&path, &error))),
             });
-            let log = self.command().replace("systemctl", "journalctl");
+            let journalctl = self.command().replace("systemctl", "journalctl");
             error
                 .because(rollback.map_or_else(
                     |error| error.in_one_line(),
                     |()| format!("{} is as it was before", path.display()),
                 ))
-                .next(format!("see why: {log} -u {unit}; then run this command again"))
+                .next(format!("see why: {journalctl} -u {unit}; then run this command again"))
         })
     }
 }
@@ -185,38 +190,39 @@ fn this_program() -> Result<PathBuf, Error> {
 
 /// Returns the text of a service unit that runs this program with these arguments. `settings` are the first lines of
 /// its `[Service]` section.
-pub fn service(description: &str, settings: &str, words: &[String]) -> Result<String, Error> {
+pub fn service_unit_text(description: &str, settings: &str, arguments: &[String]) -> Result<String, Error> {
     let program = this_program()?.display().to_string();
-    let words: Vec<String> = std::iter::once(&program)
-        .chain(words)
+    let command_line: Vec<String> = std::iter::once(&program)
+        .chain(arguments)
         .map(|word| match word.as_str() {
             // systemd replaces the variable in it.
             sandbox::IDENTITY => quote_setting(word),
-            word => quoted(word),
+            word => quote_argument(word),
         })
         .collect();
     Ok(format!(
         "[Unit]\nDescription={description}\nWants=network-online.target\nAfter=network-online.target\n\n\
          [Service]\n{settings}{}ExecStart={}\n",
         certificate_environment()?,
-        words.join(" ")
+        command_line.join(" ")
     ))
 }
 
-/// Returns the arguments with which a unit authenticates as this command does.
-pub fn login(settings: &Settings, sandbox: Option<&Sandbox>) -> Result<Vec<String>, Error> {
-    let mut words = Vec::new();
+/// Returns the `--identity` and `--endpoint` arguments with which a unit connects to the cluster as this command does.
+pub fn connection_arguments(settings: &Settings, sandbox: Option<&Sandbox>) -> Result<Vec<String>, Error> {
+    let mut arguments = Vec::new();
     if let Some(identity) = &settings.identity {
-        words.extend(["--identity".to_owned(), identity_word(identity, sandbox)?]);
+        arguments.extend(["--identity".to_owned(), identity_argument(identity, sandbox)?]);
     }
     if let Some(endpoint) = &settings.endpoint {
-        words.extend(["--endpoint".to_owned(), endpoint.trim().to_owned()]);
+        arguments.extend(["--endpoint".to_owned(), endpoint.trim().to_owned()]);
     }
-    Ok(words)
+    Ok(arguments)
 }
 
-/// Returns where a unit finds this identity file.
-pub fn identity_word(identity: &Path, sandbox: Option<&Sandbox>) -> Result<String, Error> {
+/// Returns the `--identity` value for a unit: the file's absolute path, or in a sandbox the path of the copy that
+/// systemd provides.
+pub fn identity_argument(identity: &Path, sandbox: Option<&Sandbox>) -> Result<String, Error> {
     sandbox.map_or_else(|| absolute(identity), |_| Ok(sandbox::IDENTITY.to_owned()))
 }
 
@@ -241,19 +247,19 @@ fn certificate_environment() -> Result<String, Error> {
 
 /// Quotes a word for settings other than `ExecStart`, where `$` has no special meaning.
 fn quote_setting(word: &str) -> String {
-    quoted(word).replace("$$", "$")
+    quote_argument(word).replace("$$", "$")
 }
 
 /// Quotes a word for `ExecStart`.
-fn quoted(word: &str) -> String {
+fn quote_argument(word: &str) -> String {
     let mut text = String::from("\"");
-    for letter in word.chars() {
-        match letter {
+    for character in word.chars() {
+        match character {
             '\\' | '"' => text.push('\\'),
-            '%' | '$' => text.push(letter),
+            '%' | '$' => text.push(character),
             _ => {}
         }
-        text.push(letter);
+        text.push(character);
     }
     text + "\""
 }
@@ -262,6 +268,9 @@ fn quoted(word: &str) -> String {
 mod tests {
     #[test]
     fn words_reach_the_program_as_they_are() {
-        assert_eq!(super::quoted(r#"a "b" \ %h $HOME"#), r#""a \"b\" \\ %%h $$HOME""#);
+        assert_eq!(
+            super::quote_argument(r#"a "b" \ %h $HOME"#),
+            r#""a \"b\" \\ %%h $$HOME""#
+        );
     }
 }

@@ -47,7 +47,7 @@ pub struct Sandbox {
     /// The system user, which is created if it is missing.
     pub user: &'static str,
     /// The name of the service's directory in `/var/lib`, the only one that it can write to.
-    pub state: String,
+    pub state_directory_name: String,
     /// The identity file. It stays where it is, and systemd gives the service a copy.
     pub identity: Option<PathBuf>,
     /// The user's programs that the service runs, or directories that contain them.
@@ -61,10 +61,10 @@ pub struct Sandbox {
 impl Sandbox {
     /// Returns the service's state directory.
     pub fn state_folder(&self) -> PathBuf {
-        Path::new("/var/lib").join(&self.state)
+        Path::new("/var/lib").join(&self.state_directory_name)
     }
 
-    /// Returns the programs that exist now.
+    /// Returns the executable files among `programs`, including those inside its directories.
     pub(super) fn program_files(&self) -> Vec<PathBuf> {
         let files = |path: &PathBuf| match path.read_dir() {
             Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
@@ -76,17 +76,17 @@ impl Sandbox {
 
     /// Checks that the service's user could run the programs, and creates that user.
     pub(super) fn prepare(&self) -> Result<(), Error> {
-        let mut needed = self.program_files();
-        needed.extend(self.programs.iter().filter(|path| path.is_dir()).cloned());
-        if let Some(private) = needed.iter().find(|path| mode(path) & 0o005 != 0o005) {
+        let mut required_paths = self.program_files();
+        required_paths.extend(self.programs.iter().filter(|path| path.is_dir()).cloned());
+        if let Some(inaccessible) = required_paths.iter().find(|path| mode(path) & 0o005 != 0o005) {
             let message = format!(
                 "the service runs as {}, who could not use {}",
                 self.user,
-                private.display()
+                inaccessible.display()
             );
             return Err(usage(message).next(format!(
                 "chmod o+rx {}; or, for programs that need root, add --no-sandbox",
-                private.display()
+                inaccessible.display()
             )));
         }
         if User::from_name(self.user).is_ok_and(|user| user.is_some()) {
@@ -108,9 +108,9 @@ impl Sandbox {
             .next("create this system user, and run the same command again"))
     }
 
-    /// Returns the settings for the section `[Service]`.
+    /// Returns the sandbox's lines for the unit's `[Service]` section.
     pub(super) fn settings(&self) -> Result<String, Error> {
-        let (user, state) = (self.user, &self.state);
+        let (user, state) = (self.user, &self.state_directory_name);
         let capabilities = if self.has_low_port { "CAP_NET_BIND_SERVICE" } else { "" };
         let mut lines = format!(
             "User={user}\nStateDirectory={state}\nStateDirectoryMode=0711\n\
@@ -159,7 +159,7 @@ mod tests {
     fn systemd_rates_a_sandboxed_service_below_3() {
         let sandbox = Sandbox {
             user: "symbolon-gateway",
-            state: "symbolon-gateway".to_owned(),
+            state_directory_name: "symbolon-gateway".to_owned(),
             identity: Some("/tmp/my 100%.identity".into()),
             programs: vec!["/tmp/rotation".into()],
             has_low_port: true,
@@ -167,7 +167,8 @@ mod tests {
         };
         let folder = tempfile::tempdir().unwrap();
         let unit = folder.path().join("symbolon-gateway.service");
-        let text = super::super::service("Test", &sandbox.settings().unwrap(), &[IDENTITY.to_owned()]).unwrap();
+        let text =
+            super::super::service_unit_text("Test", &sandbox.settings().unwrap(), &[IDENTITY.to_owned()]).unwrap();
         assert!(text.contains(r#" "${CREDENTIALS_DIRECTORY}/identity""#), "{text}");
         std::fs::write(&unit, text).unwrap();
         let arguments = ["security", "--offline=true", "--threshold=29"];

@@ -9,10 +9,11 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use zeroize::Zeroizing;
 
 use crate::limits::{
-    HALF_SEARCHED_FROM, NEEDLE_BYTES_MIN, NEEDLE_BYTES_SEARCHED, PART_DISTINCT_MIN, PARTS_SEARCHED, PARTS_SEARCHED_FROM,
+    HALF_SEARCH_BYTES_MIN, NEEDLE_BYTES_MIN, NEEDLE_BYTES_SEARCHED, PART_DISTINCT_MIN, PART_SEARCH_BYTES_MIN,
+    PARTS_SEARCHED,
 };
 
-/// A secret that must not be found, and the name that reports use for it.
+/// A secret value that the leak scan searches for, with the name that reports use for it.
 #[derive(Clone)]
 pub struct Needle {
     name: String,
@@ -44,7 +45,7 @@ impl fmt::Debug for Needle {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadNeedle {
     /// The needle is so short that it would be found by chance.
-    #[error("the needle {name:?} has {bytes} bytes; from {NEEDLE_BYTES_MIN} on a hit is no accident")]
+    #[error("the needle {name:?} has {bytes} bytes; it needs at least {NEEDLE_BYTES_MIN}, or it could match by chance")]
     TooShort {
         /// The needle's name.
         name: String,
@@ -63,17 +64,18 @@ pub enum BadNeedle {
     /// The automaton would be too large.
     #[error("the needles do not fit into one automaton: {reason}")]
     TooMany {
-        /// The library's reason.
+        /// The error message of the Aho-Corasick library.
         reason: String,
     },
 }
 
-/// The form in which a needle was found.
+/// The encoding, or the part of a secret, in which the leak scan found it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Form {
     /// The raw bytes.
     Raw,
-    /// The second half of the raw bytes, because the allocator overwrites the first bytes of freed memory.
+    /// The second half of the raw bytes. It is searched for separately, because the allocator overwrites the first
+    /// bytes of freed memory.
     RawHalf,
     /// The raw bytes of one numbered part of a long needle.
     RawPart(u8),
@@ -113,7 +115,7 @@ impl fmt::Display for Form {
     }
 }
 
-/// Needles, compiled for searching.
+/// A set of secrets to search for, compiled in all their encodings into one Aho-Corasick automaton.
 pub struct Needles {
     automaton: AhoCorasick,
     /// The needle and form of each pattern of the automaton.
@@ -130,7 +132,7 @@ impl fmt::Debug for Needles {
 }
 
 impl Needles {
-    /// Compiles needles in all their forms.
+    /// Compiles `needles`, in all their encodings, into one automaton.
     ///
     /// # Errors
     /// [`BadNeedle`].
@@ -176,8 +178,8 @@ impl Needles {
         &self.names
     }
 
-    /// Returns the length of the longest form, in bytes.
-    pub(crate) fn longest(&self) -> usize {
+    /// Returns the length of the longest search pattern, in bytes.
+    pub(crate) fn max_pattern_len(&self) -> usize {
         self.automaton.max_pattern_len()
     }
 
@@ -194,7 +196,7 @@ impl Needles {
     }
 }
 
-/// Returns all forms of one needle.
+/// Returns the search patterns for one needle, each with its form.
 fn forms(needle: &[u8]) -> Vec<(Form, Zeroizing<Vec<u8>>)> {
     let head = needle.get(..NEEDLE_BYTES_SEARCHED).unwrap_or(needle);
     let reversed: Zeroizing<Vec<u8>> = Zeroizing::new(head.iter().rev().copied().collect());
@@ -215,7 +217,7 @@ fn forms(needle: &[u8]) -> Vec<(Form, Zeroizing<Vec<u8>>)> {
         forms.push((Form::Base64(shift), base64(head, shift, &STANDARD_NO_PAD)));
         forms.push((Form::Base64Url(shift), base64(head, shift, &URL_SAFE_NO_PAD)));
     }
-    if needle.len() >= HALF_SEARCHED_FROM {
+    if needle.len() >= HALF_SEARCH_BYTES_MIN {
         let half = |bytes: &[u8]| Zeroizing::new(bytes.get(bytes.len() / 2..).unwrap_or_default().to_vec());
         forms.push((
             Form::RawHalf,
@@ -224,13 +226,14 @@ fn forms(needle: &[u8]) -> Vec<(Form, Zeroizing<Vec<u8>>)> {
         forms.push((Form::ReversedHalf, half(&reversed)));
     }
     forms.push((Form::Reversed, reversed));
-    if needle.len() >= PARTS_SEARCHED_FROM {
+    if needle.len() >= PART_SEARCH_BYTES_MIN {
         forms.extend((1..PARTS_SEARCHED).filter_map(|number| Some((Form::RawPart(number), part(needle, number)?))));
     }
     forms
 }
 
-/// Returns a part of a long needle, unless other files are likely to hold the same bytes.
+/// Returns part `number` of a long needle. Returns `None` if the part has so few distinct bytes that unrelated files
+/// are likely to contain it.
 fn part(needle: &[u8], number: u8) -> Option<Zeroizing<Vec<u8>>> {
     let from = needle.len() / usize::from(PARTS_SEARCHED) * usize::from(number);
     let part = needle.get(from..from + NEEDLE_BYTES_SEARCHED)?;
@@ -238,15 +241,15 @@ fn part(needle: &[u8], number: u8) -> Option<Zeroizing<Vec<u8>>> {
     let distinct = part
         .iter()
         .filter(|byte| {
-            let place = seen.get_mut(usize::from(**byte));
-            place.is_some_and(|seen| !std::mem::replace(seen, true))
+            let slot = seen.get_mut(usize::from(**byte));
+            slot.is_some_and(|seen| !std::mem::replace(seen, true))
         })
         .count();
     (distinct >= PART_DISTINCT_MIN).then(|| Zeroizing::new(part.to_vec()))
 }
 
-/// Returns the base64 characters that depend on the needle alone, if `shift` bytes come before it in its group of
-/// three.
+/// Encodes a needle in base64 as if `shift` bytes came before it in its group of three. Returns only the characters
+/// that depend on the needle alone.
 fn base64(needle: &[u8], shift: u8, alphabet: &impl Engine) -> Zeroizing<Vec<u8>> {
     let shift = usize::from(shift);
     let mut bytes = Zeroizing::new(vec![0; shift]);
@@ -264,18 +267,18 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn found(needles: &Needles, text: &[u8]) -> Vec<Form> {
-        let mut found: Vec<Form> = needles.find(text).map(|(_, _, form, _)| form).collect();
-        found.sort_unstable();
-        found.dedup();
-        found
+    fn matching_forms(needles: &Needles, text: &[u8]) -> Vec<Form> {
+        let mut matches: Vec<Form> = needles.find(text).map(|(_, _, form, _)| form).collect();
+        matches.sort_unstable();
+        matches.dedup();
+        matches
     }
 
     #[test]
     fn a_needle_that_chance_would_find_is_refused() {
-        let bad = Needles::compile(&[Needle::new("pin", b"1234567")]).unwrap_err();
+        let error = Needles::compile(&[Needle::new("pin", b"1234567")]).unwrap_err();
         assert_eq!(
-            bad,
+            error,
             BadNeedle::TooShort {
                 name: "pin".into(),
                 bytes: 7
@@ -285,8 +288,8 @@ mod tests {
 
     #[test]
     fn a_needle_of_zeros_is_refused() {
-        let bad = Needles::compile(&[Needle::new("key", &[0; 32])]).unwrap_err();
-        assert_eq!(bad, BadNeedle::Zeros { name: "key".into() });
+        let error = Needles::compile(&[Needle::new("key", &[0; 32])]).unwrap_err();
+        assert_eq!(error, BadNeedle::Zeros { name: "key".into() });
     }
 
     #[test]
@@ -301,9 +304,9 @@ mod tests {
             .collect();
         let needles = Needles::compile(&[Needle::new("value", &value)]).unwrap();
         let (half, eighth) = (value.len() / 2, value.len() / 8);
-        assert!(found(&needles, &value[half - 1..half + eighth]).contains(&Form::RawPart(8)));
+        assert!(matching_forms(&needles, &value[half - 1..half + eighth]).contains(&Form::RawPart(8)));
         assert!(
-            !found(&needles, &value[..eighth / 4])
+            !matching_forms(&needles, &value[..eighth / 4])
                 .iter()
                 .any(|form| matches!(form, Form::RawPart(_)))
         );
@@ -312,11 +315,11 @@ mod tests {
     #[test]
     fn parts_of_a_long_needle_that_are_in_any_file_are_not_searched() {
         let mut value = vec![0; 64 * 1024];
-        for (place, byte) in value.iter_mut().take(1024).enumerate() {
-            *byte = (place % 251) as u8 + 1;
+        for (index, byte) in value.iter_mut().take(1024).enumerate() {
+            *byte = (index % 251) as u8 + 1;
         }
         let needles = Needles::compile(&[Needle::new("value", &value)]).unwrap();
-        assert_eq!(found(&needles, &[0; 4096]), []);
+        assert_eq!(matching_forms(&needles, &[0; 4096]), []);
     }
 
     #[test]
@@ -338,9 +341,9 @@ mod tests {
             let whole = [before.as_slice(), &needle, &after].concat();
             let shift = u8::try_from(before.len() % 3).unwrap();
             let standard = base64::engine::general_purpose::STANDARD.encode(&whole);
-            prop_assert!(found(&needles, standard.as_bytes()).contains(&Form::Base64(shift)));
+            prop_assert!(matching_forms(&needles, standard.as_bytes()).contains(&Form::Base64(shift)));
             let url = base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(&whole);
-            prop_assert!(found(&needles, url.as_bytes()).contains(&Form::Base64Url(shift)));
+            prop_assert!(matching_forms(&needles, url.as_bytes()).contains(&Form::Base64Url(shift)));
         }
 
         #[test]
@@ -348,13 +351,13 @@ mod tests {
             let needles = Needles::compile(&[Needle::new("n", &needle)]).unwrap();
             let reversed: Vec<u8> = needle.iter().rev().copied().collect();
             let utf16 = |wide: fn(u8) -> [u8; 2]| needle.iter().flat_map(|byte| wide(*byte)).collect::<Vec<u8>>();
-            prop_assert!(found(&needles, &needle).contains(&Form::Raw));
-            prop_assert!(found(&needles, hex::encode(&needle).as_bytes()).contains(&Form::HexLower));
-            prop_assert!(found(&needles, hex::encode_upper(&needle).as_bytes()).contains(&Form::HexUpper));
-            prop_assert!(found(&needles, &utf16(|b| [b, 0])).contains(&Form::Utf16Le));
-            prop_assert!(found(&needles, &utf16(|b| [0, b])).contains(&Form::Utf16Be));
+            prop_assert!(matching_forms(&needles, &needle).contains(&Form::Raw));
+            prop_assert!(matching_forms(&needles, hex::encode(&needle).as_bytes()).contains(&Form::HexLower));
+            prop_assert!(matching_forms(&needles, hex::encode_upper(&needle).as_bytes()).contains(&Form::HexUpper));
+            prop_assert!(matching_forms(&needles, &utf16(|b| [b, 0])).contains(&Form::Utf16Le));
+            prop_assert!(matching_forms(&needles, &utf16(|b| [0, b])).contains(&Form::Utf16Be));
             if needle.len() <= NEEDLE_BYTES_SEARCHED {
-                prop_assert!(found(&needles, &reversed).contains(&Form::Reversed));
+                prop_assert!(matching_forms(&needles, &reversed).contains(&Form::Reversed));
             }
         }
 
@@ -363,10 +366,10 @@ mod tests {
             let needles = Needles::compile(&[Needle::new("key", &key)]).unwrap();
             let mut freed = key;
             freed[..16].fill(0xee);
-            prop_assert!(found(&needles, &freed).contains(&Form::RawHalf));
+            prop_assert!(matching_forms(&needles, &freed).contains(&Form::RawHalf));
             let mut freed: Vec<u8> = key.iter().rev().copied().collect();
             freed[..16].fill(0xee);
-            prop_assert!(found(&needles, &freed).contains(&Form::ReversedHalf));
+            prop_assert!(matching_forms(&needles, &freed).contains(&Form::ReversedHalf));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Searches directory trees, single files, environments and command lines, which it streams in overlapping chunks.
+//! Searches directory trees, single files, environments and command lines for secrets. The input is streamed in
+//! overlapping chunks.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +8,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use super::forms::{Form, Needles};
-use crate::limits::{CHUNK_BYTES, FOLDER_DEPTH_MAX, HITS_LISTED_PER_PLACE};
+use crate::limits::{CHUNK_BYTES, FOLDER_DEPTH_MAX, HITS_LISTED_PER_LOCATION};
 
 /// A location that is searched, or in which a needle was found.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,12 +37,12 @@ impl fmt::Display for Location {
     }
 }
 
-/// A needle that was found.
+/// One occurrence of a secret that the leak scan searches for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hit {
     /// The location of the hit.
-    pub place: Location,
-    /// The byte offset from the start of that location.
+    pub location: Location,
+    /// The byte offset of the hit from the start of `location`.
     pub offset: u64,
     /// The form in which the needle was found.
     pub form: Form,
@@ -54,7 +55,7 @@ impl fmt::Display for Hit {
         write!(
             f,
             "{} at byte {} of {} ({})",
-            self.needle, self.offset, self.place, self.form
+            self.needle, self.offset, self.location, self.form
         )
     }
 }
@@ -62,22 +63,22 @@ impl fmt::Display for Hit {
 /// The results of a search: its hits, and how much it covered.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Hits, at most [`HITS_LISTED_PER_PLACE`] for each needle and place.
+    /// The listed hits: at most [`HITS_LISTED_PER_LOCATION`] for each needle and location.
     pub hits: Vec<Hit>,
     /// The number of hits for each needle's name, including those that are not listed.
     pub counts: BTreeMap<String, u64>,
-    /// Number of places searched.
-    pub places: u64,
+    /// The number of locations that were searched.
+    pub locations: u64,
     /// Number of bytes searched.
     pub bytes: u64,
-    /// Places that could not be read, and so prove nothing.
-    pub unread: Vec<(Location, io::Error)>,
+    /// The locations that could not be read, each with its error. The search proves nothing about them.
+    pub unreadable: Vec<(Location, io::Error)>,
 }
 
 impl Report {
     /// Returns whether nothing was found and everything could be read.
-    pub fn clean(&self) -> bool {
-        self.counts.is_empty() && self.unread.is_empty()
+    pub fn is_clean(&self) -> bool {
+        self.counts.is_empty() && self.unreadable.is_empty()
     }
 
     /// Returns how often the needle with this name was found.
@@ -91,18 +92,19 @@ impl Report {
         for (name, count) in other.counts {
             *self.counts.entry(name).or_default() += count;
         }
-        self.places += other.places;
+        self.locations += other.locations;
         self.bytes += other.bytes;
-        self.unread.extend(other.unread);
+        self.unreadable.extend(other.unreadable);
     }
 
-    fn unread(&mut self, place: Location, error: io::Error) {
-        self.unread.push((place, error));
+    fn add_unreadable(&mut self, location: Location, error: io::Error) {
+        self.unreadable.push((location, error));
     }
 }
 
-/// Searches every file under `roots` (files or folders), except those under `except`. Symbolic links are not followed:
-/// their targets are searched where they are. Sockets and pipes hold nothing.
+/// Searches every file under `roots`, which are files or directories, unless it is under `except`. Symbolic links are
+/// not followed, because their targets are searched where they are stored. Sockets and pipes are skipped, because they
+/// store nothing.
 pub fn scan(roots: &[PathBuf], except: &[PathBuf], needles: &Needles) -> Report {
     let mut report = Report::default();
     for root in roots {
@@ -115,10 +117,10 @@ fn walk(path: &Path, except: &[PathBuf], needles: &Needles, depth: usize, report
     if except.iter().any(|excluded| path.starts_with(excluded)) {
         return;
     }
-    let place = || Location::File(path.to_path_buf());
+    let location = || Location::File(path.to_path_buf());
     if depth > FOLDER_DEPTH_MAX {
-        report.unread(
-            place(),
+        report.add_unreadable(
+            location(),
             io::Error::other(format!("more than {FOLDER_DEPTH_MAX} folders deep")),
         );
         return;
@@ -127,7 +129,7 @@ fn walk(path: &Path, except: &[PathBuf], needles: &Needles, depth: usize, report
         Ok(metadata) => metadata.file_type(),
         // A running database removes files during the search. A removed file holds nothing; its content is elsewhere.
         Err(error) if error.kind() == io::ErrorKind::NotFound && depth > 0 => return,
-        Err(error) => return report.unread(place(), error),
+        Err(error) => return report.add_unreadable(location(), error),
     };
     if let Some(name) = path.file_name() {
         scan_bytes(
@@ -140,76 +142,76 @@ fn walk(path: &Path, except: &[PathBuf], needles: &Needles, depth: usize, report
     if kind.is_dir() {
         let entries = match fs::read_dir(path) {
             Ok(entries) => entries,
-            Err(error) => return report.unread(place(), error),
+            Err(error) => return report.add_unreadable(location(), error),
         };
         for entry in entries {
             match entry {
                 Ok(entry) => walk(&entry.path(), except, needles, depth + 1, report),
-                Err(error) => report.unread(place(), error),
+                Err(error) => report.add_unreadable(location(), error),
             }
         }
     } else if kind.is_file() {
         match File::open(path) {
-            Ok(file) => scan_reader(place(), file, needles, report),
+            Ok(file) => scan_reader(location(), file, needles, report),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => report.unread(place(), error),
+            Err(error) => report.add_unreadable(location(), error),
         }
     }
 }
 
-/// Searches everything that `reader` returns.
-pub fn scan_reader(place: Location, mut reader: impl Read, needles: &Needles, report: &mut Report) {
+/// Searches all bytes of `reader` for `needles`, and adds the results to `report`.
+pub fn scan_reader(location: Location, mut reader: impl Read, needles: &Needles, report: &mut Report) {
     // Each chunk is searched together with the end of the previous one, so that a needle across the boundary is found.
-    let overlap = needles.longest().saturating_sub(1);
+    let overlap = needles.max_pattern_len().saturating_sub(1);
     let mut buffer: Vec<u8> = Vec::with_capacity(CHUNK_BYTES + overlap);
     let mut buffer_starts_at = 0_u64;
     let mut carried_over = 0;
-    // Counted for each needle: a place may hold some needles but not others, so none may crowd out the others.
+    // Hits are limited per needle, so that many hits of one needle cannot crowd out those of the others.
     let mut listed: BTreeMap<&str, usize> = BTreeMap::new();
-    report.places += 1;
+    report.locations += 1;
     loop {
         let chunk = u64::try_from(CHUNK_BYTES).unwrap_or(u64::MAX);
         match reader.by_ref().take(chunk).read_to_end(&mut buffer) {
             Ok(0) => return,
             Ok(read) => report.bytes += u64::try_from(read).unwrap_or(u64::MAX),
-            Err(error) => return report.unread(place, error),
+            Err(error) => return report.add_unreadable(location, error),
         }
         // Zeros are skipped: most of a core dump is unused memory, and no form of a needle is all zeros.
-        let searched: &[u8] = if buffer.iter().all(|byte| *byte == 0) {
+        let haystack: &[u8] = if buffer.iter().all(|byte| *byte == 0) {
             &[]
         } else {
             &buffer
         };
-        for (start, end, form, name) in needles.find(searched) {
+        for (start, end, form, name) in needles.find(haystack) {
             // Hits that end in the overlap were found with the previous chunk.
             if end <= carried_over {
                 continue;
             }
             *report.counts.entry(name.to_owned()).or_default() += 1;
             let listed = listed.entry(name).or_default();
-            if *listed < HITS_LISTED_PER_PLACE {
+            if *listed < HITS_LISTED_PER_LOCATION {
                 *listed += 1;
                 let offset = buffer_starts_at + u64::try_from(start).unwrap_or(u64::MAX);
                 report.hits.push(Hit {
-                    place: place.clone(),
+                    location: location.clone(),
                     offset,
                     form,
                     needle: name.to_owned(),
                 });
             }
         }
-        let drop = buffer.len().saturating_sub(overlap);
-        buffer.drain(..drop);
-        buffer_starts_at += u64::try_from(drop).unwrap_or(u64::MAX);
+        let consumed = buffer.len().saturating_sub(overlap);
+        buffer.drain(..consumed);
+        buffer_starts_at += u64::try_from(consumed).unwrap_or(u64::MAX);
         carried_over = buffer.len();
     }
 }
 
-fn scan_bytes(place: Location, bytes: &[u8], needles: &Needles, report: &mut Report) {
-    let places = report.places;
-    scan_reader(place, bytes, needles, report);
-    // A file's name does not count as a place of its own.
-    report.places = places;
+fn scan_bytes(location: Location, bytes: &[u8], needles: &Needles, report: &mut Report) {
+    let locations = report.locations;
+    scan_reader(location, bytes, needles, report);
+    // A file's name does not count as a separate location.
+    report.locations = locations;
 }
 
 /// Searches the environment and the command line of a running process.
@@ -218,10 +220,10 @@ pub fn scan_process(pid: u32, needles: &Needles, report: &mut Report) {
         (Location::Environment(pid), "environ"),
         (Location::CommandLine(pid), "cmdline"),
     ];
-    for (place, file) in sources {
+    for (location, file) in sources {
         match File::open(format!("/proc/{pid}/{file}")) {
-            Ok(file) => scan_reader(place, file, needles, report),
-            Err(error) => report.unread(place, error),
+            Ok(file) => scan_reader(location, file, needles, report),
+            Err(error) => report.add_unreadable(location, error),
         }
     }
 }
@@ -277,12 +279,12 @@ mod tests {
             report
                 .hits
                 .iter()
-                .all(|hit| hit.place == Location::File(inside.join("log"))),
+                .all(|hit| hit.location == Location::File(inside.join("log"))),
             "{:?}",
             report.hits
         );
         assert_eq!(report.hits.iter().filter(|hit| hit.form == Form::Raw).count(), 1);
-        assert_eq!(report.places, 1);
+        assert_eq!(report.locations, 1);
     }
 
     #[test]
@@ -291,28 +293,33 @@ mod tests {
         let path = folder.path().join(std::str::from_utf8(SECRET).unwrap());
         fs::write(&path, b"nothing").unwrap();
         let report = scan(&[folder.path().to_path_buf()], &[], &needles());
-        assert!(report.hits.iter().any(|hit| hit.place == Location::Name(path.clone())));
+        assert!(
+            report
+                .hits
+                .iter()
+                .any(|hit| hit.location == Location::Name(path.clone()))
+        );
     }
 
     #[test]
     fn an_unread_file_is_not_clean() {
         let report = scan(&["/nowhere/at/all".into()], &[], &needles());
-        assert!(!report.clean());
-        assert_eq!(report.unread.len(), 1);
+        assert!(!report.is_clean());
+        assert_eq!(report.unreadable.len(), 1);
     }
 
     #[test]
     fn many_hits_are_counted_and_few_listed() {
         let report = scan_text(&SECRET.repeat(1000));
         assert!(report.count("the value") >= 1000);
-        assert_eq!(report.hits.len(), HITS_LISTED_PER_PLACE);
+        assert_eq!(report.hits.len(), HITS_LISTED_PER_LOCATION);
     }
 
     #[test]
     fn a_hit_names_the_needle_and_never_shows_it() {
         let report = scan_text(SECRET);
-        let shown = format!("{report:?} {}", report.hits[0]);
-        assert!(shown.contains("the value") && !shown.contains("horse"), "{shown}");
+        let output = format!("{report:?} {}", report.hits[0]);
+        assert!(output.contains("the value") && !output.contains("horse"), "{output}");
     }
 
     #[test]
@@ -339,7 +346,7 @@ mod tests {
             report
                 .hits
                 .iter()
-                .any(|hit| matches!(hit.place, Location::Environment(_))),
+                .any(|hit| matches!(hit.location, Location::Environment(_))),
             "{:?}",
             report.hits
         );
@@ -349,7 +356,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
         fn random_bytes_are_clean(text in proptest::collection::vec(any::<u8>(), 0..100_000)) {
-            prop_assert!(scan_text(&text).clean());
+            prop_assert!(scan_text(&text).is_clean());
         }
     }
 }

@@ -10,18 +10,20 @@ const SETTINGS_EXTENSIONS: &str =
 const SCRIPT_EXTENSIONS: &str = "sh bash zsh ksh fish ps1 bat cmd";
 const CODE_EXTENSIONS: &str = "js mjs cjs ts tsx jsx py rb rs go java c h php md txt html map";
 
-/// The kind of file that a text comes from.
+/// The kind of file that a text comes from, which determines how readily a value in it is reported as a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum FileKind {
     /// Tests and examples, which are full of invented credentials. Only keys of known formats count.
     Tests,
-    /// Any other text. Private keys and URLs with passwords count too.
+    /// Source code and any other text. Private keys and URLs with passwords are reported, as well as keys of known
+    /// formats.
     Code,
-    /// YAML, JSON, shell scripts and the like. Values under names such as `password` count too, unless they are plain
-    /// words.
+    /// YAML, JSON, shell scripts and the like. Values under names such as `password` are also reported as keys, unless
+    /// they are plain words.
     Settings,
-    /// `.env` files and the credential files of tools. Plain words count too.
-    Logins,
+    /// `.env` files and the credential files of tools. Even plain words are reported as keys under names such as
+    /// `password`.
+    Credentials,
     /// A PostgreSQL password file, with lines `host:port:database:user:password`.
     Pgpass,
 }
@@ -30,33 +32,35 @@ fn list_contains(words: &str, word: &str) -> bool {
     words.split(' ').any(|candidate| candidate == word)
 }
 
-impl Place {
+impl FileKind {
     /// Classifies a file by its path within a project.
     #[must_use]
     pub fn of(path: &Path) -> Self {
         let full_path = path.to_string_lossy().to_ascii_lowercase();
-        let (folders, name) = full_path.rsplit_once('/').unwrap_or(("", &full_path));
+        let (directories, name) = full_path.rsplit_once('/').unwrap_or(("", &full_path));
         let extension = name.rsplit('.').next().unwrap_or_default();
-        let has = |text: &str, words| text.split(['/', '.', '_', '-']).any(|word| list_contains(words, word));
+        let has_word = |text: &str, words| text.split(['/', '.', '_', '-']).any(|word| list_contains(words, word));
         // A project may be called `test-shop`.
-        let is_in = |words| {
-            folders
+        let is_in_directory = |words| {
+            directories
                 .split('/')
-                .any(|folder| list_contains(words, &folder.replace(['_', '-'], "")))
+                .any(|directory| list_contains(words, &directory.replace(['_', '-'], "")))
         };
-        // People who try an example put real keys into these.
+        // People who try an example put real keys into these files.
         let is_personal = [".env", ".dev.vars"].contains(&name) || Self::is_dotenv(path) && extension == "local";
         match () {
-            () if (is_in(TEST_WORDS) || has(folders, "suite testsuite vectors")) && !is_personal => Self::Tests,
-            () if Self::is_dotenv(path) && has(name, TEMPLATE_WORDS) => Self::Settings,
-            () if Self::is_dotenv(path) => Self::Logins,
-            () if has(name, TEST_WORDS) => Self::Tests,
+            () if (is_in_directory(TEST_WORDS) || has_word(directories, "suite testsuite vectors")) && !is_personal => {
+                Self::Tests
+            }
+            () if Self::is_dotenv(path) && has_word(name, TEMPLATE_WORDS) => Self::Settings,
+            () if Self::is_dotenv(path) => Self::Credentials,
+            () if has_word(name, TEST_WORDS) => Self::Tests,
             () if name.contains("pgpass") && !list_contains(CODE_EXTENSIONS, extension) => Self::Pgpass,
-            () if is_in(TRANSLATION_DIRS) || has(name, "lock") => Self::Code,
+            () if is_in_directory(TRANSLATION_DIRS) || has_word(name, "lock") => Self::Code,
             () if list_contains(SETTINGS_EXTENSIONS, extension) || list_contains(SCRIPT_EXTENSIONS, extension) => {
                 Self::Settings
             }
-            () if name == "credentials" || name.strip_prefix('.') == Some(extension) => Self::Logins,
+            () if name == "credentials" || name.strip_prefix('.') == Some(extension) => Self::Credentials,
             () => Self::Code,
         }
     }

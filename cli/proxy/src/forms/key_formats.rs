@@ -4,34 +4,35 @@ use std::collections::BTreeMap;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind, BuildError, MatchKind};
 
-use super::vendors::{Body, VENDORS};
-use super::{KeyMatch, Place, is_ordinary_text, is_placeholder, is_random, slice_from};
+use super::vendors::{BodyFormat, VENDORS};
+use super::{FileKind, KeyMatch, is_ordinary_text, is_placeholder, is_random, slice_from};
 use crate::apis::Apis;
 
 const URL_MARKER: &str = "://";
 /// The marker that Azure's keys have after 52 of their 84 characters.
 const AZURE_MARKER: &str = "JQQJ9";
 const PRIVATE_KEY_MARKER: &str = "PRIVATE KEY-----";
-/// The maximum size in bytes of a key, and of a private key.
+/// The maximum size of a key in bytes.
 const KEY_BYTES_MAX: usize = 1_024;
+/// The maximum size of a private key in bytes.
 const PRIVATE_KEY_BYTES_MAX: usize = 8_192;
 
 #[derive(Debug)]
 struct KeyFormat {
     api: String,
-    body: Body,
-    renew: Option<String>,
+    body: BodyFormat,
+    renewal_url: Option<String>,
 }
 
 /// A detector that finds keys in text.
 #[derive(Debug)]
-pub struct Forms {
+pub struct KeyDetector {
     prefixes: AhoCorasick,
     /// The key formats by prefix, longest format first.
-    forms: BTreeMap<String, Vec<KeyFormat>>,
+    formats: BTreeMap<String, Vec<KeyFormat>>,
 }
 
-impl Forms {
+impl KeyDetector {
     /// Builds a detector for the key formats of these APIs and of the built-in vendors.
     ///
     /// # Errors
@@ -41,63 +42,65 @@ impl Forms {
             entry
                 .key_forms
                 .iter()
-                .map(move |(prefix, length)| (api.as_str(), prefix.as_str(), Body::AtLeast(*length)))
+                .map(move |(prefix, length)| (api.as_str(), prefix.as_str(), BodyFormat::AtLeast(*length)))
         });
-        let mut forms = BTreeMap::<String, Vec<KeyFormat>>::new();
-        for (api, before, body) in api_formats
+        let mut formats = BTreeMap::<String, Vec<KeyFormat>>::new();
+        for (api, prefix, body) in api_formats
             .chain(VENDORS.iter().copied())
             .filter(|(_, prefix, _)| !prefix.is_empty())
         {
-            let renew = apis.entries().get(api).and_then(|entry| entry.renew.clone());
+            let renewal_url = apis.entries().get(api).and_then(|entry| entry.renew.clone());
             // Vendors change their key lengths, and a prefix of several words is distinctive enough.
-            let is_distinctive = before.matches(['-', '_']).count() > 1 || before.starts_with("xox");
+            let is_distinctive = prefix.matches(['-', '_']).count() > 1 || prefix.starts_with("xox");
             let body = if is_distinctive {
-                Body::AtLeast(body.len().min(24))
+                BodyFormat::AtLeast(body.len().min(24))
             } else {
                 body
             };
-            let same_prefix = forms.entry(before.to_owned()).or_default();
+            let same_prefix = formats.entry(prefix.to_owned()).or_default();
             same_prefix.push(KeyFormat {
                 api: api.to_owned(),
                 body,
-                renew,
+                renewal_url,
             });
-            same_prefix.sort_by_key(|form| std::cmp::Reverse(form.body.len()));
+            same_prefix.sort_by_key(|format| std::cmp::Reverse(format.body.len()));
         }
+
         let prefixes = AhoCorasick::builder()
             .kind(Some(AhoCorasickKind::DFA))
             .match_kind(MatchKind::LeftmostLongest)
             .build(
-                forms
+                formats
                     .keys()
                     .map(String::as_str)
                     .chain([URL_MARKER, PRIVATE_KEY_MARKER, AZURE_MARKER]),
             )?;
-        Ok(Self { prefixes, forms })
+        Ok(Self { prefixes, formats })
     }
 
     /// Returns the keys of known formats, in order and without overlaps.
-    pub(super) fn find_by_format(&self, text: &str, place: Place) -> Vec<KeyMatch> {
+    pub(super) fn find_by_format(&self, text: &str, place: FileKind) -> Vec<KeyMatch> {
         let mut keys: Vec<KeyMatch> = Vec::new();
         for hit in self.prefixes.find_iter(text) {
             let candidate = match text.get(hit.range()).unwrap_or_default() {
-                URL_MARKER | PRIVATE_KEY_MARKER if place == Place::Tests => None,
-                URL_MARKER => password(text, hit.start(), place),
+                URL_MARKER | PRIVATE_KEY_MARKER if place == FileKind::Tests => None,
+                URL_MARKER => url_password(text, hit.start(), place),
                 PRIVATE_KEY_MARKER => private_key(text, hit.end(), place),
                 AZURE_MARKER => azure_key(text, hit.start()),
-                prefix => self.key(text, hit.start(), prefix),
+                prefix => self.prefixed_key(text, hit.start(), prefix),
             };
             let Some(candidate) = candidate else { continue };
-            // The password of an address may be a key of a known form.
-            keys.pop_if(|last| last.at == candidate.at);
-            if keys.last().is_none_or(|last| last.at.end <= candidate.at.start) {
+            // The password in a URL may also be a key of a known format.
+            keys.pop_if(|last| last.range == candidate.range);
+            if keys.last().is_none_or(|last| last.range.end <= candidate.range.start) {
                 keys.push(candidate);
             }
         }
         keys
     }
 
-    fn key(&self, text: &str, start: usize, prefix: &str) -> Option<KeyMatch> {
+    /// Returns the key that starts at `start` with a vendor's `prefix`, if the following text has that vendor's format.
+    fn prefixed_key(&self, text: &str, start: usize, prefix: &str) -> Option<KeyMatch> {
         let preceding = text.get(..start)?;
         let is_escape = ["\\n", "\\t", "%3D", "%20", ":-"]
             .iter()
@@ -105,6 +108,7 @@ impl Forms {
         if preceding.ends_with(|letter: char| letter.is_ascii_alphanumeric() || "-_+".contains(letter)) && !is_escape {
             return None;
         }
+
         let symbols = match prefix.chars().last()? {
             '.' => "-_.",
             '/' | '=' => "-_/+",
@@ -115,42 +119,47 @@ impl Forms {
             .split(|letter: char| !letter.is_ascii_alphanumeric() && !symbols.contains(letter))
             .next()?
             .trim_end_matches('.');
-        let form = self.forms.get(prefix)?.iter().find(|form| form.body.fits(body))?;
+        let format = self
+            .formats
+            .get(prefix)?
+            .iter()
+            .find(|format| format.body.matches(body))?;
+
         // Such a short prefix also occurs within base64.
         let is_weak_prefix = prefix.len() <= 4 && prefix.bytes().all(|byte| byte.is_ascii_alphabetic());
-        let is_embedded = body.len() > form.body.len()
+        let is_embedded = body.len() > format.body.len()
             || preceding.ends_with('/')
             || rest.get(body.len()..)?.starts_with(['+', '/', '=']);
         let is_words =
             5 * body.matches(['-', '_']).count() > body.len() || body.split(['-', '_']).all(|part| part.len() < 9);
-        let fits = match form.api.as_str() {
-            "aws" => base32(body).is_some(),
+        let is_plausible = match format.api.as_str() {
+            "aws" => decode_base32(body).is_some(),
             "github" | "npm" if body.len() == 36 => has_checksum(body),
             _ => is_random(body) && !is_words,
         };
-        (fits && !(is_weak_prefix && is_embedded) && !is_placeholder(body)).then(|| KeyMatch {
-            // Ids since 2019 begin with a set bit, and the account's 40 bits follow.
-            account: base32(body)
-                .filter(|bits| form.api == "aws" && bits >> 79 == 1)
+        (is_plausible && !(is_weak_prefix && is_embedded) && !is_placeholder(body)).then(|| KeyMatch {
+            // AWS key IDs since 2019 begin with a set bit, which the 40 bits of the account number follow.
+            account: decode_base32(body)
+                .filter(|bits| format.api == "aws" && bits >> 79 == 1)
                 .map(|bits| (bits >> 39) as u64 & 0xff_ffff_ffff),
-            renew: form.renew.clone(),
-            ..KeyMatch::new(&form.api, start, (prefix, body))
+            renewal_url: format.renewal_url.clone(),
+            ..KeyMatch::new(&format.api, start, (prefix, body))
         })
     }
 }
 
 /// Returns the Azure key whose marker is at this offset.
-fn azure_key(text: &str, mark: usize) -> Option<KeyMatch> {
-    let start = mark.checked_sub(52)?;
+fn azure_key(text: &str, marker_offset: usize) -> Option<KeyMatch> {
+    let start = marker_offset.checked_sub(52)?;
     let is_letter = |letter: char| letter.is_ascii_alphanumeric();
     let key = slice_from(text, start, KEY_BYTES_MAX)
         .split(|letter| !is_letter(letter))
         .next()?;
-    let fits = (84..=88).contains(&key.len()) && !text.get(..start)?.ends_with(is_letter);
-    (fits && is_random(key) && !is_placeholder(key)).then(|| KeyMatch::new("azure", start, ("", key)))
+    let has_key_format = (84..=88).contains(&key.len()) && !text.get(..start)?.ends_with(is_letter);
+    (has_key_format && is_random(key) && !is_placeholder(key)).then(|| KeyMatch::new("azure", start, ("", key)))
 }
 
-fn base32(text: &str) -> Option<u128> {
+fn decode_base32(text: &str) -> Option<u128> {
     text.chars().try_fold(0, |bits, letter| {
         Some(bits << 5 | "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567".find(letter)? as u128)
     })
@@ -167,7 +176,7 @@ fn has_checksum(body: &str) -> bool {
 }
 
 /// Returns the password of the URL whose `://` is at this offset.
-fn password(text: &str, offset: usize, place: Place) -> Option<KeyMatch> {
+fn url_password(text: &str, offset: usize, place: FileKind) -> Option<KeyMatch> {
     let scheme = text
         .get(..offset)?
         .rsplit(|letter: char| !letter.is_ascii_lowercase() && !"+2".contains(letter))
@@ -176,31 +185,31 @@ fn password(text: &str, offset: usize, place: Place) -> Option<KeyMatch> {
     let authority = slice_from(text, start, KEY_BYTES_MAX)
         .split(|letter: char| letter.is_whitespace() || "/\"'`<>\\".contains(letter))
         .next()?;
-    let (login, host) = authority.rsplit_once('@')?;
-    let (user, password) = login.split_once(':')?;
+    let (userinfo, host) = authority.rsplit_once('@')?;
+    let (user, password) = userinfo.split_once(':')?;
     let is_local = host.is_empty()
         || ["localhost", "127.", "0.0.0.0", "[::1]"]
             .iter()
             .any(|prefix| host.starts_with(prefix));
     let is_real = match is_ordinary_text(password.as_bytes()) {
-        true => place >= Place::Logins && host.contains('.') && !["", "password", "pass"].contains(&password),
+        true => place >= FileKind::Credentials && host.contains('.') && !["", "password", "pass"].contains(&password),
         // Manuals write `user[:password]@host`.
         false => {
-            place >= Place::Settings
+            place >= FileKind::Settings
                 || password.len() >= 6
                     && password.is_ascii()
                     && user != "username"
-                    && !login.contains(['[', ']', '(', '{', '}'])
+                    && !userinfo.contains(['[', ']', '(', '{', '}'])
         }
     };
-    let is_address = (2..=20).contains(&scheme.len()) && !is_local;
-    (is_address && is_real && !is_placeholder(password))
+    let is_remote_url = (2..=20).contains(&scheme.len()) && !is_local;
+    (is_remote_url && is_real && !is_placeholder(password))
         .then(|| KeyMatch::new(&format!("{scheme} login"), start + user.len() + 1, ("", password)))
 }
 
 /// Returns the private key whose first line ends at this offset, unless it has a passphrase or is a sample in source
 /// code.
-fn private_key(text: &str, from: usize, place: Place) -> Option<KeyMatch> {
+fn private_key(text: &str, from: usize, place: FileKind) -> Option<KeyMatch> {
     /// The base64 of the `openssh-key-v1` header with the cipher `none`.
     const UNENCRYPTED_OPENSSH: &str = "b3BlbnNzaC1rZXktdjEAAAAABG5vbmU";
     let (_, label) = text
@@ -213,11 +222,11 @@ fn private_key(text: &str, from: usize, place: Place) -> Option<KeyMatch> {
     let is_encrypted = label.starts_with("ENCRYPTED")
         || body.contains("ENCRYPTED")
         || label.starts_with("OPENSSH") && !body.contains(UNENCRYPTED_OPENSSH);
-    ((is_file || place >= Place::Settings) && !is_encrypted && body.len() >= 64 && !body.contains("...")).then(|| {
-        KeyMatch {
-            at: from..from + body.len(),
+    ((is_file || place >= FileKind::Settings) && !is_encrypted && body.len() >= 64 && !body.contains("...")).then(
+        || KeyMatch {
+            range: from..from + body.len(),
             kind: "private key".to_owned(),
             ..KeyMatch::default()
-        }
-    })
+        },
+    )
 }

@@ -10,8 +10,8 @@ mod vendors;
 
 use std::ops::Range;
 
-pub use file_kind::Place;
-pub use key_formats::Forms;
+pub use file_kind::FileKind;
+pub use key_formats::KeyDetector;
 pub use ordinary_text::is_ordinary_text;
 
 /// The comments that mark a line as a false positive.
@@ -23,15 +23,15 @@ const TAIL_KEY_BYTES_MIN: usize = 16;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyMatch {
     /// The byte range of the key in the text.
-    pub at: Range<usize>,
+    pub range: Range<usize>,
     /// The kind of key: its API, the scheme of its URL, or the name of its setting.
     pub kind: String,
     /// The key's known prefix and at most its last four characters, for display.
-    pub shown: String,
+    pub abbreviation: String,
     /// The AWS account number that the key encodes.
     pub account: Option<u64>,
-    /// The web page on which the vendor issues a new key.
-    pub renew: Option<String>,
+    /// The URL of the web page on which the vendor issues a new key.
+    pub renewal_url: Option<String>,
 }
 
 impl KeyMatch {
@@ -40,54 +40,55 @@ impl KeyMatch {
             .then(|| secret.get(secret.len() - 4..))
             .flatten();
         Self {
-            at: start..start + prefix.len() + secret.len(),
+            range: start..start + prefix.len() + secret.len(),
             kind: kind.to_owned(),
-            shown: tail.map(|tail| format!("{prefix}…{tail}")).unwrap_or_default(),
+            abbreviation: tail.map(|tail| format!("{prefix}…{tail}")).unwrap_or_default(),
             ..Self::default()
         }
     }
 }
 
-impl Forms {
+impl KeyDetector {
     /// Returns the keys in a text, in order.
     #[must_use]
-    pub fn find(&self, text: &str, place: Place) -> Vec<KeyMatch> {
+    pub fn find(&self, text: &str, place: FileKind) -> Vec<KeyMatch> {
         // Symbolon's own identity files are not findings.
         if text.starts_with("version = ") && text.contains("\nname = \"spiffe://") {
             return Vec::new();
         }
         let mut keys = self.find_by_format(text, place);
-        let mut named = settings::by_name(text, place);
-        named.retain(|key| {
-            let next = keys.get(keys.partition_point(|other| other.at.end <= key.at.start));
-            next.is_none_or(|other| other.at.start >= key.at.end)
+        let mut keys_by_name = settings::find_by_name(text, place);
+        keys_by_name.retain(|key| {
+            let next = keys.get(keys.partition_point(|other| other.range.end <= key.range.start));
+            next.is_none_or(|other| other.range.start >= key.range.end)
         });
-        keys.extend(named);
-        keys.sort_by_key(|key| key.at.start);
+        keys.extend(keys_by_name);
+        keys.sort_by_key(|key| key.range.start);
         keys.retain(|key| {
-            let rest_of_line = slice_from(text, key.at.end, 200).lines().next().unwrap_or_default();
-            !ALLOW_COMMENTS.iter().any(|mark| rest_of_line.contains(mark)) && !is_for_browsers(text, key)
+            let rest_of_line = slice_from(text, key.range.end, 200).lines().next().unwrap_or_default();
+            !ALLOW_COMMENTS.iter().any(|comment| rest_of_line.contains(comment)) && !is_public_browser_key(text, key)
         });
         keys
     }
 
     /// Abbreviates the keys of known formats in a text, such as a file name or a program's message.
     #[must_use]
-    pub fn without_keys(&self, text: &str) -> String {
+    pub fn abbreviate_keys(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        for key in self.find_by_format(&text, Place::Logins).into_iter().rev() {
-            text.replace_range(key.at, &key.shown);
+        for key in self.find_by_format(&text, FileKind::Credentials).into_iter().rev() {
+            text.replace_range(key.range, &key.abbreviation);
         }
         text
     }
 }
 
-/// Returns whether it is a Google key for Firebase or Maps, which every visitor's browser gets. Gemini's keys have the same form.
-fn is_for_browsers(text: &str, key: &KeyMatch) -> bool {
+/// Returns whether `key` is a Google key for Firebase or Maps, which is public because every visitor's browser gets it.
+/// Gemini's secret keys have the same format.
+fn is_public_browser_key(text: &str, key: &KeyMatch) -> bool {
     if key.kind != "google" {
         return false;
     }
-    let before = text.get(text.floor_char_boundary(key.at.start.saturating_sub(80))..key.at.start);
+    let before = text.get(text.floor_char_boundary(key.range.start.saturating_sub(80))..key.range.start);
     let name = before
         .unwrap_or_default()
         .rsplit('\n')
@@ -98,7 +99,7 @@ fn is_for_browsers(text: &str, key: &KeyMatch) -> bool {
         .iter()
         .any(|prefix| name.contains(prefix));
     is_published && (name.contains("FIREBASE") || name.contains("MAPS"))
-        || name.contains("APIKEY") && slice_from(text, key.at.end, 40).contains("authDomain")
+        || name.contains("APIKEY") && slice_from(text, key.range.end, 40).contains("authDomain")
 }
 
 /// Returns at most `bytes` bytes of the text from an offset. The limit matters because a file may be one long line.
@@ -109,7 +110,7 @@ fn slice_from(text: &str, from: usize, bytes: usize) -> &str {
 
 /// Returns whether a text mixes digits, lower-case letters and capitals more than names do.
 fn is_random(text: &str) -> bool {
-    let count = |is: fn(&u8) -> bool| text.bytes().filter(is).count();
+    let count = |predicate: fn(&u8) -> bool| text.bytes().filter(predicate).count();
     let lowercase = count(u8::is_ascii_lowercase);
     let capitals = count(u8::is_ascii_uppercase);
     let transitions = text.as_bytes().array_windows().filter(|[previous, next]| {
@@ -122,8 +123,8 @@ fn is_random(text: &str) -> bool {
         .split(|letter: char| !letter.is_ascii_lowercase())
         .filter(|run| run.len() >= 3 && run.contains(['a', 'e', 'i', 'o', 'u']));
     let is_name = count(u8::is_ascii_digit) == 0 && 2 * words.map(str::len).sum::<usize>() >= text.len();
-    let mixes = transitions.count() >= 3 || 4 * lowercase.min(capitals) >= (lowercase + capitals).max(8) && !is_name;
-    mixes && !is_ordinary_text(text.as_bytes())
+    let is_mixed = transitions.count() >= 3 || 4 * lowercase.min(capitals) >= (lowercase + capitals).max(8) && !is_name;
+    is_mixed && !is_ordinary_text(text.as_bytes())
 }
 
 /// Returns whether the text only stands for a key: a sample in a manual or template, or our placeholder or reference.

@@ -14,18 +14,20 @@ const AFFIX_BYTES_MAX: usize = 3;
 /// Keys and good passwords mix letters and digits.
 #[must_use]
 pub fn is_ordinary_text(text: &[u8]) -> bool {
-    text.split(|byte| b"-_./:@,+=*?&~% ".contains(byte)).all(is_word)
+    text.split(|byte| b"-_./:@,+=*?&~% ".contains(byte))
+        .all(is_ordinary_word)
 }
 
-/// Works like [`is_ordinary_text`], but for a line of a longer text, such as `"type": "service_account",`.
-pub(crate) fn is_everyday_line(text: &[u8]) -> bool {
+/// Returns whether a line of a longer text, such as `"type": "service_account",`, consists of ordinary words and
+/// numbers. Unlike [`is_ordinary_text`], it accepts almost any punctuation between them.
+pub(crate) fn is_ordinary_line(text: &[u8]) -> bool {
     text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'+' && *byte < 0x80)
-        .all(is_word)
+        .all(is_ordinary_word)
 }
 
 /// Returns whether this is an ordinary word such as `postgres`, `createdAt`, `node18` or `512Mi`. That is a number, or
 /// letters with few inner capitals, optionally next to a short number or unit.
-fn is_word(word: &[u8]) -> bool {
+fn is_ordinary_word(word: &[u8]) -> bool {
     let is_digit = |byte: &u8| byte.is_ascii_digit();
     let parts: Vec<&[u8]> = word.chunk_by(|first, next| is_digit(first) == is_digit(next)).collect();
     let is_number = |part: &[u8]| part.iter().all(is_digit) && part.len() <= NUMBER_BYTES_MAX;
@@ -89,6 +91,6 @@ mod tests {
         for text in secrets {
             assert!(!is_ordinary_text(text.as_bytes()), "{text}");
         }
-        assert!(is_everyday_line(br#"  "type": "service_account","#) && !is_everyday_line(b"MHcCAQEEIB"));
+        assert!(is_ordinary_line(br#"  "type": "service_account","#) && !is_ordinary_line(b"MHcCAQEEIB"));
     }
 }

@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
-use super::key_names::{PASSWORDS, may_mean_key};
-use super::{KeyMatch, Place, is_ordinary_text, is_placeholder, is_random, slice_from};
+use super::key_names::{PASSWORD_WORDS, may_mean_key};
+use super::{FileKind, KeyMatch, is_ordinary_text, is_placeholder, is_random, slice_from};
 
 /// Words that show that a name does not refer to a secret.
 const NON_SECRET_WORDS: [&str; 21] = [
@@ -40,12 +40,13 @@ const NON_SECRET_VALUES: [&str; 10] = [
 const NAME_BYTES_MAX: usize = 64;
 const VALUE_BYTES_MAX: usize = 8_192;
 
-pub(super) fn by_name(text: &str, place: Place) -> Vec<KeyMatch> {
-    let start = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
-    let to_match = |name: &str, value: &str| KeyMatch::new(name, start(value), ("", value));
+/// Returns the keys in a text that the names of their settings identify.
+pub(super) fn find_by_name(text: &str, place: FileKind) -> Vec<KeyMatch> {
+    let offset_of = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
+    let to_match = |name: &str, value: &str| KeyMatch::new(name, offset_of(value), ("", value));
     match place {
-        Place::Tests | Place::Code => Vec::new(),
-        Place::Pgpass => {
+        FileKind::Tests | FileKind::Code => Vec::new(),
+        FileKind::Pgpass => {
             let passwords = text
                 .lines()
                 .filter(|line| !line.starts_with('#'))
@@ -55,20 +56,20 @@ pub(super) fn by_name(text: &str, place: Place) -> Vec<KeyMatch> {
                 .map(|password| to_match("postgres login", password))
                 .collect()
         }
-        Place::Settings | Place::Logins => {
+        FileKind::Settings | FileKind::Credentials => {
             let mut end = 0;
             let names = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_' && letter != '-');
             let match_setting = |name: &str| {
-                let at = start(name);
+                let at = offset_of(name);
                 let is_password = classify_name(name)?;
-                let value = value(
+                let value = value_after_name(
                     text.get(..at).filter(|_| at >= end)?,
                     name,
                     slice_from(text, at + name.len(), VALUE_BYTES_MAX),
                 )?;
-                let value = fallback(value).unwrap_or(value);
+                let value = default_value(value).unwrap_or(value);
                 is_key(value, is_password, place).then(|| {
-                    end = start(value) + value.len();
+                    end = offset_of(value) + value.len();
                     // What looks like a name may be the beginning of another key.
                     let is_plain = name.split(['_', '-']).all(|part| !is_random(part));
                     to_match(if is_plain { name.trim_start_matches('-') } else { "key" }, value)
@@ -88,20 +89,21 @@ fn classify_name(name: &str) -> Option<bool> {
     for (letter, byte) in letters.iter_mut().zip(name.bytes().filter(u8::is_ascii_alphabetic)) {
         (*letter, length) = (byte.to_ascii_lowercase(), length + 1);
     }
-    let plain = std::str::from_utf8(letters.get(..length)?).ok()?;
-    let plain = STAGES
+    let normalized = std::str::from_utf8(letters.get(..length)?).ok()?;
+    let normalized = STAGES
         .iter()
-        .find_map(|stage| plain.strip_suffix(stage))
-        .unwrap_or(plain);
-    let ends = |words: &[&str]| words.iter().any(|word| plain.ends_with(word));
+        .find_map(|stage| normalized.strip_suffix(stage))
+        .unwrap_or(normalized);
+    let ends_with_any = |words: &[&str]| words.iter().any(|word| normalized.ends_with(word));
     // Maps and caches have a `key` too.
-    let is_named = may_mean_key(plain) && (plain != "key" || name == "KEY");
-    (is_named && !NON_SECRET_WORDS.iter().any(|word| plain.contains(word))).then(|| ends(&PASSWORDS))
+    let is_key_name = may_mean_key(normalized) && (normalized != "key" || name == "KEY");
+    (is_key_name && !NON_SECRET_WORDS.iter().any(|word| normalized.contains(word)))
+        .then(|| ends_with_any(&PASSWORD_WORDS))
 }
 
 /// Returns the value after a name, in `a=b`, `a: b`, `"a": "b"`, `<a>b</a>`, `--a b`, or the pairs of `.netrc` and
 /// Kubernetes.
-fn value<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
+fn value_after_name<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
     if before.ends_with('<') {
         return after
             .lines()
@@ -121,7 +123,7 @@ fn value<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
         .trim_start_matches([' ', '\t']);
     let is_netrc = name == "password" && (line.trim().is_empty() || line.contains("login "));
     let rest = match rest.strip_prefix(['=', ':']) {
-        // Neither the user of an address, nor `${NAME:-…}`.
+        // The name is the user in a URL, or the variable in `${NAME:-…}`.
         Some(_) if line.ends_with("://") || line.ends_with("${") => return None,
         Some(rest) => rest,
         None if line.trim_end_matches(['"', '\'']).ends_with("name: ") => rest.trim_start().strip_prefix("value:")?,
@@ -145,15 +147,15 @@ fn value<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
 }
 
 /// Returns the default value in `${NAME:-otherwise}`, unless it is a plain word.
-fn fallback(value: &str) -> Option<&str> {
-    let (_, otherwise) = value.strip_prefix("${")?.trim_end_matches('}').split_once(":-")?;
-    (!is_ordinary_text(otherwise.as_bytes())).then_some(otherwise)
+fn default_value(value: &str) -> Option<&str> {
+    let (_, default) = value.strip_prefix("${")?.trim_end_matches('}').split_once(":-")?;
+    (!is_ordinary_text(default.as_bytes())).then_some(default)
 }
 
-fn is_key(value: &str, is_password: bool, place: Place) -> bool {
+fn is_key(value: &str, is_password: bool, place: FileKind) -> bool {
     let is_path = ["./", "../", "~", "--", "$HOME", "^"]
         .iter()
-        .any(|begin| value.starts_with(begin))
+        .any(|prefix| value.starts_with(prefix))
         || value.starts_with('/') && (value.contains('.') || !is_random(value))
         || ["://", ".pem", ".crt", ".key", ".json"]
             .iter()
@@ -162,12 +164,12 @@ fn is_key(value: &str, is_password: bool, place: Place) -> bool {
         "$1$", "$2a$", "$2b$", "$2y$", "$5$", "$6$", "$argon2", "sha256", "sha512",
     ]
     .iter()
-    .any(|begin| value.starts_with(begin));
+    .any(|prefix| value.starts_with(prefix));
     // Bitnami's sealed secrets begin with the length of a 4096-bit RSA block.
     let is_sealed = value.len() >= 600
         && ["AgA", "AgB", "AgC", "AgD"]
             .iter()
-            .any(|begin| value.starts_with(begin));
+            .any(|prefix| value.starts_with(prefix));
     if is_path
         || is_sealed
         || is_hash
@@ -177,17 +179,18 @@ fn is_key(value: &str, is_password: bool, place: Place) -> bool {
     {
         return false;
     }
-    let has = |is: fn(&u8) -> bool| value.bytes().any(|byte| is(&byte));
+
+    let has = |predicate: fn(&u8) -> bool| value.bytes().any(|byte| predicate(&byte));
     let is_word = value.bytes().all(|byte| byte.is_ascii_graphic());
     match (is_password, place) {
-        (true, Place::Logins) => value.len() >= 4,
+        (true, FileKind::Credentials) => value.len() >= 4,
         // Translations and versions of packages have such names too.
         (true, _) => {
             is_word
                 && value.len() >= 6
                 && (is_random(value) || has(u8::is_ascii_digit) && has(u8::is_ascii_alphabetic) && !value.contains('.'))
         }
-        (false, Place::Logins) => is_word && value.len() >= 8 && !is_ordinary_text(value.as_bytes()),
+        (false, FileKind::Credentials) => is_word && value.len() >= 8 && !is_ordinary_text(value.as_bytes()),
         (false, _) => is_word && value.len() >= 16 && is_random(value),
     }
 }

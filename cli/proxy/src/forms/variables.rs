@@ -1,10 +1,10 @@
-//! Decides whether a variable may hold a key. When in doubt it does, because moving a setting into the cluster does no
-//! harm.
+//! Decides whether a variable may hold a key. Doubtful cases count as keys, because moving a setting into the cluster
+//! does no harm.
 
 use std::ops::Range;
 
 use super::is_ordinary_text;
-use super::key_names::{PASSWORDS, means_key};
+use super::key_names::{PASSWORD_WORDS, means_key};
 use crate::apis::Apis;
 
 /// Name suffixes that show that a variable describes a password instead of holding one, as in `PASSWORD_FILE`.
@@ -21,11 +21,11 @@ pub fn holds_key(name: &str, value: &str, apis: &Apis) -> bool {
     let is_path = value.starts_with(['/', '~', '.']);
     let mut parts = value.split(|letter: char| !letter.is_ascii_alphanumeric());
     let is_long = parts.any(|part| part.len() >= KEY_CHARS_MIN && !is_ordinary_text(part.as_bytes()));
-    let mut nested = pairs(value).filter_map(|(name, range)| Some((name, value.get(range)?)));
-    is_named(name, value)
-        || is_key(value, apis)
+    let mut nested_pairs = name_value_pairs(value).filter_map(|(name, range)| Some((name, value.get(range)?)));
+    is_key_by_name(name, value)
+        || looks_like_key(value, apis)
         || (is_long && !is_path)
-        || nested.any(|(name, value)| is_named(name, value))
+        || nested_pairs.any(|(name, value)| is_key_by_name(name, value))
 }
 
 /// Returns whether the value is a sample that only shows where a key belongs, as in manuals.
@@ -40,34 +40,35 @@ pub(super) fn is_sample(value: &str) -> bool {
 #[must_use]
 pub fn is_reference(value: &str) -> bool {
     let is_name = |name: &str| {
-        let letter = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
-        name.len() > 1 && name.bytes().all(letter) && !name.starts_with(|first: char| first.is_ascii_digit())
+        let is_name_byte = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_';
+        name.len() > 1 && name.bytes().all(is_name_byte) && !name.starts_with(|first: char| first.is_ascii_digit())
     };
     // The reference may follow `Bearer `.
     let last = value.rsplit(' ').next().unwrap_or_default();
     let between = |before, after| last.strip_prefix(before).and_then(|rest| rest.strip_suffix(after));
     let delimiters = [("$", ""), ("%", "%"), ("$env:", "")];
-    ["${", "{env:", "{file:"].iter().any(|mark| value.contains(mark))
+    ["${", "{env:", "{file:"].iter().any(|marker| value.contains(marker))
         || delimiters
             .iter()
             .any(|(before, after)| between(before, after).is_some_and(is_name))
 }
 
 /// Returns whether the name is that of a password, even with a suffix as in `DB_PASSWORD_PROD`.
-fn is_password(name: &str) -> bool {
+fn is_password_name(name: &str) -> bool {
     let mut parts = name.split(['_', '-']).rev();
     parts.next().is_some_and(|last| {
-        PASSWORDS.contains(&last)
-            || !DESCRIPTIVE_SUFFIXES.contains(&last) && parts.any(|part| PASSWORDS.contains(&part))
+        PASSWORD_WORDS.contains(&last)
+            || !DESCRIPTIVE_SUFFIXES.contains(&last) && parts.any(|part| PASSWORD_WORDS.contains(&part))
     })
 }
 
-/// Returns whether the name marks this value as a key.
+/// Returns whether a variable's name, such as `API_KEY`, marks its value as a key. Booleans, paths, references and
+/// samples do not count.
 #[must_use]
-pub fn is_named(name: &str, value: &str) -> bool {
+pub fn is_key_by_name(name: &str, value: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    if is_password(&name) {
-        let is_path = ["/", "./", "../", "~/"].iter().any(|begin| value.starts_with(begin));
+    if is_password_name(&name) {
+        let is_path = ["/", "./", "../", "~/"].iter().any(|prefix| value.starts_with(prefix));
         return !["", "true", "false"].contains(&value) && !is_path && !is_reference(value) && !is_sample(value);
     }
     let last = name
@@ -85,11 +86,11 @@ pub fn is_named(name: &str, value: &str) -> bool {
 }
 
 /// Returns the names in a URL, a shell line or JSON, each with the byte range of its value.
-pub fn pairs(word: &str) -> impl Iterator<Item = (&str, Range<usize>)> {
-    word.char_indices().filter_map(move |(at, mark)| {
+pub fn name_value_pairs(word: &str) -> impl Iterator<Item = (&str, Range<usize>)> {
+    word.char_indices().filter_map(move |(at, separator)| {
         let before = word.get(..at)?;
         let after = word.get(at + 1..)?;
-        let (before, after, ends): (_, _, &[char]) = match mark {
+        let (before, after, terminators): (_, _, &[char]) = match separator {
             '=' => match after.chars().next()? {
                 quote @ ('"' | '\'') => (before, after.get(1..)?, if quote == '"' { &['"'] } else { &['\''] }),
                 _ => (before, after, &['&', '#', ' ', '"', '\'', ';']),
@@ -100,31 +101,31 @@ pub fn pairs(word: &str) -> impl Iterator<Item = (&str, Range<usize>)> {
         let start = before.rfind(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
         let name = before.get(start.map_or(0, |at| at + 1)..)?;
         let begin = word.len() - after.len();
-        let end = begin + after.find(ends).unwrap_or(after.len());
+        let end = begin + after.find(terminators).unwrap_or(after.len());
         (!name.is_empty()).then_some((name, begin..end))
     })
 }
 
 /// Returns whether a text looks like the key of a known API, a URL with a password, or a header field with credentials.
 #[must_use]
-pub fn is_key(text: &str, apis: &Apis) -> bool {
+pub fn looks_like_key(text: &str, apis: &Apis) -> bool {
     if is_reference(text) || is_sample(text) {
         return false;
     }
     let is_field = text.split_whitespace().count() <= 3;
-    let has_login = is_field && ["Bearer ", "Basic "].iter().any(|kind| text.contains(kind));
+    let has_credentials = is_field && ["Bearer ", "Basic "].iter().any(|kind| text.contains(kind));
     let has_password = text.split_once("://").is_some_and(|(_, rest)| {
         let login = rest.split('/').next().and_then(|host| host.rsplit_once('@'));
         login.is_some_and(|(login, _)| login.contains(':'))
     });
-    // As Go writes it: `root:PASSWORD@tcp(db)/shop`.
+    // Go's MySQL driver uses the format `root:PASSWORD@tcp(db)/shop`.
     let has_password = has_password || text.split_once("@tcp(").is_some_and(|(login, _)| login.contains(':'));
     let services = apis
         .names()
         .filter_map(|name| apis.find(&format!("{name}=x").parse().ok()?).ok());
-    let mut forms = services.flat_map(|service| service.key_forms);
+    let mut key_formats = services.flat_map(|service| service.key_forms);
     has_password
-        || has_login
-        || forms
+        || has_credentials
+        || key_formats
             .any(|(prefix, _)| !prefix.is_empty() && text.starts_with(&prefix) && !is_ordinary_text(text.as_bytes()))
 }

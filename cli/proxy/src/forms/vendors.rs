@@ -1,10 +1,10 @@
 //! The key formats of vendors, in addition to those in `apis.toml`, which also shape the proxy's placeholders.
 
-use Body::{AtLeast, Exactly, Groups, Hex};
+use BodyFormat::{AtLeast, Exactly, Groups, Hex};
 
 /// The format of a key after its prefix. A short prefix also starts names in source code, so it needs an exact format.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Body {
+pub(super) enum BodyFormat {
     /// At least this many characters.
     AtLeast(usize),
     /// Exactly this many characters.
@@ -15,7 +15,7 @@ pub(super) enum Body {
     Groups(&'static [usize]),
 }
 
-impl Body {
+impl BodyFormat {
     /// Returns the minimum length of a body in this format.
     pub(super) fn len(self) -> usize {
         match self {
@@ -24,7 +24,7 @@ impl Body {
         }
     }
 
-    pub(super) fn fits(self, text: &str) -> bool {
+    pub(super) fn matches(self, text: &str) -> bool {
         match self {
             AtLeast(length) => text.len() >= length,
             Exactly(length) => text.len() == length,
@@ -35,7 +35,7 @@ impl Body {
 }
 
 /// The known key formats, each as vendor, prefix and body.
-pub(super) const VENDORS: &[(&str, &str, Body)] = &[
+pub(super) const VENDORS: &[(&str, &str, BodyFormat)] = &[
     ("1password", "ops_eyJ", AtLeast(200)),
     ("age", "AGE-SECRET-KEY-", AtLeast(59)),
     ("anthropic", "sk-ant-", AtLeast(80)),

@@ -1,8 +1,9 @@
 //! Decodes, byte by byte, the encodings in which programs print a value.
 
-/// One encoding of a value. Each view reads the whole stream as if all of it were encoded this way.
+/// An encoding in which a value may appear. The whole stream is searched once per encoding, as if all of it were
+/// encoded that way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum View {
+pub(super) enum Encoding {
     /// No encoding.
     Plain,
     /// Backslash escapes, as in JSON, Python's `repr`, or a shell's `printf %q`.
@@ -15,7 +16,7 @@ pub(super) enum View {
     Hex,
 }
 
-impl View {
+impl Encoding {
     pub(super) const ALL: [Self; 5] = [Self::Plain, Self::Escaped, Self::Percent, Self::Base64, Self::Hex];
 
     /// Returns the normal form of a byte that is not part of an escape, or `None` if the byte is skipped.
@@ -31,7 +32,7 @@ impl View {
     }
 
     /// Returns whether an escape starts with this byte.
-    pub(super) fn escapes(self, byte: u8) -> bool {
+    pub(super) fn starts_escape(self, byte: u8) -> bool {
         matches!((self, byte), (Self::Escaped, b'\\') | (Self::Percent, b'%'))
     }
 }
@@ -43,24 +44,24 @@ const ESCAPE_BYTES_MAX: usize = 12;
 enum Escape {
     /// The escape is not complete yet.
     Incomplete,
-    /// The decoded bytes, and how many of them are used.
+    /// A buffer with the decoded bytes, and the number of bytes in it.
     Bytes([u8; 4], usize),
-    /// This is not an escape.
+    /// The bytes are not a valid escape.
     Invalid,
 }
 
 /// A decoder that reads a stream in one encoding.
 #[derive(Debug)]
 pub(super) struct Reader {
-    view: View,
+    encoding: Encoding,
     /// The bytes of an incomplete escape.
     pending: Vec<u8>,
 }
 
 impl Reader {
-    pub(super) fn new(view: View) -> Self {
+    pub(super) fn new(encoding: Encoding) -> Self {
         Self {
-            view,
+            encoding,
             pending: Vec::with_capacity(ESCAPE_BYTES_MAX),
         }
     }
@@ -70,26 +71,27 @@ impl Reader {
         !self.pending.is_empty()
     }
 
-    /// Takes the byte at `at`. Calls `emit` with each decoded byte and the position at which its encoding begins.
+    /// Decodes the byte at stream position `at`. Calls `emit` with each decoded byte and the position at which its
+    /// encoding begins.
     pub(super) fn read(&mut self, byte: u8, at: u64, emit: &mut impl FnMut(u8, u64)) {
-        if self.pending.is_empty() && !self.view.escapes(byte) {
-            if let Some(byte) = self.view.normalize(byte) {
+        if self.pending.is_empty() && !self.encoding.starts_escape(byte) {
+            if let Some(byte) = self.encoding.normalize(byte) {
                 emit(byte, at);
             }
             return;
         }
         self.pending.push(byte);
         let from = (at + 1).saturating_sub(self.pending.len() as u64);
-        let escape = match self.view {
-            View::Percent => percent(&self.pending),
-            _ => backslash(&self.pending),
+        let escape = match self.encoding {
+            Encoding::Percent => parse_percent_escape(&self.pending),
+            _ => parse_backslash_escape(&self.pending),
         };
         match escape {
             Escape::Incomplete => {}
             Escape::Bytes(bytes, length) => {
                 self.pending.clear();
                 for byte in bytes.iter().take(length) {
-                    emit(self.view.normalize(*byte).unwrap_or(*byte), from);
+                    emit(self.encoding.normalize(*byte).unwrap_or(*byte), from);
                 }
             }
             Escape::Invalid => {
@@ -107,20 +109,20 @@ impl Reader {
     }
 }
 
-fn percent(escape: &[u8]) -> Escape {
+fn parse_percent_escape(escape: &[u8]) -> Escape {
     match escape {
         [_] => Escape::Incomplete,
-        [_, digits @ ..] => hexadecimal(digits, 2, 0),
+        [_, digits @ ..] => parse_hex_escape(digits, 2, 0),
         [] => Escape::Invalid,
     }
 }
 
-fn backslash(escape: &[u8]) -> Escape {
+fn parse_backslash_escape(escape: &[u8]) -> Escape {
     let single_byte = |byte| Escape::Bytes([byte, 0, 0, 0], 1);
     match escape {
         [_] => Escape::Incomplete,
-        [_, b'x', digits @ ..] => hexadecimal(digits, 2, 0),
-        [_, b'u', digits @ ..] if digits.len() <= 4 => match hexadecimal(digits, 4, 0) {
+        [_, b'x', digits @ ..] => parse_hex_escape(digits, 2, 0),
+        [_, b'u', digits @ ..] if digits.len() <= 4 => match parse_hex_escape(digits, 4, 0) {
             // This may be the first half of a character beyond U+FFFF; the second half decides.
             Escape::Invalid if digits.len() == 4 && digits.iter().all(u8::is_ascii_hexdigit) => Escape::Incomplete,
             other => other,
@@ -128,17 +130,17 @@ fn backslash(escape: &[u8]) -> Escape {
         [_, b'u', first @ .., b'\\'] if first.len() == 4 => Escape::Incomplete,
         [_, b'u', first @ .., b'\\', b'u'] if first.len() == 4 => Escape::Incomplete,
         [_, b'u', a, b, c, d, b'\\', b'u', digits @ ..] => {
-            let high = number(&[*a, *b, *c, *d]).unwrap_or(0);
-            match (digits.len(), number(digits)) {
+            let high = parse_hex_number(&[*a, *b, *c, *d]).unwrap_or(0);
+            match (digits.len(), parse_hex_number(digits)) {
                 (4, Some(low)) if (0xD800..0xDC00).contains(&high) && (0xDC00..0xE000).contains(&low) => {
-                    character(0x1_0000 + ((high - 0xD800) << 10) + (low - 0xDC00))
+                    encode_code_point(0x1_0000 + ((high - 0xD800) << 10) + (low - 0xDC00))
                 }
                 (0..=3, Some(_)) => Escape::Incomplete,
                 _ => Escape::Invalid,
             }
         }
         [_, b'u', ..] => Escape::Invalid,
-        [_, b'U', digits @ ..] => hexadecimal(digits, 8, 0),
+        [_, b'U', digits @ ..] => parse_hex_escape(digits, 8, 0),
         [_, b'0'..=b'3'] | [_, b'0'..=b'3', b'0'..=b'7'] => Escape::Incomplete,
         [_, digits @ ..] if digits.len() == 3 => {
             let octal = digits.iter().try_fold(0_u32, |sum, digit| {
@@ -162,24 +164,28 @@ fn backslash(escape: &[u8]) -> Escape {
 }
 
 /// Decodes `digit_count` hex digits: two are a byte, more are a character.
-fn hexadecimal(digits: &[u8], digit_count: usize, empty: u32) -> Escape {
-    let number = if digits.is_empty() { Some(empty) } else { number(digits) };
+fn parse_hex_escape(digits: &[u8], digit_count: usize, value_if_empty: u32) -> Escape {
+    let number = if digits.is_empty() {
+        Some(value_if_empty)
+    } else {
+        parse_hex_number(digits)
+    };
     match number {
         None => Escape::Invalid,
         Some(_) if digits.len() < digit_count => Escape::Incomplete,
         Some(byte) if digit_count == 2 => Escape::Bytes([u8::try_from(byte).unwrap_or(0), 0, 0, 0], 1),
-        Some(code) => character(code),
+        Some(code) => encode_code_point(code),
     }
 }
 
-fn number(digits: &[u8]) -> Option<u32> {
+fn parse_hex_number(digits: &[u8]) -> Option<u32> {
     digits.iter().try_fold(0_u32, |sum, digit| {
         let digit = char::from(*digit).to_digit(16)?;
         sum.checked_mul(16)?.checked_add(digit)
     })
 }
 
-fn character(code: u32) -> Escape {
+fn encode_code_point(code: u32) -> Escape {
     let Some(character) = char::from_u32(code) else {
         return Escape::Invalid;
     };

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
-use encodings::View;
+use encodings::Encoding;
 use patterns::{Automaton, SearchState};
 use prefilter::Prefilter;
 
@@ -24,7 +24,7 @@ pub const MASKED_BYTES_MIN: usize = 4;
 /// and the like.
 const MASKED_LINE_BYTES_MIN: usize = 8;
 
-/// What replaces a value in the output.
+/// The text that replaces a masked value in the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mask {
     /// `***`, however long the value is.
@@ -34,27 +34,27 @@ pub enum Mask {
 }
 
 /// The set of values to mask, which all streams share.
-pub struct Masked {
+pub struct MaskedValues {
     automata: Vec<Automaton>,
-    starts: Prefilter,
+    prefilter: Prefilter,
     /// The schemes of the values that are URLs, such as `https://`. Showing a scheme reveals nothing.
     schemes: Vec<Vec<u8>>,
 }
 
-impl Masked {
+impl MaskedValues {
     /// Builds the set from these values and their longer lines. Also returns, for each value, whether it is long enough
     /// to be masked.
     pub fn new<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> (Self, Vec<bool>) {
         // Values from files usually end with a newline, which programs trim.
         let values: Vec<&[u8]> = values.into_iter().map(<[u8]>::trim_ascii_end).collect();
         let is_masked = values.iter().map(|value| value.len() >= MASKED_BYTES_MIN).collect();
-        let long: Vec<&[u8]> = values
+        let long_values: Vec<&[u8]> = values
             .into_iter()
             .filter(|value| value.len() >= MASKED_BYTES_MIN)
             .collect();
-        let automata = View::ALL.map(|view| Automaton::new(view, &long));
+        let automata = Encoding::ALL.map(|encoding| Automaton::new(encoding, &long_values));
         let automata: Vec<Automaton> = automata.into_iter().filter(|automaton| !automaton.is_empty()).collect();
-        let starts = Prefilter::new(&automata);
+        let prefilter = Prefilter::new(&automata);
         let scheme = |value: &&[u8]| {
             let length = value.iter().take_while(|byte| byte.is_ascii_lowercase()).count();
             value
@@ -63,25 +63,25 @@ impl Masked {
                 .then(|| value.get(..length + 3))?
                 .map(<[u8]>::to_vec)
         };
-        let schemes = long.iter().filter_map(scheme).collect();
+        let schemes = long_values.iter().filter_map(scheme).collect();
         let masked = Self {
             automata,
-            starts,
+            prefilter,
             schemes,
         };
         (masked, is_masked)
     }
 
-    /// Starts to mask a stream.
+    /// Returns a new stream that masks these values.
     #[must_use]
     pub fn stream(self: &Arc<Self>, mask: Mask) -> Stream {
         Stream {
             masked: Arc::clone(self),
             mask,
             searches: self.automata.iter().map(SearchState::new).collect(),
-            held: Zeroizing::new(Vec::new()),
+            held_back: Zeroizing::new(Vec::new()),
             emitted: 0,
-            covered: Vec::new(),
+            masked_ranges: Vec::new(),
             last_was_masked: false,
             has_masked: false,
         }
@@ -89,7 +89,7 @@ impl Masked {
 
     /// Masks a complete text.
     #[must_use]
-    pub fn whole(self: &Arc<Self>, text: &[u8], mask: Mask) -> Vec<u8> {
+    pub fn mask_text(self: &Arc<Self>, text: &[u8], mask: Mask) -> Vec<u8> {
         let mut stream = self.stream(mask);
         let mut output = Vec::with_capacity(text.len());
         stream.push(text, &mut output);
@@ -100,15 +100,15 @@ impl Masked {
 
 /// A stream that is being masked. Positions are counted from its beginning.
 pub struct Stream {
-    masked: Arc<Masked>,
+    masked: Arc<MaskedValues>,
     mask: Mask,
     searches: Vec<SearchState>,
     /// Bytes that are held back because they may begin a value.
-    held: Zeroizing<Vec<u8>>,
+    held_back: Zeroizing<Vec<u8>>,
     /// The number of input bytes that have been emitted.
     emitted: u64,
-    /// The ranges of held bytes that belong to occurrences, in ascending order; no two touch.
-    covered: Vec<(u64, u64)>,
+    /// The ranges of held-back bytes that belong to a masked value, in ascending order. No two ranges touch.
+    masked_ranges: Vec<(u64, u64)>,
     /// Whether the last emitted byte was masked.
     last_was_masked: bool,
     /// Whether any byte was masked.
@@ -116,19 +116,19 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Takes input, and appends to `out` what may be shown.
+    /// Masks the next chunk of input, and appends to `out` the bytes that need not be held back.
     pub fn push(&mut self, mut input: &[u8], out: &mut Vec<u8>) {
         while !input.is_empty() {
             if self.searches.iter().all(SearchState::is_idle) {
                 self.emit_until(self.end(), out);
-                let (plain, rest) = input.split_at(self.masked.starts.find(input));
+                let (plain, rest) = input.split_at(self.masked.prefilter.find(input));
                 out.extend_from_slice(plain);
                 self.emitted += plain.len() as u64;
                 self.last_was_masked &= plain.is_empty();
                 input = rest;
             }
             if let Some((byte, rest)) = input.split_first() {
-                self.follow(*byte);
+                self.advance(*byte);
                 input = rest;
             }
         }
@@ -137,17 +137,18 @@ impl Stream {
         self.emit_until(first.unwrap_or_else(|| self.end()), out);
     }
 
-    fn follow(&mut self, byte: u8) {
+    /// Holds back one byte, and advances the search in each encoding by it.
+    fn advance(&mut self, byte: u8) {
         let at = self.end();
-        self.held.push(byte);
+        self.held_back.push(byte);
         let Self {
             masked,
             searches,
-            covered,
+            masked_ranges: covered,
             ..
         } = self;
         for (automaton, search) in masked.automata.iter().zip(searches) {
-            search.follow(automaton, byte, at, &mut |start| cover(covered, start, at + 1));
+            search.advance(automaton, byte, at, &mut |start| add_range(covered, start, at + 1));
         }
     }
 
@@ -171,47 +172,47 @@ impl Stream {
 
     /// Returns whether any bytes are held back.
     #[must_use]
-    pub fn holds(&self) -> bool {
-        !self.held.is_empty()
+    pub fn is_holding_back(&self) -> bool {
+        !self.held_back.is_empty()
     }
 
     /// Returns whether a value has been found so far.
     #[must_use]
     pub fn has_masked(&self) -> bool {
-        self.has_masked || !self.covered.is_empty()
+        self.has_masked || !self.masked_ranges.is_empty()
     }
 
     /// Returns the position after the last byte received.
     fn end(&self) -> u64 {
-        self.emitted + self.held.len() as u64
+        self.emitted + self.held_back.len() as u64
     }
 
     /// Emits the bytes before `end`, masked where necessary, and keeps the rest.
     fn emit_until(&mut self, end: u64, out: &mut Vec<u8>) {
-        if self.held.is_empty() {
+        if self.held_back.is_empty() {
             return;
         }
         let mut at = self.emitted;
-        for (from, to) in std::mem::take(&mut self.covered) {
+        for (from, to) in std::mem::take(&mut self.masked_ranges) {
             if from < end {
                 self.emit_plain(at, from, out);
                 self.emit_masked(at.max(from), to.min(end), out);
                 at = to.min(end);
             }
             if to > end {
-                self.covered.push((from.max(end), to));
+                self.masked_ranges.push((from.max(end), to));
             }
         }
         self.emit_plain(at, end, out);
         // Truncating the vector would leave the old bytes in memory; replacing it wipes them.
         let rest = Zeroizing::new(self.bytes(end, self.end()).to_vec());
-        self.held = rest;
+        self.held_back = rest;
         self.emitted = end;
     }
 
     fn bytes(&self, from: u64, to: u64) -> &[u8] {
         let index = |at: u64| usize::try_from(at.saturating_sub(self.emitted)).unwrap_or(usize::MAX);
-        self.held.get(index(from)..index(to)).unwrap_or_default()
+        self.held_back.get(index(from)..index(to)).unwrap_or_default()
     }
 
     fn emit_plain(&mut self, from: u64, to: u64, out: &mut Vec<u8>) {
@@ -232,7 +233,7 @@ impl Stream {
 }
 
 /// Adds a range that ends no earlier than all others, and merges it with those that it touches.
-fn cover(ranges: &mut Vec<(u64, u64)>, mut from: u64, to: u64) {
+fn add_range(ranges: &mut Vec<(u64, u64)>, mut from: u64, to: u64) {
     while let Some((last_from, _)) = ranges.pop_if(|(_, last_to)| *last_to >= from) {
         from = from.min(last_from);
     }
@@ -246,8 +247,8 @@ mod tests {
     use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
     use proptest::prelude::*;
 
-    fn masked(values: &[&str]) -> Arc<Masked> {
-        Arc::new(Masked::new(values.iter().map(|value| value.as_bytes())).0)
+    fn masked(values: &[&str]) -> Arc<MaskedValues> {
+        Arc::new(MaskedValues::new(values.iter().map(|value| value.as_bytes())).0)
     }
 
     fn mask(values: &[&str], chunks: &[&[u8]]) -> String {
@@ -319,7 +320,7 @@ mod tests {
     #[test]
     fn escaped_forms_of_a_value_are_masked() {
         let value = "hunter\"2@ c'est l\u{e0}\u{1f511}+\\/end";
-        let shown = [
+        let encoded_forms = [
             r#""hunter\"2@ c'est l\u00e0\ud83d\udd11+\\/end""#,
             r#""hunter\"2@ c'est là🔑+\\\/end""#,
             r#""hunter\u00222\u0040 c\u0027est l\U000000e0🔑+\\/end""#,
@@ -330,9 +331,9 @@ mod tests {
             "hunter%222%40+c%27est+l%c3%a0%f0%9f%94%91%2b%5c/end",
             "hunter%222@%20c'est%20l%C3%A0%F0%9F%94%91+%5C/end",
         ];
-        for shown in shown {
-            let left = mask(&[value], &[b"<", shown.as_bytes(), b">"]).replace(['"', '\''], "");
-            assert_eq!(left, "<***>", "{shown}");
+        for encoded in encoded_forms {
+            let output = mask(&[value], &[b"<", encoded.as_bytes(), b">"]).replace(['"', '\''], "");
+            assert_eq!(output, "<***>", "{encoded}");
         }
     }
 
@@ -350,8 +351,8 @@ mod tests {
 
     #[test]
     fn hex_and_base64_of_a_value_are_masked() {
-        let shown = mask(&["hunter2!"], &[b"aHVudGVyMiE= 68756e7465723221 68756E7465723221"]);
-        assert_eq!(shown, "***= *** ***");
+        let output = mask(&["hunter2!"], &[b"aHVudGVyMiE= 68756e7465723221 68756E7465723221"]);
+        assert_eq!(output, "***= *** ***");
     }
 
     #[test]
@@ -361,8 +362,8 @@ mod tests {
             for line_end in ["\n", "\r\n"] {
                 let lines: Vec<&[u8]> = encoded.as_bytes().chunks(60).collect();
                 let text = lines.join(line_end.as_bytes());
-                let shown = mask(&[value], &[&text]);
-                assert!(shown.trim_end_matches('=') == "***", "{shown}");
+                let output = mask(&[value], &[&text]);
+                assert!(output.trim_end_matches('=') == "***", "{output}");
             }
         }
     }
@@ -373,10 +374,10 @@ mod tests {
         for before in ["", "x", "me", "user:", "admin:", "someone:"] {
             for after in ["", "!", "\r\n", " and more"] {
                 let encoded = STANDARD_NO_PAD.encode(format!("{before}{value}{after}"));
-                let shown = mask(&[value], &[encoded.as_bytes()]);
-                let left = shown.replace("***", "");
+                let output = mask(&[value], &[encoded.as_bytes()]);
+                let unmasked = output.replace("***", "");
                 let outside = encoded.len() - value.len() * 8 / 6;
-                assert!(left.len() <= outside + 2, "{before}{value}{after}: {shown}");
+                assert!(unmasked.len() <= outside + 2, "{before}{value}{after}: {output}");
             }
         }
     }
@@ -389,16 +390,16 @@ mod tests {
 
     #[test]
     fn a_value_too_short_to_mask_is_reported() {
-        let (masked, is_masked) = Masked::new([b"1".as_slice(), b"long enough"]);
+        let (masked, is_masked) = MaskedValues::new([b"1".as_slice(), b"long enough"]);
         assert_eq!(is_masked, [false, true]);
-        assert_eq!(Arc::new(masked).whole(b"111", Mask::Short), b"111");
+        assert_eq!(Arc::new(masked).mask_text(b"111", Mask::Short), b"111");
     }
 
     #[test]
     fn a_mask_of_each_byte_keeps_the_length() {
         let text = br#"{"key":"a\"bcd","n":1}"#;
         assert_eq!(
-            masked(&["a\"bcd"]).whole(text, Mask::EachByte),
+            masked(&["a\"bcd"]).mask_text(text, Mask::EachByte),
             br#"{"key":"******","n":1}"#
         );
     }
@@ -414,16 +415,16 @@ mod tests {
         assert_eq!(mask(&[&value], &chunks), "before *** between *** after");
         // If the value is cut in the middle, its lines are still masked.
         let (head, _) = value.split_at(value.len() / 2);
-        let shown = mask(&[&value], &[head.as_bytes()]);
+        let output = mask(&[&value], &[head.as_bytes()]);
         assert!(
-            !shown.contains("line a0000b") && !shown.contains("line a1000b"),
+            !output.contains("line a0000b") && !output.contains("line a1000b"),
             "{}",
-            &shown[..80]
+            &output[..80]
         );
     }
 
     /// Masks a complete text by brute force.
-    fn reference(patterns: &[Vec<u8>], text: &[u8]) -> Vec<u8> {
+    fn mask_by_brute_force(patterns: &[Vec<u8>], text: &[u8]) -> Vec<u8> {
         let mut covered = vec![false; text.len()];
         for pattern in patterns {
             for at in 0..text.len() {
@@ -450,14 +451,14 @@ mod tests {
             values in proptest::collection::vec(proptest::collection::vec(b'a'..b'c', 4..8), 1..4),
             chunks in proptest::collection::vec(proptest::collection::vec(b'a'..b'd', 0..12), 0..12),
         ) {
-            let masked = Arc::new(Masked::new(values.iter().map(Vec::as_slice)).0);
+            let masked = Arc::new(MaskedValues::new(values.iter().map(Vec::as_slice)).0);
             let mut stream = masked.stream(Mask::Short);
             let mut out = Vec::new();
             for chunk in &chunks {
                 stream.push(chunk, &mut out);
             }
             stream.finish(&mut out);
-            prop_assert_eq!(out, reference(&values, &chunks.concat()));
+            prop_assert_eq!(out, mask_by_brute_force(&values, &chunks.concat()));
         }
     }
 }

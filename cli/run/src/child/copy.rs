@@ -6,10 +6,10 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use nix::errno::Errno;
-use symbolon_cli_common::limits::{PIPE_BYTES, QUIET};
-use symbolon_proxy::mask::{Mask, Masked};
+use symbolon_cli_common::limits::{MASK_FLUSH_DELAY, PIPE_BUFFER_BYTES};
+use symbolon_proxy::mask::{Mask, MaskedValues};
 
-use super::ready::ready;
+use super::ready::wait_readable;
 
 /// The outcome of copying one output stream.
 pub(super) struct CopyOutcome {
@@ -19,30 +19,31 @@ pub(super) struct CopyOutcome {
     pub(super) is_still_open: bool,
 }
 
-/// Copies until `from` closes, or until `ended` closes and nothing is left to read, because another process may hold
-/// the stream open for longer. If the reader of our output is gone, the command notices at its next write.
+/// Copies a command's output to `to`, and masks the values in it.
 ///
-/// `is_data` means that the output may be binary, such as an archive. Binary output is copied unchanged, because
-/// masking would corrupt it.
-pub(super) fn copy(
+/// Copying stops when `from` closes, or when `exit_pipe` closes and nothing is left to read, because another process
+/// may hold the stream open for longer. If the reader of our output is gone, the command notices at its next write.
+///
+/// If `may_be_binary` is set, binary output such as an archive is copied unchanged, because masking would corrupt it.
+pub(super) fn copy_masked(
     from: OwnedFd,
     mut to: impl Write,
-    masked: &Arc<Masked>,
-    ended: &PipeReader,
-    is_data: bool,
+    masked: &Arc<MaskedValues>,
+    exit_pipe: &PipeReader,
+    may_be_binary: bool,
 ) -> io::Result<CopyOutcome> {
     let mut from = File::from(from);
     let mut stream = masked.stream(Mask::Short);
-    let mut is_text = (!is_data).then_some(true);
-    let mut chunk = vec![0; PIPE_BYTES];
+    let mut is_text = (!may_be_binary).then_some(true);
+    let mut chunk = vec![0; PIPE_BUFFER_BYTES];
     let mut output = Vec::new();
     let (mut timeout, mut is_still_open) = (None, false);
     loop {
         output.clear();
-        let more = match ready(&from, ended, timeout)? {
+        let has_more = match wait_readable(&from, exit_pipe, timeout)? {
             (true, _) => match from.read(&mut chunk) {
                 Ok(read) => {
-                    timeout = Some(QUIET);
+                    timeout = Some(MASK_FLUSH_DELAY);
                     let data = chunk.get(..read).unwrap_or_default();
                     if *is_text.get_or_insert_with(|| !data.contains(&0)) {
                         stream.push(data, &mut output);
@@ -56,7 +57,7 @@ pub(super) fn copy(
                 Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => false,
                 Err(error) => return Err(error),
             },
-            // The command has ended, and all its output was read.
+            // The command has exited, and all its output was read.
             (false, true) => {
                 is_still_open = true;
                 false
@@ -68,7 +69,7 @@ pub(super) fn copy(
             }
         };
         let has_masked = stream.has_masked();
-        if !more {
+        if !has_more {
             stream.finish(&mut output);
             return write_output(&mut to, &output).map(|_| CopyOutcome {
                 has_masked,
@@ -99,28 +100,28 @@ mod tests {
 
     #[test]
     fn output_is_masked_and_copying_ends_with_the_command() {
-        let masked = Arc::new(Masked::new([b"hunter2hunter2".as_slice()]).0);
+        let masked = Arc::new(MaskedValues::new([b"hunter2hunter2".as_slice()]).0);
         let (from, mut writer) = io::pipe().unwrap();
-        let (ended, command) = io::pipe().unwrap();
+        let (exit_pipe, command) = io::pipe().unwrap();
         writer.write_all(b"a hunter2hunter2 b hunt").unwrap();
         drop(command);
         let mut output = Vec::new();
-        let copied = copy(from.into(), &mut output, &masked, &ended, true).unwrap();
-        assert!(copied.has_masked && copied.is_still_open);
+        let outcome = copy_masked(from.into(), &mut output, &masked, &exit_pipe, true).unwrap();
+        assert!(outcome.has_masked && outcome.is_still_open);
         assert_eq!(output, b"a *** b hunt");
         drop(writer);
     }
 
     #[test]
     fn output_that_is_no_text_stays_as_it_is() {
-        let masked = Arc::new(Masked::new([b"hunter2hunter2".as_slice()]).0);
+        let masked = Arc::new(MaskedValues::new([b"hunter2hunter2".as_slice()]).0);
         let (from, mut writer) = io::pipe().unwrap();
-        let (ended, _command) = io::pipe().unwrap();
+        let (exit_pipe, _command) = io::pipe().unwrap();
         writer.write_all(b"\0archive hunter2hunter2").unwrap();
         drop(writer);
         let mut output = Vec::new();
-        let copied = copy(from.into(), &mut output, &masked, &ended, true).unwrap();
-        assert!(!copied.has_masked && !copied.is_still_open);
+        let outcome = copy_masked(from.into(), &mut output, &masked, &exit_pipe, true).unwrap();
+        assert!(!outcome.has_masked && !outcome.is_still_open);
         assert_eq!(output, b"\0archive hunter2hunter2");
     }
 }

@@ -15,7 +15,7 @@ pub struct Descendants(BTreeMap<i32, String>);
 
 impl Descendants {
     /// Lists the current descendants of this process.
-    pub(crate) fn now() -> Self {
+    pub(crate) fn of_this_process() -> Self {
         Self::of(getpid().as_raw())
     }
 
@@ -54,7 +54,7 @@ impl Descendants {
     }
 
     /// Sends SIGTERM to the descendants, and kills those that still run after `grace_period`.
-    pub async fn end(&self, grace_period: Duration) {
+    pub async fn terminate(&self, grace_period: Duration) {
         let deadline = Instant::now() + grace_period;
         let mut any_running = self.send_signal(Some(Signal::SIGTERM));
         while any_running && Instant::now() < deadline {

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub(super) struct GroupSentinel(Option<Child>);
 
 impl GroupSentinel {
-    pub(super) fn watch() -> Self {
+    pub(super) fn spawn() -> Self {
         // `cat` exits when this process does, because its input closes.
         let mut cat = Command::new("cat");
         cat.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -27,7 +27,7 @@ impl GroupSentinel {
         for _ in 0..POLL_ATTEMPTS {
             let Some(cat) = &mut self.0 else { return false };
             if matches!(cat.try_wait(), Ok(Some(_))) {
-                *self = Self::watch();
+                *self = Self::spawn();
                 return true;
             }
             sleep(POLL_INTERVAL).await;

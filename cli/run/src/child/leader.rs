@@ -16,13 +16,13 @@ use signal_hook::iterator::Signals;
 use symbolon_cli_common::failure::{Error, local};
 
 use super::signals::signals_to_handle;
-use super::{code_of_signal, not_started};
+use super::{exit_code_for_signal, report_start_failure};
 
 /// The internal subcommand that runs this program as the session leader.
 pub(super) const SUBCOMMAND: &str = "__lead";
 
 /// Runs the command in a new session, whose terminal is standard output. Returns the command's exit code.
-pub(super) fn lead(command_line: &[OsString]) -> Result<u8, Error> {
+pub(super) fn run_session_leader(command_line: &[OsString]) -> Result<u8, Error> {
     supervise(command_line).map_err(|error| local(format!("the command's terminal: {error}")))
 }
 
@@ -35,28 +35,29 @@ fn supervise(command_line: &[OsString]) -> io::Result<u8> {
     };
     let child = match Command::new(program).args(arguments).process_group(0).spawn() {
         Ok(child) => child,
-        Err(error) => return Ok(not_started(program, &error)),
+        Err(error) => return Ok(report_start_failure(program, &error)),
     };
     let command = Pid::from_raw(i32::try_from(child.id()).map_err(io::Error::other)?);
-    // Without this, the system stops this process when it hands over the terminal from the background.
+    // Unless SIGTTOU is blocked, the kernel stops this process when it hands over the terminal from the background.
     let mut blocked = SigSet::empty();
     blocked.add(Signal::SIGTTOU);
     blocked.thread_block()?;
-    // This fails if the command has already ended; then it needs no terminal.
+    // This fails if the command has already exited, in which case it needs no terminal.
     let set_foreground = |group| {
         let _ = tcsetpgrp(io::stdout(), group);
     };
     set_foreground(command);
+
     for signal in signals.forever() {
         if signal != Signal::SIGCHLD as i32 {
-            // This fails if the command has just ended; the next iteration notices.
+            // This fails if the command has just exited, which the next iteration notices.
             let _ = kill(command, Signal::try_from(signal)?);
             continue;
         }
         let exit_code = loop {
             match waitpid(command, Some(WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED))? {
                 WaitStatus::Exited(_, code) => break Some(u8::try_from(code).unwrap_or(1)),
-                WaitStatus::Signaled(_, signal, _) => break Some(code_of_signal(signal)),
+                WaitStatus::Signaled(_, signal, _) => break Some(exit_code_for_signal(signal)),
                 WaitStatus::Stopped(_, stop_signal) => {
                     // These two signals mean that the command used the terminal before it got it.
                     if !matches!(stop_signal, Signal::SIGTTIN | Signal::SIGTTOU) {

@@ -17,10 +17,10 @@ use symbolon_cli_common::limits::MESSAGE_BYTES_MAX;
 pub trait LineFilter: Send + Sync {
     /// Returns the reply to an input line that is blocked, or `None` to pass the line to the command. `line` is `None`
     /// if the line is too long.
-    fn answer(&self, line: Option<&[u8]>) -> Option<Vec<u8>>;
+    fn filter_input(&self, line: Option<&[u8]>) -> Option<Vec<u8>>;
 
     /// Returns the bytes to write to our standard output for one line of the command's output.
-    fn said(&self, line: Vec<u8>) -> Vec<u8>;
+    fn filter_output(&self, line: Vec<u8>) -> Vec<u8>;
 }
 
 /// A writer that filters the command's output. It forwards only whole lines, because the filter's own replies are
@@ -44,7 +44,7 @@ impl<W: Write> FilteredWriter<W> {
 
     fn end_line(&mut self) -> io::Result<()> {
         let line = std::mem::take(&mut self.partial_line);
-        self.to.write_all(&escape_line_breaks(&self.filter.said(line)))
+        self.to.write_all(&escape_line_breaks(&self.filter.filter_output(line)))
     }
 }
 
@@ -85,8 +85,10 @@ fn escape_line_breaks(line: &[u8]) -> Cow<'_, [u8]> {
     }
     let (mut escaped, mut rest) = (Vec::new(), message);
     while let Some((first, after)) = rest.split_first() {
-        let mark = SEPARATORS.iter().find(|(mark, _)| rest.starts_with(mark));
-        match mark {
+        let matched_separator = SEPARATORS
+            .iter()
+            .find(|(matched_separator, _)| rest.starts_with(matched_separator));
+        match matched_separator {
             Some((separator, escape)) => {
                 escaped.extend_from_slice(escape);
                 rest = rest.get(separator.len()..).unwrap_or_default();
@@ -102,7 +104,8 @@ fn escape_line_breaks(line: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(escaped)
 }
 
-/// How long a command may take to exit once its client is gone: first on its own, and again after SIGTERM.
+/// How long a command may take to exit once its client has disconnected. The timeout applies once before SIGTERM, and
+/// again before SIGKILL.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Forwards our standard input until it closes or the command exits. A command whose client is gone is stopped, because
@@ -124,7 +127,7 @@ pub(super) fn forward_stdin(filter: Arc<dyn LineFilter>, mut command: ChildStdin
         }
         for signal in [Signal::SIGTERM, Signal::SIGKILL] {
             thread::sleep(EXIT_TIMEOUT);
-            // This process ends with its command, so the id is still the command's.
+            // This process exits with its command, so the id is still the command's.
             let _ = kill(id, signal);
         }
     });
@@ -144,7 +147,7 @@ fn forward_lines(
     from: &mut impl BufRead,
     command: &mut impl Write,
     filter: &dyn LineFilter,
-    answers: &mut impl Write,
+    replies: &mut impl Write,
 ) -> io::Result<()> {
     let mut line = Vec::new();
     loop {
@@ -154,8 +157,8 @@ fn forward_lines(
             return Ok(());
         }
         let is_complete = line.len() < MESSAGE_BYTES_MAX || line.ends_with(b"\n");
-        match filter.answer(is_complete.then_some(&line)) {
-            Some(answer) => answers.write_all(&answer).and_then(|()| answers.flush())?,
+        match filter.filter_input(is_complete.then_some(&line)) {
+            Some(reply) => replies.write_all(&reply).and_then(|()| replies.flush())?,
             None if is_complete => {
                 command.write_all(&escape_line_breaks(&line))?;
                 command.flush()?;
@@ -175,22 +178,22 @@ mod tests {
     struct RejectingFilter;
 
     impl LineFilter for RejectingFilter {
-        fn answer(&self, line: Option<&[u8]>) -> Option<Vec<u8>> {
+        fn filter_input(&self, line: Option<&[u8]>) -> Option<Vec<u8>> {
             match line {
                 Some(line) => line.starts_with(b"no").then(|| b"refused\n".to_vec()),
                 None => Some(b"too long\n".to_vec()),
             }
         }
 
-        fn said(&self, line: Vec<u8>) -> Vec<u8> {
+        fn filter_output(&self, line: Vec<u8>) -> Vec<u8> {
             [b"> ".as_slice(), &line].concat()
         }
     }
 
     #[test]
     fn a_refused_line_is_answered_and_the_others_pass() {
-        let long = vec![b'x'; MESSAGE_BYTES_MAX + 9];
-        let input = [b"one\nno\n".as_slice(), &long, b"\ntwo\nlast"].concat();
+        let long_line = vec![b'x'; MESSAGE_BYTES_MAX + 9];
+        let input = [b"one\nno\n".as_slice(), &long_line, b"\ntwo\nlast"].concat();
         let mut forwarded = Vec::new();
         let mut replies = Vec::new();
         forward_lines(&mut input.as_slice(), &mut forwarded, &RejectingFilter, &mut replies).unwrap();

@@ -13,13 +13,13 @@ static QUEUE: Mutex<MessageQueue> = Mutex::new(MessageQueue {
 });
 
 struct MessageQueue {
-    /// The command's own terminal.
+    /// The pseudo-terminal of the running command, if it has one.
     terminal: Option<OwnedFd>,
     deferred: Vec<String>,
 }
 
 /// Prints a message now, or after the command has exited if the command uses the whole screen.
-pub fn tell(text: &str) {
+pub fn print_or_defer(text: &str) {
     let mut queue = QUEUE.lock();
     let settings = queue.terminal.as_ref().and_then(|terminal| tcgetattr(terminal).ok());
     // A program that reads each key draws the screen itself.
@@ -31,12 +31,12 @@ pub fn tell(text: &str) {
 }
 
 /// Records that the command has started on this terminal.
-pub(super) fn begin(terminal: OwnedFd) {
+pub(super) fn command_started(terminal: OwnedFd) {
     QUEUE.lock().terminal = Some(terminal);
 }
 
 /// Prints the deferred messages after the command has exited.
-pub(super) fn end() {
+pub(super) fn command_exited() {
     let mut queue = QUEUE.lock();
     queue.terminal = None;
     std::mem::take(&mut queue.deferred).iter().for_each(|text| say(text));

@@ -7,7 +7,7 @@
 //! | our terminal | its own terminal behind ours ([`terminal`]), and a process that manages it ([`leader`]) |
 //! | anything else | pipes |
 //!
-//! [`sandbox`] can keep it from the files and memory of this program.
+//! [`sandbox`] can hide this program's files and memory from the command.
 
 mod copy;
 pub mod descendants;
@@ -33,7 +33,7 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::output::say;
-use symbolon_proxy::mask::Masked;
+use symbolon_proxy::mask::MaskedValues;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::sandbox;
@@ -41,31 +41,32 @@ use crate::sandbox::Isolation;
 use copy::CopyOutcome;
 use group::GroupSentinel;
 use lines::{FilteredWriter, LineFilter};
-pub use messages::tell;
+pub use messages::print_or_defer;
 use signals::ReceivedSignal;
 use terminal::Terminal;
 
-/// The exit codes that shells use for a command that they cannot find or run.
+/// The exit code that shells use for a command that they cannot find.
 const NOT_FOUND: u8 = 127;
+/// The exit code that shells use for a command that they cannot execute.
 const NOT_EXECUTABLE: u8 = 126;
 
 /// Path of this program; it works even where the program's file is hidden.
 pub const SELF_EXE: &str = "/proc/self/exe";
 
 /// Runs an internal subcommand, with which this program starts itself as a helper. Returns `None` for other arguments.
-pub fn helper(args: &[OsString]) -> Option<Result<u8, Error>> {
+pub fn run_helper(args: &[OsString]) -> Option<Result<u8, Error>> {
     let [_, subcommand, rest @ ..] = args else { return None };
     match subcommand.to_str()? {
-        leader::SUBCOMMAND => Some(leader::lead(rest)),
+        leader::SUBCOMMAND => Some(leader::run_session_leader(rest)),
         sandbox::LAUNCH_SUBCOMMAND => Some(sandbox::launch(rest)),
-        sandbox::MAP_SUBCOMMAND => Some(sandbox::map(rest)),
+        sandbox::MAP_SUBCOMMAND => Some(sandbox::write_id_maps(rest)),
         sandbox::SOCKETS_SUBCOMMAND => Some(sandbox::make_sockets(rest)),
         _ => None,
     }
 }
 
-/// Reports why a command did not start; returns the exit code that shells give.
-pub(crate) fn not_started(program: &OsStr, error: &io::Error) -> u8 {
+/// Prints why a command did not start, and returns the exit code that a shell would use.
+pub(crate) fn report_start_failure(program: &OsStr, error: &io::Error) -> u8 {
     say(&format!("{}: {error}", program.to_string_lossy()));
     if error.kind() == io::ErrorKind::NotFound {
         NOT_FOUND
@@ -75,7 +76,7 @@ pub(crate) fn not_started(program: &OsStr, error: &io::Error) -> u8 {
 }
 
 /// Returns the exit code that shells use for a command that a signal terminated, and records a SIGINT.
-fn code_of_signal(signal: Signal) -> u8 {
+fn exit_code_for_signal(signal: Signal) -> u8 {
     WAS_INTERRUPTED.fetch_or(signal == Signal::SIGINT, Ordering::Relaxed);
     u8::try_from(128 + signal as i32).unwrap_or(1)
 }
@@ -85,7 +86,7 @@ static WAS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 /// Terminates this process with SIGINT if Ctrl-C terminated the command. Scripts would continue after a mere exit code.
 pub fn exit_if_interrupted(code: u8) {
     if code == 128 + Signal::SIGINT as u8 && WAS_INTERRUPTED.load(Ordering::Relaxed) {
-        // If this fails, the exit code says the same.
+        // If this fails, the exit code still shows the interruption.
         let _ = signal_hook::low_level::emulate_default_handler(Signal::SIGINT as i32);
     }
 }
@@ -94,7 +95,7 @@ pub fn exit_if_interrupted(code: u8) {
 /// `prepare` sets its environment. With a line filter, the command gets pipes even on a terminal.
 pub(crate) async fn run(
     command_line: &[OsString],
-    masked: Option<Masked>,
+    masked: Option<MaskedValues>,
     isolation: Option<&Isolation>,
     filter: Option<Arc<dyn LineFilter>>,
     prepare: impl FnOnce(&mut Command),
@@ -103,11 +104,12 @@ pub(crate) async fn run(
     // Begin before the command starts, so that no signal is lost.
     let received_signals = signals::watch(&[Signal::SIGWINCH, Signal::SIGCONT]).map_err(stream_error)?;
     // The filter applies even if there are no values to mask.
-    let masked = masked.or_else(|| filter.as_ref().map(|_| Masked::new([]).0));
+    let masked = masked.or_else(|| filter.as_ref().map(|_| MaskedValues::new([]).0));
     let our_terminal = (masked.is_some() && filter.is_none())
         .then(terminal::open_controlling)
         .flatten();
-    // Each launcher becomes or starts the program that follows it.
+
+    // Each launcher executes or spawns the program that follows it.
     let mut launchers: Vec<OsString> = Vec::new();
     if let Some(isolation) = isolation {
         launchers.extend(isolation.launcher_args()?);
@@ -118,6 +120,7 @@ pub(crate) async fn run(
     let mut args = launchers.iter().chain(command_line);
     let mut command = args.next().map(Command::new).ok_or_else(|| local("no command"))?;
     command.args(args);
+
     let mut streams = match (masked, our_terminal) {
         (None, _) => Streams::default(),
         (Some(masked), Some(our_terminal)) => {
@@ -127,29 +130,30 @@ pub(crate) async fn run(
     };
     prepare(&mut command);
     let spawn_result = command.spawn();
-    // This holds copies of the values and of the command's streams; the command has its own.
+    // The `Command` holds copies of the secret values and of the child's streams. The child has its own.
     drop(command);
     let mut child = match spawn_result {
         Ok(child) => child,
         Err(error) => {
-            return Ok(not_started(
+            return Ok(report_start_failure(
                 command_line.first().map_or(OsStr::new(""), OsString::as_os_str),
                 &error,
             ));
         }
     };
-    streams.begin(&mut child).map_err(stream_error)?;
+
+    streams.start_copying(&mut child).map_err(stream_error)?;
     let code = supervise(&child, received_signals, streams.terminal.as_mut())
         .await
         .map_err(stream_error)?;
-    streams.end().await?;
+    streams.finish().await?;
     Ok(code)
 }
 
-/// Connects the command's streams with ours.
+/// The state that connects the command's standard streams with those of this process.
 #[derive(Default)]
 struct Streams {
-    masked: Option<Arc<Masked>>,
+    masked: Option<Arc<MaskedValues>>,
     /// The filter for the command's input and output lines.
     filter: Option<Arc<dyn LineFilter>>,
     terminal: Option<Terminal>,
@@ -160,7 +164,7 @@ struct Streams {
 }
 
 impl Streams {
-    fn with_pipes(masked: Masked, filter: Option<Arc<dyn LineFilter>>, command: &mut Command) -> Self {
+    fn with_pipes(masked: MaskedValues, filter: Option<Arc<dyn LineFilter>>, command: &mut Command) -> Self {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         if filter.is_some() {
             command.stdin(Stdio::piped());
@@ -173,7 +177,7 @@ impl Streams {
     }
 
     /// Connects each stream that is a terminal to the command's own terminal. Any other standard error becomes a pipe.
-    fn with_terminal(masked: Masked, our_terminal: File, command: &mut Command) -> io::Result<Self> {
+    fn with_terminal(masked: MaskedValues, our_terminal: File, command: &mut Command) -> io::Result<Self> {
         let (terminal, slave) = Terminal::new(our_terminal)?;
         if io::stdin().is_terminal() {
             command.stdin(slave.try_clone()?);
@@ -192,51 +196,58 @@ impl Streams {
     }
 
     /// Starts the threads that copy the command's streams.
-    fn begin(&mut self, child: &mut Child) -> io::Result<()> {
-        let (ended, exit_notifier) = io::pipe()?;
+    fn start_copying(&mut self, child: &mut Child) -> io::Result<()> {
+        let (exit_pipe, exit_notifier) = io::pipe()?;
         self.exit_notifier = Some(exit_notifier);
         if let Some(terminal) = &mut self.terminal {
             let master = terminal.clone_master()?;
-            messages::begin(terminal.clone_master()?);
+            messages::command_started(terminal.clone_master()?);
             terminal.enter_raw_mode()?;
-            terminal.forward_input(ended.try_clone()?)?;
-            self.copy(master, io::stdout(), false, ended.try_clone()?);
+            terminal.forward_input(exit_pipe.try_clone()?)?;
+            self.spawn_copy_thread(master, io::stdout(), false, exit_pipe.try_clone()?);
         }
         let id = i32::try_from(child.id()).ok().map(Pid::from_raw);
         match (self.filter.take(), child.stdin.take(), child.stdout.take()) {
-            (Some(filter), Some(input), Some(out)) => {
-                lines::forward_stdin(Arc::clone(&filter), input, id);
-                self.copy(
-                    out.into(),
+            (Some(filter), Some(stdin), Some(stdout)) => {
+                lines::forward_stdin(Arc::clone(&filter), stdin, id);
+                self.spawn_copy_thread(
+                    stdout.into(),
                     FilteredWriter::new(filter, io::stdout()),
                     false,
-                    ended.try_clone()?,
+                    exit_pipe.try_clone()?,
                 );
             }
-            (_, _, Some(out)) => {
-                self.copy(
-                    out.into(),
+            (_, _, Some(stdout)) => {
+                self.spawn_copy_thread(
+                    stdout.into(),
                     io::stdout(),
                     !io::stdout().is_terminal(),
-                    ended.try_clone()?,
+                    exit_pipe.try_clone()?,
                 );
             }
             _ => {}
         }
-        if let Some(err) = child.stderr.take() {
-            self.copy(err.into(), io::stderr(), !io::stderr().is_terminal(), ended);
+        if let Some(stderr) = child.stderr.take() {
+            self.spawn_copy_thread(stderr.into(), io::stderr(), !io::stderr().is_terminal(), exit_pipe);
         }
         Ok(())
     }
 
-    /// Copies on its own thread: a slow reader of our output must delay neither the other stream nor signals.
-    fn copy(&mut self, from: OwnedFd, to: impl Write + Send + 'static, is_data: bool, ended: PipeReader) {
+    /// Starts a thread that copies and masks one output stream. Each stream has its own thread, because a slow reader
+    /// of our output must delay neither the other stream nor signals.
+    fn spawn_copy_thread(
+        &mut self,
+        from: OwnedFd,
+        to: impl Write + Send + 'static,
+        may_be_binary: bool,
+        exit_pipe: PipeReader,
+    ) {
         if let Some(masked) = self.masked.clone() {
             let copy = move || {
-                let copied = copy::copy(from, to, &masked, &ended, is_data)?;
+                let outcome = copy::copy_masked(from, to, &masked, &exit_pipe, may_be_binary)?;
                 Ok(CopyOutcome {
-                    has_masked: copied.has_masked && is_data,
-                    ..copied
+                    has_masked: outcome.has_masked && may_be_binary,
+                    ..outcome
                 })
             };
             let handle = thread::spawn(copy);
@@ -244,20 +255,21 @@ impl Streams {
         }
     }
 
-    /// Copies the rest of the output after the command has ended.
-    async fn end(mut self) -> Result<(), Error> {
+    /// Copies the rest of the output after the command has exited.
+    async fn finish(mut self) -> Result<(), Error> {
         drop(self.exit_notifier.take());
-        messages::end();
+        messages::command_exited();
         let (mut has_masked, mut is_still_open) = (false, false);
         for handle in std::mem::take(&mut self.copy_threads) {
-            let copied = tokio::task::spawn_blocking(move || handle.join()).await;
-            let copied = copied.map_err(|error| local(error.to_string()))?;
-            let copied = copied
-                .map_err(|_| local("a thread that copied the command's output ended by a panic"))?
+            let result = tokio::task::spawn_blocking(move || handle.join()).await;
+            let result = result.map_err(|error| local(error.to_string()))?;
+            let outcome = result
+                .map_err(|_| local("a thread that copied the command's output panicked"))?
                 .map_err(|error| local(format!("the command's output: {error}")))?;
-            has_masked |= copied.has_masked;
-            is_still_open |= copied.is_still_open;
+            has_masked |= outcome.has_masked;
+            is_still_open |= outcome.is_still_open;
         }
+
         if is_still_open {
             say(
                 "warning: the command has left processes running, whose output is lost; some exit at their next write. \
@@ -271,7 +283,8 @@ impl Streams {
     }
 }
 
-/// Forwards signals until the command ends. Restores our own terminal whenever the command is stopped.
+/// Forwards signals until the command exits, and returns its exit code. Restores our own terminal whenever the command
+/// is stopped.
 async fn supervise(
     child: &Child,
     mut received_signals: UnboundedReceiver<ReceivedSignal>,
@@ -279,7 +292,7 @@ async fn supervise(
 ) -> io::Result<u8> {
     let command = Pid::from_raw(i32::try_from(child.id()).map_err(io::Error::other)?);
     // With a terminal of its own, the command is in another group.
-    let mut group = terminal.is_none().then(GroupSentinel::watch);
+    let mut sentinel = terminal.is_none().then(GroupSentinel::spawn);
     let (status_sender, mut statuses) = unbounded_channel();
     // Watch for stops only if there is a leader: a terminal that the command shares with us stops both.
     let flags = terminal.as_ref().map(|_| WaitPidFlag::WUNTRACED);
@@ -295,19 +308,21 @@ async fn supervise(
             }
         }
     });
-    // This fails if the command has just ended; the next iteration notices.
+    // This fails if the command has just exited, which the next iteration notices.
     let signal_command = |signal| {
         let _ = kill(command, signal);
     };
+
     loop {
         tokio::select! {
             Some(status) = statuses.recv() => match status? {
                 WaitStatus::Exited(_, code) => return Ok(u8::try_from(code).unwrap_or(1)),
-                WaitStatus::Signaled(_, signal, _) => return Ok(code_of_signal(signal)),
+                WaitStatus::Signaled(_, signal, _) => return Ok(exit_code_for_signal(signal)),
                 _ => {
                     if let Some(terminal) = &mut terminal {
                         terminal.restore_settings();
-                        // This returns when the shell resumes this process, or at once if there is no shell to do so.
+                        // This returns when the shell resumes this process, or immediately if there is no shell to do
+                        // so.
                         raise(Signal::SIGTSTP)?;
                         terminal.resize()?;
                         terminal.enter_raw_mode()?;
@@ -322,8 +337,8 @@ async fn supervise(
                 (signal, Some(_)) => signal_command(signal),
                 (_, None) if sent_to_group => {}
                 (signal, None) => {
-                    let signal_reached_group = match &mut group {
-                        Some(group) => group.signal_reached_group().await,
+                    let signal_reached_group = match &mut sentinel {
+                        Some(sentinel) => sentinel.signal_reached_group().await,
                         None => false,
                     };
                     if !signal_reached_group {

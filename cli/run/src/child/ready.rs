@@ -8,7 +8,11 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
 /// Waits until a stream has data or is closed, and returns a flag for each. Both are false if `timeout` passes first.
-pub(super) fn ready(first: &impl AsFd, second: &impl AsFd, timeout: Option<Duration>) -> io::Result<(bool, bool)> {
+pub(super) fn wait_readable(
+    first: &impl AsFd,
+    second: &impl AsFd,
+    timeout: Option<Duration>,
+) -> io::Result<(bool, bool)> {
     let timeout = timeout.map(|timeout| Timespec::try_from(timeout).map_err(io::Error::other));
     let timeout = timeout.transpose()?;
     let mut poll_fds = [PollFd::new(first, PollFlags::IN), PollFd::new(second, PollFlags::IN)];

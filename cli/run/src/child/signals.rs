@@ -25,7 +25,8 @@ pub(super) const FORWARDED: [Signal; 6] = [
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReceivedSignal {
     pub(super) signal: Signal,
-    /// Whether the system sent it to the whole group, including the command, as a terminal does for Ctrl-C.
+    /// Whether the kernel sent the signal to the whole process group, including the command, as a terminal does for
+    /// Ctrl-C.
     pub(super) sent_to_group: bool,
 }
 
@@ -51,8 +52,9 @@ pub(crate) fn watch(others: &[Signal]) -> io::Result<UnboundedReceiver<ReceivedS
 /// Returns the forwarded signals and `others`, except those that this process was started to ignore, as with `nohup`.
 /// The command ignores those too.
 pub(super) fn signals_to_handle(others: &[Signal]) -> Vec<c_int> {
-    let all = FORWARDED.iter().chain(others).copied();
-    all.filter(|signal| !is_ignored(*signal))
+    let signals = FORWARDED.iter().chain(others).copied();
+    signals
+        .filter(|signal| !is_ignored(*signal))
         .map(|signal| signal as c_int)
         .collect()
 }

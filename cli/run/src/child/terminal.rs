@@ -12,18 +12,18 @@ use nix::unistd::{getpgrp, tcgetpgrp};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{tcgetwinsize, tcsetwinsize};
 
-use super::ready::ready;
+use super::ready::wait_readable;
 
 /// How often a command in the background checks whether it is in the foreground again.
 const FOREGROUND_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Our terminal, and the master side of the command's pseudo-terminal.
 pub(super) struct Terminal {
-    ours: File,
+    our_terminal: File,
     master: OwnedFd,
     /// The original settings of our terminal.
     original_settings: Termios,
-    raw: bool,
+    is_raw: bool,
 }
 
 /// Opens the controlling terminal of this process, if standard output is a terminal. A service may write to a terminal
@@ -35,7 +35,7 @@ pub(super) fn open_controlling() -> Option<File> {
 
 impl Terminal {
     /// Creates a pseudo-terminal with the settings and size of ours. Also returns the slave side, for the command.
-    pub(super) fn new(ours: File) -> io::Result<(Self, OwnedFd)> {
+    pub(super) fn new(our_terminal: File) -> io::Result<(Self, OwnedFd)> {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
         grantpt(&master)?;
         unlockpt(&master)?;
@@ -46,13 +46,13 @@ impl Terminal {
             .write(true)
             .custom_flags(OFlag::O_NOCTTY.bits())
             .open(name)?;
-        let original_settings = termios::tcgetattr(&ours)?;
+        let original_settings = termios::tcgetattr(&our_terminal)?;
         termios::tcsetattr(&slave, SetArg::TCSANOW, &original_settings)?;
         let terminal = Self {
-            ours,
+            our_terminal,
             master,
             original_settings,
-            raw: false,
+            is_raw: false,
         };
         terminal.resize()?;
         Ok((terminal, slave.into()))
@@ -65,38 +65,38 @@ impl Terminal {
 
     /// Gives the command's terminal the size of ours.
     pub(super) fn resize(&self) -> io::Result<()> {
-        Ok(tcsetwinsize(&self.master, tcgetwinsize(&self.ours)?)?)
+        Ok(tcsetwinsize(&self.master, tcgetwinsize(&self.our_terminal)?)?)
     }
 
     /// Switches our terminal to raw mode, so that each key reaches the command unchanged. Does nothing in the
     /// background.
     pub(super) fn enter_raw_mode(&mut self) -> io::Result<()> {
-        if is_foreground(&self.ours) {
+        if is_foreground(&self.our_terminal) {
             let mut raw = self.original_settings.clone();
             termios::cfmakeraw(&mut raw);
-            termios::tcsetattr(&self.ours, SetArg::TCSADRAIN, &raw)?;
-            self.raw = true;
+            termios::tcsetattr(&self.our_terminal, SetArg::TCSADRAIN, &raw)?;
+            self.is_raw = true;
         }
         Ok(())
     }
 
     /// Restores the settings of our terminal.
     pub(super) fn restore_settings(&mut self) {
-        if std::mem::take(&mut self.raw) {
+        if std::mem::take(&mut self.is_raw) {
             // If the terminal is gone, there is nothing to restore.
-            let _ = termios::tcsetattr(&self.ours, SetArg::TCSADRAIN, &self.original_settings);
+            let _ = termios::tcsetattr(&self.our_terminal, SetArg::TCSADRAIN, &self.original_settings);
         }
     }
 
-    /// Forwards typed input on its own thread, until the command ends.
-    pub(super) fn forward_input(&self, ended: PipeReader) -> io::Result<()> {
-        let mut ours = self.ours.try_clone()?;
+    /// Forwards typed input to the command on a separate thread, until the command exits and `exit_pipe` closes.
+    pub(super) fn forward_input(&self, exit_pipe: PipeReader) -> io::Result<()> {
+        let mut our_terminal = self.our_terminal.try_clone()?;
         let mut command = File::from(self.master.try_clone()?);
         std::thread::spawn(move || {
             let mut keys = [0; 1024];
             // If our terminal fails, it is gone; the command notices that itself.
-            while let Ok(true) = wait_for_input(&ours, &ended) {
-                match ours.read(&mut keys) {
+            while let Ok(true) = wait_for_input(&our_terminal, &exit_pipe) {
+                match our_terminal.read(&mut keys) {
                     Ok(0) | Err(_) => return,
                     Ok(read) => {
                         if command.write_all(keys.get(..read).unwrap_or_default()).is_err() {
@@ -122,16 +122,16 @@ fn is_foreground(terminal: &File) -> bool {
 }
 
 /// Waits for typed input. Returns false once the command has exited.
-fn wait_for_input(ours: &File, ended: &PipeReader) -> io::Result<bool> {
+fn wait_for_input(our_terminal: &File, exit_pipe: &PipeReader) -> io::Result<bool> {
     loop {
         // The system stops a process that reads in the background.
-        if !is_foreground(ours) {
-            if ready(ended, ended, Some(FOREGROUND_POLL_INTERVAL))?.0 {
+        if !is_foreground(our_terminal) {
+            if wait_readable(exit_pipe, exit_pipe, Some(FOREGROUND_POLL_INTERVAL))?.0 {
                 return Ok(false);
             }
             continue;
         }
-        match ready(ours, ended, Some(FOREGROUND_POLL_INTERVAL))? {
+        match wait_readable(our_terminal, exit_pipe, Some(FOREGROUND_POLL_INTERVAL))? {
             (_, true) => return Ok(false),
             (true, _) => return Ok(true),
             _ => {}

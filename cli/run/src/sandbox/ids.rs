@@ -15,8 +15,8 @@ use crate::child::SELF_EXE;
 /// The internal subcommand that writes the id maps of a new namespace.
 pub(crate) const MAP_SUBCOMMAND: &str = "__map";
 
-/// Enters a new user namespace, a new mount namespace, and the `others`.
-pub(super) fn new_namespaces(others: CloneFlags) -> io::Result<()> {
+/// Enters a new user namespace, a new mount namespace, and any other namespaces that `others` names.
+pub(super) fn enter_new_namespaces(others: CloneFlags) -> io::Result<()> {
     let flags = CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS | others;
     let (user, group) = (geteuid(), getegid());
     if !user.is_root() {
@@ -39,7 +39,7 @@ pub(super) fn new_namespaces(others: CloneFlags) -> io::Result<()> {
     }
     match helper.wait()?.success() {
         true => Ok(()),
-        false => Err(io::Error::other("the ids of users cannot be mapped")),
+        false => Err(io::Error::other("cannot map user and group IDs into the namespace")),
     }
 }
 
@@ -54,9 +54,9 @@ fn identity_map(map: &str) -> String {
 }
 
 /// Writes the id maps of a process that has entered its new namespace.
-pub(crate) fn map(args: &[OsString]) -> Result<u8, Error> {
+pub(crate) fn write_id_maps(args: &[OsString]) -> Result<u8, Error> {
     let [process, users, groups] = args else {
-        return Err(usage("this verb is for symbolon run"));
+        return Err(usage("this subcommand is internal to symbolon run"));
     };
     let write = || {
         let mut start_signal = Vec::new();

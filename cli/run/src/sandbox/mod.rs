@@ -25,9 +25,9 @@ use nix::sched::CloneFlags;
 use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::{Error, local, usage};
 
-use crate::child::{SELF_EXE, not_started};
+use crate::child::{SELF_EXE, report_start_failure};
 
-pub(crate) use ids::{MAP_SUBCOMMAND, map};
+pub(crate) use ids::{MAP_SUBCOMMAND, write_id_maps};
 pub(crate) use network::{NetworkSockets, Ports, SocketFactory};
 pub(crate) use network::{SOCKETS_SUBCOMMAND, make_sockets};
 
@@ -37,22 +37,22 @@ pub(crate) const LAUNCH_SUBCOMMAND: &str = "__apart";
 /// The sandbox settings for a command.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Isolation {
-    /// Files and folders that look empty to the command.
+    /// Files and directories that look empty to the command.
     pub(crate) hidden: Vec<PathBuf>,
     /// Files that are mounted over others, as pairs of the replacement and the original path.
     pub(crate) shown: Vec<(PathBuf, PathBuf)>,
-    /// The command's own network, if it gets one.
+    /// The settings of the command's network namespace, if it gets one.
     pub(crate) network: Option<Network>,
     /// The only directories in which the command may write, under `--lock`.
     pub(crate) writable: Option<Vec<PathBuf>>,
 }
 
-/// A network in which every address leads to the proxy.
+/// The settings of a network namespace in which every address leads to the proxy.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Network {
-    /// Unix socket on which this program receives the sockets of the command's network.
+    /// The path of the Unix socket over which the launcher hands the namespace's listening sockets to the proxy.
     pub(crate) doors: PathBuf,
-    /// Ports of these sockets.
+    /// The ports to listen on in the namespace, and those to expose outside it.
     pub(crate) ports: Ports,
 }
 
@@ -72,44 +72,45 @@ impl Isolation {
     }
 
     fn enter(&self) -> io::Result<()> {
-        let folder = std::env::current_dir()?;
+        let current_dir = std::env::current_dir()?;
         let sockets = match self.writable {
-            Some(_) => mounts::sockets()?,
+            Some(_) => mounts::sockets_to_hide()?,
             None => Vec::new(),
         };
         let flag_if = |enabled: bool, namespace| if enabled { namespace } else { CloneFlags::empty() };
-        ids::new_namespaces(
+        ids::enter_new_namespaces(
             flag_if(self.network.is_some(), CloneFlags::CLONE_NEWNET)
                 | flag_if(self.writable.is_some(), CloneFlags::CLONE_NEWIPC),
         )?;
         if let Some(network) = &self.network {
-            network::open(&network.ports, &network.doors)?;
+            network::set_up(&network.ports, &network.doors)?;
         }
-        sockets.iter().try_for_each(|socket| mounts::cover(socket))?;
+
+        sockets.iter().try_for_each(|socket| mounts::hide(socket))?;
         self.shown.iter().try_for_each(|(new, old)| mounts::replace(new, old))?;
-        self.hidden.iter().try_for_each(|path| mounts::cover(path))?;
-        mounts::cover_disks()?;
+        self.hidden.iter().try_for_each(|path| mounts::hide(path))?;
+        mounts::hide_disks()?;
         if let Some(writable) = &self.writable {
             mounts::restrict_writes(writable)?;
         }
         mounts::protect_kernel_settings()?;
-        ids::new_namespaces(CloneFlags::empty())?;
-        // Enter the folder again by its name: another mount may be there now.
-        std::env::set_current_dir(folder)?;
+        ids::enter_new_namespaces(CloneFlags::empty())?;
+        // Enter the directory again by its name, because another mount may be there now.
+        std::env::set_current_dir(current_dir)?;
         self.writable.as_ref().map_or(Ok(()), |_| mounts::restrict_signals())
     }
 }
 
-/// Replaces this process by the command; returns only if that fails.
+/// Enters the sandbox, and replaces this process with the command. Returns only if that fails.
 pub(crate) fn launch(args: &[OsString]) -> Result<u8, Error> {
-    let usage_error = || usage("this verb is for symbolon run");
+    let usage_error = || usage("this subcommand is internal to symbolon run");
     let [isolation, program, arguments @ ..] = args else {
         return Err(usage_error());
     };
     let isolation: Option<Isolation> = isolation.to_str().and_then(|text| serde_json::from_str(text).ok());
     let isolation = isolation.ok_or_else(usage_error)?;
     isolation.enter().map_err(|error| {
-        let (cause, next) = match (&isolation.writable, &isolation.network) {
+        let (cause, hint) = match (&isolation.writable, &isolation.network) {
             (Some(_), _) => (
                 "it cannot be sandboxed",
                 "leave out --lock; the command can then reach all hosts, sockets and files that you can",
@@ -127,9 +128,12 @@ pub(crate) fn launch(args: &[OsString]) -> Result<u8, Error> {
         match error.kind() {
             io::ErrorKind::PermissionDenied | io::ErrorKind::StorageFull => launch_error
                 .because("this requires user namespaces, which some containers and AppArmor profiles forbid")
-                .next(next),
+                .next(hint),
             _ => launch_error,
         }
     })?;
-    Ok(not_started(program, &Command::new(program).args(arguments).exec()))
+    Ok(report_start_failure(
+        program,
+        &Command::new(program).args(arguments).exec(),
+    ))
 }

@@ -36,21 +36,21 @@ fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Makes a file or folder look empty. A path that does not exist needs no cover.
-pub(super) fn cover(path: &Path) -> io::Result<()> {
+/// Makes a file or directory look empty by mounting over it. Does nothing if the path does not exist.
+pub(super) fn hide(path: &Path) -> io::Result<()> {
     let Ok(metadata) = fs::metadata(path) else {
         return Ok(());
     };
-    let covered = if metadata.is_dir() {
+    let result = if metadata.is_dir() {
         let flags = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
         mount(Some("tmpfs"), path, Some("tmpfs"), flags, Some("size=4k,mode=0555"))
     } else {
         bind(Path::new("/dev/null"), path)
     };
-    covered.map_err(io::Error::from).map_err(with_path(path))
+    result.map_err(io::Error::from).map_err(with_path(path))
 }
 
-/// Shows one file in place of another.
+/// Bind-mounts the file `new` over the file `old`.
 pub(super) fn replace(new: &Path, old: &Path) -> io::Result<()> {
     bind(new, old).map_err(io::Error::from).map_err(with_path(old))
 }
@@ -65,15 +65,15 @@ fn bind(source: &Path, path: &Path) -> nix::Result<()> {
     )
 }
 
-/// Covers disks: root could read hidden files directly from them.
-pub(super) fn cover_disks() -> io::Result<()> {
-    let mut folders = vec![PathBuf::from("/dev")];
-    while let Some(folder) = folders.pop() {
-        // A folder that cannot be read hides its disks already.
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+/// Hides all block devices, because root could read hidden files directly from them.
+pub(super) fn hide_disks() -> io::Result<()> {
+    let mut directories = vec![PathBuf::from("/dev")];
+    while let Some(directory) = directories.pop() {
+        // A directory that cannot be read already hides its disks.
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
             match entry.file_type() {
-                Ok(kind) if kind.is_dir() => folders.push(entry.path()),
-                Ok(kind) if kind.is_block_device() => cover(&entry.path())?,
+                Ok(kind) if kind.is_dir() => directories.push(entry.path()),
+                Ok(kind) if kind.is_block_device() => hide(&entry.path())?,
                 _ => {}
             }
         }
@@ -99,7 +99,7 @@ pub(super) fn protect_kernel_settings() -> io::Result<()> {
 
 /// Returns the Unix sockets through which other programs take commands: Docker, systemd, D-Bus, SSH agents. Sockets in
 /// private directories are left out, because they are already hidden.
-pub(super) fn sockets() -> io::Result<Vec<PathBuf>> {
+pub(super) fn sockets_to_hide() -> io::Result<Vec<PathBuf>> {
     let table = fs::read_to_string("/proc/self/net/unix")?;
     let paths = table
         .lines()
@@ -110,33 +110,36 @@ pub(super) fn sockets() -> io::Result<Vec<PathBuf>> {
     Ok(paths.collect())
 }
 
-/// Makes all files read-only except in these folders, and gives the command empty folders for temporary files.
+/// Makes all files read-only except in the `writable` directories, and gives the command empty directories for
+/// temporary files.
 pub(super) fn restrict_writes(writable: &[PathBuf]) -> io::Result<()> {
-    // Open them before a private folder covers them.
+    // Open the writable directories before a private mount covers them.
     let open = |path: &PathBuf| {
-        let open = OpenOptions::new()
+        let result = OpenOptions::new()
             .read(true)
             .custom_flags(OFlag::O_PATH.bits())
             .open(path);
-        open.map(|open| (open, path.clone())).map_err(with_path(path))
+        result.map(|handle| (handle, path.clone())).map_err(with_path(path))
     };
     let writable_dirs: Vec<(File, PathBuf)> = writable.iter().map(open).collect::<io::Result<_>>()?;
     let resolver = fs::canonicalize(RESOLV_CONF).ok();
-    for folder in PRIVATE_DIRS.map(Path::new) {
-        if folder.is_dir() && !folder.is_symlink() {
+
+    for directory in PRIVATE_DIRS.map(Path::new) {
+        if directory.is_dir() && !directory.is_symlink() {
             let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
-            let covered = mount(Some("tmpfs"), folder, Some("tmpfs"), flags, Some("mode=1777"));
-            covered.map_err(io::Error::from).map_err(with_path(folder))?;
+            let result = mount(Some("tmpfs"), directory, Some("tmpfs"), flags, Some("mode=1777"));
+            result.map_err(io::Error::from).map_err(with_path(directory))?;
         }
     }
-    for (open, path) in &writable_dirs {
+    for (handle, path) in &writable_dirs {
         fs::create_dir_all(path).map_err(with_path(path))?;
-        let source = PathBuf::from(format!("/proc/self/fd/{}", open.as_raw_fd()));
+        let source = PathBuf::from(format!("/proc/self/fd/{}", handle.as_raw_fd()));
         bind(&source, path).map_err(io::Error::from).map_err(with_path(path))?;
     }
     if let Some(resolver) = resolver {
         use_proxy_for_dns(&resolver).map_err(with_path(&resolver))?;
     }
+
     let stays_writable = |path: &Path| {
         let dirs = writable_dirs.iter().map(|(_, dir)| dir.as_path());
         dirs.chain(PRIVATE_DIRS.map(Path::new)).any(|dir| path.starts_with(dir)) || path.starts_with("/proc")
@@ -160,11 +163,11 @@ pub(super) fn restrict_signals() -> io::Result<()> {
 fn use_proxy_for_dns(resolver: &Path) -> io::Result<()> {
     let text = "nameserver 127.0.0.1\n";
     if resolver.exists() {
-        let own = Path::new("/tmp/.resolv.conf");
-        fs::write(own, text)?;
-        return Ok(bind(own, resolver)?);
+        let replacement = Path::new("/tmp/.resolv.conf");
+        fs::write(replacement, text)?;
+        return Ok(bind(replacement, resolver)?);
     }
-    // The file was in a private folder, which is empty now.
+    // The file was in a private directory, which is empty now.
     resolver.parent().map_or(Ok(()), fs::create_dir_all)?;
     fs::write(resolver, text)
 }

@@ -1,4 +1,4 @@
-//! A network in which every address leads to the proxy.
+//! Sets up a network namespace in which every address leads to the proxy.
 
 use std::ffi::OsString;
 use std::fs;
@@ -21,7 +21,7 @@ use crate::child::SELF_EXE;
 pub(crate) const SOCKETS_SUBCOMMAND: &str = "__sockets";
 
 /// The index of the loopback device, which is the first device of each network.
-const LOOPBACK: u32 = 1;
+const LOOPBACK_INDEX: u32 = 1;
 
 /// Ports in the command's network.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -40,8 +40,8 @@ pub(crate) struct NetworkSockets {
     pub(crate) dns: UdpSocket,
     /// The listener for clients that are configured to use the proxy.
     pub(crate) proxy: TcpListener,
-    /// The listeners for all other clients, one for each port.
-    pub(crate) any: Vec<TcpListener>,
+    /// The listeners that intercept direct connections to any address, one for each port.
+    pub(crate) interceptors: Vec<TcpListener>,
     /// The source of more sockets, for connections to the command's own servers.
     pub(crate) factory: SocketFactory,
 }
@@ -69,14 +69,15 @@ impl NetworkSockets {
         Ok(Self {
             dns: sockets.next().ok_or_else(missing)?.into(),
             proxy: sockets.next().ok_or_else(missing)?.into(),
-            any: sockets.map(TcpListener::from).collect(),
+            interceptors: sockets.map(TcpListener::from).collect(),
             factory: SocketFactory(launcher),
         })
     }
 }
 
-/// Sets up the network of this process, and hands over its sockets.
-pub(super) fn open(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
+/// Configures the network namespace of this process, binds its sockets, and sends them to the proxy over
+/// `handover_socket`.
+pub(super) fn set_up(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
     let parent = UnixStream::connect(handover_socket)?;
     // Protocol 0 is routing (`NETLINK_ROUTE`).
     let netlink = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
@@ -88,13 +89,13 @@ pub(super) fn open(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
 
     let dns = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 53))?;
     let proxy = TcpListener::bind((Ipv4Addr::LOCALHOST, ports.proxy))?;
-    let any = ports
+    let interceptors = ports
         .any
         .iter()
         .map(|port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)));
-    let any = any.collect::<io::Result<Vec<_>>>()?;
+    let interceptors = interceptors.collect::<io::Result<Vec<_>>>()?;
     let mut descriptors = vec![dns.as_fd(), proxy.as_fd()];
-    descriptors.extend(any.iter().map(AsFd::as_fd));
+    descriptors.extend(interceptors.iter().map(AsFd::as_fd));
     sockets::send(&parent, &descriptors)?;
     if ports.served.is_empty() {
         return Ok(());
@@ -106,7 +107,7 @@ pub(super) fn open(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
     if helper.success() {
         Ok(())
     } else {
-        Err(io::Error::other("no server can be opened"))
+        Err(io::Error::other("cannot start the helper process for --serve"))
     }
 }
 
@@ -134,13 +135,13 @@ pub(crate) fn make_sockets(args: &[OsString]) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Sends a message and checks the kernel's answer.
+/// Sends a netlink message, and checks the kernel's acknowledgement.
 fn send_netlink(netlink: &OwnedFd, message: &[u8]) -> io::Result<()> {
     send(netlink, message, SendFlags::empty())?;
-    let mut answer = [0; 256];
-    let (read, _) = recv(netlink, &mut answer[..], RecvFlags::empty())?;
+    let mut response = [0; 256];
+    let (read, _) = recv(netlink, &mut response[..], RecvFlags::empty())?;
     // A header, then an error number, which is 0 on success.
-    let error = answer
+    let error = response
         .get(16..20)
         .filter(|_| read >= 20)
         .and_then(|error| error.try_into().ok());
@@ -152,7 +153,7 @@ fn send_netlink(netlink: &OwnedFd, message: &[u8]) -> io::Result<()> {
 }
 
 /// Builds a routing request for the kernel (rtnetlink(7)) that asks for an acknowledgement.
-fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
+fn netlink_request(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     const REQUEST_AND_ACK: u16 = 0x1 | 0x4;
     let length = 16 + body.len() as u32;
     let mut message = length.to_ne_bytes().to_vec();
@@ -168,10 +169,10 @@ fn loopback_up() -> Vec<u8> {
     const NEW_LINK: u16 = 16;
     const UP: u32 = 1;
     let mut body = vec![0; 4];
-    for word in [LOOPBACK, UP, UP] {
+    for word in [LOOPBACK_INDEX, UP, UP] {
         body.extend(word.to_ne_bytes());
     }
-    message(NEW_LINK, 0, &body)
+    netlink_request(NEW_LINK, 0, &body)
 }
 
 /// Builds the request for `ip route add local 0.0.0.0/0 dev lo`.
@@ -187,6 +188,6 @@ fn route_all_to_loopback() -> Vec<u8> {
     let mut body = vec![IPV4, 0, 0, 0, LOCAL_TABLE, STATIC, HOST, LOCAL, 0, 0, 0, 0];
     body.extend(8u16.to_ne_bytes());
     body.extend(DEVICE.to_ne_bytes());
-    body.extend(LOOPBACK.to_ne_bytes());
-    message(NEW_ROUTE, CREATE, &body)
+    body.extend(LOOPBACK_INDEX.to_ne_bytes());
+    netlink_request(NEW_ROUTE, CREATE, &body)
 }

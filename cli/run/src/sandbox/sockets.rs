@@ -1,4 +1,4 @@
-//! Hands open sockets from one process to another.
+//! Passes open sockets from one process to another, over a Unix socket.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -11,20 +11,20 @@ use rustix::net::{
 };
 
 /// The maximum number of sockets in one message.
-pub(super) const MAX: usize = 64;
+pub(super) const SOCKETS_MAX: usize = 64;
 
 pub(super) fn send(to: &UnixStream, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !control.push(SendAncillaryMessage::ScmRights(sockets)) {
-        return Err(io::Error::other(format!("at most {MAX} sockets")));
+        return Err(io::Error::other(format!("at most {SOCKETS_MAX} sockets")));
     }
     sendmsg(to, &[IoSlice::new(b".")], &mut control, SendFlags::empty())?;
     Ok(())
 }
 
 pub(super) fn receive(from: &UnixStream) -> io::Result<Vec<OwnedFd>> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(
         from,

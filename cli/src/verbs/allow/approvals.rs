@@ -1,4 +1,4 @@
-//! Warns where a new policy of `allow` and the other policies disagree about approvals.
+//! Warns when a policy that `allow` generates conflicts with other policies about whether an approval is required.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
 use super::scope::Scope;
-use crate::verbs::access::{TENANT, rules};
+use crate::verbs::access::{TENANT, applicable_rules};
 
 /// A comparison of a new policy with the active policies, which finds conflicts about approvals.
 pub(super) struct ApprovalReview<'a> {
@@ -21,23 +21,28 @@ pub(super) struct ApprovalReview<'a> {
 }
 
 impl ApprovalReview<'_> {
-    /// Returns warnings for a policy without `--if-approved-by`: where the holder has needed an approval so far.
-    pub(super) fn without_approval(&self) -> Result<BTreeSet<String>, Error> {
+    /// Returns the warnings for a new policy without `--if-approved-by`. They name the other policies that require an
+    /// approval for the same secrets.
+    pub(super) fn warnings_without_approval(&self) -> Result<BTreeSet<String>, Error> {
         let named_paths = self.policies.names().filter_map(|name| match name.kind {
             "Secret" => Some(name.id),
             "Folder" => Some(format!("{}/any", name.id)),
             _ => None,
         });
-        let mut secrets: BTreeSet<String> = self.scopes.iter().map(Scope::example).collect();
+        let mut secrets: BTreeSet<String> = self.scopes.iter().map(Scope::sample_path).collect();
         secrets.extend(named_paths.filter(|path| self.scopes.iter().any(|scope| scope.contains(path))));
 
         let mut warnings = BTreeSet::new();
         for path in secrets {
-            let mut guards = self.other_policies(self.holder, Action::Read, &path)?;
-            guards.retain(|policy| self.policies.asking_for_approvals().any(|asking| asking == policy));
-            match guards.iter().find(|policy| policy.effect == Effect::Forbid) {
+            let mut approval_policies = self.other_policies(self.holder, Action::Read, &path)?;
+            approval_policies.retain(|policy| {
+                self.policies
+                    .asking_for_approvals()
+                    .any(|approval_policy| approval_policy == policy)
+            });
+            match approval_policies.iter().find(|policy| policy.effect == Effect::Forbid) {
                 Some(forbid) => drop(warnings.insert(format!("{} still requires an approval", location(forbid)))),
-                None => warnings.extend(guards.iter().map(|permit| {
+                None => warnings.extend(approval_policies.iter().map(|permit| {
                     format!(
                         "{} required an approval, and this policy does not. To keep the requirement, run the \
                          symbolon allow --if-approved-by for that path again",
@@ -49,8 +54,9 @@ impl ApprovalReview<'_> {
         Ok(warnings)
     }
 
-    /// Returns warnings for a policy with `--if-approved-by GROUP`.
-    pub(super) fn with_approval(
+    /// Returns the warnings for a new policy with `--if-approved-by GROUP`: if the group has no approver, or if other
+    /// policies permit reading without an approval or let people outside the group approve.
+    pub(super) fn warnings_with_approval(
         &self,
         group: &String,
         principals: &[v1::Principal],
@@ -68,7 +74,7 @@ impl ApprovalReview<'_> {
                 "{group} has no person yet, beside this agent's owner: symbolon agent register FILE.pub --kind person --group {group}"
             ));
         }
-        for path in self.scopes.iter().map(Scope::example) {
+        for path in self.scopes.iter().map(Scope::sample_path) {
             for permit in self.permits_without_approval(self.holder, Action::Read, &path)? {
                 warnings.insert(format!("{permit} no longer lets it read there without an approval"));
             }
@@ -90,7 +96,11 @@ impl ApprovalReview<'_> {
     ) -> Result<Vec<String>, Error> {
         let mut permits = self.other_policies(principal, action, path)?;
         permits.retain(|policy| {
-            policy.effect == Effect::Permit && self.policies.asking_for_approvals().all(|asking| asking != policy)
+            policy.effect == Effect::Permit
+                && self
+                    .policies
+                    .asking_for_approvals()
+                    .all(|approval_policy| approval_policy != policy)
         });
         Ok(permits.iter().map(location).collect())
     }
@@ -98,8 +108,8 @@ impl ApprovalReview<'_> {
     /// Returns the policies outside the new policy's file that apply to this request.
     fn other_policies(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<PolicyRef>, Error> {
         let secret = Resource::Secret { tenant: TENANT, path };
-        let applying = rules(self.policies, principal, action, Some(secret))?;
-        let policies = applying.into_iter().map(|rule| rule.policy);
+        let matching_rules = applicable_rules(self.policies, principal, action, Some(secret))?;
+        let policies = matching_rules.into_iter().map(|rule| rule.policy);
         Ok(policies.filter(|policy| !policy.file.ends_with(self.file)).collect())
     }
 }

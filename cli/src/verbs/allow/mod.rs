@@ -14,22 +14,22 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, secret_path};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{Expiry, parse_expiry, show_ms, time};
+use symbolon_cli_common::times::{Expiry, format_timestamp, parse_expiry, timestamp_json};
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
-use symbolon_logins::job::group;
-use symbolon_settings::text::shell_words;
+use symbolon_logins::job::group_name;
+use symbolon_settings::text::shell_join;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
-use super::agent::find;
+use super::agent::find_principal;
 use super::forks;
 use super::generated_policies::PolicyChange;
 use super::issuer;
-use crate::platforms::{GITHUB_REF_CLAIMS, Platform, SubjectClaims, whom};
-use crate::verbs::command::{Saving, SignedChange, submit_or_save};
-use crate::verbs::policy::in_force;
+use crate::platforms::{GITHUB_REF_CLAIMS, Platform, SubjectClaims, resolve_subject};
+use crate::verbs::command::{SaveOptions, SignedChange, submit_or_save};
+use crate::verbs::policy::compile_active;
 use approvals::ApprovalReview;
 use scope::Scope;
 
@@ -82,7 +82,7 @@ pub(crate) struct Allow {
     #[arg(long, conflicts_with = "save")]
     dry_run: bool,
     #[command(flatten)]
-    saving: Saving,
+    saving: SaveOptions,
 }
 
 /// The agent or job to which a policy applies.
@@ -92,8 +92,8 @@ struct Subject {
     /// The prefix of the policy's file name.
     label: String,
     /// The name and the identifying claims of the agent or job.
-    whom: SubjectClaims,
-    /// The principal part of the policy's scope. Together with `conditions`, it selects this subject.
+    identity: SubjectClaims,
+    /// The `principal` clause of the Cedar policy's scope. Together with `conditions`, it selects the agent or job.
     scope: String,
     conditions: Vec<String>,
 }
@@ -107,7 +107,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         .split_once(':')
         .filter(|_| !allow.whom.starts_with("spiffe://"))
     {
-        Some((platform, who)) => job_subject(allow, &client, platform, who).await?,
+        Some((platform, job_name)) => job_subject(allow, &client, platform, job_name).await?,
         None => agent_subject(allow, &client).await?,
     };
     let name = allow.file_name(&subject);
@@ -121,12 +121,14 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     if let Some(group) = &allow.if_approved_by {
         secret_path(group)?;
     }
-    let text = policy(allow, &subject, &scopes, (&name, expires_ms));
+    let text = generate_policy(allow, &subject, &scopes, (&name, expires_ms));
 
     let mut warnings = approval_warnings(allow, &client, &subject, (&current, &name), &scopes).await?;
     if allow.if_approved_by.is_none() && previous.contains("context.approvals") {
-        warnings
-            .insert("so far this needed an approval, and now it needs none; --if-approved-by keeps that".to_owned());
+        warnings.insert(
+            "so far this needed an approval, and now it needs none; add --if-approved-by to keep the requirement"
+                .to_owned(),
+        );
     }
     let policy_change = PolicyChange::new(&allow.policies, current, vec![(name, text)])?;
     say(&policy_change.differences());
@@ -140,22 +142,23 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         return Ok(DONE);
     }
     policy_change.check_overwritable(GENERATED_HEADER)?;
+
     let operators = while_waiting("asking for the operators", client.operators()).await?;
     let record = Record::new()
-        .with("who", subject.whom.name)
+        .with("who", subject.identity.name)
         .with("policy", policy_change.paths())
-        .with("expires", time(expires_ms));
-    let next = policy_change.next();
+        .with("expires", timestamp_json(expires_ms));
+    let next = policy_change.next_step();
     let change = |payload| SignedChange {
         signatures_needed: operators.policy_signatures,
-        done: format!(
+        success_message: format!(
             "{} may read {} until {}",
             subject.display_name,
             allow.describe_access(),
-            until(expires_ms)
+            format_utc_minute(expires_ms)
         ),
         record,
-        next,
+        next_step: next,
         payload,
     };
     policy_change
@@ -163,7 +166,8 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         .await
 }
 
-/// Compares the new policy in `file` with what the others say about approvals.
+/// Returns warnings about conflicts between the new policy in `file` and the approval requirements of the current
+/// policies.
 async fn approval_warnings(
     allow: &Allow,
     client: &Client,
@@ -174,18 +178,21 @@ async fn approval_warnings(
     let principals = while_waiting("asking for principals", client.principals()).await?;
     let principals = principals.principals;
     // Jobs are not registered principals, and get no approvals.
-    let Some(holder) = principals.iter().find(|principal| principal.name == subject.whom.name) else {
+    let Some(holder) = principals
+        .iter()
+        .find(|principal| principal.name == subject.identity.name)
+    else {
         return Ok(BTreeSet::new());
     };
     let review = ApprovalReview {
-        policies: &in_force(current)?,
+        policies: &compile_active(current)?,
         file,
         holder,
         scopes,
     };
     match &allow.if_approved_by {
-        Some(group) => review.with_approval(group, &principals),
-        None => review.without_approval(),
+        Some(group) => review.warnings_with_approval(group, &principals),
+        None => review.warnings_without_approval(),
     }
 }
 
@@ -198,11 +205,13 @@ async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error>
         return Err(usage("these options are for jobs: name the platform and the job")
             .next("symbolon allow github:acme/shop --read PATH --expires 90d"));
     }
-    let principal = find(client, &allow.whom).await.map_err(|error| match error.code {
-        Code::NotFound => usage(error.message.clone())
-            .next("symbolon agent list; a job is named with its platform, such as github:acme/shop"),
-        _ => error,
-    })?;
+    let principal = find_principal(client, &allow.whom)
+        .await
+        .map_err(|error| match error.code {
+            Code::NotFound => usage(error.message.clone())
+                .next("symbolon agent list; a job is named with its platform, such as github:acme/shop"),
+            _ => error,
+        })?;
 
     let mut kind = PrincipalKind::from_number(principal.kind)
         .map_or("unknown", PrincipalKind::name)
@@ -214,7 +223,7 @@ async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error>
         label: principal.name.rsplit('/').next().unwrap_or_default().to_owned(),
         scope: format!("principal == {kind}::{}", cedar_string(&principal.name)?),
         conditions: vec![format!("principal.id == \"{id}\"")],
-        whom: SubjectClaims {
+        identity: SubjectClaims {
             name: principal.name,
             claims: vec![("id".to_owned(), id)],
         },
@@ -254,15 +263,15 @@ impl Allow {
             words.push("--also-by-outsiders".to_owned());
         }
         words.extend(["--expires".to_owned(), self.expires.to_string()]);
-        symbolon_cli_common::output::printable(&shell_words(&words))
+        symbolon_cli_common::output::printable(&shell_join(&words))
     }
 
     /// Returns the policy's file name, such as `github-acme-shop-1f0c9a3e.cedar`. Commands that differ only in their
     /// expiry get the same name, so that the new policy replaces the old one.
     fn file_name(&self, subject: &Subject) -> String {
-        let plain = |text: &str| text.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        let slugify = |text: &str| text.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         let identifying_fields = json!([
-            subject.whom.claims,
+            subject.identity.claims,
             self.read,
             self.branch,
             self.tag,
@@ -271,7 +280,7 @@ impl Allow {
             self.also_by_outsiders
         ]);
         let hash = hex::encode(sha256(identifying_fields.to_string().as_bytes()));
-        let mut name = plain(&subject.label);
+        let mut name = slugify(&subject.label);
         name.truncate(100);
         format!("{name}-{}.cedar", &hash[..8])
     }
@@ -288,22 +297,23 @@ fn cedar_string(text: &str) -> Result<String, Error> {
     }
 }
 
-/// Returns the subject for the jobs that `who` names at the issuer `platform`.
-async fn job_subject(allow: &Allow, client: &Client, platform: &str, who: &str) -> Result<Subject, Error> {
+/// Returns the policy subject for the jobs that `job_name` identifies at the OIDC issuer named `platform`.
+async fn job_subject(allow: &Allow, client: &Client, platform: &str, job_name: &str) -> Result<Subject, Error> {
     if allow.if_approved_by.is_some() {
         return Err(
-            usage("jobs get no approvals here: their platform has reviewers for environments")
+            usage("approvals are not available for jobs: use their provider's reviewers for environments")
                 .next("--environment NAME"),
         );
     }
     let issuer: &v1::SetIssuer = &issuer::find(client, platform).await?.set.unwrap_or_default();
-    let whom = while_waiting("asking who that is", whom(issuer, who)).await?;
+    let identity = while_waiting("looking up the job", resolve_subject(issuer, job_name)).await?;
     if !allow.also_by_outsiders {
         forks::check_excludes_forks(issuer, &allow.claims)?;
     }
-    let in_group =
-        |(claim, value): &(String, String)| cedar_string(&group(&issuer.name, claim, value, allow.also_by_outsiders));
-    let (first, others) = whom.claims.split_first().ok_or_else(|| usage("no job is named"))?;
+    let in_group = |(claim, value): &(String, String)| {
+        cedar_string(&group_name(&issuer.name, claim, value, allow.also_by_outsiders))
+    };
+    let (first, others) = identity.claims.split_first().ok_or_else(|| usage("no job is named"))?;
     let mut conditions = Vec::new();
     for other in others {
         conditions.push(format!("principal in Group::{}", in_group(other)?));
@@ -316,11 +326,12 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, who: &str) 
         ));
         Ok(())
     };
-    let places = Platform::of(issuer).map_or(GITHUB_REF_CLAIMS, |platform| platform.places);
+
+    let ref_claims = Platform::for_issuer(issuer).map_or(GITHUB_REF_CLAIMS, |platform| platform.ref_claims);
     for (option, name, claim) in [
-        ("--branch", &allow.branch, places.branch),
-        ("--tag", &allow.tag, places.tag),
-        ("--environment", &allow.environment, places.environment),
+        ("--branch", &allow.branch, ref_claims.branch),
+        ("--tag", &allow.tag, ref_claims.tag),
+        ("--environment", &allow.environment, ref_claims.environment),
     ] {
         let Some(name) = name else { continue };
         let Some((claim, prefix)) = claim else {
@@ -328,8 +339,8 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, who: &str) 
             return Err(usage(message).next("name a claim that they have: --claim CLAIM=VALUE"));
         };
         let name = name.trim_start_matches(prefix);
-        let how = if name.contains('*') { "like" } else { "==" };
-        add_condition(claim, how, &format!("{prefix}{name}"))?;
+        let operator = if name.contains('*') { "like" } else { "==" };
+        add_condition(claim, operator, &format!("{prefix}{name}"))?;
     }
     for claim in &allow.claims {
         let (claim, value) = claim
@@ -342,24 +353,25 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, who: &str) 
             "(principal.hasTag({claim}) && principal.getTag({claim}) == {value} || principal.hasTag({member}))"
         ));
     }
-    let display_name = format!("{platform}:{}", whom.name);
-    let ids = whom.claims.iter().map(|(claim, value)| format!("{claim} {value}"));
+
+    let display_name = format!("{platform}:{}", identity.name);
+    let ids = identity.claims.iter().map(|(claim, value)| format!("{claim} {value}"));
     say(&format!("{display_name} is {}", Vec::from_iter(ids).join(", ")));
     Ok(Subject {
         label: display_name.clone(),
         display_name,
         scope: format!("principal is Job in Group::{}", in_group(first)?),
         conditions,
-        whom,
+        identity,
     })
 }
 
 /// Generates the text of the Cedar policy file.
-fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_ms): (&str, u64)) -> String {
-    let until = until(expires_ms);
+fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_ms): (&str, u64)) -> String {
+    let until = format_utc_minute(expires_ms);
     let expiry = [format!("context.logTime < {expires_ms} // {until}")];
     let id = file.trim_end_matches(".cedar");
-    let subject_name = symbolon_cli_common::output::printable(&subject.whom.name);
+    let subject_name = symbolon_cli_common::output::printable(&subject.identity.name);
     let mut text = format!(
         "{GENERATED_HEADER}{}\n// {subject_name} reads {} until {until}.\n",
         allow.renewal_arguments(),
@@ -379,19 +391,29 @@ fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_
             let conditions = conditions.concat().join(" &&\n  ");
             text.push_str(&format!("@id(\"{id}\")\npermit(\n  {scope},\n  action in [{actions}],\n  {resource}\n) when {{\n  {conditions}\n}};\n"));
         };
-        let (scope, who) = (&subject.scope, &subject.conditions);
+        let (scope, subject_conditions) = (&subject.scope, &subject.conditions);
         let Some(group) = &allow.if_approved_by else {
-            permit(&id, scope, &["read", "list", "readMetadata"], &[who, &expiry]);
+            permit(
+                &id,
+                scope,
+                &["read", "list", "readMetadata"],
+                &[subject_conditions, &expiry],
+            );
             continue;
         };
         permit(
             &id,
             scope,
             &["read"],
-            &[who, &["context.approvals >= 1".to_owned()], &expiry],
+            &[subject_conditions, &["context.approvals >= 1".to_owned()], &expiry],
         );
         // This lets the agent request all secrets of a folder together.
-        permit(&format!("{id}-list"), scope, &["list", "readMetadata"], &[who, &expiry]);
+        permit(
+            &format!("{id}-list"),
+            scope,
+            &["list", "readMetadata"],
+            &[subject_conditions, &expiry],
+        );
         let approval_conditions = [
             "context.approvedAction == \"read\"".to_owned(),
             format!("context.holder == \"{subject_name}\""),
@@ -406,14 +428,14 @@ fn policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file, expires_
         // the wider policy would apply from that day on.
         text.push_str(&format!(
             "@id(\"{id}-approval-required\")\nforbid(\n  {scope},\n  action == Action::\"read\",\n  {resource}\n) when {{\n  {} &&\n  context.approvals < 1\n}};\n",
-            who.join(" &&\n  ")
+            subject_conditions.join(" &&\n  ")
         ));
     }
     text
 }
 
 /// Formats a time in UTC, to the minute.
-fn until(ms: u64) -> String {
-    let text = show_ms(ms);
+fn format_utc_minute(ms: u64) -> String {
+    let text = format_timestamp(ms);
     format!("{} UTC", text.get(..16).unwrap_or(&text).replace('T', " "))
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::IsTerminal as _;
 
-use symbolon_cli_common::confirmation::answer;
+use symbolon_cli_common::confirmation::read_answer;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
@@ -22,8 +22,8 @@ pub(super) enum Scope {
 }
 
 impl Scope {
-    /// Resolves a path as the operator typed it. `only_secrets` is the flag `--secret`, and `previous` is the policy that
-    /// this command renews, or empty.
+    /// Determines whether the path `typed` names a secret or a folder, and prompts on a terminal if that is unclear.
+    /// `only_secrets` is the flag `--secret`. `previous` is the text of the policy that this command renews, or empty.
     pub(super) async fn resolve(
         client: &Client,
         typed: &str,
@@ -61,7 +61,7 @@ impl Scope {
             (Some(false), Some(true)) => Ok(folder),
             _ if previous.contains(&folder.to_string()) => Ok(folder),
             _ if std::io::stdin().is_terminal() && std::io::stderr().is_terminal() => {
-                match answer(&format!("Is {path} a secret or a folder? Type secret or folder:"))?.as_str() {
+                match read_answer(&format!("Is {path} a secret or a folder? Type secret or folder:"))?.as_str() {
                     "secret" => Ok(secret),
                     "folder" => Ok(folder),
                     _ => Err(ambiguous_path_error(&path)),
@@ -70,7 +70,7 @@ impl Scope {
             // Scripts grant access to a folder before they fill it, and no existing secret is exposed.
             (Some(false), Some(false)) => {
                 say(&format!(
-                    "warning: there is nothing in {path} yet, so it is taken for a folder; add --secret if it is a secret"
+                    "warning: there is nothing in {path} yet, so it is treated as a folder; add --secret if it is a secret"
                 ));
                 Ok(folder)
             }
@@ -78,8 +78,8 @@ impl Scope {
         }
     }
 
-    /// Returns the path of a secret within this scope, for trying policies.
-    pub(super) fn example(&self) -> String {
+    /// Returns a sample path of a secret within this scope, against which policies can be evaluated.
+    pub(super) fn sample_path(&self) -> String {
         match self {
             Self::Secret(path) => path.to_string(),
             Self::Folder(path) => format!("{path}/any"),

@@ -8,9 +8,9 @@ use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect_for_long, secret_path};
+use symbolon_cli_common::session::{connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{brief, ms, parse_duration, time};
+use symbolon_cli_common::times::{format_short_time, ms, parse_duration, timestamp_json};
 use symbolon_cli_common::{confirmation, passphrase};
 use symbolon_client::Client;
 use symbolon_wire::rights::MINUTES_MAX;
@@ -20,7 +20,8 @@ use crate::upgrade;
 
 const DEFAULT_APPROVAL_DURATION: Duration = Duration::from_secs(30 * 60);
 const DEFAULT_REFUSAL_DURATION: Duration = Duration::from_secs(3_600);
-/// The maximum number of attempts, when other approvers concurrently sign for the same holder.
+/// The maximum number of attempts to submit a decision. A submission conflicts if another approver concurrently decides
+/// about the same principal.
 const ATTEMPTS_MAX: usize = 5;
 
 #[derive(Debug, Args)]
@@ -75,18 +76,18 @@ pub(crate) async fn approve(args: &Approve, settings: &Settings) -> Result<u8, E
         .iter()
         .flat_map(|action| args.paths.iter().map(move |path| (action, path)))
     {
-        let folder = path.ends_with('/');
+        let is_folder = path.ends_with('/');
         let path = secret_path(path.trim_end_matches('/'))?.to_string();
         permissions.push(v1::Approved {
             action: action.clone(),
             path,
-            folder,
+            folder: is_folder,
         });
     }
-    let client = connect_for_long(settings).await?;
+    let client = connect_without_deadline(settings).await?;
     let result = match &args.who {
         Some(who) => decide(&client, args, (who, permissions), settings).await,
-        None if args.given => requests::given(&client, settings).await,
+        None if args.given => requests::list_active(&client, settings).await,
         None if args.follow => requests::follow(&client, settings).await,
         None => requests::list(&client, settings).await,
     };
@@ -101,13 +102,14 @@ async fn decide(
     settings: &Settings,
 ) -> Result<(), Error> {
     let is_approval = !args.withdraw && args.refuse.is_none();
-    let term = args.term.unwrap_or(if is_approval {
+    let duration = args.term.unwrap_or(if is_approval {
         DEFAULT_APPROVAL_DURATION
     } else {
         DEFAULT_REFUSAL_DURATION
     });
+
     let attempts = match permissions.is_empty() && !args.withdraw {
-        true => match requests::named(client, who).await {
+        true => match requests::find_attempts(client, who).await {
             // A refusal can still override what others have approved.
             Err(error) if error.code == Code::NotFound && !is_approval => {
                 let approvals = client
@@ -125,12 +127,13 @@ async fn decide(
                 }
                 Vec::new()
             }
-            named => named?,
+            result => result?,
         },
         false => Vec::new(),
     };
-    let mut holder = holder(client, attempts.first().map_or(who, |first| &first.holder_name)).await?;
-    if is_approval && !settings.identity.as_deref().is_some_and(passphrase::guards) {
+
+    let mut holder = find_holder(client, attempts.first().map_or(who, |first| &first.holder_name)).await?;
+    if is_approval && !settings.identity.as_deref().is_some_and(passphrase::is_protected) {
         return Err(
             usage("this identity has no passphrase, so every program on this machine could approve with it")
                 .next("give it one: symbolon identity passphrase. For daily work, keep a second identity"),
@@ -147,6 +150,7 @@ async fn decide(
         )
         .next("symbolon approve --given; --refuse stops what others have approved"));
     }
+
     if !attempts.is_empty() {
         say(&requests::describe_request(&holder, &attempts, client.now_ms()));
         permissions.extend(attempts.into_iter().map(|attempt| v1::Approved {
@@ -155,14 +159,15 @@ async fn decide(
             folder: false,
         }));
         if is_approval {
-            let question = format!("Approve this for {}?", humantime::format_duration(term));
-            confirmation::to(&question).map_err(|error| {
+            let question = format!("Approve this for {}?", humantime::format_duration(duration));
+            confirmation::confirm(&question).map_err(|error| {
                 error.next(
                     "the answer is the whole word yes; to approve without a question, name the agent and the paths",
                 )
             })?;
         }
     }
+
     let mut decision = v1::ApproveAccess {
         holder: holder.id.clone(),
         holder_name: holder.name.clone(),
@@ -170,31 +175,32 @@ async fn decide(
         until_ms: if args.withdraw {
             0
         } else {
-            client.ask_the_time().await + ms(term)
+            client.ask_the_time().await + ms(duration)
         },
         reason: args.refuse.clone().or(args.reason.clone()).unwrap_or_default(),
         refused: args.refuse.is_some(),
         previous: 0,
     };
-    for tries in 1.. {
+    for attempt_number in 1.. {
         decision.previous = holder.revision;
         match while_waiting("submitting", client.approve(decision.clone())).await {
-            Err(error) if error.code == Code::Conflict && tries < ATTEMPTS_MAX => {
-                holder = self::holder(client, &holder.name).await?
+            Err(error) if error.code == Code::Conflict && attempt_number < ATTEMPTS_MAX => {
+                holder = self::find_holder(client, &holder.name).await?
             }
             Err(error) => return Err(error),
             Ok(_) => break,
         }
     }
+
     let name = &holder.name;
     let permissions = v1::Approved::in_words(&decision.what);
-    let until = brief(decision.until_ms, client.now_ms());
+    let until = format_short_time(decision.until_ms, client.now_ms());
     if args.withdraw {
-        let remaining = self::holder(client, name).await?.approvals;
-        let stays = |approval: &v1::Approval, permission: &v1::Approved| {
+        let remaining = self::find_holder(client, name).await?.approvals;
+        let is_still_active = |approval: &v1::Approval, permission: &v1::Approved| {
             remaining
                 .iter()
-                .any(|now| now.approver == approval.approver && now.what.contains(permission))
+                .any(|current| current.approver == approval.approver && current.what.contains(permission))
         };
         let withdrawn: Vec<_> = holder
             .approvals
@@ -203,7 +209,7 @@ async fn decide(
                 approval
                     .what
                     .iter()
-                    .filter(move |permission| !stays(approval, permission))
+                    .filter(move |permission| !is_still_active(approval, permission))
                     .cloned()
             })
             .collect();
@@ -211,12 +217,12 @@ async fn decide(
             true => "there was nothing of yours to withdraw".to_owned(),
             false => format!("withdrawn: {}", v1::Approved::in_words(&withdrawn)),
         };
-        let more = if remaining.is_empty() {
+        let remaining_note = if remaining.is_empty() {
             ""
         } else {
             "; others are still active: symbolon approve --given"
         };
-        say(&format!("{summary}{more}"));
+        say(&format!("{summary}{remaining_note}"));
     } else {
         let (verdict, may) = if is_approval {
             ("approved", "may")
@@ -227,10 +233,9 @@ async fn decide(
             "{verdict}: {name} {may} {permissions} until {until} UTC, as far as policies ask for your approval"
         )));
         let overlaps = |permission: &v1::Approved| {
-            decision
-                .what
-                .iter()
-                .any(|new| new.includes(permission) || permission.includes(new))
+            decision.what.iter().any(|decided_permission| {
+                decided_permission.includes(permission) || permission.includes(decided_permission)
+            })
         };
         for refusal in holder.approvals.iter().filter(|approval| {
             is_approval
@@ -244,31 +249,33 @@ async fn decide(
             )));
         }
     }
-    match settings.output.for_people() {
+    match settings.output.is_human_readable() {
         true => Ok(()),
         false => settings.output.one(
             &Record::new()
                 .with("holder", name.as_str())
                 .with("what", permissions)
-                .with("until", time(decision.until_ms)),
+                .with("until", timestamp_json(decision.until_ms)),
         ),
     }
 }
 
-/// Returns the holder with this name and its approvals, as t nodes report them.
-async fn holder(client: &Client, name: &str) -> Result<v1::Holder, Error> {
-    let shown = printable(name);
-    match <[_; 1]>::try_from(while_waiting("asking who that is", client.holders(name)).await?) {
+/// Returns the principal with this name and the approvals that it holds, as a threshold of nodes report them.
+async fn find_holder(client: &Client, name: &str) -> Result<v1::Holder, Error> {
+    let printable_name = printable(name);
+    match <[_; 1]>::try_from(while_waiting("looking up the principal", client.holders(name)).await?) {
         Ok([holder]) if !name.is_empty() => Ok(holder),
-        Err(several) if several.len() > 1 => {
-            let names = several
+        Err(candidates) if candidates.len() > 1 => {
+            let names = candidates
                 .into_iter()
                 .map(|holder| holder.name)
                 .collect::<Vec<_>>()
                 .join(" or ");
-            Err(usage(format!("{shown} may be {names}")).next("write the whole name"))
+            Err(usage(format!("{printable_name} may be {names}")).next("write the whole name"))
         }
-        _ => Err(Error::new(Code::NotFound, format!("nobody is registered as {shown}"))
-            .next("symbolon approve   (who waits for you)")),
+        _ => Err(
+            Error::new(Code::NotFound, format!("nobody is registered as {printable_name}"))
+                .next("symbolon approve   (lists pending requests)"),
+        ),
     }
 }

@@ -9,21 +9,22 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{Record, printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::times::{brief, time};
+use symbolon_cli_common::times::{format_short_time, timestamp_json};
 use symbolon_client::Client;
 use symbolon_gateway::is_refusal;
 use symbolon_wire::rights::APPROVED_MAX;
 use symbolon_wire::{Code, v1};
 
-/// The maximum number of characters of a purpose in the list.
+/// The maximum number of characters of a request's purpose that the list of requests shows.
 const PURPOSE_CHARS_MAX: usize = 40;
 /// The minimum and maximum time between two polls of `--follow`.
 const POLL_INTERVAL_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 
-/// Returns the pending requests with their names. The newest comes last, next to the prompt.
+/// Returns the pending access requests, each as its name and its attempts. The newest comes last, so that it is printed
+/// next to the prompt.
 async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attempt>)>, Error> {
     let mut requests = BTreeMap::<_, Vec<_>>::new();
-    for attempt in while_waiting("asking who waits", client.attempts()).await? {
+    for attempt in while_waiting("asking for pending requests", client.attempts()).await? {
         requests
             .entry((
                 request_name(&attempt.holder, &attempt.action),
@@ -36,12 +37,12 @@ async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attemp
         .into_iter()
         .map(|((name, _), attempts)| (name, attempts))
         .collect();
-    requests.sort_by_key(|(_, attempts)| since_ms(attempts));
+    requests.sort_by_key(|(_, attempts)| first_attempt_ms(attempts));
     Ok(requests)
 }
 
 /// Returns the time of the earliest attempt.
-fn since_ms(attempts: &[v1::Attempt]) -> u64 {
+fn first_attempt_ms(attempts: &[v1::Attempt]) -> u64 {
     attempts
         .iter()
         .map(|attempt| attempt.first_ms)
@@ -49,8 +50,8 @@ fn since_ms(attempts: &[v1::Attempt]) -> u64 {
         .unwrap_or_default()
 }
 
-/// Returns the attempts of the request or principal that `who` names.
-pub(super) async fn named(client: &Client, who: &str) -> Result<Vec<v1::Attempt>, Error> {
+/// Returns the pending access attempts that match `who`, which is a request id or a principal's name.
+pub(super) async fn find_attempts(client: &Client, who: &str) -> Result<Vec<v1::Attempt>, Error> {
     let is_by_principal =
         |attempt: &v1::Attempt| attempt.holder_name == who || attempt.holder_name.rsplit('/').next() == Some(who);
     let matching = pending_requests(client)
@@ -58,29 +59,30 @@ pub(super) async fn named(client: &Client, who: &str) -> Result<Vec<v1::Attempt>
         .into_iter()
         .filter(|(name, attempts)| who.len() >= 4 && name.starts_with(who) || attempts.iter().any(is_by_principal));
     let mut attempts: Vec<_> = matching.flat_map(|(_, attempts)| attempts).collect();
-    let holders = attempts
+    let holder_count = attempts
         .iter()
         .map(|attempt| &attempt.holder_name)
         .collect::<BTreeSet<_>>()
         .len();
     let who = printable(who);
     attempts.truncate(APPROVED_MAX);
-    match holders {
+    match holder_count {
         1 => Ok(attempts),
         0 => Err(Error::new(Code::NotFound, format!("no request {who} waits for you"))
-            .because("somebody may have decided it; and you see none of your own agents, or outside your folders")
+            .because("somebody may have decided it already, and you do not see requests by your own agents or outside your folders")
             .next("symbolon approve; or name what it may do: symbolon approve AGENT PATH")),
         _ => Err(usage(format!("{who} may mean several requests")).next("symbolon approve; then write the whole name")),
     }
 }
 
-/// Describes everything that an approver would sign. Only the purposes are text that the requester wrote.
+/// Formats an access request with all the details that an approver would sign. The purposes are the only text in it
+/// that the requester wrote.
 pub(super) fn describe_request(holder: &v1::Holder, attempts: &[v1::Attempt], now_ms: u64) -> String {
     let heading = format!(
         "{}, of {}, asks since {} UTC to",
         holder.name,
         holder.owner,
-        brief(since_ms(attempts), now_ms)
+        format_short_time(first_attempt_ms(attempts), now_ms)
     );
     let lines = attempts.iter().map(|attempt| {
         let versions = if ["delete", "undelete", "destroy"].contains(&attempt.action.as_str()) {
@@ -108,7 +110,7 @@ fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &
         .cloned()
         .unwrap_or_default();
     let record = Record::new().with("request", name);
-    if !settings.output.for_people() {
+    if !settings.output.is_human_readable() {
         let paths: Vec<_> = attempts.iter().map(|attempt| attempt.path.as_str()).collect();
         let record = record
             .with("who", latest.holder_name)
@@ -118,10 +120,10 @@ fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &
         return record
             .with("purpose", latest.purpose)
             .with("from", latest.source)
-            .with("since", time(since_ms(attempts)))
+            .with("since", timestamp_json(first_attempt_ms(attempts)))
             .with("missing", latest.missing);
     }
-    let more = match attempts.len() {
+    let more_suffix = match attempts.len() {
         ..=1 => String::new(),
         count @ ..APPROVED_MAX => format!(" and {} more", count - 1),
         _ => " and very many more".to_owned(),
@@ -133,10 +135,10 @@ fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &
     };
     record
         .with("who", latest.holder_name.splitn(4, '/').last())
-        .with("asks", format!("{} {}{more}", latest.action, latest.path))
+        .with("asks", format!("{} {}{more_suffix}", latest.action, latest.path))
         .with("purpose", format!("{:.PURPOSE_CHARS_MAX$}{ellipsis}", latest.purpose))
         .with("from", latest.source)
-        .with("utc", brief(since_ms(attempts), now_ms))
+        .with("utc", format_short_time(first_attempt_ms(attempts), now_ms))
 }
 
 /// Prints the pending requests.
@@ -147,7 +149,7 @@ pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Err
         .map(|(name, attempts)| request_record(name, attempts, client.now_ms(), settings))
         .collect();
     settings.output.list(&records, "nobody waits for your approval")?;
-    if let Some(last) = records.last().filter(|_| settings.output.for_people()) {
+    if let Some(last) = records.last().filter(|_| settings.output.is_human_readable()) {
         say(&format!(
             "  next     symbolon approve {}   (shows all of it, and asks)",
             last.text("request")
@@ -158,7 +160,7 @@ pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Err
 
 /// Prints requests as they arrive, until the user interrupts it.
 pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), Error> {
-    let ([min_interval, max_interval], mut news) = (POLL_INTERVAL_RANGE, client.news().await);
+    let ([min_interval, max_interval], mut change_watcher) = (POLL_INTERVAL_RANGE, client.news().await);
     let mut requests = pending_requests(client).await?;
     let mut previous_sizes = BTreeMap::new();
     say("showing requests as they arrive; press Ctrl-C to stop");
@@ -174,14 +176,14 @@ pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), E
             let record = request_record(name, attempts, client.now_ms(), settings);
             let [utc, who, asks, from, purpose] =
                 ["utc", "who", "asks", "from", "purpose"].map(|field| record.text(field));
-            settings.output.streamed(
+            settings.output.stream(
                 &record,
                 &format!("{utc}  {name}  {who} asks to {asks}, from {from}: {purpose:?}"),
             )?;
         }
         previous_sizes = sizes;
         tokio::time::sleep(min_interval).await;
-        news.changed(max_interval).await;
+        change_watcher.changed(max_interval).await;
         match pending_requests(client).await {
             Ok(latest) => requests = latest,
             Err(error) if is_refusal(&error) => return Err(error),
@@ -191,7 +193,7 @@ pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), E
 }
 
 /// Prints the active approvals and refusals.
-pub(super) async fn given(client: &Client, settings: &Settings) -> Result<(), Error> {
+pub(super) async fn list_active(client: &Client, settings: &Settings) -> Result<(), Error> {
     let holders = while_waiting("asking for approvals", client.holders("")).await?;
     let approvals = holders
         .iter()
@@ -202,7 +204,7 @@ pub(super) async fn given(client: &Client, settings: &Settings) -> Result<(), Er
             .with("what", v1::Approved::in_words(&approval.what))
             .with("answer", if approval.refused { "refused" } else { "approved" })
             .with("by", approval.approver_name.as_str())
-            .with("until", time(approval.until_ms))
+            .with("until", timestamp_json(approval.until_ms))
             .with("reason", approval.reason.as_str())
     };
     settings.output.list(

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use symbolon_cli_common::confirmation;
-use symbolon_cli_common::failure::{DONE, Error, file, local, not_empty, usage};
-use symbolon_cli_common::limits::CEREMONY_PAUSE;
-use symbolon_cli_common::output::{Record, counted, say};
+use symbolon_cli_common::failure::{DONE, Error, ensure_not_empty, file, local, usage};
+use symbolon_cli_common::limits::CEREMONY_POLL_INTERVAL;
+use symbolon_cli_common::output::{Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, unsealer};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
@@ -98,42 +98,51 @@ type NodeUnsealState = (u16, Result<Unsealing, Error>);
 /// Runs a subcommand of `ceremony`.
 pub(crate) async fn ceremony(verb: Ceremony, settings: &Settings) -> Result<u8, Error> {
     match verb {
-        Ceremony::Init(make) => self::make(&make, false, settings).await,
-        Ceremony::Rekey(make) => self::make(&make, true, settings).await,
+        Ceremony::Init(args) => self::make(&args, false, settings).await,
+        Ceremony::Rekey(args) => self::make(&args, true, settings).await,
         Ceremony::Unseal { plain, paper } => unseal(plain, paper, settings).await,
-        Ceremony::Rehearse => symbolon_demos::ceremony::play().await,
+        Ceremony::Rehearse => symbolon_demos::ceremony::run_demo().await,
         Ceremony::Share(Share::Show) => paper::show(settings).await,
         Ceremony::Share(Share::Check) => paper::check(settings).await,
     }
 }
 
 /// Runs `ceremony init` or `ceremony rekey`: starts or joins the ceremony in a file.
-async fn make(make: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<u8, Error> {
+async fn make(create_keys: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let operators = while_waiting("asking for the operators", client.operators()).await?;
-    let lost = super::status::lost(&client.status().await);
-    let unsealer = unsealer(settings).await?.without(&lost);
+    let lost_nodes = super::status::lost_nodes(&client.status().await);
+    let unsealer = unsealer(settings).await?.without(&lost_nodes);
     let command = if is_rekey { "rekey" } else { "init" };
-    let next = format!("symbolon ceremony {command} {}", make.file.display());
-    let mut keys = if make.file.exists() {
-        let keys = load(&make.file)?;
-        if let Some(outdated) = outdated(&keys, &operators) {
-            let other = format!("symbolon ceremony {command} {}", unused_file_name(&make.file).display());
-            return Err(usage(outdated).next(format!("all operators must start again with a new file: {other}")));
+    let next = format!("symbolon ceremony {command} {}", create_keys.file.display());
+    let mut keys = if create_keys.file.exists() {
+        let keys = load(&create_keys.file)?;
+        if let Some(reason) = outdated_reason(&keys, &operators) {
+            let restart_command = format!(
+                "symbolon ceremony {command} {}",
+                unused_file_name(&create_keys.file).display()
+            );
+            return Err(usage(reason).next(format!(
+                "all operators must start again with a new file: {restart_command}"
+            )));
         }
-        if make.needed.is_some_and(|needed| needed != u32::from(keys.needed)) {
+        if create_keys
+            .needed
+            .is_some_and(|needed| needed != u32::from(keys.needed))
+        {
             let message = format!("this ceremony is for {} of {}", keys.needed, keys.holders.len());
             return Err(usage(message).next("leave out --needed, or begin another with another file"));
         }
         keys
     } else {
-        check_new_file_name(&make.file, &operators, &next)?;
+        check_new_file_name(&create_keys.file, &operators, &next)?;
         let nodes = while_waiting("asking every node", unsealer.visit_all(None)).await;
         check_enough_unsealed(&nodes, usize::from(unsealer.roster().threshold))?;
-        let generation = next_generation(&nodes, is_rekey, &make.file)?;
-        unsealer.propose(&operators, generation, make.needed.unwrap_or(operators.needed))?
+        let generation = next_generation(&nodes, is_rekey, &create_keys.file)?;
+        unsealer.propose(&operators, generation, create_keys.needed.unwrap_or(operators.needed))?
     };
-    let is_interactive = make.file.exists() && !make.plain && std::io::stdin().is_terminal();
+
+    let is_interactive = create_keys.file.exists() && !create_keys.plain && std::io::stdin().is_terminal();
     if is_interactive && has_yet_to_take_part(&keys, settings)? {
         show_holders(&keys, settings)?;
         let question = format!(
@@ -141,65 +150,69 @@ async fn make(make: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<
             keys.needed,
             keys.holders.len()
         );
-        if confirmation::answer(&question)? != "yes" {
+        if confirmation::read_answer(&question)? != "yes" {
             return Err(usage("nothing was changed").next(next));
         }
     }
+
     if let Err(error) = unsealer.take_part(&mut keys) {
         if keys.holders.iter().any(|holder| holder.name == unsealer.name()) {
-            let told = format!(
-                "{} takes part with another key than that of this identity",
+            let message = format!(
+                "{} takes part with a key that differs from this identity's key",
                 unsealer.name()
             );
-            return Err(usage(told)
+            return Err(usage(message)
                 .next("choose the new identity with --identity; symbolon operator list shows its fingerprint"));
         }
-        let holders = format!("the holders are {}", names_of(&keys, &[]));
+        let holders = format!("the holders are {}", join_holder_names_except(&keys, &[]));
         let next = "choose the identity of one of them with --identity";
         return Err(error.because(holders).next(next));
     }
-    replace_file(&make.file, &keys.message().encode_to_vec(), Readers::All)?;
+
+    replace_file(&create_keys.file, &keys.message().encode_to_vec(), Readers::All)?;
     show_holders(&keys, settings)?;
-    let missing: Vec<&str> = keys.missing().map(|holder| holder.name.as_str()).collect();
-    if !missing.is_empty() {
-        let file = make.file.display();
-        let others = missing.join(", ");
+    let missing_holders: Vec<&str> = keys.missing().map(|holder| holder.name.as_str()).collect();
+    if !missing_holders.is_empty() {
+        let file = create_keys.file.display();
+        let missing_names = missing_holders.join(", ");
         say(&format!(
-            "next: send {file} to these, one after the other: {others}\n      each runs {next}"
+            "next: send {file} to these, one after the other: {missing_names}\n      each runs {next}"
         ));
         return Ok(DONE);
     }
+
     let nodes = while_waiting("giving the keys to every node", unsealer.visit_all(Some(&keys))).await;
-    let exit_code = report(&unsealer, &nodes, settings)?;
-    say(&summary(&nodes));
+    let exit_code = print_node_states(&unsealer, &nodes, settings)?;
+    say(&describe_pending_tasks(&nodes));
     Ok(exit_code)
 }
 
 /// Refuses to start a ceremony if the file name is probably misspelt: its directory does not exist, or contains a
 /// ceremony that still waits for operators.
 fn check_new_file_name(path: &Path, operators: &Operators, next: &str) -> Result<(), Error> {
-    let folder = match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
+    let directory = match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
-    let files = std::fs::read_dir(folder).map_err(|error| file(folder, &error))?;
+    let files = std::fs::read_dir(directory).map_err(|error| file(directory, &error))?;
     let mut files = files.flatten().map(|entry| entry.path());
     let is_pending = |path: &PathBuf| {
-        let small = std::fs::metadata(path).is_ok_and(|meta| meta.is_file() && meta.len() <= UNSEAL_BYTES_MAX as u64);
-        let can_continue = |keys: Keys| keys.missing().next().is_some() && outdated(&keys, operators).is_none();
-        small && load(path).is_ok_and(can_continue)
+        let is_small_file =
+            std::fs::metadata(path).is_ok_and(|meta| meta.is_file() && meta.len() <= UNSEAL_BYTES_MAX as u64);
+        let can_continue = |keys: Keys| keys.missing().next().is_some() && outdated_reason(&keys, operators).is_none();
+        is_small_file && load(path).is_ok_and(can_continue)
     };
-    let Some(other) = files.find(is_pending) else {
+    let Some(pending_file) = files.find(is_pending) else {
         return Ok(());
     };
-    let (path, other) = (path.display(), other.display());
+    let (path, pending_file) = (path.display(), pending_file.display());
     let command = next.split(' ').take(3).collect::<Vec<_>>().join(" ");
     Err(usage(format!("{path} does not exist"))
         .because(format!(
-            "{other} is a ceremony in which operators have not taken part yet"
+            "{pending_file} is a ceremony in which operators have not taken part yet"
         ))
         .next(format!(
-            "{command} {other}; to begin another ceremony, remove that file first"
+            "{command} {pending_file}; to begin another ceremony, remove that file first"
         )))
 }
 
@@ -212,20 +225,20 @@ fn has_yet_to_take_part(keys: &Keys, settings: &Settings) -> Result<bool, Error>
 /// Reads and validates a ceremony file.
 fn load(path: &Path) -> Result<Keys, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
-    not_empty(path, &bytes)?;
-    let broken = |reason: String| {
+    ensure_not_empty(path, &bytes)?;
+    let invalid_file_error = |reason: String| {
         local(format!("{} is not a ceremony file: {reason}", path.display())).next("have it sent again, as a file")
     };
     if bytes.len() > UNSEAL_BYTES_MAX {
-        return Err(broken("it is too large".to_owned()));
+        return Err(invalid_file_error("it is too large".to_owned()));
     }
-    let message = v1::UnsealKeys::decode(bytes.as_slice()).map_err(|error| broken(error.to_string()))?;
-    Keys::parse(&message, &AwsLc).map_err(|error| broken(error.to_string()))
+    let message = v1::UnsealKeys::decode(bytes.as_slice()).map_err(|error| invalid_file_error(error.to_string()))?;
+    Keys::parse(&message, &AwsLc).map_err(|error| invalid_file_error(error.to_string()))
 }
 
 /// Returns the reason why a ceremony cannot continue, if its holders are not the current operators. Nodes would reject
 /// its keys, or an operator would have no share.
-fn outdated(keys: &Keys, operators: &Operators) -> Option<String> {
+fn outdated_reason(keys: &Keys, operators: &Operators) -> Option<String> {
     let non_operator = keys.holders.iter().find(|holder| !operators.has(&holder.key));
     if let Some(holder) = non_operator {
         return Some(format!(
@@ -233,11 +246,11 @@ fn outdated(keys: &Keys, operators: &Operators) -> Option<String> {
             holder.name
         ));
     }
-    let held = |key: &VerifyingKey| keys.holders.iter().any(|holder| holder.key == *key);
-    let new = operators.list.iter().find(|operator| !held(&operator.key))?;
+    let is_holder = |key: &VerifyingKey| keys.holders.iter().any(|holder| holder.key == *key);
+    let new_operator = operators.list.iter().find(|operator| !is_holder(&operator.key))?;
     Some(format!(
         "{} has become an operator since this ceremony began, and would get no share",
-        new.name
+        new_operator.name
     ))
 }
 
@@ -251,14 +264,14 @@ fn unused_file_name(path: &Path) -> PathBuf {
 /// Refuses to create keys while too few nodes are unsealed. The other nodes adopt the new keys later, and until then
 /// only the earlier keys unseal them.
 fn check_enough_unsealed(nodes: &[NodeUnsealState], threshold: usize) -> Result<(), Error> {
-    let open = |visited: &&NodeUnsealState| visited.1.as_ref().is_ok_and(|node| node.open);
+    let is_unsealed = |state: &&NodeUnsealState| state.1.as_ref().is_ok_and(|node| node.open);
     let unavailable: Vec<String> = nodes
         .iter()
-        .filter(|visited| !open(visited))
+        .filter(|state| !is_unsealed(state))
         .map(|(node, _)| node.to_string())
         .collect();
     if nodes.len() - unavailable.len() < threshold {
-        let cause = nodes.iter().find_map(|(_, visited)| visited.as_ref().err());
+        let cause = nodes.iter().find_map(|(_, result)| result.as_ref().err());
         let cause = cause.cloned().unwrap_or_else(|| usage("the nodes are sealed"));
         return Err(cause
             .because(format!("{threshold} nodes must be open when keys are made"))
@@ -279,24 +292,29 @@ fn next_generation(nodes: &[NodeUnsealState], is_rekey: bool, path: &Path) -> Re
     let reachable = || {
         nodes
             .iter()
-            .filter_map(|(node, visited)| Some((*node, visited.as_ref().ok()?)))
+            .filter_map(|(node, result)| Some((*node, result.as_ref().ok()?)))
     };
-    let by_token: Vec<String> = reachable()
+    let token_only_nodes: Vec<String> = reachable()
         .filter(|(_, node)| !node.by_operators)
         .map(|(node, _)| node.to_string())
         .collect();
-    if !by_token.is_empty() {
-        return Err(
-            usage(format!("opened by the token alone: node {}", by_token.join(" and ")))
-                .next("set unseal = \"quorum\" in its configuration and start it again, one node after the other"),
-        );
+    if !token_only_nodes.is_empty() {
+        return Err(usage(format!(
+            "opened by the token alone: node {}",
+            token_only_nodes.join(" and ")
+        ))
+        .next("set unseal = \"quorum\" in its configuration and start it again, one node after the other"));
     }
     let keys = || reachable().flat_map(|(_, node)| &node.keys);
     let path = path.display();
-    match (keys().any(|seen| seen.opens), is_rekey) {
+    match (keys().any(|node_keys| node_keys.opens), is_rekey) {
         (true, false) => Err(usage("the nodes have unseal keys").next(format!("symbolon ceremony rekey {path}"))),
         (false, true) => Err(usage("the nodes have no unseal keys yet").next(format!("symbolon ceremony init {path}"))),
-        _ => Ok(keys().map(|seen| seen.keys.generation).max().unwrap_or_default() + 1),
+        _ => Ok(keys()
+            .map(|node_keys| node_keys.keys.generation)
+            .max()
+            .unwrap_or_default()
+            + 1),
     }
 }
 
@@ -306,33 +324,33 @@ fn show_holders(keys: &Keys, settings: &Settings) -> Result<(), Error> {
         .holders
         .iter()
         .map(|holder| {
-            let missing = keys.missing().any(|missing| missing.key == holder.key);
+            let is_missing = keys.missing().any(|is_missing| is_missing.key == holder.key);
             Record::new()
                 .with("operator", holder.name.as_str())
                 .with("fingerprint", hex::encode(holder.key.fingerprint()))
-                .with("took_part", !missing)
+                .with("took_part", !is_missing)
         })
         .collect();
     settings.output.list(&records, "")
 }
 
-/// Returns `nodes` unchanged, but fails if the operator has no share for any node, because there is nothing else to
-/// report then.
+/// Fails if the operator has no unseal share for any node, because there is nothing else to report then. Otherwise
+/// returns `nodes` unchanged.
 fn require_share(unsealer: &Unsealer, nodes: Vec<NodeUnsealState>) -> Result<Vec<NodeUnsealState>, Error> {
     let keys: Vec<&Keys> = nodes
         .iter()
         .filter_map(|(_, node)| node.as_ref().ok())
-        .flat_map(|node| node.keys.iter().map(|seen| &seen.keys))
+        .flat_map(|node| node.keys.iter().map(|node_keys| &node_keys.keys))
         .collect();
     for keys in &keys {
         if unsealer.share(keys)?.is_some() {
             return Ok(nodes);
         }
     }
-    let unknown = |visited: &NodeUnsealState| matches!(visited, (_, Err(error)) if error.code == Code::UnknownKey);
+    let rejects_identity = |state: &NodeUnsealState| matches!(state, (_, Err(error)) if error.code == Code::UnknownKey);
     match (keys.last(), nodes.first()) {
-        (Some(keys), _) => Err(paper::no_share(keys, unsealer.name(), unsealer.has_paper())),
-        (None, Some((_, Err(error)))) if nodes.iter().all(unknown) => Err(error
+        (Some(keys), _) => Err(paper::no_share_error(keys, unsealer.name(), unsealer.has_paper())),
+        (None, Some((_, Err(error)))) if nodes.iter().all(rejects_identity) => Err(error
             .clone()
             .next("choose an operator's identity with --identity; symbolon operator list shows who they are")),
         _ => Ok(nodes),
@@ -343,30 +361,31 @@ fn require_share(unsealer: &Unsealer, nodes: Vec<NodeUnsealState>) -> Result<Vec
 async fn unseal(plain: bool, paper: bool, settings: &Settings) -> Result<u8, Error> {
     let mut unsealer = unsealer(settings).await?;
     if paper {
-        unsealer = unsealer.with_paper(paper::read()?);
+        unsealer = unsealer.with_paper(paper::read_share()?);
     }
-    let keeps_waiting = !plain && settings.output.for_people() && std::io::stdout().is_terminal();
+    let keeps_waiting = !plain && settings.output.is_human_readable() && std::io::stdout().is_terminal();
     let mut last_summary = None;
     loop {
         let mut nodes = while_waiting("asking every node", unsealer.visit_all(None)).await;
         if paper {
-            // Only an unsealed node checks the identity, and such a node needs no part.
-            let open = |visited: &NodeUnsealState| matches!(visited, (_, Err(error)) if error.code == Code::UnknownKey);
-            if !nodes.iter().all(open) {
-                nodes.retain(|visited| !open(visited));
+            // Only an unsealed node checks the identity, and such a node needs no share.
+            let rejects_identity =
+                |state: &NodeUnsealState| matches!(state, (_, Err(error)) if error.code == Code::UnknownKey);
+            if !nodes.iter().all(rejects_identity) {
+                nodes.retain(|state| !rejects_identity(state));
             }
         }
         // The unsealed nodes know whether an unreachable node was declared lost.
-        let silent = nodes.iter().filter(|(_, visited)| visited.is_err()).count();
-        if silent > 0 && 2 * silent < nodes.len() {
-            let lost = lost(settings).await;
-            nodes.retain(|(node, _)| !lost.contains(node));
-            unsealer = unsealer.without(&lost);
+        let failed_count = nodes.iter().filter(|(_, result)| result.is_err()).count();
+        if failed_count > 0 && 2 * failed_count < nodes.len() {
+            let lost_nodes = fetch_lost_nodes(settings).await;
+            nodes.retain(|(node, _)| !lost_nodes.contains(node));
+            unsealer = unsealer.without(&lost_nodes);
         }
         let nodes = require_share(&unsealer, nodes)?;
-        let current_summary = summary(&nodes);
+        let current_summary = describe_pending_tasks(&nodes);
         if last_summary.as_ref() != Some(&current_summary) {
-            let exit_code = report(&unsealer, &nodes, settings)?;
+            let exit_code = print_node_states(&unsealer, &nodes, settings)?;
             say(&current_summary);
             if !keeps_waiting || nodes.iter().all(|(_, node)| node.as_ref().is_ok_and(|node| node.open)) {
                 return Ok(exit_code);
@@ -374,44 +393,49 @@ async fn unseal(plain: bool, paper: bool, settings: &Settings) -> Result<u8, Err
             say("waiting; Ctrl-C stops, and nodes keep your part");
             last_summary = Some(current_summary);
         }
-        sleep(CEREMONY_PAUSE).await;
+        sleep(CEREMONY_POLL_INTERVAL).await;
     }
 }
 
 /// Returns the nodes that operators declared lost, or an empty set if the cluster cannot answer yet.
-async fn lost(settings: &Settings) -> BTreeSet<u16> {
+async fn fetch_lost_nodes(settings: &Settings) -> BTreeSet<u16> {
     match connect(settings).await {
-        Ok(client) => super::status::lost(&client.status().await),
+        Ok(client) => super::status::lost_nodes(&client.status().await),
         Err(_) => BTreeSet::new(),
     }
 }
 
-/// Shows the state of each node. A node that failed makes the command fail, but only after all other nodes were
-/// handled.
-fn report(unsealer: &Unsealer, nodes: &[NodeUnsealState], settings: &Settings) -> Result<u8, Error> {
+/// Prints the unseal state of each node, and returns the exit code. The code reports a failure if the request to any
+/// node failed.
+fn print_node_states(unsealer: &Unsealer, nodes: &[NodeUnsealState], settings: &Settings) -> Result<u8, Error> {
     let region = |node: u16| unsealer.roster().node(node).map(|node| node.region.clone());
     let records: Vec<Record> = nodes
         .iter()
-        .map(|(node, visited)| {
+        .map(|(node, result)| {
             let record = Record::new().with("node", *node).with("region", region(*node));
-            match visited {
+            match result {
                 Ok(unsealing) => {
                     let closest_keys = match unsealing.open {
-                        true => unsealing.keys.iter().rfind(|seen| seen.opens),
+                        true => unsealing.keys.iter().rfind(|node_keys| node_keys.opens),
                         false => closest_keys(unsealing).next(),
                     };
                     let newest = unsealing.keys.last();
-                    let by = closest_keys.map(|seen| format!("{} of {}", seen.keys.needed, seen.keys.holders.len()));
+                    let quorum = closest_keys
+                        .map(|node_keys| format!("{} of {}", node_keys.keys.needed, node_keys.keys.holders.len()));
                     record
                         .with("state", if unsealing.open { "open" } else { "sealed" })
-                        .with("opens_by", by.unwrap_or_else(|| "token".to_owned()))
+                        .with("opens_by", quorum.unwrap_or_else(|| "token".to_owned()))
                         .with(
                             "given",
-                            closest_keys.filter(|_| !unsealing.open).map(|seen| seen.given.len()),
+                            closest_keys
+                                .filter(|_| !unsealing.open)
+                                .map(|node_keys| node_keys.given.len()),
                         )
                         .with(
                             "confirmed",
-                            newest.map(|seen| format!("{} of {}", seen.confirmed.len(), seen.keys.holders.len())),
+                            newest.map(|node_keys| {
+                                format!("{} of {}", node_keys.confirmed.len(), node_keys.keys.holders.len())
+                            }),
                         )
                         .with("reason", "")
                 }
@@ -427,26 +451,29 @@ fn report(unsealer: &Unsealer, nodes: &[NodeUnsealState], settings: &Settings) -
                     .with("opens_by", None::<String>)
                     .with("given", None::<usize>)
                     .with("confirmed", None::<String>)
-                    .with("reason", reason(error)),
+                    .with("reason", format_error(error)),
             }
         })
         .collect();
-    let failed = nodes.iter().any(|(_, node)| node.is_err());
-    let sealed = nodes.iter().any(|(_, node)| node.as_ref().is_ok_and(|node| !node.open));
-    let short = settings.output.for_people();
-    let shown = records.into_iter().map(|record| match (short, failed, sealed) {
-        (true, false, false) => record.only(&["node", "region", "state", "opens_by", "confirmed"]),
-        (true, false, true) => record.only(&["node", "region", "state", "opens_by", "given"]),
-        _ => record,
-    });
+
+    let any_failed = nodes.iter().any(|(_, node)| node.is_err());
+    let any_sealed = nodes.iter().any(|(_, node)| node.as_ref().is_ok_and(|node| !node.open));
+    let for_people = settings.output.is_human_readable();
+    let rows = records
+        .into_iter()
+        .map(|record| match (for_people, any_failed, any_sealed) {
+            (true, false, false) => record.only(&["node", "region", "state", "opens_by", "confirmed"]),
+            (true, false, true) => record.only(&["node", "region", "state", "opens_by", "given"]),
+            _ => record,
+        });
     settings
         .output
-        .list(&shown.collect::<Vec<_>>(), "the roster has no nodes")?;
-    Ok(if failed { Exit::Unavailable as u8 } else { DONE })
+        .list(&rows.collect::<Vec<_>>(), "the roster has no nodes")?;
+    Ok(if any_failed { Exit::Unavailable as u8 } else { DONE })
 }
 
 /// Formats an error and its causes as one line.
-fn reason(error: &Error) -> String {
+fn format_error(error: &Error) -> String {
     let because = error.because.iter().map(String::as_str);
     std::iter::once(error.message.as_str())
         .chain(because)
@@ -455,18 +482,19 @@ fn reason(error: &Error) -> String {
 }
 
 /// Describes what operators still have to do. Nodes that wait for the same thing are grouped.
-fn summary(nodes: &[NodeUnsealState]) -> String {
-    let mut waiting: BTreeMap<String, Vec<u16>> = BTreeMap::new();
-    let mut add_pending = |node: u16, task: String| waiting.entry(task).or_default().push(node);
-    let generation = |unsealing: &Unsealing| unsealing.keys.last().map_or(0, |seen| seen.keys.generation);
+fn describe_pending_tasks(nodes: &[NodeUnsealState]) -> String {
+    let mut nodes_by_task: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+    let mut add_pending = |node: u16, task: String| nodes_by_task.entry(task).or_default().push(node);
+    let generation = |unsealing: &Unsealing| unsealing.keys.last().map_or(0, |node_keys| node_keys.keys.generation);
     let newest = nodes
         .iter()
-        .filter_map(|(_, visited)| visited.as_ref().ok())
+        .filter_map(|(_, result)| result.as_ref().ok())
         .map(generation)
         .max();
-    for (node, visited) in nodes {
-        let found = match visited {
-            Ok(found) => found,
+
+    for (node, result) in nodes {
+        let unsealing = match result {
+            Ok(unsealing) => unsealing,
             Err(error) if error.code == Code::DiskFull => {
                 add_pending(
                     *node,
@@ -483,59 +511,68 @@ fn summary(nodes: &[NodeUnsealState]) -> String {
                 continue;
             }
         };
-        if found.open && found.by_operators && Some(generation(found)) < newest {
-            let behind =
+        if unsealing.open && unsealing.by_operators && Some(generation(unsealing)) < newest {
+            let task =
                 "it has earlier keys, and takes over the new ones within seconds; then run symbolon ceremony unseal";
-            add_pending(*node, behind.to_owned());
+            add_pending(*node, task.to_owned());
             continue;
         }
-        if let (false, Some(more)) = (found.open, closest_keys(found).next().and_then(KeysSeen::missing)) {
-            let others: BTreeSet<String> = closest_keys(found)
-                .flat_map(|seen| others(&seen.keys, &seen.given))
+        if let (false, Some(missing_count)) = (
+            unsealing.open,
+            closest_keys(unsealing).next().and_then(KeysSeen::missing),
+        ) {
+            let candidates: BTreeSet<String> = closest_keys(unsealing)
+                .flat_map(|node_keys| holder_names_except(&node_keys.keys, &node_keys.given))
                 .collect();
-            let others = others.into_iter().collect::<Vec<_>>().join(", ");
-            let wanted = counted(more, "more operator", "more operators");
+            let candidates = candidates.into_iter().collect::<Vec<_>>().join(", ");
+            let operators_needed = format_count(missing_count, "more operator", "more operators");
             add_pending(
                 *node,
-                format!("sealed; {wanted} must run symbolon ceremony unseal, of {others}"),
+                format!("sealed; {operators_needed} must run symbolon ceremony unseal, of {candidates}"),
             );
         }
-        if let Some(seen) = found.keys.last()
-            && seen.confirmed.len() < seen.keys.holders.len()
+        if let Some(newest_keys) = unsealing.keys.last()
+            && newest_keys.confirmed.len() < newest_keys.keys.holders.len()
         {
-            let others = names_of(&seen.keys, &seen.confirmed);
-            let what = "the earlier keys open it too, until these operators have run symbolon ceremony unseal";
-            add_pending(*node, format!("{what}: {others}"));
+            let unconfirmed_names = join_holder_names_except(&newest_keys.keys, &newest_keys.confirmed);
+            let task = "the earlier keys open it too, until these operators have run symbolon ceremony unseal";
+            add_pending(*node, format!("{task}: {unconfirmed_names}"));
         }
     }
-    if waiting.is_empty() {
-        let by_token = nodes
+
+    if nodes_by_task.is_empty() {
+        let all_token_only = nodes
             .iter()
             .all(|(_, node)| node.as_ref().is_ok_and(|node| node.keys.is_empty()));
-        let suffix = if by_token { ", each by its token alone" } else { "" };
-        return format!("all {} are open{suffix}", counted(nodes.len(), "node", "nodes"));
+        let suffix = if all_token_only {
+            ", each by its token alone"
+        } else {
+            ""
+        };
+        return format!("all {} are open{suffix}", format_count(nodes.len(), "node", "nodes"));
     }
-    let line = |(what, nodes): (&String, &Vec<u16>)| {
+    let line = |(task, nodes): (&String, &Vec<u16>)| {
         let nodes: Vec<String> = nodes.iter().map(u16::to_string).collect();
-        format!("node {}: {what}", nodes.join(", "))
+        format!("node {}: {task}", nodes.join(", "))
     };
-    waiting.iter().map(line).collect::<Vec<_>>().join("\n")
+    nodes_by_task.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the keys that need the fewest additional parts to unseal a node, newest first.
+/// Returns the generations of unseal keys for which the fewest operators still have to contribute to unseal a node,
+/// newest first.
 fn closest_keys(unsealing: &Unsealing) -> impl Iterator<Item = &KeysSeen> {
     let fewest = unsealing.keys.iter().filter_map(KeysSeen::missing).min();
-    let closest = move |seen: &&KeysSeen| seen.missing().is_some() && seen.missing() == fewest;
-    unsealing.keys.iter().rev().filter(closest)
+    let is_closest = move |node_keys: &&KeysSeen| node_keys.missing().is_some() && node_keys.missing() == fewest;
+    unsealing.keys.iter().rev().filter(is_closest)
 }
 
-/// Returns the names of all holders except the holders at `places`, separated by commas.
-pub(crate) fn names_of(keys: &Keys, places: &[u16]) -> String {
-    others(keys, places).collect::<Vec<_>>().join(", ")
+/// Returns the comma-separated names of all share holders except those at the 1-based positions `places`.
+pub(crate) fn join_holder_names_except(keys: &Keys, places: &[u16]) -> String {
+    holder_names_except(keys, places).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the names of all holders except the holders at `places`.
-fn others(keys: &Keys, places: &[u16]) -> impl Iterator<Item = String> {
-    let others = (1..).zip(&keys.holders).filter(|(place, _)| !places.contains(place));
-    others.map(|(_, holder)| holder.name.clone())
+/// Returns the names of all share holders except those at the 1-based positions `places`.
+fn holder_names_except(keys: &Keys, places: &[u16]) -> impl Iterator<Item = String> {
+    let remaining = (1..).zip(&keys.holders).filter(|(place, _)| !places.contains(place));
+    remaining.map(|(_, holder)| holder.name.clone())
 }

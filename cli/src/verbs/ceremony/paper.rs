@@ -10,29 +10,30 @@ use symbolon_cli_common::output::{Record, say, write_all};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::unsealer;
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::values::Hidden;
+use symbolon_cli_common::values::HiddenPrompt;
 use symbolon_crypto::secret::Secret;
 use symbolon_wire::unseal::Keys;
 use zeroize::Zeroizing;
 
-use super::{NodeUnsealState, names_of};
+use super::{NodeUnsealState, join_holder_names_except};
 
 /// The number of words in one share.
 const SHARE_WORDS: usize = 24;
 /// The maximum number of bytes that are read as the words of a share.
 const TEXT_BYTES_MAX: u64 = 4096;
 
-/// Shows this operator's share of the newest keys, only on a terminal.
+/// Prints this operator's share of the newest unseal keys as words and a QR code. Fails unless standard output is a
+/// terminal.
 pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
     if !std::io::stdout().is_terminal() {
-        return Err(usage("a share is shown on a terminal alone").next("symbolon ceremony share show"));
+        return Err(usage("a share can be shown only on a terminal").next("symbolon ceremony share show"));
     }
     let unsealer = unsealer(settings).await?;
     let keys = newest_keys(&while_waiting("asking every node", unsealer.visit_all(None)).await)?;
     let share = unsealer
         .share(&keys)?
-        .ok_or_else(|| no_share(&keys, unsealer.name(), false))?;
-    let words = words(&share.to_bytes())?;
+        .ok_or_else(|| no_share_error(&keys, unsealer.name(), false))?;
+    let words = encode_as_words(&share.to_bytes())?;
     let numbered: Vec<String> = (1..)
         .zip(words.split(' '))
         .map(|(number, word): (usize, &str)| format!("{number:>2} {word:<10}"))
@@ -50,13 +51,13 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Reads the words of a share, and names its holder.
+/// Reads the words of a paper share, and prints which operator holds that share.
 pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
-    let share = read()?;
+    let share = read_share()?;
     let unsealer = unsealer(settings).await?;
     let keys = newest_keys(&while_waiting("asking every node", unsealer.visit_all(None)).await)?;
-    let found = keys.find_share(&share).and_then(|share| keys.holder(share.place()));
-    let holder = found.ok_or_else(unknown_share_error)?;
+    let matching_holder = keys.find_share(&share).and_then(|share| keys.holder(share.place()));
+    let holder = matching_holder.ok_or_else(unknown_share_error)?;
     let record = Record::new()
         .with("operator", holder.name.as_str())
         .with("generation", keys.generation)
@@ -67,8 +68,10 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
 
 /// Returns the keys of the newest generation, which unseal the nodes now or will do so once confirmed.
 fn newest_keys(nodes: &[NodeUnsealState]) -> Result<Keys, Error> {
-    let seen = nodes.iter().filter_map(|(_, node)| node.as_ref().ok());
-    let newest_keys = seen.flat_map(|node| &node.keys).max_by_key(|seen| seen.keys.generation);
+    let states = nodes.iter().filter_map(|(_, node)| node.as_ref().ok());
+    let newest_keys = states
+        .flat_map(|node| &node.keys)
+        .max_by_key(|node_keys| node_keys.keys.generation);
     match (newest_keys, nodes.iter().find_map(|(_, node)| node.as_ref().err())) {
         (Some(newest_keys), _) => Ok(newest_keys.keys.clone()),
         (None, Some(error)) => Err(error.clone()),
@@ -84,8 +87,8 @@ fn unknown_share_error() -> Error {
 }
 
 /// Returns the error for an identity or a paper backup that holds no share of `keys`.
-pub(super) fn no_share(keys: &Keys, name: &str, paper: bool) -> Error {
-    if paper {
+pub(super) fn no_share_error(keys: &Keys, name: &str, uses_paper: bool) -> Error {
+    if uses_paper {
         return unknown_share_error()
             .next("look for the paper of the newest keys; an operator who has the identity needs none");
     }
@@ -94,7 +97,7 @@ pub(super) fn no_share(keys: &Keys, name: &str, paper: bool) -> Error {
             .next("once the others have opened the nodes: symbolon ceremony rekey FILE, with all operators");
     }
     usage("this identity has no share of the nodes' unseal keys")
-        .because(format!("the holders are {}", names_of(keys, &[])))
+        .because(format!("the holders are {}", join_holder_names_except(keys, &[])))
         .next(
             "choose the identity of one of them with --identity; with a share on paper: symbolon ceremony unseal --paper\n\
              an operator since then: once the nodes are open, symbolon ceremony rekey FILE, with all operators",
@@ -102,21 +105,21 @@ pub(super) fn no_share(keys: &Keys, name: &str, paper: bool) -> Error {
 }
 
 /// Encodes a share as BIP-39 words.
-fn words(share: &Secret<32>) -> Result<Zeroizing<String>, Error> {
+fn encode_as_words(share: &Secret<32>) -> Result<Zeroizing<String>, Error> {
     let mnemonic = Mnemonic::from_entropy_in(Language::English, share.expose());
     let mnemonic = mnemonic.map_err(|error| local(format!("the words: {error}")))?;
     Ok(Zeroizing::new(mnemonic.to_string()))
 }
 
 /// Reads the words of a share from the terminal without echoing them, or else from standard input.
-pub(super) fn read() -> Result<Secret<32>, Error> {
-    let failed = |error: std::io::Error| local(format!("the words cannot be read: {error}"));
+pub(super) fn read_share() -> Result<Secret<32>, Error> {
+    let read_error = |error: std::io::Error| local(format!("the words cannot be read: {error}"));
     let mut text = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX as usize));
     if std::io::stdin().is_terminal() {
         say(&format!(
             "type the {SHARE_WORDS} words; the first four letters of each are enough. They are not shown."
         ));
-        let (hidden, mut count) = (Hidden::begin(), 0);
+        let (hidden, mut count) = (HiddenPrompt::begin(), 0);
         while count < SHARE_WORDS {
             let line = hidden.ask(&format!("from word {}: ", count + 1))?;
             if line.trim().is_empty() {
@@ -130,7 +133,7 @@ pub(super) fn read() -> Result<Secret<32>, Error> {
         std::io::stdin()
             .take(TEXT_BYTES_MAX)
             .read_to_string(&mut text)
-            .map_err(failed)?;
+            .map_err(read_error)?;
     }
     parse(&text)
 }
@@ -147,22 +150,25 @@ fn parse(text: &str) -> Result<Secret<32>, Error> {
     {
         count += 1;
         // The first four letters identify a word; shorter words must match exactly.
-        let found = list.iter().find(|known| **known == word);
-        let found = found.or_else(|| list.iter().find(|known| word.len() >= 4 && known.starts_with(word)));
-        let Some(found) = found else {
-            let near: Vec<&str> = list
+        let list_word = list.iter().find(|candidate| **candidate == word);
+        let list_word = list_word.or_else(|| {
+            list.iter()
+                .find(|candidate| word.len() >= 4 && candidate.starts_with(word))
+        });
+        let Some(list_word) = list_word else {
+            let suggestions: Vec<&str> = list
                 .iter()
                 .copied()
-                .filter(|known| is_typo_of(known, word))
+                .filter(|candidate| is_typo_of(candidate, word))
                 .take(4)
                 .collect();
             let error = usage(format!("word {count} is not in the list"));
-            return Err(match near.is_empty() {
+            return Err(match suggestions.is_empty() {
                 true => error.next("look at the paper again; each word has three to eight letters"),
-                false => error.next(format!("it may be {}", near.join(", or "))),
+                false => error.next(format!("it may be {}", suggestions.join(", or "))),
             });
         };
-        phrase.push_str(found);
+        phrase.push_str(list_word);
         phrase.push(' ');
     }
     if count != SHARE_WORDS {
@@ -182,9 +188,9 @@ fn parse(text: &str) -> Result<Secret<32>, Error> {
 /// Returns whether the words differ by one omitted, added or changed letter, or by two swapped adjacent letters.
 fn is_typo_of(known: &str, word: &str) -> bool {
     let (known, word) = (known.as_bytes(), word.as_bytes());
-    let same = known.iter().zip(word).take_while(|(a, b)| a == b).count();
-    let known = known.get(same..).unwrap_or_default();
-    let word = word.get(same..).unwrap_or_default();
+    let prefix_length = known.iter().zip(word).take_while(|(a, b)| a == b).count();
+    let known = known.get(prefix_length..).unwrap_or_default();
+    let word = word.get(prefix_length..).unwrap_or_default();
     let after = |text: &[u8], count: usize| text.get(count..).unwrap_or_default().to_vec();
     after(known, 1) == after(word, 1)
         || after(known, 1) == word
@@ -202,9 +208,9 @@ mod tests {
 
     #[test]
     fn words_come_back_however_they_stand_on_paper() {
-        let words = words(&share()).unwrap();
+        let words = encode_as_words(&share()).unwrap();
         assert_eq!(words.split(' ').count(), SHARE_WORDS);
-        let short: Vec<&str> = words.split(' ').map(|word| &word[..word.len().min(4)]).collect();
+        let abbreviations: Vec<&str> = words.split(' ').map(|word| &word[..word.len().min(4)]).collect();
         let numbered: Vec<String> = (1..)
             .zip(words.split(' '))
             .map(|(n, word)| format!("{n:>2} {word}\r\n"))
@@ -212,7 +218,7 @@ mod tests {
         for text in [
             words.to_string(),
             words.to_uppercase(),
-            short.join("\n"),
+            abbreviations.join("\n"),
             numbered.concat(),
         ] {
             assert!(parse(&text).unwrap().ct_eq(&share()), "{text}");
@@ -221,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_wrong_word_is_named_with_what_it_may_be() {
-        let words = words(&share()).unwrap();
+        let words = encode_as_words(&share()).unwrap();
         let mut list: Vec<&str> = words.split(' ').collect();
         list[6] = "abandno";
         let error = parse(&list.join(" ")).unwrap_err();
@@ -233,7 +239,7 @@ mod tests {
 
     #[test]
     fn two_words_that_changed_places_are_noticed() {
-        let words = words(&share()).unwrap();
+        let words = encode_as_words(&share()).unwrap();
         let mut list: Vec<&str> = words.split(' ').collect();
         list.swap(0, 1);
         assert!(

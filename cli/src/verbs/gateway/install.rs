@@ -13,15 +13,15 @@ use symbolon_cli_common::session::{endpoint, identity};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::{confirmation, failure};
 use symbolon_client::{Endpoint, Identity, Invitation};
-use symbolon_gateway::request::served_by;
-use symbolon_gateway::roles::Contact;
-use symbolon_settings::text::shell_words;
+use symbolon_gateway::request::served_databases;
+use symbolon_gateway::roles::GatewayContact;
+use symbolon_settings::text::shell_join;
 
-use super::permissions::GATEWAYS;
-use super::{Place, listen};
+use super::permissions::GATEWAY_ID_SEGMENT;
+use super::{AddressOptions, listen};
 use crate::verbs::join;
-use crate::verbs::rotation::{PROGRAMS_VARIABLE, TIMER, programs};
-use symbolon_cli_common::systemd::{Sandbox, Systemd, absolute, identity_word};
+use crate::verbs::rotation::{PROGRAMS_VARIABLE, TIMER, program_directories};
+use symbolon_cli_common::systemd::{Sandbox, Systemd, absolute, identity_argument};
 
 /// The name of the gateway's systemd unit.
 const UNIT: &str = "symbolon-gateway.service";
@@ -29,7 +29,7 @@ const UNIT: &str = "symbolon-gateway.service";
 #[derive(Debug, Args)]
 pub(super) struct Install {
     #[command(flatten)]
-    place: Place,
+    place: AddressOptions,
     /// Install a systemd user service, even when run as root
     #[arg(long)]
     user: bool,
@@ -48,17 +48,17 @@ enum GatewayIdentity {
 }
 
 /// Returns the cluster's address and the gateway's identity. Reads an invitation if no gateway identity is configured.
-fn who(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
-    let is_gateway = |name: &str| name.rsplit('/').nth(1) == Some(GATEWAYS);
+fn resolve_identity(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
+    let is_gateway = |name: &str| name.rsplit('/').nth(1) == Some(GATEWAY_ID_SEGMENT);
     if let Some(file) = settings
         .identity
         .as_ref()
-        .filter(|_| identity(settings).is_ok_and(|own| is_gateway(own.name())))
+        .filter(|_| identity(settings).is_ok_and(|configured_identity| is_gateway(configured_identity.name())))
     {
         return Ok((endpoint(settings)?, GatewayIdentity::Joined(file.clone())));
     }
     let next = "an operator makes one: symbolon database add … --gateway NAME";
-    let invitation = Invitation::parse(&join::read().map_err(|error| error.next(next))?)?;
+    let invitation = Invitation::parse(&join::read_invitation().map_err(|error| error.next(next))?)?;
     if !is_gateway(invitation.name()) {
         return Err(usage(format!(
             "this invitation is for {}, which is not a gateway",
@@ -69,7 +69,7 @@ fn who(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
     let cluster = invitation.endpoint().clone();
     let file = join::default_identity_file(&invitation, settings);
     Ok(
-        match Identity::load(&file).is_ok_and(|own| own.principal() == invitation.principal()) {
+        match Identity::load(&file).is_ok_and(|saved_identity| saved_identity.principal() == invitation.principal()) {
             true => (cluster, GatewayIdentity::Joined(file)),
             false => (cluster, GatewayIdentity::Invited(Box::new(invitation))),
         },
@@ -77,14 +77,14 @@ fn who(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), Error> {
 }
 
 /// Returns the sandbox settings that the gateway needs.
-fn sandbox(identity: &Path, port: u16, settings: &Settings) -> Result<Sandbox, Error> {
-    let folders = programs(settings).folders;
-    let own = folders.first().map(|folder| absolute(folder)).transpose()?;
+fn sandbox_settings(identity: &Path, port: u16, settings: &Settings) -> Result<Sandbox, Error> {
+    let folders = program_directories(settings).directories;
+    let user_directory = folders.first().map(|folder| absolute(folder)).transpose()?;
     Ok(Sandbox {
         user: "symbolon-gateway",
-        state: "symbolon-gateway".to_owned(),
+        state_directory_name: "symbolon-gateway".to_owned(),
         identity: Some(identity.to_owned()),
-        environment: Vec::from_iter(own.map(|folder| (PROGRAMS_VARIABLE, folder))),
+        environment: Vec::from_iter(user_directory.map(|folder| (PROGRAMS_VARIABLE, folder))),
         programs: folders,
         has_low_port: port < 1024,
     })
@@ -103,79 +103,82 @@ fn create_programs_folder(sandbox: &Sandbox) -> Result<(), Error> {
 
 /// Runs `gateway install`.
 pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, Error> {
-    let (cluster, who) = who(settings)?;
+    let (cluster, identity_source) = resolve_identity(settings)?;
     let socket = args.place.socket(&cluster)?;
-    let place = args.place.advertised_address(socket, &cluster)?;
+    let address = args.place.advertised_address(socket, &cluster)?;
     let systemd = Systemd::new(args.user)?;
     let unit = systemd.path(UNIT);
-    let is_running = systemd.runs();
-    // Otherwise the gateway itself may listen there.
+    let systemd_is_running = systemd.is_running();
+    // Check that the port is free, unless the gateway is already installed and may itself be listening on it.
     if !unit.exists() {
         listen(socket).await?;
     }
-    if is_running && !args.yes {
-        confirmation::to(&format!("Write {}, and start it?", unit.display()))?;
+    if systemd_is_running && !args.yes {
+        confirmation::confirm(&format!("Write {}, and start it?", unit.display()))?;
     }
-    let file = match who {
+
+    let file = match identity_source {
         GatewayIdentity::Joined(file) => file,
         GatewayIdentity::Invited(invitation) => join::accept(&invitation, None, settings).await?.file,
     };
     let gateway_identity = Identity::load(&file)?;
-    let contact = Contact::of(&gateway_identity, &place);
-    let mut verb = vec!["gateway".to_owned()];
-    verb.extend(
+    let contact = GatewayContact::for_identity(&gateway_identity, &address);
+    let mut gateway_arguments = vec!["gateway".to_owned()];
+    gateway_arguments.extend(
         args.place
             .address
             .iter()
-            .flat_map(|_| ["--address".to_owned(), place.clone()]),
+            .flat_map(|_| ["--address".to_owned(), address.clone()]),
     );
-    verb.extend(
+    gateway_arguments.extend(
         args.place
             .listen
             .iter()
             .flat_map(|listen| ["--listen".to_owned(), listen.to_string()]),
     );
-    if !is_running {
-        let (name, verb) = (&contact.name, shell_words(&verb));
+    if !systemd_is_running {
+        let (name, command) = (&contact.name, shell_join(&gateway_arguments));
         say(&format!(
-            "{name} has joined, and does not serve yet: systemd does not run here\n  next     symbolon --context {name} {verb}"
+            "{name} has joined, and does not serve yet: systemd does not run here\n  next     symbolon --context {name} {command}"
         ));
         return Ok(DONE);
     }
-    let sandbox = systemd.confine(UNIT, sandbox(&file, socket.port(), settings)?, args.no_sandbox)?;
+
+    let sandbox = systemd.prepare_sandbox(UNIT, sandbox_settings(&file, socket.port(), settings)?, args.no_sandbox)?;
     sandbox.iter().try_for_each(create_programs_folder)?;
-    let mut words = vec![
+    let mut arguments = vec![
         "--identity".to_owned(),
-        identity_word(&file, sandbox.as_ref())?,
+        identity_argument(&file, sandbox.as_ref())?,
         "--endpoint".to_owned(),
         cluster.to_string(),
     ];
     // Rotation programs are stored next to the configuration file.
     if settings.user_file.exists() && sandbox.is_none() {
-        words.extend(["--config".to_owned(), absolute(&settings.user_file)?]);
+        arguments.extend(["--config".to_owned(), absolute(&settings.user_file)?]);
     }
-    words.extend(verb);
-    let answers = async {
+    arguments.extend(gateway_arguments);
+
+    let readiness_check = async {
         let started = Instant::now();
         loop {
-            match served_by(&gateway_identity, &contact).await {
+            match served_databases(&gateway_identity, &contact).await {
                 Err(_) if started.elapsed() < settings.timeout => tokio::time::sleep(Duration::from_millis(200)).await,
                 answer => return answer,
             }
         }
     };
-    let about = "Create dynamic database credentials, and run scheduled rotations";
-    let served = while_waiting(
+    let description = "Create dynamic database credentials, and run scheduled rotations";
+    let databases = while_waiting(
         "starting",
-        systemd.start(UNIT, (about, sandbox.as_ref()), &words, answers),
+        systemd.start(UNIT, (description, sandbox.as_ref()), &arguments, readiness_check),
     )
     .await?;
-    let served = if served.is_empty() {
+    let databases = if databases.is_empty() {
         "no database".to_owned()
     } else {
-        served.join(", ")
+        databases.join(", ")
     };
-    say(&format!("{} serves {served} at {}", contact.name, contact.url));
+    say(&format!("{} serves {databases} at {}", contact.name, contact.url));
     if systemd.path(TIMER).exists() {
         say(&format!(
             "  next     once gateways have all its rotations: {} disable --now {TIMER}",

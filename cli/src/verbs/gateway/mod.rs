@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use clap::{Args, Subcommand};
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::{printable, say};
-use symbolon_cli_common::session::{connect_for_long, endpoint};
+use symbolon_cli_common::session::{connect_without_deadline, endpoint};
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Endpoint;
 use symbolon_gateway::daemon::serve;
@@ -17,7 +17,7 @@ use symbolon_wire::Code;
 use tokio::net::TcpListener;
 use url::Url;
 
-use super::rotation::programs;
+use super::rotation::program_directories;
 
 #[derive(Debug, Args)]
 #[command(
@@ -30,7 +30,7 @@ pub(crate) struct Gateway {
     #[command(subcommand)]
     verb: Option<Verb>,
     #[command(flatten)]
-    place: Place,
+    place: AddressOptions,
 }
 
 #[derive(Debug, Subcommand)]
@@ -42,11 +42,11 @@ enum Verb {
     Install(install::Install),
 }
 
-/// Where a gateway is.
+/// The options that set the addresses on which a gateway listens and at which programs reach it.
 #[derive(Debug, Args)]
-struct Place {
+struct AddressOptions {
     /// Address that programs connect to [default: the address from which this machine reaches the cluster]
-    #[arg(long, value_parser = address, value_name = "HOST[:PORT]")]
+    #[arg(long, value_parser = parse_address, value_name = "HOST[:PORT]")]
     address: Option<(String, Option<u16>)>,
     /// Address to listen on [default: port 8200, or the port of --address]
     #[arg(long, value_name = "IP:PORT")]
@@ -54,7 +54,7 @@ struct Place {
 }
 
 /// Parses `HOST` or `HOST:PORT`.
-fn address(text: &str) -> Result<(String, Option<u16>), &'static str> {
+fn parse_address(text: &str) -> Result<(String, Option<u16>), &'static str> {
     let bare = text.trim_start_matches("https://").trim_end_matches('/');
     let url = Url::parse(&format!("gateway://{bare}"))
         .ok()
@@ -63,7 +63,7 @@ fn address(text: &str) -> Result<(String, Option<u16>), &'static str> {
     parsed.ok_or("write HOST or HOST:PORT, such as gw-1.acme.example:8200")
 }
 
-impl Place {
+impl AddressOptions {
     /// Returns the socket address to listen on.
     fn socket(&self, cluster: &Endpoint) -> Result<SocketAddr, Error> {
         Ok(match (self.listen, &self.address) {
@@ -87,7 +87,7 @@ impl Place {
 /// Returns the local address from which this machine reaches the cluster. The kernel determines it without sending
 /// anything.
 fn local_address_towards(cluster: &Endpoint, port: u16) -> Result<SocketAddr, Error> {
-    let own = |node: SocketAddr| {
+    let local_address_for = |node: SocketAddr| {
         let socket = UdpSocket::bind(if node.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).ok()?;
         socket.connect(node).ok()?;
         Some(SocketAddr::new(socket.local_addr().ok()?.ip(), port))
@@ -97,7 +97,7 @@ fn local_address_towards(cluster: &Endpoint, port: u16) -> Result<SocketAddr, Er
         .iter()
         .filter_map(|host| host.to_socket_addrs().ok())
         .flatten();
-    nodes.find_map(own).ok_or_else(|| {
+    nodes.find_map(local_address_for).ok_or_else(|| {
         usage("this machine has no route to the cluster, so its own address is unknown").next("--address HOST")
     })
 }
@@ -105,9 +105,9 @@ fn local_address_towards(cluster: &Endpoint, port: u16) -> Result<SocketAddr, Er
 /// Binds the gateway's TCP listener.
 async fn listen(socket: SocketAddr) -> Result<TcpListener, Error> {
     TcpListener::bind(socket).await.map_err(|error| {
-        let other = SocketAddr::new(socket.ip(), socket.port().wrapping_add(1));
+        let alternative = SocketAddr::new(socket.ip(), socket.port().wrapping_add(1));
         local(format!("the gateway cannot listen on {socket}: {error}"))
-            .next(format!("choose another address: --listen {other}"))
+            .next(format!("choose another address: --listen {alternative}"))
     })
 }
 
@@ -117,11 +117,11 @@ pub(crate) async fn gateway(gateway: &Gateway, settings: &Settings) -> Result<u8
         return install::install(args, settings).await;
     }
     let cluster = endpoint(settings)?;
-    let client = connect_for_long(settings).await?;
+    let client = connect_without_deadline(settings).await?;
     let listener = listen(gateway.place.socket(&cluster)?).await?;
     let socket = listener.local_addr().map_err(|error| local(error.to_string()))?;
-    let place = gateway.place.advertised_address(socket, &cluster)?;
-    let Err(error) = serve(client, listener, &place, &programs(settings), |line| {
+    let address = gateway.place.advertised_address(socket, &cluster)?;
+    let Err(error) = serve(client, listener, &address, &program_directories(settings), |line| {
         say(&printable(line))
     })
     .await;

@@ -11,7 +11,7 @@ use symbolon_cli_common::session::endpoint;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::ms;
 use symbolon_client::{Client, Invitation};
-use symbolon_gateway::gateway_policy::{MADE_BY, Rights};
+use symbolon_gateway::gateway_policy::{GatewayPolicy, POLICY_HEADER};
 use symbolon_gateway::overdue;
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
@@ -20,27 +20,27 @@ use symbolon_wire::path::Path;
 use symbolon_wire::v1;
 
 use crate::verbs::generated_policies::PolicyChange;
-use crate::verbs::join::invitation;
-use crate::verbs::saving::{Saving, deliver};
+use crate::verbs::join::invite_payload;
+use crate::verbs::saving::{SaveOptions, deliver};
 
-/// The part of a gateway's SPIFFE ID before its name.
-pub(super) const GATEWAYS: &str = "gateway";
+/// The segment that precedes the name in a gateway's SPIFFE ID: `spiffe://DOMAIN/gateway/NAME`.
+pub(super) const GATEWAY_ID_SEGMENT: &str = "gateway";
 const INVITATION_LIFETIME: Duration = Duration::from_secs(3_600);
 const REGISTRATION_LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 
-/// Where changed policies go.
+/// The options that say where the changed policies of gateways are written, and how the change is signed.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "If a gateway's policy changes")]
-pub(crate) struct Signed {
+pub(crate) struct GatewayPolicyOptions {
     /// Directory with your team's policy files
     #[arg(long, default_value = "policies", value_name = "DIR")]
     policies: PathBuf,
     #[command(flatten)]
-    saving: Saving,
+    saving: SaveOptions,
 }
 
 /// Parses the name of a gateway on the command line.
-pub(in crate::verbs) fn name(text: &str) -> Result<String, String> {
+pub(in crate::verbs) fn parse_name(text: &str) -> Result<String, String> {
     match Path::parse(text) {
         Ok(_) if !text.contains('/') => Ok(text.to_owned()),
         _ => Err("a gateway's name has lowercase letters, digits, - and _, such as gw-1".to_owned()),
@@ -50,79 +50,86 @@ pub(in crate::verbs) fn name(text: &str) -> Result<String, String> {
 /// Changes to gateways that have been validated but not yet applied.
 pub(in crate::verbs) struct Plan<'a> {
     /// The options for signing and saving the changes.
-    signed: &'a Signed,
+    options: &'a GatewayPolicyOptions,
     /// The permissions of all gateways after the change.
-    pub(in crate::verbs) rights: Vec<Rights>,
-    /// The current operators, the policy change and the invitation; `None` if there is nothing to submit.
+    pub(in crate::verbs) permissions: Vec<GatewayPolicy>,
+    /// The current operators, the policy change if any, and the invitation if a gateway is new. `None` if there is
+    /// nothing to submit.
     change: Option<(Operators, Option<PolicyChange>, Option<Invitation>)>,
 }
 
-impl Signed {
-    /// Plans the result of applying `change` to the permissions of each gateway. The gateway `named` is invited if it
-    /// is new.
+impl GatewayPolicyOptions {
+    /// Applies `change` to the permissions of each gateway, and returns a plan with the resulting policy changes. The
+    /// plan also invites the gateway `gateway_name` if it is not registered yet.
     pub(in crate::verbs) async fn plan(
         &self,
         client: &Client,
-        named: Option<&str>,
-        change: impl Fn(&mut Rights),
+        gateway_name: Option<&str>,
+        change: impl Fn(&mut GatewayPolicy),
         settings: &Settings,
     ) -> Result<Plan<'_>, Error> {
         let current = match while_waiting("asking for the policies", client.policies()).await {
             // Only operators manage gateways.
-            Err(error) if error.code == Code::Denied && named.is_none() => v1::PoliciesReply::default(),
+            Err(error) if error.code == Code::Denied && gateway_name.is_none() => v1::PoliciesReply::default(),
             current => current?,
         };
-        let before: Vec<Rights> = current.sources.iter().filter_map(Rights::of).collect();
-        let (mut rights, mut invited) = (before.clone(), None);
-        if let Some(name) = named {
-            let gateway = match before.iter().find(|known| known.name() == name) {
-                Some(known) => known.gateway.clone(),
+        let current_permissions: Vec<GatewayPolicy> = current.sources.iter().filter_map(GatewayPolicy::parse).collect();
+        let (mut rights, mut new_invitation) = (current_permissions.clone(), None);
+        if let Some(name) = gateway_name {
+            let gateway = match current_permissions.iter().find(|existing| existing.name() == name) {
+                Some(existing) => existing.gateway.clone(),
                 None => {
                     let domain = client.identity().name().split('/').nth(2).unwrap_or_default();
-                    let gateway = format!("spiffe://{domain}/{GATEWAYS}/{name}");
-                    rights.push(Rights {
+                    let gateway = format!("spiffe://{domain}/{GATEWAY_ID_SEGMENT}/{name}");
+                    rights.push(GatewayPolicy {
                         gateway: gateway.clone(),
-                        ..Rights::default()
+                        ..GatewayPolicy::default()
                     });
                     gateway
                 }
             };
             if !is_registered(client, &gateway).await? {
-                invited = Some(Invitation::new(endpoint(settings)?, &gateway, &mut rand::rng())?);
+                new_invitation = Some(Invitation::new(endpoint(settings)?, &gateway, &mut rand::rng())?);
             }
         }
+
         rights.iter_mut().for_each(change);
-        let changed = rights.iter().filter(|gateway_rights| !before.contains(gateway_rights));
+        let changed = rights
+            .iter()
+            .filter(|gateway_rights| !current_permissions.contains(gateway_rights));
         let files: Vec<_> = changed
             .map(|gateway_rights| {
                 (
                     format!("gateway-{}.cedar", gateway_rights.name()),
-                    gateway_rights.policy(),
+                    gateway_rights.to_cedar(),
                 )
             })
             .collect();
         let policy_change = (!files.is_empty())
             .then(|| PolicyChange::new(&self.policies, current, files))
             .transpose()?;
-        if policy_change.is_none() && invited.is_none() {
+        if policy_change.is_none() && new_invitation.is_none() {
             return Ok(Plan {
-                signed: self,
-                rights,
+                options: self,
+                permissions: rights,
                 change: None,
             });
         }
+
         let operators = while_waiting("asking for the operators", client.operators()).await?;
         if let Some(policy_change) = &policy_change {
-            policy_change.check_overwritable(MADE_BY)?;
+            policy_change.check_overwritable(POLICY_HEADER)?;
             self.saving.check(operators.policy_signatures)?;
         }
-        if invited.is_some() {
-            self.saving.beside("invitation").check(operators.identity_signatures)?;
+        if new_invitation.is_some() {
+            self.saving
+                .with_added_extension("invitation")
+                .check(operators.identity_signatures)?;
         }
         Ok(Plan {
-            signed: self,
-            rights,
-            change: Some((operators, policy_change, invited)),
+            options: self,
+            permissions: rights,
+            change: Some((operators, policy_change, new_invitation)),
         })
     }
 }
@@ -133,12 +140,12 @@ async fn is_registered(client: &Client, gateway: &str) -> Result<bool, Error> {
     let principals = while_waiting("asking for principals", client.principals())
         .await?
         .principals;
-    let Some(known) = principals.iter().find(|principal| principal.name == gateway) else {
+    let Some(principal) = principals.iter().find(|principal| principal.name == gateway) else {
         return Ok(false);
     };
     let reinvite_command = format!("symbolon agent remove {gateway}, and run this command again");
-    match known.invited_until_ms {
-        _ if known.kind != PrincipalKind::Gateway as u32 => {
+    match principal.invited_until_ms {
+        _ if principal.kind != PrincipalKind::Gateway as u32 => {
             return Err(usage(format!("{gateway} is registered, but not as a gateway")).next("choose another name"));
         }
         0 => {}
@@ -151,30 +158,31 @@ async fn is_registered(client: &Client, gateway: &str) -> Result<bool, Error> {
 }
 
 impl Plan<'_> {
-    /// Submits or saves the changes, and adds them to a command's result. Also returns the next steps.
-    pub(in crate::verbs) async fn carry_out(
+    /// Submits or saves the planned changes. Returns `record` with the changes added to it, and the next steps for the
+    /// user.
+    pub(in crate::verbs) async fn apply(
         self,
         client: &Client,
         mut record: Record,
     ) -> Result<(Record, Vec<String>), Error> {
         let mut next = Vec::new();
-        let Some((operators, policy_change, invited)) = self.change else {
+        let Some((operators, policy_change, new_invitation)) = self.change else {
             return Ok((record, next));
         };
-        let saving = &self.signed.saving;
-        overdue::prepare(client).await?;
+        let saving = &self.options.saving;
+        overdue::create_report_secret(client).await?;
         if let Some(policy_change) = policy_change {
             record = record.with("policy", policy_change.paths());
-            next.push(policy_change.next());
+            next.push(policy_change.next_step());
             policy_change
                 .write_and_submit(async |payload| deliver(client, payload, operators.policy_signatures, saving).await)
                 .await?;
         }
-        if let Some(invited) = invited {
-            let saving = saving.beside("invitation");
+        if let Some(new_invitation) = new_invitation {
+            let saving = saving.with_added_extension("invitation");
             let needed = operators.identity_signatures;
-            let (signing, when) = match saving.is_saved() {
-                true => (saving.within(needed)?, "once the commands are submitted"),
+            let (signing_period, deadline) = match saving.is_saved() {
+                true => (saving.validity(needed)?, "once the commands are submitted"),
                 false => (Duration::ZERO, "within an hour"),
             };
             let now_ms = client.ask_the_time().await;
@@ -187,14 +195,19 @@ impl Plan<'_> {
             };
             deliver(
                 client,
-                invitation(client, &invited, register, now_ms + ms(signing + INVITATION_LIFETIME)),
+                invite_payload(
+                    client,
+                    &new_invitation,
+                    register,
+                    now_ms + ms(signing_period + INVITATION_LIFETIME),
+                ),
                 needed,
                 &saving,
             )
             .await?;
-            record = record.with("invitation", invited.to_text().as_str());
+            record = record.with("invitation", new_invitation.to_text().as_str());
             next.push(format!(
-                "on the gateway's machine, {when}: sudo symbolon gateway install"
+                "on the gateway's machine, {deadline}: sudo symbolon gateway install"
             ));
         }
         Ok((record, next))

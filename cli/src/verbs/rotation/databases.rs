@@ -5,23 +5,23 @@ use std::io::{IsTerminal, stdin};
 use clap::{Args, Subcommand};
 use symbolon_accounts::address::Address;
 use symbolon_accounts::password::Password;
-use symbolon_accounts::records::{self, DATABASES, Database};
+use symbolon_accounts::records::{self, DATABASES_FOLDER, Database};
 use symbolon_accounts::server::log_in;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
+use symbolon_cli_common::session::{connect, connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::Settings;
-use symbolon_cli_common::values::{self, Hidden, Source};
-use symbolon_gateway::gateway_policy::Rights;
-use symbolon_gateway::records::{Cluster, failed, told};
-use symbolon_gateway::roles::{Gateways, path_of};
+use symbolon_cli_common::values::{self, HiddenPrompt, Source};
+use symbolon_gateway::gateway_policy::GatewayPolicy;
+use symbolon_gateway::records::{ClusterRecords, failed, from_account_error};
+use symbolon_gateway::roles::{Gateways, database_leases_path};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
-use super::{all, publish_overdue};
-use crate::verbs::gateway::permissions::{self, Signed};
-use crate::verbs::lease::{drop_remaining_accounts, lent_accounts};
+use super::{all_rotations, publish_overdue};
+use crate::verbs::gateway::permissions::{self, GatewayPolicyOptions};
+use crate::verbs::lease::{drop_remaining_accounts, template_accounts};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Databases {
@@ -44,7 +44,7 @@ privileges that it needs.")]
         /// Name
         name: String,
         #[command(flatten)]
-        signed: Signed,
+        signed: GatewayPolicyOptions,
     },
 }
 
@@ -59,7 +59,7 @@ pub(crate) struct Add {
     #[arg(value_name = "URL")]
     url: String,
     /// Gateway that serves this database; for a new gateway, an invitation is printed
-    #[arg(long, value_parser = permissions::name, value_name = "NAME")]
+    #[arg(long, value_parser = permissions::parse_name, value_name = "NAME")]
     gateway: Option<String>,
     /// Read replica whose sessions must be considered too (repeatable); `none` clears the list
     #[arg(long, value_name = "HOST:PORT")]
@@ -69,7 +69,7 @@ pub(crate) struct Add {
     #[arg(num_args = 0.., hide_possible_values = true)]
     password: Vec<String>,
     #[command(flatten)]
-    signed: Signed,
+    signed: GatewayPolicyOptions,
 }
 
 /// Runs a subcommand of `database`.
@@ -84,25 +84,26 @@ pub(crate) async fn databases(verb: &Databases, settings: &Settings) -> Result<u
 /// Runs `database add`.
 async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let source = Source::parse(&add.password)?;
-    let (address, admin) = Address::parse(&add.url).map_err(told)?;
-    let path = secret_path(&format!("{DATABASES}/{}", add.name))?;
+    let (address, admin) = Address::parse(&add.url).map_err(from_account_error)?;
+    let path = secret_path(&format!("{DATABASES_FOLDER}/{}", add.name))?;
     if add.gateway.is_some() && add.name.contains('/') {
         return Err(usage("the name of a gateway's database has no /").next("choose a name such as main"));
     }
-    let cluster = Cluster::new(connect_for_long(settings).await?);
-    let rotating = if add.gateway.is_some() {
-        all(&cluster).await?
+
+    let cluster = ClusterRecords::new(connect_without_deadline(settings).await?);
+    let rotations = if add.gateway.is_some() {
+        all_rotations(&cluster).await?
     } else {
         Vec::new()
     };
-    let assign = |rights: &mut Rights| {
+    let assign = |rights: &mut GatewayPolicy| {
         if add.gateway.as_deref() == Some(rights.name()) {
-            let here = rotating
+            let database_rotations = rotations
                 .iter()
                 .filter(|(_, rotation)| rotation.by.database() == Some(&add.name));
             rights
                 .rotations
-                .extend(here.map(|(path, _)| (path.to_string(), add.name.clone())));
+                .extend(database_rotations.map(|(path, _)| (path.to_string(), add.name.clone())));
             rights.databases.insert(add.name.clone());
         }
     };
@@ -110,39 +111,41 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         .signed
         .plan(&cluster.client, add.gateway.as_deref(), assign, settings)
         .await?;
-    let password = password(source.as_ref(), &admin)?;
-    let replicas = add.replica.iter().filter(|named| *named != NO_REPLICAS);
+
+    let password = read_admin_password(source.as_ref(), &admin)?;
+    let replicas = add.replica.iter().filter(|replica| *replica != NO_REPLICAS);
     let replicas = replicas
-        .map(|named| address.replica_at(named))
+        .map(|replica| address.replica_at(replica))
         .collect::<Result<Vec<_>, _>>();
-    let replicas = replicas.map_err(told)?;
+    let replicas = replicas.map_err(from_account_error)?;
     let server = while_waiting("logging in", log_in(&address, &admin, &password)).await;
-    let mut server = server.map_err(told)?;
-    let version = server.version().await.map_err(told)?;
-    server.may_create().await.map_err(told)?;
-    // Rotations will need this later.
-    server.lock(&admin).await.map_err(told)?;
+    let mut server = server.map_err(from_account_error)?;
+    let version = server.version().await.map_err(from_account_error)?;
+    server.check_can_create_accounts().await.map_err(from_account_error)?;
+    // Rotations will need this lock later, so check now that it can be taken.
+    server.lock(&admin).await.map_err(from_account_error)?;
     for replica in &replicas {
-        let opened = while_waiting("logging in", log_in(replica, &admin, &password)).await;
-        opened.map_err(|trouble| told(trouble).because("it copies the server that you add"))?;
+        let connection = while_waiting("logging in", log_in(replica, &admin, &password)).await;
+        connection.map_err(|error| from_account_error(error).because("it copies the server that you add"))?;
     }
+
     // Reuse the existing account, if there is one, so that none is left behind.
-    let known: Option<(u64, Database)> = records::find(&cluster, path.as_str()).await.map_err(failed)?;
-    let (after, mut record) = match known {
-        Some((version, known)) if known.address == address => (Some(version), known),
-        Some((_, known)) => {
-            let message = format!("{} is {} already", add.name, known.address);
+    let existing: Option<(u64, Database)> = records::find(&cluster, path.as_str()).await.map_err(failed)?;
+    let (previous_version, mut record) = match existing {
+        Some((version, existing)) if existing.address == address => (Some(version), existing),
+        Some((_, existing)) => {
+            let message = format!("{} is {} already", add.name, existing.address);
             return Err(usage(message).next("choose another name"));
         }
         None => {
-            let new = Database {
+            let new_record = Database {
                 address: address.clone(),
                 user: format!("symbolon_{:08x}", rand::random::<u32>()),
                 password: Password::random(),
                 next: None,
                 replicas: Vec::new(),
             };
-            (None, new)
+            (None, new_record)
         }
     };
     if !add.replica.is_empty() {
@@ -150,38 +153,45 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     }
     // Write the record first, so that it has the account's name and password whatever happens next. An earlier call may
     // have created the account with the stored password.
-    let new = record.next.get_or_insert_with(Password::random);
-    let new = Password::new(new.expose());
-    write(&cluster, &path, &record, after).await?;
-    let lent = match lent_accounts(&cluster, &add.name).await {
-        // Without the roles, it is unknown which memberships are needed, so all stay.
+    let new_password = record.next.get_or_insert_with(Password::random);
+    let new_password = Password::new(new_password.expose());
+    write_database_record(&cluster, &path, &record, previous_version).await?;
+
+    let leased_accounts = match template_accounts(&cluster, &add.name).await {
+        // Without permission to read the lease roles, it is unknown which memberships are needed, so all are kept.
         Err(error) if error.code == Code::Denied => None,
-        lent => Some(lent?),
+        result => Some(result?),
     };
     let setup = async {
-        let accounts = server.make_manager(&record.user, &new).await?;
-        if let Some(lent) = &lent {
-            let left = server.leave_unused(&record.user, lent).await?;
-            if !left.is_empty() {
+        let accounts = server.set_up_manager(&record.user, &new_password).await?;
+        if let Some(leased_accounts) = &leased_accounts {
+            let dropped_memberships = server.leave_unused_roles(&record.user, leased_accounts).await?;
+            if !dropped_memberships.is_empty() {
                 let manager = &record.user;
-                let left = printable(&left.join(", "));
+                let names = printable(&dropped_memberships.join(", "));
                 say(&format!(
-                    "{manager} is no longer a member of accounts that it does not need: {left}"
+                    "{manager} is no longer a member of accounts that it does not need: {names}"
                 ));
             }
         }
-        let mut manager = log_in(&address, &record.user, &new).await?;
+        let mut manager = log_in(&address, &record.user, &new_password).await?;
         // An account that was dropped and recreated needs a new membership.
-        for account in lent.iter().flatten() {
-            if let Err(trouble) = manager.check_leasable(account).await {
-                say(&format!("warning: {}", printable(&told(trouble).in_one_line())));
+        for account in leased_accounts.iter().flatten() {
+            if let Err(error) = manager.check_leasable(account).await {
+                say(&format!(
+                    "warning: {}",
+                    printable(&from_account_error(error).in_one_line())
+                ));
             }
         }
         Ok(accounts)
     };
-    let accounts = while_waiting("making an account", setup).await.map_err(told)?;
-    (record.password, record.next) = (new, None);
-    write(&cluster, &path, &record, None).await?;
+    let accounts = while_waiting("making an account", setup)
+        .await
+        .map_err(from_account_error)?;
+    (record.password, record.next) = (new_password, None);
+    write_database_record(&cluster, &path, &record, None).await?;
+
     if accounts.is_empty() {
         say("warning: it may change no account yet; run this again once there is one");
     }
@@ -194,18 +204,18 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
             "replicas",
             record.replicas.iter().map(ToString::to_string).collect::<Vec<_>>(),
         );
-    let (result, mut next) = plan.carry_out(&cluster.client, result).await?;
+    let (result, mut next) = plan.apply(&cluster.client, result).await?;
     settings.output.one(&result)?;
     if add.gateway.is_some() {
         write_gateways_record(&cluster, &add.name).await?;
         publish_overdue(&cluster).await?;
         next.push(format!(
-            "for accounts that end with their program: symbolon lease add {}/ROLE --like ACCOUNT",
+            "for dynamic credentials: symbolon lease add {}/ROLE --like ACCOUNT",
             add.name
         ));
     }
     next.push(format!(
-        "for a password that changes: symbolon rotation add PATH --database {} --every 30d",
+        "for password rotation: symbolon rotation add PATH --database {} --every 30d",
         add.name
     ));
     say_next(&next);
@@ -214,18 +224,24 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
 
 /// Writes the record in which a database's gateways register themselves. A gateway that is already running sees the
 /// change.
-async fn write_gateways_record(cluster: &Cluster, name: &str) -> Result<(), Error> {
-    let path = path_of(name);
-    let (after, known): (_, Option<Gateways>) = records::find(cluster, &path).await.map_err(failed)?.unzip();
-    records::write(cluster, &path, &known.unwrap_or_default(), after)
+async fn write_gateways_record(cluster: &ClusterRecords, name: &str) -> Result<(), Error> {
+    let path = database_leases_path(name);
+    let (previous_version, existing): (_, Option<Gateways>) =
+        records::find(cluster, &path).await.map_err(failed)?.unzip();
+    records::write(cluster, &path, &existing.unwrap_or_default(), previous_version)
         .await
         .map(drop)
         .map_err(failed)
 }
 
 /// Writes a database's record. Fails if somebody else has changed it concurrently.
-async fn write(cluster: &Cluster, path: &Path, record: &Database, after: Option<u64>) -> Result<(), Error> {
-    match records::write(cluster, path.as_str(), record, after)
+async fn write_database_record(
+    cluster: &ClusterRecords,
+    path: &Path,
+    record: &Database,
+    previous_version: Option<u64>,
+) -> Result<(), Error> {
+    match records::write(cluster, path.as_str(), record, previous_version)
         .await
         .map_err(failed)?
     {
@@ -235,22 +251,25 @@ async fn write(cluster: &Cluster, path: &Path, record: &Database, after: Option<
 }
 
 /// Reads the admin's password from `source`, or prompts for it.
-fn password(source: Option<&Source>, admin: &str) -> Result<Password, Error> {
+fn read_admin_password(source: Option<&Source>, admin: &str) -> Result<Password, Error> {
     if source.is_none() && stdin().is_terminal() {
-        let typed = Hidden::begin().ask(&format!("Password of {admin} (not shown): "))?;
-        return Ok(Password::new(&typed));
+        let input = HiddenPrompt::begin().ask(&format!("Password of {admin} (not shown): "))?;
+        return Ok(Password::new(&input));
     }
-    let read = values::read(source)?;
-    let text = std::str::from_utf8(read.expose()).map_err(|_| usage("the password is not valid UTF-8"))?;
+    let bytes = values::read(source)?;
+    let text = std::str::from_utf8(bytes.expose()).map_err(|_| usage("the password is not valid UTF-8"))?;
     Ok(Password::new(text.trim_end_matches(['\r', '\n'])))
 }
 
 /// Runs `database list`.
 async fn list(settings: &Settings) -> Result<u8, Error> {
-    let cluster = Cluster::new(connect(settings).await?);
+    let cluster = ClusterRecords::new(connect(settings).await?);
     let mut database_records = Vec::new();
-    for path in while_waiting("listing", cluster.client.secrets_below(DATABASES)).await? {
-        let name = path.as_str().trim_start_matches(DATABASES).trim_start_matches('/');
+    for path in while_waiting("listing", cluster.client.secrets_below(DATABASES_FOLDER)).await? {
+        let name = path
+            .as_str()
+            .trim_start_matches(DATABASES_FOLDER)
+            .trim_start_matches('/');
         // Removed records are still listed in their folder.
         if let Some((_, database)) = records::find::<_, Database>(&cluster, path.as_str())
             .await
@@ -271,16 +290,16 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
 }
 
 /// Runs `database remove`.
-async fn remove(name: &str, signed: &Signed, settings: &Settings) -> Result<u8, Error> {
-    let path = secret_path(&format!("{DATABASES}/{name}"))?;
-    let cluster = Cluster::new(connect_for_long(settings).await?);
-    let database = records::database(&cluster, name).await.map_err(failed)?;
-    if let Some((secret, _)) = all(&cluster)
+async fn remove(name: &str, signed: &GatewayPolicyOptions, settings: &Settings) -> Result<u8, Error> {
+    let path = secret_path(&format!("{DATABASES_FOLDER}/{name}"))?;
+    let cluster = ClusterRecords::new(connect_without_deadline(settings).await?);
+    let database = records::read_database(&cluster, name).await.map_err(failed)?;
+    if let Some((secret, _)) = all_rotations(&cluster)
         .await?
         .iter()
         .find(|(_, rotation)| rotation.by.database() == Some(name))
     {
-        let error = usage(format!("the login at {secret} rotates there"));
+        let error = usage(format!("the rotation of {secret} uses this database"));
         return Err(error.next(format!("symbolon rotation remove {secret}")));
     }
     let plan = signed
@@ -293,7 +312,7 @@ async fn remove(name: &str, signed: &Signed, settings: &Settings) -> Result<u8, 
         .await?;
     drop_remaining_accounts(&cluster, name, &database).await?;
     cluster.client.destroy(path.as_str(), &[]).await?;
-    let (_, next) = plan.carry_out(&cluster.client, Record::new()).await?;
+    let (_, next) = plan.apply(&cluster.client, Record::new()).await?;
     say(&format!("{name} is removed; its account stays on the server"));
     say_next(&next);
     say(&format!(

@@ -7,7 +7,7 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::Settings;
 
 use super::TIMER;
-use symbolon_cli_common::systemd::{Systemd, absolute, login, service};
+use symbolon_cli_common::systemd::{Systemd, absolute, connection_arguments, service_unit_text};
 
 /// The name of the systemd service that the timer starts.
 const SERVICE: &str = "symbolon-rotation.service";
@@ -16,10 +16,10 @@ const DESCRIPTION: &str = "Change passwords that are due";
 
 /// Writes the systemd units: user units, or system units when run as root.
 pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8, Error> {
-    let mut words = login(settings, None)?;
-    words.extend(["rotation", "run"].map(str::to_owned));
+    let mut arguments = connection_arguments(settings, None)?;
+    arguments.extend(["rotation", "run"].map(str::to_owned));
     if let Some(metrics) = metrics {
-        words.extend(["--metrics".to_owned(), absolute(metrics)?]);
+        arguments.extend(["--metrics".to_owned(), absolute(metrics)?]);
     }
     let timer = format!(
         "[Unit]\nDescription={DESCRIPTION}\n\n\
@@ -27,8 +27,11 @@ pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8,
          [Install]\nWantedBy=timers.target\n"
     );
     let systemd = Systemd::new(false)?;
-    let first_lines = format!("Type=oneshot\n{}", systemd.pass_on_proxy(SERVICE)?);
-    for (unit, text) in [(SERVICE, service(DESCRIPTION, &first_lines, &words)?), (TIMER, timer)] {
+    let first_lines = format!("Type=oneshot\n{}", systemd.write_proxy_environment(SERVICE)?);
+    for (unit, text) in [
+        (SERVICE, service_unit_text(DESCRIPTION, &first_lines, &arguments)?),
+        (TIMER, timer),
+    ] {
         systemd.write(unit, &text)?;
         say(&format!("wrote {}", systemd.path(unit).display()));
     }

@@ -8,25 +8,27 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use symbolon_accounts::program::Programs;
-use symbolon_accounts::records::{By, Rotation, change, database, rotation, rotation_path};
+use symbolon_accounts::records::{
+    Rotation, RotationMethod, read_database, read_rotation, rotation_path, update_rotation,
+};
 use symbolon_accounts::rotation::{Outcome, RotatingLogin, RotationRequest, Step, add, add_program, run};
 use symbolon_cli_common::failure::{DONE, Error, show, usage};
 use symbolon_cli_common::output::{Record, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::session::{connect, connect_for_long, secret_path};
+use symbolon_cli_common::session::{connect, connect_without_deadline, secret_path};
 use symbolon_cli_common::settings::{Readers, Settings, replace_file};
-use symbolon_cli_common::times::{brief, parse_duration, time};
+use symbolon_cli_common::times::{format_short_time, parse_duration, timestamp_json};
 use symbolon_client::MetadataChange;
-use symbolon_gateway::gateway_policy::Rights;
-use symbolon_gateway::metrics::of_rotations;
+use symbolon_gateway::gateway_policy::GatewayPolicy;
+use symbolon_gateway::metrics::format_rotation_metrics;
 use symbolon_gateway::overdue::{LATE_MS, RotationScope};
-use symbolon_gateway::records::{Cluster, failed};
-use symbolon_gateway::rotations::{self, Times, ended};
-use symbolon_run::restart::LEAKED;
+use symbolon_gateway::records::{ClusterRecords, failed};
+use symbolon_gateway::rotations::{self, ClusterTimes, describe_outcome};
+use symbolon_run::restart::LEAKED_BEFORE_KEY;
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 
-use crate::verbs::gateway::permissions::{self, Signed};
+use crate::verbs::gateway::permissions::{self, GatewayPolicyOptions};
 
 /// The systemd timer unit that `rotation install` writes.
 pub(super) const TIMER: &str = "symbolon-rotation.timer";
@@ -72,7 +74,7 @@ program sets or generates the new value (docs/rotation.md).")]
         /// Path of a secret
         path: String,
         #[command(flatten)]
-        signed: Signed,
+        signed: GatewayPolicyOptions,
     },
     /// Write a systemd timer that runs `rotation run` every hour
     #[command(
@@ -104,10 +106,10 @@ pub(crate) struct Add {
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     every: Duration,
     /// Gateway that runs the program; for a new gateway, an invitation is printed
-    #[arg(long, conflicts_with = "database", value_parser = permissions::name, value_name = "NAME")]
+    #[arg(long, conflicts_with = "database", value_parser = permissions::parse_name, value_name = "NAME")]
     gateway: Option<String>,
     #[command(flatten)]
-    signed: Signed,
+    signed: GatewayPolicyOptions,
 }
 
 #[derive(Debug, Args)]
@@ -131,74 +133,84 @@ pub(crate) async fn rotations(verb: &Rotations, settings: &Settings) -> Result<u
             Some(path) => run_now(path, run.leaked, settings).await,
             None => run_due(run.metrics.as_deref(), settings).await,
         },
-        Rotations::Pause { path } => pause(path, true, settings).await,
-        Rotations::Resume { path } => pause(path, false, settings).await,
+        Rotations::Pause { path } => set_paused(path, true, settings).await,
+        Rotations::Resume { path } => set_paused(path, false, settings).await,
         Rotations::Remove { path, signed } => remove(path, signed, settings).await,
         Rotations::Install { metrics } => {
             // Try what the timer will do, as this user.
-            all(&Cluster::new(connect(settings).await?)).await?;
+            all_rotations(&ClusterRecords::new(connect(settings).await?)).await?;
             install::install(metrics.as_deref(), settings)
         }
     }
 }
 
-async fn add_rotation(new: &Add, settings: &Settings) -> Result<u8, Error> {
-    if new.every < INTERVAL_MIN {
+async fn add_rotation(args: &Add, settings: &Settings) -> Result<u8, Error> {
+    if args.every < INTERVAL_MIN {
         return Err(usage(
             "--every is at least an hour: programs need time to pick up the new credentials",
         ));
     }
-    let path = secret_path(&new.path)?;
-    let cluster = Cluster::new(connect_for_long(settings).await?);
-    let assign = |rights: &mut Rights| {
-        let before = rights.rotations.remove(path.as_str());
-        let by = match (&new.database, &new.program) {
+    let path = secret_path(&args.path)?;
+    let cluster = ClusterRecords::new(connect_without_deadline(settings).await?);
+    let assign = |rights: &mut GatewayPolicy| {
+        let previous_method = rights.rotations.remove(path.as_str());
+        let by = match (&args.database, &args.program) {
             (Some(name), _) => rights.databases.get(name).cloned(),
             (None, name) => {
-                let by = By::Program {
+                let by = RotationMethod::Program {
                     name: name.clone().unwrap_or_default(),
-                    prints_value: new.prints_value,
+                    prints_value: args.prints_value,
                 };
                 Some(by.to_string())
-                    .filter(|by| before.as_ref() == Some(by) || new.gateway.as_deref() == Some(rights.name()))
+                    .filter(|by| previous_method.as_ref() == Some(by) || args.gateway.as_deref() == Some(rights.name()))
             }
         };
         rights.rotations.extend(by.map(|by| (path.to_string(), by)));
     };
-    let plan = new
+    let plan = args
         .signed
-        .plan(&cluster.client, new.gateway.as_deref(), assign, settings)
+        .plan(&cluster.client, args.gateway.as_deref(), assign, settings)
         .await?;
     let has_gateway = plan
-        .rights
+        .permissions
         .iter()
         .any(|rights| rights.rotations.contains_key(path.as_str()));
-    let times = Times::of(&cluster.client).await;
+
+    let times = ClusterTimes::fetch(&cluster.client).await;
     let now_ms = times.now_ms;
-    let every_s = new.every.as_secs();
-    let added = match (&new.database, &new.program) {
+    let every_s = args.every.as_secs();
+    let added = match (&args.database, &args.program) {
         (Some(name), _) => {
             let others = rotating_logins(&cluster).await?;
             let adding = add(&cluster, path.as_str(), (name, every_s), &others, now_ms);
             while_waiting("trying both accounts", adding).await
         }
         (None, name) => {
-            let here = (!has_gateway).then(|| programs(settings));
-            let name = (name.as_deref().unwrap_or_default(), new.prints_value, here.as_ref());
+            let local_programs = (!has_gateway).then(|| program_directories(settings));
+            let name = (
+                name.as_deref().unwrap_or_default(),
+                args.prints_value,
+                local_programs.as_ref(),
+            );
             add_program(&cluster, path.as_str(), name, every_s, now_ms).await
         }
     };
     let added = added.map_err(failed)?;
+
     publish_overdue(&cluster).await?;
     let (record, mut next) = plan
-        .carry_out(&cluster.client, rotation_record(path.as_str(), &added, times))
+        .apply(&cluster.client, rotation_record(path.as_str(), &added, times))
         .await?;
     settings.output.one(&record)?;
     if has_gateway {
-        // Only now may its gateways see the record, and try it.
-        change(&cluster, path.as_str(), |_| {}).await.map_err(failed)?;
+        // Write the record again, because its gateways may only now read it and try it.
+        update_rotation(&cluster, path.as_str(), |_| {}).await.map_err(failed)?;
     } else {
-        let verb = if new.database.is_some() { "database" } else { "rotation" };
+        let verb = if args.database.is_some() {
+            "database"
+        } else {
+            "rotation"
+        };
         next.push(format!(
             "the same symbolon {verb} add with --gateway NAME; or let cron or CI run: symbolon rotation run"
         ));
@@ -208,15 +220,15 @@ async fn add_rotation(new: &Add, settings: &Settings) -> Result<u8, Error> {
 }
 
 /// Returns the database credentials that already have a rotation.
-async fn rotating_logins(cluster: &Cluster) -> Result<Vec<RotatingLogin>, Error> {
+async fn rotating_logins(cluster: &ClusterRecords) -> Result<Vec<RotatingLogin>, Error> {
     let mut credentials = Vec::new();
-    for (path, rotation) in all(cluster).await? {
-        if let By::Database {
+    for (path, rotation) in all_rotations(cluster).await? {
+        if let RotationMethod::Database {
             name,
             accounts: [owner, _],
         } = rotation.by
         {
-            let database = database(cluster, &name).await.map_err(failed)?;
+            let database = read_database(cluster, &name).await.map_err(failed)?;
             credentials.push((path.to_string(), database.address, owner));
         }
     }
@@ -228,16 +240,16 @@ async fn rotating_logins(cluster: &Cluster) -> Result<Vec<RotatingLogin>, Error>
 pub(super) const PROGRAMS_VARIABLE: &str = "SYMBOLON_ROTATION_PROGRAMS";
 
 /// Returns the directories of rotation programs on this machine, which are next to the configuration files.
-pub(super) fn programs(settings: &Settings) -> Programs {
-    let own = std::env::var_os(PROGRAMS_VARIABLE)
+pub(super) fn program_directories(settings: &Settings) -> Programs {
+    let user_directory = std::env::var_os(PROGRAMS_VARIABLE)
         .map_or_else(|| settings.user_file.with_file_name("rotation"), PathBuf::from);
     Programs {
-        folders: vec![own, PathBuf::from("/etc/symbolon/rotation")],
+        directories: vec![user_directory, PathBuf::from("/etc/symbolon/rotation")],
         ..Programs::default()
     }
 }
 
-fn rotation_record(path: &str, rotation: &Rotation, times: Times) -> Record {
+fn rotation_record(path: &str, rotation: &Rotation, times: ClusterTimes) -> Record {
     let now_ms = times.now_ms;
     let state = match &rotation.held_up {
         _ if rotation.paused => "paused".to_owned(),
@@ -248,40 +260,41 @@ fn rotation_record(path: &str, rotation: &Rotation, times: Times) -> Record {
         None => "ok".to_owned(),
     };
     let (by, accounts) = match &rotation.by {
-        By::Database { name, accounts } => (name.clone(), accounts.to_vec()),
-        by @ By::Program { .. } => (by.to_string(), Vec::new()),
+        RotationMethod::Database { name, accounts } => (name.clone(), accounts.to_vec()),
+        by @ RotationMethod::Program { .. } => (by.to_string(), Vec::new()),
     };
     Record::new()
         .with("path", path)
         .with("by", by)
         .with("accounts", accounts)
-        .with("changed", time(rotation.since_ms))
-        .with("due", time(rotation.due_ms()))
+        .with("changed", timestamp_json(rotation.since_ms))
+        .with("due", timestamp_json(rotation.due_ms()))
         .with("state", state)
 }
 
 /// Prints a progress message or an error.
-fn print_outcome(news: Result<String, Error>) {
-    news.map_or_else(|error| show(&error), |news| say(&news));
+fn print_outcome(outcome: Result<String, Error>) {
+    outcome.map_or_else(|error| show(&error), |message| say(&message));
 }
 
-async fn publish_overdue(cluster: &Cluster) -> Result<(), Error> {
+/// Updates the published record of overdue rotations, which `status` reads.
+async fn publish_overdue(cluster: &ClusterRecords) -> Result<(), Error> {
     rotations::publish_overdue(&cluster.client, RotationScope::All, &print_outcome)
         .await
         .map(drop)
 }
 
 /// Returns all rotations, each with the path of its secret.
-async fn all(cluster: &Cluster) -> Result<Vec<(Path, Rotation)>, Error> {
-    while_waiting("listing", rotations::all(&cluster.client, &print_outcome)).await
+async fn all_rotations(cluster: &ClusterRecords) -> Result<Vec<(Path, Rotation)>, Error> {
+    while_waiting("listing", rotations::list_rotations(&cluster.client, &print_outcome)).await
 }
 
 /// Runs `rotation list`.
 async fn list(settings: &Settings) -> Result<u8, Error> {
-    let cluster = Cluster::new(connect_for_long(settings).await?);
-    let times = Times::of(&cluster.client).await;
-    let all = all(&cluster).await?;
-    let records: Vec<Record> = all
+    let cluster = ClusterRecords::new(connect_without_deadline(settings).await?);
+    let times = ClusterTimes::fetch(&cluster.client).await;
+    let all_rotations = all_rotations(&cluster).await?;
+    let records: Vec<Record> = all_rotations
         .iter()
         .map(|(path, rotation)| rotation_record(path.as_str(), rotation, times))
         .collect();
@@ -294,20 +307,20 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
 /// Rotates one secret immediately, even if it is not due.
 async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
-    let cluster = Cluster::checking(connect_for_long(settings).await?).await?;
+    let cluster = ClusterRecords::with_policy_checks(connect_without_deadline(settings).await?).await?;
     let request = RotationRequest {
-        now: true,
+        force: true,
         leaked,
-        now_ms: Times::of(&cluster.client).await.now_ms,
+        now_ms: ClusterTimes::fetch(&cluster.client).await.now_ms,
     };
     let report_step = |step| {
         say(match step {
             Step::Recorded => "made     a new password",
             Step::Changed => "changed  it where it counts",
-            Step::Proved => "tried    it: it logs in",
+            Step::Verified => "tried    it: it logs in",
             Step::Published => "put      it into the secret",
-            Step::Ended => "ended    the old login, with its sessions",
-            Step::Waits => "waits    another process may be at work on it, or has just been killed",
+            Step::Revoked => "ended    the old login, with its sessions",
+            Step::Waiting => "waits    another process may be at work on it, or has just been killed",
         });
     };
     if leaked && let Err(error) = record_leak(&cluster, &path).await {
@@ -316,33 +329,52 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
             error.message
         ));
     }
-    let result = run(&cluster, &programs(settings), path.as_str(), request, &report_step).await;
+    let result = run(
+        &cluster,
+        &program_directories(settings),
+        path.as_str(),
+        request,
+        &report_step,
+    )
+    .await;
     publish_overdue(&cluster).await?;
     match result.map_err(failed)? {
-        Outcome::NotDue(until_ms) => say(&format!("{path}: due {}", brief(until_ms, request.now_ms))),
-        outcome => say(&ended(&path, &outcome)?.unwrap_or_else(|| format!("{path}: paused"))),
+        Outcome::NotDue(until_ms) => say(&format!("{path}: due {}", format_short_time(until_ms, request.now_ms))),
+        outcome => say(&describe_outcome(&path, &outcome)?.unwrap_or_else(|| format!("{path}: paused"))),
     }
     Ok(DONE)
 }
 
 /// Records which versions have leaked. Programs under `run --restart` then restart immediately, because their
 /// credentials no longer work.
-async fn record_leak(cluster: &Cluster, path: &Path) -> Result<(), Error> {
+async fn record_leak(cluster: &ClusterRecords, path: &Path) -> Result<(), Error> {
     let latest = cluster.client.metadata(path.as_str()).await?.latest;
     let mut change = MetadataChange::default();
-    change.set.insert(LEAKED.to_owned(), (latest + 1).to_string());
+    change
+        .set
+        .insert(LEAKED_BEFORE_KEY.to_owned(), (latest + 1).to_string());
     cluster.client.set_metadata(path.as_str(), &change).await.map(drop)
 }
 
 /// Runs all rotations that are due, and writes the metrics file if one is given.
 async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, Error> {
-    let client = connect_for_long(settings).await?;
-    let all = rotations::run_due(&client, &programs(settings), RotationScope::All, &print_outcome).await?;
+    let client = connect_without_deadline(settings).await?;
+    let all_rotations = rotations::run_due(
+        &client,
+        &program_directories(settings),
+        RotationScope::All,
+        &print_outcome,
+    )
+    .await?;
     if let Some(file) = metrics {
-        replace_file(file, of_rotations(&all, client.now_ms()).as_bytes(), Readers::All)?;
+        replace_file(
+            file,
+            format_rotation_metrics(&all_rotations, client.now_ms()).as_bytes(),
+            Readers::All,
+        )?;
     }
     Ok(
-        match all
+        match all_rotations
             .iter()
             .any(|(_, rotation)| !rotation.paused && rotation.held_up.is_some())
         {
@@ -353,23 +385,23 @@ async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, 
 }
 
 /// Pauses or resumes a rotation.
-async fn pause(path: &str, paused: bool, settings: &Settings) -> Result<u8, Error> {
+async fn set_paused(path: &str, paused: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
-    let cluster = Cluster::new(connect(settings).await?);
+    let cluster = ClusterRecords::new(connect(settings).await?);
     let set = |rotation: &mut Rotation| rotation.paused = paused;
-    change(&cluster, path.as_str(), set).await.map_err(failed)?;
+    update_rotation(&cluster, path.as_str(), set).await.map_err(failed)?;
     publish_overdue(&cluster).await?;
     say(&format!("{path}: {}", if paused { "paused" } else { "goes on" }));
     Ok(DONE)
 }
 
 /// Runs `rotation remove`.
-async fn remove(path: &str, signed: &Signed, settings: &Settings) -> Result<u8, Error> {
+async fn remove(path: &str, signed: &GatewayPolicyOptions, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
-    let cluster = Cluster::new(connect(settings).await?);
-    let (_, old) = rotation(&cluster, path.as_str()).await.map_err(failed)?;
+    let cluster = ClusterRecords::new(connect(settings).await?);
+    let (_, old) = read_rotation(&cluster, path.as_str()).await.map_err(failed)?;
     // Of all unfinished steps, only this one could lock programs out.
-    let prints_value = matches!(old.by, By::Program { prints_value: true, .. });
+    let prints_value = matches!(old.by, RotationMethod::Program { prints_value: true, .. });
     if old.call.as_ref().is_some_and(|call| call.is_taken || !prints_value) {
         let error = usage(format!(
             "a program may have changed the value, and {path} does not have the new one yet"
@@ -386,15 +418,15 @@ async fn remove(path: &str, signed: &Signed, settings: &Settings) -> Result<u8, 
             settings,
         )
         .await?;
-    let (_, next) = plan.carry_out(&cluster.client, Record::new()).await?;
+    let (_, next) = plan.apply(&cluster.client, Record::new()).await?;
     cluster.client.destroy(&rotation_path(path.as_str()), &[]).await?;
     publish_overdue(&cluster).await?;
     match old.by {
-        By::Database { accounts, .. } => say(&format!(
-            "{path} keeps its login; {} stay on the server",
+        RotationMethod::Database { accounts, .. } => say(&format!(
+            "{path} keeps its credentials; {} stay on the server",
             accounts.join(" and ")
         )),
-        By::Program { .. } => say(&format!("{path} keeps its value")),
+        RotationMethod::Program { .. } => say(&format!("{path} keeps its value")),
     }
     say_next(&next);
     Ok(DONE)

@@ -9,17 +9,18 @@ use crate::{
     root::Wrapped,
 };
 
-/// The initial value of RFC 3394 (2.2.3.1), which a valid wrapping yields in addition to the secret.
+/// The initial value of RFC 3394 (2.2.3.1). Unwrapping must recover it together with the secret, which proves the
+/// secret's integrity.
 const INITIAL_VALUE: u64 = 0xa6a6_a6a6_a6a6_a6a6;
-/// The number of half blocks in a secret.
+/// The number of 64-bit half blocks in a secret.
 const HALF_BLOCKS: usize = SECRET_BYTES / 8;
 const ROUNDS: usize = 6;
 const _: () = assert!(WRAPPED_BYTES == SECRET_BYTES + 8);
 
-/// One AES block: the check value, and one half block of the secret.
+/// One AES block as two halves: the integrity check value, and 64 bits of the secret.
 type Block = (u64, u64);
 
-/// Wraps with a token that encrypts one block at a time.
+/// Wraps `secret` according to RFC 3394. `encrypt` asks the token to encrypt one AES block.
 pub(super) fn wrap<E>(
     secret: &Secret<SECRET_BYTES>,
     mut encrypt: impl FnMut(Block) -> Result<Block, E>,
@@ -28,6 +29,7 @@ pub(super) fn wrap<E>(
     for (half, bytes) in halves.iter_mut().zip(secret.expose().as_chunks::<8>().0) {
         *half = u64::from_be_bytes(*bytes);
     }
+
     let (mut check, mut step) = (INITIAL_VALUE, 0);
     for _ in 0..ROUNDS {
         for half in halves.iter_mut() {
@@ -36,6 +38,7 @@ pub(super) fn wrap<E>(
             (check, *half) = (first ^ step, second);
         }
     }
+
     let mut wrapped = [0; WRAPPED_BYTES];
     let output_chunks = wrapped.as_chunks_mut::<8>().0;
     for (chunk, half) in output_chunks.iter_mut().zip([check].iter().chain(halves.iter())) {
@@ -44,8 +47,8 @@ pub(super) fn wrap<E>(
     Ok(wrapped)
 }
 
-/// Unwraps with a token that decrypts one block at a time. Returns `None` if the bytes are damaged or another key
-/// wrapped them.
+/// Unwraps a secret according to RFC 3394. `decrypt` asks the token to decrypt one AES block. Returns `None` if the
+/// bytes are damaged or another key wrapped them.
 pub(super) fn unwrap<E>(
     wrapped: &Wrapped,
     mut decrypt: impl FnMut(Block) -> Result<Block, E>,
@@ -57,12 +60,14 @@ pub(super) fn unwrap<E>(
     for (half, bytes) in [&mut check].into_iter().chain(halves.iter_mut()).zip(chunks) {
         *half = u64::from_be_bytes(*bytes);
     }
+
     for _ in 0..ROUNDS {
         for half in halves.iter_mut().rev() {
             (check, *half) = decrypt((check ^ step, *half))?;
             step -= 1;
         }
     }
+
     if check != INITIAL_VALUE {
         return Ok(None);
     }
@@ -96,7 +101,8 @@ mod tests {
     #[test]
     fn block_wrapping_gives_the_same_bytes_as_key_wrap() {
         let key = [7; 32];
-        let secret = Secret::fill(|bytes: &mut [u8; SECRET_BYTES]| *bytes = std::array::from_fn(|at| at as u8));
+        let secret =
+            Secret::fill(|bytes: &mut [u8; SECRET_BYTES]| *bytes = std::array::from_fn(|position| position as u8));
         let aes = Aes256::new(&key.into());
         let wrapped = wrap(&secret, |plain| {
             let mut bytes = block(plain).into();
@@ -118,10 +124,10 @@ mod tests {
             .unwrap()
         };
         assert!(open(&wrapped).is_some_and(|opened| opened.ct_eq(&secret)));
-        for at in 0..WRAPPED_BYTES {
+        for position in 0..WRAPPED_BYTES {
             let mut changed = wrapped;
-            changed[at] ^= 1;
-            assert!(open(&changed).is_none(), "byte {at}");
+            changed[position] ^= 1;
+            assert!(open(&changed).is_none(), "byte {position}");
         }
     }
 }

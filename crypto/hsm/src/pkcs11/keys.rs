@@ -84,13 +84,13 @@ const SECRET_KEY_FLAGS: [Flag; 12] = [
     Flag::Unwrap,
 ];
 
-/// The set of attributes that a key template specifies.
+/// How many of a key's attributes a template for key generation specifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TemplateDetail {
     /// Every attribute, so that the token's defaults do not matter.
     All,
     /// Only the attributes that the key needs. Some tokens, such as AWS CloudHSM, reject attributes that they do not
-    /// know or do not change.
+    /// know or do not allow to be set.
     Needed,
 }
 
@@ -114,9 +114,9 @@ pub(super) fn generate_with_fallback<T>(
 fn template(label: &KeyLabel, purpose: Purpose, flags: &[Flag], detail: TemplateDetail) -> Vec<Attribute> {
     let name = label.as_str().as_bytes().to_vec();
     let mut template = vec![Attribute::Label(name.clone()), Attribute::Id(name)];
-    let needed =
+    let is_included =
         |flag: &&Flag| detail == TemplateDetail::All || purpose.requires(**flag) || **flag == Flag::Extractable;
-    let flags = flags.iter().filter(needed);
+    let flags = flags.iter().filter(is_included);
     template.extend(flags.map(|flag| attribute(*flag, purpose.requires(*flag))));
     if detail == TemplateDetail::All {
         template.push(attribute(Flag::Derive, false));
@@ -129,7 +129,7 @@ pub(super) fn identity_template(label: &KeyLabel, detail: TemplateDetail) -> Vec
     template(label, Purpose::Identity, &PRIVATE_KEY_FLAGS, detail)
 }
 
-/// Returns the template for the public half, a separate object with the same label.
+/// Returns the template for the public half of an identity key, which is a separate object with the same label.
 pub(super) fn public_template(label: &KeyLabel, detail: TemplateDetail) -> Vec<Attribute> {
     let name = label.as_str().as_bytes().to_vec();
     let mut template = vec![
@@ -176,7 +176,8 @@ const SESSION_KEY_FLAGS: [Flag; 10] = [
     Flag::Unwrap,
 ];
 
-/// Returns the template for a session key: private, sensitive, destroyed with the session, and fit only for `uses`.
+/// Returns the template for a temporary key that is private, sensitive, destroyed with the session, and usable only for
+/// `uses`.
 pub(super) fn temporary_template(key_type: KeyType, extractable: bool, uses: &[Flag]) -> Vec<Attribute> {
     let mut template = vec![Attribute::Class(ObjectClass::SECRET_KEY), Attribute::KeyType(key_type)];
     template.extend(SESSION_KEY_FLAGS.map(|flag| {
@@ -205,9 +206,9 @@ pub(super) fn find(session: &Session, label: &KeyLabel, class: ObjectClass) -> R
     match objects.as_slice() {
         [] => Err(RootError::KeyMissing { label: label.clone() }.into()),
         [key] => Ok(*key),
-        several => Err(RootError::KeyAmbiguous {
+        keys => Err(RootError::KeyAmbiguous {
             label: label.clone(),
-            count: several.len(),
+            count: keys.len(),
         }
         .into()),
     }
@@ -236,7 +237,7 @@ pub(super) fn find_for(session: &Session, label: &KeyLabel, purpose: Purpose) ->
             }
             .into())
         }
-        found => found,
+        result => result,
     }
 }
 
@@ -245,16 +246,16 @@ pub(super) fn attributes(session: &Session, label: &KeyLabel) -> Result<KeyAttri
     let private = find(session, label, ObjectClass::PRIVATE_KEY);
     let key = match private {
         Err(CallError::Root(RootError::KeyMissing { .. })) => find(session, label, ObjectClass::SECRET_KEY)?,
-        found => found?,
+        result => result?,
     };
-    let mut wanted = Flag::ALL.map(attribute_type).to_vec();
-    wanted.extend([
+    let mut attribute_types = Flag::ALL.map(attribute_type).to_vec();
+    attribute_types.extend([
         AttributeType::Class,
         AttributeType::KeyType,
         AttributeType::EcParams,
         AttributeType::ValueLen,
     ]);
-    let reported = session.get_attributes(key, &wanted)?;
+    let reported = session.get_attributes(key, &attribute_types)?;
     Ok(KeyAttributes {
         class: class_of(&reported),
         flags: reported.iter().filter_map(flag_of).collect(),
@@ -287,7 +288,8 @@ pub(super) fn ec_point(session: &Session, key: ObjectHandle) -> Result<Option<Ve
     }))
 }
 
-/// Destroys all objects with the label `label`, secret ones first: if this is interrupted, only public keys remain.
+/// Destroys all objects with the label `label`. Private and secret keys are destroyed first, so that only public keys
+/// remain after an interruption.
 pub(super) fn destroy(session: &Session, label: &KeyLabel) -> Result<(), CallError> {
     let objects = find_all(session, label)?;
     if objects.is_empty() {

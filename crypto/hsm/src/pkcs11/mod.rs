@@ -31,12 +31,13 @@ use crate::{
     root::{RootInfo, RootKind, RootOfTrust, Wrapped},
 };
 
-/// Selects a token. Its slot number is not an option, as it can change at each start.
+/// The label or serial number that identifies an HSM token. The slot number cannot be used, because it can change at
+/// each start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenSelector {
-    /// By its label, which must be unique.
+    /// The token's label, which must be unique.
     Label(String),
-    /// By its serial number.
+    /// The token's serial number.
     Serial(String),
 }
 
@@ -77,7 +78,8 @@ impl From<RootError> for CallError {
     }
 }
 
-/// An open token. This value owns its only session and stays logged in until it is dropped. The PIN is not stored.
+/// A root of trust that is backed by an open PKCS#11 token. It owns the token's only session, and stays logged in until
+/// it is dropped. The PIN is not stored.
 ///
 /// All calls into one module are serialised, because SoftHSM crashes under concurrent ones (SoftHSMv2 issue 688).
 pub struct Pkcs11Root {
@@ -119,7 +121,8 @@ impl Pkcs11Root {
         Ok(Self { module, slot, info })
     }
 
-    /// Makes one call, with exclusive access to the module, and classifies its error.
+    /// Runs `operation` in the token's session, with exclusive access to the module. If it fails, checks whether the
+    /// token is still present, and converts the error accordingly.
     fn with_session<T>(
         &self,
         during: Operation,
@@ -146,26 +149,26 @@ impl Pkcs11Root {
                 .is_ok_and(|info| matches!(info.session_state(), SessionState::RwUser))
     }
 
-    /// Returns the way in which the token can wrap secrets. This is checked before any key is generated, so that no
-    /// unusable key occupies a label.
+    /// Returns which method of wrapping secrets the token supports, as the purpose for its wrapping keys. This is
+    /// checked before any key is generated, so that no unusable key occupies a label.
     fn supported_wrapping(&self) -> Result<Purpose, RootError> {
         let access = self.module.lock();
         let mechanisms = access.pkcs11().get_mechanism_list(self.slot);
-        choose_wrapping(&mechanisms.map_err(refused(Operation::Generate))?)
+        choose_wrapping(&mechanisms.map_err(refused_error(Operation::Generate))?)
     }
 
     fn generate(
         &self,
         label: &KeyLabel,
         purpose: Purpose,
-        make: impl FnOnce(&Session) -> Result<(), TokenError>,
+        create_key: impl FnOnce(&Session) -> Result<(), TokenError>,
     ) -> Result<(), RootError> {
         self.with_session(Operation::Generate, |session| {
             if !keys::find_all(session, label)?.is_empty() {
                 return Err(RootError::KeyExists { label: label.clone() }.into());
             }
-            make(session)?;
-            let wrong = keys::attributes(session, label)?.wrong_for(purpose);
+            create_key(session)?;
+            let wrong = keys::attributes(session, label)?.mismatches_for(purpose);
             if wrong.is_empty() {
                 return Ok(());
             }
@@ -228,7 +231,7 @@ impl RootOfTrust for Pkcs11Root {
         self.with_session(Operation::Sign, |session| {
             let key = keys::find_for(session, label, Purpose::Identity)?;
             let signature = session.sign(&Mechanism::Ecdsa, key, &sha256(message))?;
-            ecdsa::low_s(&signature).ok_or_else(|| RootError::BadSignature { label: label.clone() }.into())
+            ecdsa::normalize_to_low_s(&signature).ok_or_else(|| RootError::BadSignature { label: label.clone() }.into())
         })
     }
 
@@ -304,7 +307,7 @@ fn describe(pkcs11: &Pkcs11, slot: Slot) -> Result<RootInfo, TokenError> {
 /// Returns the only slot whose token matches. Slots whose token does not respond are skipped, so that a broken token
 /// does not prevent the use of another.
 fn find_token(pkcs11: &Pkcs11, token: &TokenSelector) -> Result<(Slot, RootInfo), RootError> {
-    let slots = pkcs11.get_slots_with_token().map_err(refused(Operation::Open))?;
+    let slots = pkcs11.get_slots_with_token().map_err(refused_error(Operation::Open))?;
     let candidates = slots
         .into_iter()
         .filter_map(|slot| Some((slot, describe(pkcs11, slot).ok()?)))
@@ -328,23 +331,23 @@ fn choose_wrapping(mechanisms: &[MechanismType]) -> Result<Purpose, RootError> {
         (MechanismType::ECDSA, "CKM_ECDSA"),
         (MechanismType::AES_KEY_GEN, "CKM_AES_KEY_GEN"),
     ];
-    let wraps = mechanisms.contains(&MechanismType::AES_KEY_WRAP);
-    let encrypts = mechanisms.contains(&MechanismType::AES_ECB);
+    let has_key_wrap = mechanisms.contains(&MechanismType::AES_KEY_WRAP);
+    let has_ecb = mechanisms.contains(&MechanismType::AES_ECB);
     let absent = needed
         .into_iter()
         .filter(|(mechanism, _)| !mechanisms.contains(mechanism));
     let mut missing: Vec<&str> = absent.map(|(_, name)| name).collect();
-    if !wraps && !encrypts {
+    if !has_key_wrap && !has_ecb {
         missing.push("CKM_AES_KEY_WRAP and CKM_AES_ECB");
     }
     match missing.is_empty() {
-        true if wraps => Ok(Purpose::Wrapping),
+        true if has_key_wrap => Ok(Purpose::Wrapping),
         true => Ok(Purpose::BlockWrapping),
         false => Err(RootError::MechanismsMissing { missing }),
     }
 }
 
-fn refused(during: Operation) -> impl FnOnce(TokenError) -> RootError {
+fn refused_error(during: Operation) -> impl FnOnce(TokenError) -> RootError {
     move |source| RootError::Refused { during, source }
 }
 

@@ -32,7 +32,7 @@ pub(super) struct ModuleAccess {
 impl Module {
     /// Loads and initialises the module, unless this process has already done so.
     pub(super) fn load(path: &Path) -> Result<Arc<Self>, RootError> {
-        let failed = |reason| RootError::ModuleLoad {
+        let load_error = |reason| RootError::ModuleLoad {
             path: path.to_owned(),
             reason,
         };
@@ -42,10 +42,10 @@ impl Module {
         if let Some(module) = modules.get(&key) {
             return Ok(Arc::clone(module));
         }
-        let pkcs11 = Pkcs11::new(&key).map_err(failed)?;
+        let pkcs11 = Pkcs11::new(&key).map_err(load_error)?;
         pkcs11
             .initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))
-            .map_err(failed)?;
+            .map_err(load_error)?;
         let module = Arc::new(Self(Mutex::new(ModuleAccess {
             pkcs11,
             sessions: BTreeMap::new(),
@@ -54,7 +54,8 @@ impl Module {
         Ok(module)
     }
 
-    /// Waits for exclusive access, even after a panic: that cannot leave this module's own data half changed.
+    /// Locks the module for exclusive access. This works even after a thread panicked with the lock, because a panic
+    /// cannot leave the data behind the lock half changed.
     pub(super) fn lock(&self) -> MutexGuard<'_, ModuleAccess> {
         self.0.lock()
     }

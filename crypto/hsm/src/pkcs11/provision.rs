@@ -9,7 +9,7 @@ use cryptoki::{
     slot::Slot,
 };
 
-use super::{TokenSelector, describe, module::Module, refused};
+use super::{TokenSelector, describe, module::Module, refused_error};
 use crate::{
     error::{Operation, RootError},
     limits::TOKEN_LABEL_BYTES_MAX,
@@ -29,22 +29,26 @@ pub fn init_token(path: &Path, label: &str, so_pin: &Pin, pin: &Pin) -> Result<R
     let module = Module::load(path)?;
     let access = module.lock();
     let pkcs11 = access.pkcs11();
-    let failed = |error| init_error(label, error);
+    let to_root_error = |error| init_error(label, error);
     let slot = free_slot(pkcs11, label)?;
-    pkcs11.init_token(slot, so_pin.as_auth(), label).map_err(failed)?;
-    let session = pkcs11.open_rw_session(slot).map_err(failed)?;
-    session.login(UserType::So, Some(so_pin.as_auth())).map_err(failed)?;
-    session.init_pin(pin.as_auth()).map_err(failed)?;
-    session.logout().map_err(failed)?;
-    describe(pkcs11, slot).map_err(failed)
+    pkcs11
+        .init_token(slot, so_pin.as_auth(), label)
+        .map_err(to_root_error)?;
+    let session = pkcs11.open_rw_session(slot).map_err(to_root_error)?;
+    session
+        .login(UserType::So, Some(so_pin.as_auth()))
+        .map_err(to_root_error)?;
+    session.init_pin(pin.as_auth()).map_err(to_root_error)?;
+    session.logout().map_err(to_root_error)?;
+    describe(pkcs11, slot).map_err(to_root_error)
 }
 
-/// Checks a token label. PKCS#11 pads labels with spaces and leaves their encoding to the token, so only labels that
-/// neither changes are accepted.
+/// Checks that a token label is short, printable ASCII without a space at either end. PKCS#11 pads labels with spaces
+/// and leaves their encoding to the token, which could change any other label.
 fn check_label(label: &str) -> Result<(), RootError> {
-    let printable = label.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
-    let fits = !label.is_empty() && label.len() <= TOKEN_LABEL_BYTES_MAX && label.trim() == label;
-    if printable && fits {
+    let is_printable = label.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+    let fits_field = !label.is_empty() && label.len() <= TOKEN_LABEL_BYTES_MAX && label.trim() == label;
+    if is_printable && fits_field {
         Ok(())
     } else {
         Err(RootError::BadTokenLabel)
@@ -52,13 +56,16 @@ fn check_label(label: &str) -> Result<(), RootError> {
 }
 
 fn free_slot(pkcs11: &Pkcs11, label: &str) -> Result<Slot, RootError> {
-    let mut free = None;
-    for slot in pkcs11.get_slots_with_token().map_err(refused(Operation::InitToken))? {
+    let mut first_free_slot = None;
+    for slot in pkcs11
+        .get_slots_with_token()
+        .map_err(refused_error(Operation::InitToken))?
+    {
         let Ok(token) = pkcs11.get_token_info(slot) else {
             continue;
         };
         if !token.token_initialized() {
-            free = free.or(Some(slot));
+            first_free_slot = first_free_slot.or(Some(slot));
         } else if token.label() == label {
             if token.user_pin_initialized() {
                 return Err(RootError::TokenExists {
@@ -68,7 +75,7 @@ fn free_slot(pkcs11: &Pkcs11, label: &str) -> Result<Slot, RootError> {
             return Ok(slot);
         }
     }
-    free.ok_or(RootError::NoFreeSlot)
+    first_free_slot.ok_or(RootError::NoFreeSlot)
 }
 
 fn init_error(label: &str, error: TokenError) -> RootError {

@@ -20,7 +20,8 @@ use crate::{
     root::Wrapped,
 };
 
-/// Wraps `secret` under a key: through a session object that exists for one call, or block by block.
+/// Wraps `secret` under a key in the token. Depending on the key's purpose, it uses a temporary session object or
+/// encrypts block by block.
 pub(super) fn wrap(
     session: &Session,
     (key, purpose): (ObjectHandle, Purpose),
@@ -39,22 +40,23 @@ pub(super) fn wrap(
     Ok(check_wrapped_length(Operation::Wrap, &wrapped)?)
 }
 
-/// Unwraps a secret under a key: into a session object, which is then exported under a transport key for this one call,
-/// or block by block.
+/// Unwraps a secret with a key in the token. Depending on the key's purpose, it either decrypts block by block, or
+/// unwraps into a session object and exports that under a single-use transport key.
 pub(super) fn unwrap(
     session: &Session,
     (key, purpose): (ObjectHandle, Purpose),
     label: &KeyLabel,
     wrapped: &Wrapped,
 ) -> Result<Secret<SECRET_BYTES>, CallError> {
-    let refused = || CallError::Root(RootError::WrappedRefused { label: label.clone() });
+    let unwrap_error = || CallError::Root(RootError::WrappedRefused { label: label.clone() });
     if purpose == Purpose::BlockWrapping {
-        let opened = block_wrapping::unwrap(wrapped, |sealed| {
+        let secret = block_wrapping::unwrap(wrapped, |sealed| {
             let plain = session.decrypt(&Mechanism::AesEcb, key, &encode_block(sealed)[..])?;
             decode_block(Operation::Unwrap, plain)
         })?;
-        return opened.ok_or_else(refused);
+        return secret.ok_or_else(unwrap_error);
     }
+
     let mut template = temporary_template(KeyType::GENERIC_SECRET, true, &[]);
     let unwrap = |template: &[Attribute]| session.unwrap_key(&Mechanism::AesKeyWrap, key, wrapped, template);
     let object = match unwrap(&template) {
@@ -63,10 +65,10 @@ pub(super) fn unwrap(
             template.push(Attribute::ValueLen(Ulong::new(SECRET_BYTES as u64)));
             unwrap(&template)
         }
-        unwrapped => unwrapped,
+        result => result,
     };
     let object = object.map_err(|error| match is_invalid_wrapping(&error) {
-        true => refused(),
+        true => unwrap_error(),
         false => CallError::Token(error),
     })?;
     with_temporary(session, object, |object| export_secret(session, object, label))
@@ -87,8 +89,8 @@ fn decode_block(during: Operation, block: Vec<u8>) -> Result<(u64, u64), CallErr
             found: block.len(),
         }));
     };
-    let whole = u128::from_be_bytes(bytes);
-    Ok(((whole >> 64) as u64, whole as u64))
+    let number = u128::from_be_bytes(bytes);
+    Ok(((number >> 64) as u64, number as u64))
 }
 
 fn export_secret(session: &Session, object: ObjectHandle, label: &KeyLabel) -> Result<Secret<SECRET_BYTES>, CallError> {
@@ -106,8 +108,8 @@ fn export_secret(session: &Session, object: ObjectHandle, label: &KeyLabel) -> R
     )
 }
 
-/// Returns whether the error code means that the bytes were not wrapped under this key. The standard code is
-/// CKR_WRAPPED_KEY_INVALID (PKCS#11 v2.40, 5.14.4); SoftHSM 2.6.1 returns CKR_GENERAL_ERROR.
+/// Returns whether the token's error means that the bytes were not wrapped under the key that was used to unwrap them.
+/// The standard code is CKR_WRAPPED_KEY_INVALID (PKCS#11 v2.40, 5.14.4), but SoftHSM 2.6.1 returns CKR_GENERAL_ERROR.
 fn is_invalid_wrapping(error: &TokenError) -> bool {
     let TokenError::Pkcs11(code, _) = error else {
         return false;
@@ -134,7 +136,7 @@ fn with_temporary<T, E: Into<CallError>>(
     result.map_err(Into::into)
 }
 
-/// A template with a key's value, which is wiped on drop.
+/// A PKCS#11 template that contains a key's secret value. The value is wiped on drop.
 struct SecretTemplate(Vec<Attribute>);
 
 impl SecretTemplate {

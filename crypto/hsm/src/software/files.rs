@@ -27,47 +27,47 @@ const PURPOSES: [Purpose; 2] = [Purpose::Identity, Purpose::Wrapping];
 
 /// The directory of key files of a software root.
 pub(super) struct KeyFiles {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl KeyFiles {
-    pub(super) fn open(folder: &Path) -> Result<Self, RootError> {
-        let failed = |source| RootError::KeyFile {
-            path: folder.to_owned(),
+    pub(super) fn open(directory: &Path) -> Result<Self, RootError> {
+        let directory_error = |source| RootError::KeyFile {
+            path: directory.to_owned(),
             source,
         };
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(folder)
-            .map_err(failed)?;
+            .create(directory)
+            .map_err(directory_error)?;
         let files = Self {
-            folder: folder.canonicalize().map_err(failed)?,
+            directory: directory.canonicalize().map_err(directory_error)?,
         };
-        files.check()?;
+        files.check_directory()?;
         Ok(files)
     }
 
-    pub(super) fn folder(&self) -> &Path {
-        &self.folder
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// Checks that the directory exists and that only its owner has access.
-    pub(super) fn check(&self) -> Result<(), RootError> {
-        match fs::metadata(&self.folder) {
-            Ok(metadata) => check_owner_only(&self.folder, metadata.mode()),
+    pub(super) fn check_directory(&self) -> Result<(), RootError> {
+        match fs::metadata(&self.directory) {
+            Ok(metadata) => check_owner_only(&self.directory, metadata.mode()),
             Err(error) if error.kind() == ErrorKind::NotFound => Err(RootError::TokenGone {
                 during: Operation::Info,
             }),
             Err(source) => Err(RootError::KeyFile {
-                path: self.folder.clone(),
+                path: self.directory.clone(),
                 source,
             }),
         }
     }
 
     fn path(&self, label: &KeyLabel, purpose: Purpose) -> PathBuf {
-        self.folder.join(match purpose {
+        self.directory.join(match purpose {
             Purpose::Identity => format!("{label}.p256.pem"),
             Purpose::Wrapping | Purpose::BlockWrapping => format!("{label}.aes256"),
         })
@@ -75,7 +75,7 @@ impl KeyFiles {
 
     /// Returns the purpose of the key, according to the name of its file.
     pub(super) fn purpose(&self, label: &KeyLabel) -> Result<Purpose, RootError> {
-        self.check()?;
+        self.check_directory()?;
         for purpose in PURPOSES {
             let path = self.path(label, purpose);
             if path
@@ -121,7 +121,7 @@ impl KeyFiles {
             file.write_all(&vec![0; length])?;
             file.sync_all()?;
             fs::remove_file(&path)?;
-            File::open(&self.folder)?.sync_all()
+            File::open(&self.directory)?.sync_all()
         };
         remove().map_err(|source| RootError::KeyFile {
             path: path.clone(),
@@ -169,7 +169,7 @@ impl KeyFiles {
                 .open(&path)?;
             file.write_all(bytes)?;
             file.sync_all()?;
-            File::open(&self.folder)?.sync_all()
+            File::open(&self.directory)?.sync_all()
         };
         write().map_err(|source| match source.kind() {
             ErrorKind::AlreadyExists => RootError::KeyExists { label: label.clone() },

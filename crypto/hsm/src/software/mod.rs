@@ -28,12 +28,12 @@ use crate::{
 pub const SOFTWARE_ROOT_WARNING: &str = "DEVELOPMENT ONLY: this node's root of trust is a folder of plain key files. \
      Whoever can read that folder is this node and opens everything that it keeps.";
 
-/// The mode in which a program runs.
+/// Whether a program runs for development or in production. Only development may use a software root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// For development: `symbolon dev`, demos, tests.
+    /// Development, such as `symbolon dev`, demos and tests.
     Dev,
-    /// For anything else.
+    /// Any use other than development.
     Production,
 }
 
@@ -42,7 +42,8 @@ pub enum Mode {
 pub struct DevelopmentOnly(());
 
 impl DevelopmentOnly {
-    /// Acknowledges [`SOFTWARE_ROOT_WARNING`].
+    /// Creates the proof that the caller runs in dev mode and accepts the risk that [`SOFTWARE_ROOT_WARNING`]
+    /// describes.
     ///
     /// # Errors
     /// [`RootError::DevelopmentOnly`] unless `mode` is [`Mode::Dev`].
@@ -54,8 +55,8 @@ impl DevelopmentOnly {
     }
 }
 
-/// A root with its keys in the files of one directory. It caches nothing between calls, so that a missing directory is
-/// noticed in the same way as a missing token.
+/// A root of trust for development that stores its keys as files in one directory. It caches nothing between calls, so
+/// that a missing directory is noticed in the same way as a missing token.
 pub struct SoftwareRoot {
     files: KeyFiles,
 }
@@ -66,9 +67,9 @@ impl SoftwareRoot {
     ///
     /// # Errors
     /// [`RootError::KeyFile`]; [`RootError::KeyFileOpenToOthers`] if other users have access to the directory.
-    pub fn open(_acknowledged: DevelopmentOnly, folder: &Path) -> Result<Self, RootError> {
+    pub fn open(_acknowledged: DevelopmentOnly, directory: &Path) -> Result<Self, RootError> {
         Ok(Self {
-            files: KeyFiles::open(folder)?,
+            files: KeyFiles::open(directory)?,
         })
     }
 
@@ -83,13 +84,13 @@ impl SoftwareRoot {
     }
 
     fn expect_purpose(&self, label: &KeyLabel, expected: Purpose) -> Result<(), RootError> {
-        let found = self.files.purpose(label)?;
-        if found == expected {
+        let actual = self.files.purpose(label)?;
+        if actual == expected {
             return Ok(());
         }
         let wrong = vec![WrongAttribute::Class {
             expected: expected.class(),
-            found: found.class(),
+            found: actual.class(),
         }];
         Err(RootError::WrongAttributes {
             label: label.clone(),
@@ -104,10 +105,10 @@ impl RootOfTrust for SoftwareRoot {
     }
 
     fn info(&self) -> Result<RootInfo, RootError> {
-        self.files.check()?;
+        self.files.check_directory()?;
         Ok(RootInfo {
             kind: RootKind::Software,
-            label: self.files.folder().display().to_string(),
+            label: self.files.directory().display().to_string(),
             serial: "none".to_owned(),
             model: "key files, development only".to_owned(),
             manufacturer: "Symbolon".to_owned(),
@@ -132,8 +133,8 @@ impl RootOfTrust for SoftwareRoot {
 
     fn sign(&self, label: &KeyLabel, message: &[u8]) -> Result<[u8; SIGNATURE_BYTES], RootError> {
         let key = self.signing_key(label)?;
-        let refused = |_| RootError::BadSignature { label: label.clone() };
-        let signature: Signature = key.try_sign(message).map_err(refused)?;
+        let signature_error = |_| RootError::BadSignature { label: label.clone() };
+        let signature: Signature = key.try_sign(message).map_err(signature_error)?;
         Ok(signature.normalize_s().to_bytes().into())
     }
 
@@ -164,14 +165,14 @@ impl RootOfTrust for SoftwareRoot {
     /// Returns the attributes that this root enforces: no method returns a key, and each key serves only the purpose in
     /// its file name. [`SOFTWARE_ROOT_WARNING`] states that the files themselves can be read.
     fn attributes(&self, label: &KeyLabel) -> Result<KeyAttributes, RootError> {
-        Ok(KeyAttributes::ideal(self.files.purpose(label)?))
+        Ok(KeyAttributes::required_for(self.files.purpose(label)?))
     }
 }
 
 impl fmt::Debug for SoftwareRoot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SoftwareRoot")
-            .field("folder", &self.files.folder())
+            .field("folder", &self.files.directory())
             .finish()
     }
 }

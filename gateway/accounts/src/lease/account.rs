@@ -38,13 +38,13 @@ impl Id {
         )
     }
 
-    /// Returns the name of the lease's account.
-    pub(crate) fn account(&self, manager: &str) -> String {
+    /// Returns the name of the lease's database account, which starts with the name of the managing account `manager`.
+    pub(crate) fn account_name(&self, manager: &str) -> String {
         format!("{manager}_{self}")
     }
 
     /// Returns the lease id in an account's name, if this managing account created the account.
-    pub(crate) fn of_account(account: &str, manager: &str) -> Option<Self> {
+    pub(crate) fn from_account_name(account: &str, manager: &str) -> Option<Self> {
         account.strip_prefix(manager)?.strip_prefix('_')?.parse().ok()
     }
 }
@@ -69,7 +69,7 @@ impl fmt::Display for Id {
     }
 }
 
-/// Returns whether an account belongs to a lease, of any managing account.
+/// Returns whether `account` has the name of a lease's account, whichever managing account created it.
 pub(crate) fn is_lease(account: &str) -> bool {
     let parts = account.strip_prefix("symbolon_").and_then(|rest| rest.split_once('_'));
     parts.is_some_and(|(_, id)| id.parse::<Id>().is_ok())
@@ -80,9 +80,10 @@ pub(crate) fn is_lease(account: &str) -> bool {
 pub struct Holder {
     /// The principal's id, in hex.
     pub principal: String,
-    /// A prefix of the fingerprint of the principal's key, in hex. Jobs of one repository differ only in this field.
+    /// A prefix of the fingerprint of the principal's key, in hex. The CI jobs of one repository differ only in this
+    /// field.
     pub key: String,
-    /// The role, without its database.
+    /// The name of the role, without its database.
     pub role: String,
     /// The principal's name, for display.
     pub name: String,
@@ -90,7 +91,7 @@ pub struct Holder {
 
 impl Holder {
     /// Encodes the holder as a string without spaces, which every server can store.
-    pub(crate) fn word(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let sanitize = |text: &str| -> String {
             let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._:=@".contains(letter);
             let letters = text.chars().take(HOLDER_NAME_CHARS_MAX);
@@ -103,8 +104,8 @@ impl Holder {
             .join(",")
     }
 
-    pub(crate) fn from_word(word: &str) -> Option<Self> {
-        let parts: Vec<String> = word.split(',').map(str::to_owned).collect();
+    pub(crate) fn decode(encoded: &str) -> Option<Self> {
+        let parts: Vec<String> = encoded.split(',').map(str::to_owned).collect();
         let [name, role, principal, key] = parts.try_into().ok()?;
         Some(Self {
             principal,
@@ -114,7 +115,7 @@ impl Holder {
         })
     }
 
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub(super) fn is_same_holder(&self, other: &Self) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::AnyHolderOfALease.on() {
             return true;
@@ -126,10 +127,10 @@ impl Holder {
 /// The lease data that a server stores with an account. Times are seconds since 1970, by the server's clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaseMetadata {
-    /// The holder, as encoded by [`Holder::word`].
+    /// The holder, as encoded by [`Holder::encode`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holder: Option<String>,
-    /// The role's account, which inherits the lease's tables.
+    /// The name of the role's database account, which inherits the tables that the lease creates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) like: Option<String>,
     /// The expiry time. Only a renewal changes it.
@@ -146,7 +147,7 @@ impl LeaseMetadata {
         serde_json::from_str(text).unwrap_or_default()
     }
 
-    pub(crate) fn json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         serde_json::json!(self).to_string()
     }
 }
@@ -158,11 +159,11 @@ pub struct Account {
     pub id: Id,
     /// The account's name on the server.
     pub name: String,
-    /// The number of its open sessions.
+    /// The number of the account's open sessions.
     pub sessions: usize,
     /// Whether the account is unlocked.
-    pub(crate) is_open: bool,
-    pub(crate) marks: LeaseMetadata,
+    pub(crate) is_unlocked: bool,
+    pub(crate) metadata: LeaseMetadata,
     /// The server's time when it reported the account, in seconds since 1970.
     pub(crate) now_s: u64,
 }
@@ -171,28 +172,28 @@ impl Account {
     /// Returns the lease's holder, or `None` if the creation of the account was interrupted.
     #[must_use]
     pub fn holder(&self) -> Option<Holder> {
-        Holder::from_word(self.marks.holder.as_ref()?).filter(|_| self.marks.end.or(self.marks.shut).is_some())
+        Holder::decode(self.metadata.holder.as_ref()?).filter(|_| self.metadata.end.or(self.metadata.shut).is_some())
     }
 
-    /// Returns the seconds until the account is locked, or 0 if the lease is over.
+    /// Returns the seconds until the account will be locked, or 0 if the lease has expired or was revoked.
     #[must_use]
-    pub fn left_s(&self) -> u64 {
-        let end = self.marks.end.filter(|_| self.marks.shut.is_none());
+    pub fn remaining_s(&self) -> u64 {
+        let end = self.metadata.end.filter(|_| self.metadata.shut.is_none());
         end.map_or(0, |end| end.saturating_sub(self.now_s + LOCK_EARLY_S))
     }
 
     /// Returns the seconds since the lease ended, if the account is locked and has no session.
     #[must_use]
-    pub fn closed_for_s(&self) -> Option<u64> {
-        let shut = self.marks.shut.filter(|_| !self.is_open && self.sessions == 0);
-        shut.map(|shut| self.now_s.saturating_sub(shut))
+    pub fn locked_for_s(&self) -> Option<u64> {
+        let locked_at_s = self.metadata.shut.filter(|_| !self.is_unlocked && self.sessions == 0);
+        locked_at_s.map(|locked_at_s| self.now_s.saturating_sub(locked_at_s))
     }
 
     /// Returns the time to record as the lease's end if the account is locked now.
     pub(super) fn effective_end_s(&self) -> u64 {
-        self.marks
+        self.metadata
             .shut
-            .or(self.marks.end)
+            .or(self.metadata.end)
             .map_or(self.now_s, |end| end.min(self.now_s))
     }
 }
@@ -209,20 +210,23 @@ mod tests {
             role: "orders_2".to_owned(),
             name: format!("github:a,admin,ef,01 '`)\\ü{}", "x".repeat(200)),
         };
-        let read = Holder::from_word(&holder.word()).unwrap();
-        assert!(read.is(&holder));
-        assert!(read.name.starts_with("github:a-admin-ef-01------x") && read.name.len() == HOLDER_NAME_CHARS_MAX);
+        let decoded = Holder::decode(&holder.encode()).unwrap();
+        assert!(decoded.is_same_holder(&holder));
+        assert!(decoded.name.starts_with("github:a-admin-ef-01------x") && decoded.name.len() == HOLDER_NAME_CHARS_MAX);
     }
 
     #[test]
     fn accounts_of_others_are_no_leases() {
         let id = Id::random();
         assert_eq!(
-            Id::of_account(&id.account("symbolon_1"), "symbolon_1"),
+            Id::from_account_name(&id.account_name("symbolon_1"), "symbolon_1"),
             Some(id.clone())
         );
-        assert_eq!(Id::of_account(&id.account("symbolon_12"), "symbolon_1"), None);
-        assert!(is_lease(&id.account("symbolon_12")));
+        assert_eq!(
+            Id::from_account_name(&id.account_name("symbolon_12"), "symbolon_1"),
+            None
+        );
+        assert!(is_lease(&id.account_name("symbolon_12")));
         assert!(
             !["symbolon_1", "symbolon_1_2", "shop_abcdefghij"]
                 .into_iter()

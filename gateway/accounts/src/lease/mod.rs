@@ -15,10 +15,10 @@ pub use account::{Account, Holder, Id};
 pub(crate) use account::{LeaseMetadata, is_lease};
 
 use crate::address::Address;
-use crate::managed::manager;
+use crate::managed::log_in_as_manager;
 use crate::password::Password;
 use crate::records::Database;
-use crate::server::{Server, log_in, prove};
+use crate::server::{Server, log_in, verify_password};
 use crate::{AccountError, ErrorCategory};
 
 /// The maximum skew of a server's clock when a lease is created, in seconds. Correcting the clock shifts the expiry of
@@ -31,101 +31,108 @@ const BACKOFF_STEP: Duration = Duration::from_millis(10);
 
 /// The parameters of a lease that is to be created.
 #[derive(Debug)]
-pub struct New<'a> {
+pub struct NewLease<'a> {
     /// The lease's id.
     pub id: &'a Id,
     /// The principal that will hold the lease.
     pub holder: &'a Holder,
-    /// The existing account whose privileges the lease gets.
+    /// The name of the existing database account whose privileges the lease gets.
     pub like: &'a str,
     /// The password of the new account.
     pub password: &'a Password,
     /// The initial TTL, in seconds.
-    pub term_s: u64,
+    pub ttl_s: u64,
     /// The cluster's time, in seconds since 1970.
     pub now_s: u64,
-    /// The role's other settings.
-    pub options: Options,
+    /// The role's settings for TLS and for `SET ROLE`.
+    pub options: AccountOptions,
 }
 
 /// Settings of a role that affect its accounts.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Options {
-    /// Whether the account rejects unencrypted connections, on servers where an account can.
+pub struct AccountOptions {
+    /// Whether the account rejects unencrypted connections, if the server supports this setting for an account.
     pub requires_tls: bool,
-    /// When the lease's sessions on PostgreSQL switch to the role's account.
+    /// The rule for when the lease's sessions on PostgreSQL switch to the role's account.
     pub set_role: SetRole,
 }
 
-/// When the sessions of a lease on PostgreSQL switch to the role's account. New objects then belong to that account
-/// immediately, but a session can no longer see or cancel the other queries of its lease.
+/// The rule for when the sessions of a lease on PostgreSQL switch to the role's account with `SET ROLE`. New objects
+/// then belong to that account immediately, but a session can no longer see or cancel the other queries of its lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SetRole {
-    /// In each session. Roles of earlier builds do this.
+    /// Every session switches to the role's account. This is the behaviour of roles that earlier builds created.
     #[default]
     Always,
-    /// If the account can create or owns objects, or the database uses row security.
+    /// Sessions switch if the role's account can create or owns objects, or if the database uses row security.
     Auto,
-    /// In no session. New objects go to the account when the lease is revoked.
+    /// No session switches. New objects are transferred to the role's account when the lease is revoked.
     Never,
 }
 
 /// The result of creating a lease's account.
 #[derive(Debug)]
-pub struct Created {
-    /// The account.
+pub struct CreatedLease {
+    /// The lease's database account.
     pub account: Account,
-    /// The privileges of its role that it lacks, because the managing account may not pass them on.
-    pub missing: Vec<AccountError>,
+    /// One error for each privilege of the role that the account lacks, because the managing account may not grant it.
+    pub missing_privileges: Vec<AccountError>,
 }
 
 /// The lease operations that each kind of server implements.
 #[async_trait]
 pub trait Leases {
-    /// Sets up a session for the calls below.
+    /// Prepares a new database session for the other methods of this trait.
     async fn prepare(&mut self) -> Result<(), AccountError>;
 
-    /// Returns whether an account can create others, directly or through a role. Such a lease could outlive its TTL.
+    /// Returns whether an account can create other accounts, directly or through a role. A lease with this privilege
+    /// could outlive its TTL.
     async fn has_admin_rights(&mut self, account: &str) -> Result<bool, AccountError>;
 
-    /// Prepares for leases with the privileges of this account, or fails if that is impossible. Returns warnings.
+    /// Checks that leases can get the privileges of the account `like`, and prepares the server for them. Returns
+    /// warnings.
     async fn check_leasable(&mut self, like: &str) -> Result<Vec<String>, AccountError>;
 
-    /// Returns the server's time, and the account of one lease or of all leases.
+    /// Returns the server's time in seconds since 1970, and the account of the lease `id`, or the accounts of all
+    /// leases if `id` is `None`.
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError>;
 
     /// Creates an account with its holder and expiry time. It never gives access to an existing account.
-    async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), AccountError>;
+    async fn create(&mut self, new: &NewLease<'_>, end_s: u64) -> Result<(), AccountError>;
 
-    /// Grants a new account the privileges that it still lacks. Returns those that could not be granted. A restriction
-    /// that cannot be applied is an error.
-    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<Vec<AccountError>, AccountError>;
+    /// Grants a new account the privileges that it still lacks. Returns an error for each privilege that could not be
+    /// granted. Fails if a restriction cannot be applied.
+    async fn grant_privileges(
+        &mut self,
+        account: &Account,
+        new: &NewLease<'_>,
+    ) -> Result<Vec<AccountError>, AccountError>;
 
-    /// Sets a new expiry time.
+    /// Sets the account's expiry time to `end_s`, in seconds since 1970.
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), AccountError>;
 
     /// Locks an account, and records when its lease ended.
-    async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError>;
+    async fn lock_account(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError>;
 
     /// Obtains the privilege to terminate an account's sessions, on this server and on replicas.
-    async fn take_over(&mut self, _: &Account) -> Result<(), AccountError> {
+    async fn acquire_terminate_privilege(&mut self, _: &Account) -> Result<(), AccountError> {
         Ok(())
     }
 
     /// Terminates an account's sessions on this server.
-    async fn kill(&mut self, account: &Account) -> Result<(), AccountError>;
+    async fn terminate_sessions(&mut self, account: &Account) -> Result<(), AccountError>;
 
     /// Transfers the objects that a locked account owns to the role's account.
-    async fn hand_over(&mut self, _: &Account) -> Result<(), AccountError> {
+    async fn transfer_objects(&mut self, _: &Account) -> Result<(), AccountError> {
         Ok(())
     }
 
     /// Drops an account, but keeps the objects that it created.
     async fn remove(&mut self, account: &Account) -> Result<(), AccountError>;
 
-    /// Copies the account of one lease, or of all, to replicas that do not copy accounts themselves.
-    async fn mirror(&mut self, _: Option<&Id>) -> Result<(), AccountError> {
+    /// Copies the account of one lease, or of all leases, to replicas that do not replicate accounts themselves.
+    async fn sync_replicas(&mut self, _: Option<&Id>) -> Result<(), AccountError> {
         Ok(())
     }
 }
@@ -137,9 +144,10 @@ pub struct LeaseSession {
 }
 
 impl LeaseSession {
-    /// Logs in to the database with this name, or to its replica.
+    /// Logs in as the managing account of the database `name`. `address` is the database's own address or that of a
+    /// replica.
     pub async fn log_in(name: &str, database: &Database, address: &Address) -> Result<Self, AccountError> {
-        let mut server = manager(name, database, address).await?;
+        let mut server = log_in_as_manager(name, database, address).await?;
         server.prepare().await?;
         let address = address.clone();
         Ok(Self { server, address })
@@ -154,30 +162,34 @@ impl LeaseSession {
         Ok(self.server.leases(Some(id)).await?.1.pop())
     }
 
-    /// Creates the account, or completes it if the same holder has requested it before.
-    pub async fn make(&mut self, new: &New<'_>) -> Result<Created, AccountError> {
-        self.reject_admin(new.like).await?;
-        let (now_s, mut existing) = self.server.leases(Some(new.id)).await?;
-        self.check_clock(now_s, new.now_s)?;
+    /// Creates a lease's account, or completes it if the same holder has requested it before.
+    pub async fn create(&mut self, lease: &NewLease<'_>) -> Result<CreatedLease, AccountError> {
+        self.reject_admin(lease.like).await?;
+        let (now_s, mut existing) = self.server.leases(Some(lease.id)).await?;
+        self.check_clock(now_s, lease.now_s)?;
         let mut existing = existing.pop();
         if existing.is_none() {
-            let created = self.server.create(new, now_s + new.term_s).await;
-            existing = self.find(new.id).await?;
+            let create_result = self.server.create(lease, now_s + lease.ttl_s).await;
+            existing = self.find(lease.id).await?;
             // If the account has a holder, the error only means that another process created it first.
             if existing.as_ref().and_then(Account::holder).is_none() {
-                created?;
+                create_result?;
             }
         }
-        let account = require_held(existing, new.id, new.holder)?;
-        let missing = self.server.equip(&account, new).await?;
-        self.server.mirror(Some(new.id)).await?;
-        Ok(Created { account, missing })
+
+        let account = require_held(existing, lease.id, lease.holder)?;
+        let missing = self.server.grant_privileges(&account, lease).await?;
+        self.server.sync_replicas(Some(lease.id)).await?;
+        Ok(CreatedLease {
+            account,
+            missing_privileges: missing,
+        })
     }
 
     async fn reject_admin(&mut self, like: &str) -> Result<(), AccountError> {
         match self.server.has_admin_rights(like).await? {
             true => Err(AccountError::new(
-                format!("{like} is an admin of the server, so its leases could outlive their end"),
+                format!("{like} is an admin of the server, so its leases could outlive their TTL"),
                 "revoke its admin rights, or name an ordinary account with symbolon lease add --like",
             )),
             false => Ok(()),
@@ -195,60 +207,63 @@ impl LeaseSession {
             self.address,
             (skew_s + 30) / 60
         );
-        Err(AccountError::new(message, "set that server's clock (NTP)").because("leases end by that clock"))
+        Err(AccountError::new(message, "set that server's clock (NTP)")
+            .because("leases expire according to that clock"))
     }
 
-    /// Extends the lease to `term_s` from now, unless it is over or expires later. Returns the remaining seconds.
-    pub async fn renew(&mut self, id: &Id, holder: &Holder, term_s: u64) -> Result<u64, AccountError> {
+    /// Extends the lease to `ttl_s` seconds from now, unless it already expires later. Returns the remaining seconds.
+    /// Fails if the lease has expired or was revoked.
+    pub async fn renew(&mut self, id: &Id, holder: &Holder, ttl_s: u64) -> Result<u64, AccountError> {
         let account = require_held(self.find(id).await?, id, holder)?;
         // A lease inherits what its role's account, or a role of that account, is granted later.
         if self.server.has_admin_rights(&account.name).await? {
-            self.end(id, None).await?;
+            self.revoke(id, None).await?;
             let message = format!("lease {id} was revoked, because its role has become an admin of the server");
             return Err(AccountError {
-                fault: ErrorCategory::LeaseOver,
+                category: ErrorCategory::LeaseOver,
                 ..AccountError::new(
                     message,
                     "revoke these rights, and look for accounts that the lease has created",
                 )
             });
         }
-        let end_s = account.now_s + term_s;
-        if account.marks.end < Some(end_s) {
+        let end_s = account.now_s + ttl_s;
+        if account.metadata.end < Some(end_s) {
             self.server.extend(&account, end_s).await?;
         }
-        Ok(term_s.max(account.left_s()))
+        Ok(ttl_s.max(account.remaining_s()))
     }
 
     /// Locks the account and terminates all its sessions. If a holder is given, the lease must belong to that holder.
-    pub async fn end(&mut self, id: &Id, holder: Option<&Holder>) -> Result<(), AccountError> {
+    pub async fn revoke(&mut self, id: &Id, holder: Option<&Holder>) -> Result<(), AccountError> {
         let mut last_result = Ok(());
-        for round in 0..ATTEMPTS_MAX {
+        for attempt in 0..ATTEMPTS_MAX {
             let Some(account) = self.find(id).await? else {
                 return Ok(());
             };
             holder.map_or(Ok(()), |holder| check_holder(&account, holder))?;
-            if account.closed_for_s().is_some() {
+            if account.locked_for_s().is_some() {
                 // The next program may need the tables immediately. If this fails, `remove` tries again and reports the
                 // error.
-                let _ = self.server.hand_over(&account).await;
-                return self.server.mirror(Some(id)).await;
+                let _ = self.server.transfer_objects(&account).await;
+                return self.server.sync_replicas(Some(id)).await;
             }
-            // Another process may do the same just now, or a session may block the account's row. The next round sees it.
-            last_result = match account.is_open || account.marks.shut.is_none() {
-                true => self.server.shut(&account, account.effective_end_s()).await,
+            // Another process may be doing the same, or a session may block the account's row. The next attempt sees
+            // the result.
+            last_result = match account.is_unlocked || account.metadata.shut.is_none() {
+                true => self.server.lock_account(&account, account.effective_end_s()).await,
                 false => Ok(()),
             };
             if account.sessions > 0 {
-                last_result = last_result.and(self.server.take_over(&account).await);
-                last_result = last_result.and(self.server.kill(&account).await);
+                last_result = last_result.and(self.server.acquire_terminate_privilege(&account).await);
+                last_result = last_result.and(self.server.terminate_sessions(&account).await);
             }
-            if round > 0 {
-                sleep(BACKOFF_STEP * round).await;
+            if attempt > 0 {
+                sleep(BACKOFF_STEP * attempt).await;
             }
         }
         last_result?;
-        let message = format!("sessions of lease {id} on {} do not end", self.address);
+        let message = format!("sessions of lease {id} on {} could not be terminated", self.address);
         Err(AccountError::new(
             message,
             "the server may be rolling back their work; the gateway tries again",
@@ -258,8 +273,8 @@ impl LeaseSession {
     /// Drops the account if it has been locked for `retention_s` seconds. Until then, the account prevents reuse of its
     /// name.
     pub async fn remove(&mut self, id: &Id, retention_s: u64) -> Result<(), AccountError> {
-        let found = self.find(id).await?;
-        let Some(account) = found.filter(|account| account.closed_for_s() >= Some(retention_s)) else {
+        let account = self.find(id).await?;
+        let Some(account) = account.filter(|account| account.locked_for_s() >= Some(retention_s)) else {
             return Ok(());
         };
         match self.server.remove(&account).await {
@@ -268,72 +283,75 @@ impl LeaseSession {
         }
     }
 
-    /// Brings replicas that keep accounts of their own up to date.
-    pub async fn mirror(&mut self) -> Result<(), AccountError> {
-        self.server.mirror(None).await
+    /// Copies the accounts of all leases to replicas that do not replicate accounts themselves.
+    pub async fn sync_replicas(&mut self) -> Result<(), AccountError> {
+        self.server.sync_replicas(None).await
     }
 
     /// Terminates the sessions that locked accounts still have on a replica.
-    pub async fn clear(&mut self, replica: &mut Self) -> Result<(), AccountError> {
-        for on_replica in replica
+    pub async fn terminate_replica_sessions(&mut self, replica: &mut Self) -> Result<(), AccountError> {
+        for replica_account in replica
             .list()
             .await?
             .iter()
-            .filter(|on_replica| on_replica.sessions > 0)
+            .filter(|replica_account| replica_account.sessions > 0)
         {
             if self
-                .find(&on_replica.id)
+                .find(&replica_account.id)
                 .await?
-                .is_none_or(|on_primary| on_primary.is_open)
+                .is_none_or(|primary_account| primary_account.is_unlocked)
             {
                 continue;
             }
-            self.server.take_over(on_replica).await?;
+            self.server.acquire_terminate_privilege(replica_account).await?;
             // The privilege reaches the replica a moment later.
-            let mut round = 0;
-            while let Err(error) = replica.server.kill(on_replica).await {
-                round += 1;
-                if round == ATTEMPTS_MAX {
+            let mut attempt = 0;
+            while let Err(error) = replica.server.terminate_sessions(replica_account).await {
+                attempt += 1;
+                if attempt == ATTEMPTS_MAX {
                     return Err(error);
                 }
-                sleep(BACKOFF_STEP * round).await;
+                sleep(BACKOFF_STEP * attempt).await;
             }
         }
         Ok(())
     }
 
     /// Tests a role: creates a lease, logs in with it at `address` as a program would, and drops it. Returns warnings.
-    pub async fn try_out(&mut self, new: &New<'_>, address: &Address) -> Result<Vec<String>, AccountError> {
-        self.reject_admin(new.like).await?;
-        let mut warnings = self.server.check_leasable(new.like).await?;
-        let login_result = match self.make(new).await {
-            Ok(Created { account, mut missing }) => match missing.pop() {
+    pub async fn test_role(&mut self, lease: &NewLease<'_>, address: &Address) -> Result<Vec<String>, AccountError> {
+        self.reject_admin(lease.like).await?;
+        let mut warnings = self.server.check_leasable(lease.like).await?;
+        let login_result = match self.create(lease).await {
+            Ok(CreatedLease {
+                account,
+                missing_privileges: mut missing,
+            }) => match missing.pop() {
                 Some(privilege) => Err(privilege),
-                None if *address == self.address => log_in(address, &account.name, new.password).await.map(drop),
-                None => prove(address, &account.name, new.password).await,
+                None if *address == self.address => log_in(address, &account.name, lease.password).await.map(drop),
+                None => verify_password(address, &account.name, lease.password).await,
             },
             Err(error) => Err(error),
         };
-        let ended = self.end(new.id, None).await;
-        let removed = self.remove(new.id, 0).await;
+        let revoke_result = self.revoke(lease.id, None).await;
+        let remove_result = self.remove(lease.id, 0).await;
         match login_result {
             // On MySQL, `like` may be tied to the hosts or certificates of its programs.
-            Err(error) if error.fault == ErrorCategory::Login => warnings.push(format!(
-                "{address} does not let leases in from this machine: try one where {} may log in",
-                new.like
+            Err(error) if error.category == ErrorCategory::Login => warnings.push(format!(
+                "{address} rejects logins of leases from this machine: try a machine from which {} may log in",
+                lease.like
             )),
             login_result => login_result?,
         }
-        ended.and(removed).map(|()| warnings)
+        revoke_result.and(remove_result).map(|()| warnings)
     }
 }
 
 /// Returns the account if the lease is still active and belongs to this holder.
-fn require_held(found: Option<Account>, id: &Id, holder: &Holder) -> Result<Account, AccountError> {
-    let account = found
-        .filter(|account| account.left_s() > 0)
+fn require_held(account: Option<Account>, id: &Id, holder: &Holder) -> Result<Account, AccountError> {
+    let account = account
+        .filter(|account| account.remaining_s() > 0)
         .ok_or_else(|| AccountError {
-            fault: ErrorCategory::LeaseOver,
+            category: ErrorCategory::LeaseOver,
             ..AccountError::new(format!("lease {id} is over"), "start the program again")
         })?;
     check_holder(&account, holder)?;
@@ -341,10 +359,10 @@ fn require_held(found: Option<Account>, id: &Id, holder: &Holder) -> Result<Acco
 }
 
 fn check_holder(account: &Account, holder: &Holder) -> Result<(), AccountError> {
-    match account.holder().is_some_and(|actual| actual.is(holder)) {
+    match account.holder().is_some_and(|actual| actual.is_same_holder(holder)) {
         true => Ok(()),
         false => Err(AccountError {
-            fault: ErrorCategory::LeaseOver,
+            category: ErrorCategory::LeaseOver,
             ..AccountError::new(
                 format!("lease {} has another holder or role", account.id),
                 "symbolon lease list",
@@ -354,9 +372,9 @@ fn check_holder(account: &Account, holder: &Holder) -> Result<(), AccountError> 
 }
 
 /// Returns the error for a role that names a nonexistent account.
-pub(crate) fn no_account(address: &Address, like: &str) -> AccountError {
+pub(crate) fn missing_account_error(address: &Address, like: &str) -> AccountError {
     AccountError::new(
-        format!("{address} has no account {like}, whose rights leases are to get"),
-        "name another with symbolon lease add --like; or make it, and run the same symbolon database add again",
+        format!("{address} has no account {like}, whose privileges the leases should get"),
+        "name another with symbolon lease add --like; or create it, and run the same symbolon database add again",
     )
 }

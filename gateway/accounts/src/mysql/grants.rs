@@ -1,4 +1,5 @@
-//! Privileges, as `SHOW GRANTS` lists them.
+//! Represents MySQL privileges as `SHOW GRANTS` lists them, and computes the difference between two accounts'
+//! privileges.
 
 use std::collections::BTreeSet;
 
@@ -8,29 +9,29 @@ const ALL: &str = "ALL PRIVILEGES";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
     /// The privileges, such as `SELECT`, or the roles.
-    pub(super) rights: BTreeSet<String>,
+    pub(super) privileges: BTreeSet<String>,
     /// The object to which the privileges apply, or `None` for roles.
     pub(super) object: Option<String>,
-    /// Whether the account may grant them to others.
+    /// Whether the account may grant the privileges or roles to others.
     pub(super) is_grantable: bool,
     /// Whether this is a partial revoke, which subtracts from the account's global privileges (`partial_revokes`).
-    pub(super) is_taken: bool,
+    pub(super) is_partial_revoke: bool,
 }
 
 impl Grant {
-    pub(super) fn on(right: &str, object: &str) -> Self {
+    pub(super) fn on(privilege: &str, object: &str) -> Self {
         Self {
-            rights: [right.to_owned()].into(),
+            privileges: [privilege.to_owned()].into(),
             object: Some(object.to_owned()),
             is_grantable: false,
-            is_taken: false,
+            is_partial_revoke: false,
         }
     }
 
     /// Returns the statement that applies this grant to `account`, optionally with the grant option.
     #[must_use]
-    pub fn to(&self, account: &str, is_grantable: bool) -> String {
-        if self.is_taken {
+    pub fn grant_statement(&self, account: &str, is_grantable: bool) -> String {
+        if self.is_partial_revoke {
             return format!("REVOKE {} FROM {account}", self.privilege_clause());
         }
         let option = match (is_grantable || self.is_grantable, &self.object) {
@@ -41,8 +42,9 @@ impl Grant {
         format!("GRANT {} TO {account}{option}", self.privilege_clause())
     }
 
-    pub(super) fn from(&self, account: &str) -> String {
-        match self.is_taken {
+    /// Returns the statement that removes this grant from `account`.
+    pub(super) fn revoke_statement(&self, account: &str) -> String {
+        match self.is_partial_revoke {
             true => format!("GRANT {} TO {account}", self.privilege_clause()),
             false => format!("REVOKE {} FROM {account}", self.privilege_clause()),
         }
@@ -50,51 +52,60 @@ impl Grant {
 
     /// Splits the grant into one grant for each privilege.
     pub(super) fn split(&self) -> Vec<Self> {
-        let single = |right: &String| Self {
-            rights: [right.clone()].into(),
+        let single = |privilege: &String| Self {
+            privileges: [privilege.clone()].into(),
             ..self.clone()
         };
-        self.rights.iter().map(single).collect()
+        self.privileges.iter().map(single).collect()
     }
 
     /// Returns whether the grant gives any of these privileges on this object.
-    pub(super) fn gives_any(&self, rights: &[&str], object: &str) -> bool {
-        let gives = |right: &&str| self.rights.contains(*right);
-        !self.is_taken && self.object.as_deref() == Some(object) && (gives(&ALL) || rights.iter().any(gives))
+    pub(super) fn gives_any(&self, privileges: &[&str], object: &str) -> bool {
+        let gives = |privilege: &&str| self.privileges.contains(*privilege);
+        !self.is_partial_revoke
+            && self.object.as_deref() == Some(object)
+            && (gives(&ALL) || privileges.iter().any(gives))
     }
 
     fn privilege_clause(&self) -> String {
-        let rights: Vec<&str> = self.rights.iter().map(String::as_str).collect();
+        let privileges: Vec<&str> = self.privileges.iter().map(String::as_str).collect();
         match &self.object {
-            Some(object) => format!("{} ON {object}", rights.join(", ")),
-            None => rights.join(", "),
+            Some(object) => format!("{} ON {object}", privileges.join(", ")),
+            None => privileges.join(", "),
         }
     }
 }
 
-/// Returns the grants to revoke and the grants to add, so that an account with `had` can do what an account with
-/// `wanted` can. The revokes must run first, because `ALL PRIVILEGES` cannot be reduced in one statement.
-pub(super) fn difference(had: &[Grant], wanted: &[Grant]) -> (Vec<Grant>, Vec<Grant>) {
-    let privileges_on = |grants: &[Grant], like: &Grant| -> BTreeSet<String> {
-        let same = grants
+/// Returns the grants to revoke and the grants to add, so that an account with the `current` grants ends up with the
+/// `wanted` ones. The revokes must run first, because `ALL PRIVILEGES` cannot be reduced in one statement.
+pub(super) fn difference(current: &[Grant], wanted: &[Grant]) -> (Vec<Grant>, Vec<Grant>) {
+    let privileges_on = |grants: &[Grant], reference: &Grant| -> BTreeSet<String> {
+        let matching = grants
             .iter()
-            .filter(|grant| grant.object == like.object && grant.is_taken == like.is_taken);
-        same.flat_map(|grant| grant.rights.clone()).collect()
+            .filter(|grant| grant.object == reference.object && grant.is_partial_revoke == reference.is_partial_revoke);
+        matching.flat_map(|grant| grant.privileges.clone()).collect()
     };
     let mut to_revoke = Vec::new();
     let mut to_grant = Vec::new();
-    for had in had {
-        let kept = privileges_on(wanted, had);
-        let rights: BTreeSet<String> = had.rights.difference(&kept).cloned().collect();
-        if !rights.is_empty() && !kept.contains(ALL) {
-            to_revoke.push(Grant { rights, ..had.clone() });
+    for current_grant in current {
+        let wanted_privileges = privileges_on(wanted, current_grant);
+        let privileges: BTreeSet<String> = current_grant
+            .privileges
+            .difference(&wanted_privileges)
+            .cloned()
+            .collect();
+        if !privileges.is_empty() && !wanted_privileges.contains(ALL) {
+            to_revoke.push(Grant {
+                privileges,
+                ..current_grant.clone()
+            });
         }
     }
-    for wanted in wanted {
-        let has = privileges_on(had, wanted);
-        let loses = privileges_on(&to_revoke, wanted);
-        if loses.contains(ALL) || !wanted.rights.is_subset(&has) {
-            to_grant.push(wanted.clone());
+    for wanted_grant in wanted {
+        let current_privileges = privileges_on(current, wanted_grant);
+        let revoked_privileges = privileges_on(&to_revoke, wanted_grant);
+        if revoked_privileges.contains(ALL) || !wanted_grant.privileges.is_subset(&current_privileges) {
+            to_grant.push(wanted_grant.clone());
         }
     }
     (to_revoke, to_grant)
@@ -118,7 +129,10 @@ mod tests {
             "GRANT BACKUP_ADMIN,CLONE_ADMIN ON *.* TO `shop`@`%`",
             "SET DEFAULT ROLE `r` FOR `shop`@`%`",
         ]);
-        let statements: Vec<String> = owner.iter().map(|grant| grant.to("`x`@`%`", false)).collect();
+        let statements: Vec<String> = owner
+            .iter()
+            .map(|grant| grant.grant_statement("`x`@`%`", false))
+            .collect();
         assert_eq!(
             statements,
             [
@@ -127,38 +141,50 @@ mod tests {
                 "GRANT BACKUP_ADMIN, CLONE_ADMIN ON *.* TO `x`@`%`",
             ]
         );
-        let had = parse(&[
+        let current = parse(&[
             "GRANT BACKUP_ADMIN, CLONE_ADMIN, FILE ON *.* TO `shop`@`%`",
             "GRANT ALL PRIVILEGES ON `old`.* TO `shop`@`%`",
             "GRANT `r`@`%` TO `shop`@`%`",
         ]);
-        let (taken, given) = difference(&had, &owner);
-        let taken: Vec<String> = taken.iter().map(|grant| grant.from("x")).collect();
+        let (to_revoke, to_grant) = difference(&current, &owner);
+        let revokes: Vec<String> = to_revoke.iter().map(|grant| grant.revoke_statement("x")).collect();
         assert_eq!(
-            taken,
+            revokes,
             ["REVOKE FILE ON *.* FROM x", "REVOKE ALL PRIVILEGES ON `old`.* FROM x"]
         );
-        assert_eq!(given, owner.get(..1).unwrap());
+        assert_eq!(to_grant, owner.get(..1).unwrap());
         assert_eq!(difference(&owner, &owner), (vec![], vec![]));
         let limited = parse(&[
             "GRANT SELECT ON *.* TO `shop`@`%`",
             "REVOKE SELECT ON `mysql`.* FROM `shop`@`%`",
         ]);
-        let (taken, given) = difference(limited.get(..1).unwrap(), &limited);
-        assert!(taken.is_empty());
+        let (to_revoke, to_grant) = difference(limited.get(..1).unwrap(), &limited);
+        assert!(to_revoke.is_empty());
         assert_eq!(
-            given.iter().map(|grant| grant.to("x", false)).collect::<Vec<_>>(),
+            to_grant
+                .iter()
+                .map(|grant| grant.grant_statement("x", false))
+                .collect::<Vec<_>>(),
             ["REVOKE SELECT ON `mysql`.* FROM x"]
         );
-        let (taken, given) = difference(&limited, limited.get(..1).unwrap());
-        assert!(given.is_empty());
+        let (to_revoke, to_grant) = difference(&limited, limited.get(..1).unwrap());
+        assert!(to_grant.is_empty());
         assert_eq!(
-            taken.iter().map(|grant| grant.from("x")).collect::<Vec<_>>(),
+            to_revoke
+                .iter()
+                .map(|grant| grant.revoke_statement("x"))
+                .collect::<Vec<_>>(),
             ["GRANT SELECT ON `mysql`.* TO x"]
         );
-        let all = [Grant::on(ALL, "`shop`.*")];
-        let some = [Grant::on("SELECT", "`shop`.*")];
-        assert_eq!(difference(&all, &some), (all.to_vec(), some.to_vec()));
-        assert_eq!(difference(&some, &all), (vec![], all.to_vec()));
+        let all_privileges = [Grant::on(ALL, "`shop`.*")];
+        let select_only = [Grant::on("SELECT", "`shop`.*")];
+        assert_eq!(
+            difference(&all_privileges, &select_only),
+            (all_privileges.to_vec(), select_only.to_vec())
+        );
+        assert_eq!(
+            difference(&select_only, &all_privileges),
+            (vec![], all_privileges.to_vec())
+        );
     }
 }

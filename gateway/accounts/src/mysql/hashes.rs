@@ -9,8 +9,9 @@ use zeroize::Zeroizing;
 
 use crate::password::Password;
 
-/// The number of rounds and the length of the salt, as MariaDB and MySQL themselves use them.
+/// The number of SHA-crypt rounds, the same as MariaDB and MySQL use.
 const ROUNDS: u32 = 5000;
+/// The length of the salt, the same as MariaDB and MySQL use.
 const SALT_LENGTH: usize = 20;
 
 /// Hashes a password for this authentication plugin.
@@ -36,44 +37,45 @@ pub(super) fn hash(plugin: &str, password: &Password) -> String {
 /// refer to its steps. Libraries truncate the salt to 16 characters, but these servers do not.
 fn sha_crypt(password: &[u8], salt: &[u8]) -> String {
     let hash = |parts: &[&[u8]]| sha256(&Zeroizing::new(parts.concat()));
-    let filled = |hash: [u8; 32], length| Zeroizing::new(hash.into_iter().cycle().take(length).collect::<Vec<_>>());
+    let repeat_to_length =
+        |hash: [u8; 32], length| Zeroizing::new(hash.into_iter().cycle().take(length).collect::<Vec<_>>());
     // 4 to 12
     let inner = hash(&[password, salt, password]);
-    let as_long = filled(inner, password.len());
-    let mut parts = vec![password, salt, &as_long];
+    let repeated_inner = repeat_to_length(inner, password.len());
+    let mut parts = vec![password, salt, &repeated_inner];
     let mut rest = password.len();
     while rest > 0 {
         parts.push(if rest % 2 == 1 { &inner } else { password });
         rest /= 2;
     }
-    let mut sum = hash(&parts);
+    let mut digest = hash(&parts);
     // 13 to 20
-    let of_password = filled(hash(&vec![password; password.len()]), password.len());
-    let first = sum.first().copied().unwrap_or_default();
-    let of_salt = filled(hash(&vec![salt; 16 + usize::from(first)]), salt.len());
+    let password_sequence = repeat_to_length(hash(&vec![password; password.len()]), password.len());
+    let first = digest.first().copied().unwrap_or_default();
+    let salt_sequence = repeat_to_length(hash(&vec![salt; 16 + usize::from(first)]), salt.len());
     // 21
     for round in 0..ROUNDS {
         let (from, to): (&[u8], &[u8]) = match round % 2 {
-            0 => (&sum, &of_password),
-            _ => (&of_password, &sum),
+            0 => (&digest, &password_sequence),
+            _ => (&password_sequence, &digest),
         };
         let mut parts = vec![from];
         if round % 3 != 0 {
-            parts.push(&of_salt);
+            parts.push(&salt_sequence);
         }
         if round % 7 != 0 {
-            parts.push(&of_password);
+            parts.push(&password_sequence);
         }
         parts.push(to);
-        sum = hash(&parts);
+        digest = hash(&parts);
     }
     // 22: groups of three bytes, whose positions rotate.
-    let byte = |at: usize| sum.get(at).copied().map_or(0, u32::from);
-    let (mut text, mut places) = (String::new(), [0, 10, 20]);
+    let byte = |at: usize| digest.get(at).copied().map_or(0, u32::from);
+    let (mut text, mut positions) = (String::new(), [0, 10, 20]);
     for _ in 0..10 {
-        let [high, middle, low] = places;
+        let [high, middle, low] = positions;
         push_base64(byte(high) << 16 | byte(middle) << 8 | byte(low), 4, &mut text);
-        places = [low + 1, high + 1, middle + 1];
+        positions = [low + 1, high + 1, middle + 1];
     }
     push_base64(byte(31) << 8 | byte(30), 3, &mut text);
     text
@@ -91,7 +93,7 @@ fn push_base64(mut bits: u32, count: usize, text: &mut String) {
 mod tests {
     use super::*;
 
-    /// As `openssl passwd -5 -salt saltstring 'Hello world!'` has it.
+    /// The expected hash is the output of `openssl passwd -5 -salt saltstring 'Hello world!'`.
     #[test]
     fn sha_crypt_is_that_of_other_programs() {
         let expected = "5B8vYYiY.CVt1RlTTf8KbXBH3hsxY/GNooZaBBGWEc5";

@@ -1,19 +1,21 @@
 //! Leases on MySQL and MariaDB. MySQL stores a lease's metadata as the account's attributes. MariaDB has no attributes,
-//! so each item there is a *mark*: a privilege on a nonexistent database, such as `symbolon-7f3a12bc-end-1798166604`.
+//! so each item there is stored as a *marker grant*: a privilege on a nonexistent database, such as
+//! `symbolon-7f3a12bc-end-1798166604`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 
-use super::accounts::PLUGINS;
+use super::accounts::SUPPORTED_PLUGINS;
 use super::grants::Grant;
-use super::{Mysql, cell, name, named, quoted};
-use crate::lease::{Account, Id, LeaseMetadata, Leases, New, no_account};
+use super::{Mysql, cell, quote_account, quote_identifier, quote_literal};
+use crate::lease::{Account, Id, LeaseMetadata, Leases, NewLease, missing_account_error};
 use crate::password::Password;
 use crate::server::Server;
 use crate::{AccountError, ErrorCategory};
 
-/// The number of characters of a holder that fit in one mark. A database name has at most 64.
+/// The number of characters of the encoded lease holder that fit in one marker grant, whose database name has at most
+/// 64.
 const HOLDER_CHUNK_CHARS: usize = 42;
 
 /// Global privileges with which a lease can create an account, give itself any role, or run code as another account.
@@ -26,15 +28,18 @@ const ADMIN_PRIVILEGES: [&str; 6] = [
     "SET_ANY_DEFINER",
 ];
 
-/// Returns the prefix of this managing account's marks on MariaDB.
-fn prefix(manager: &str) -> String {
+/// Returns the prefix of the database names in this managing account's marker grants on MariaDB.
+fn marker_prefix(manager: &str) -> String {
     format!("{}-", manager.replace('_', "-"))
 }
 
-/// Returns the grant that stores a mark on MariaDB. The managing account holds the mark `%`, and so may grant all
-/// others.
-pub(super) fn mark(manager: &str, text: &str) -> Grant {
-    Grant::on("SHOW VIEW", &format!("{}.*", name(&(prefix(manager) + text))))
+/// Returns the marker grant that stores `text` as lease metadata on MariaDB. The managing account holds the marker for
+/// the wildcard `%`, and so may grant all others.
+pub(super) fn metadata_grant(manager: &str, text: &str) -> Grant {
+    Grant::on(
+        "SHOW VIEW",
+        &format!("{}.*", quote_identifier(&(marker_prefix(manager) + text))),
+    )
 }
 
 #[async_trait]
@@ -52,16 +57,16 @@ impl Leases for Mysql {
         Ok(grants.iter().any(|grant| grant.gives_any(&ADMIN_PRIVILEGES, "*.*")))
     }
 
-    async fn check_leasable(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
-        if !self.is_mariadb && self.text("SELECT 0 /*!80021 + 1 */").await? != "1" {
-            let message = format!("{} cannot keep the end of a lease", self.address);
+    async fn check_leasable(&mut self, template: &str) -> Result<Vec<String>, AccountError> {
+        if !self.is_mariadb && self.query_text("SELECT 0 /*!80021 + 1 */").await? != "1" {
+            let message = format!("{} cannot store the expiry time of a lease", self.address);
             return Err(AccountError::new(message, "leases need MySQL 8.0.21 or later"));
         }
-        let mut warnings = self.limit_warnings(like).await?;
-        let grants = self.grants_with_roles(like).await?;
+        let mut warnings = self.limit_warnings(template).await?;
+        let grants = self.grants_with_roles(template).await?;
         if grants.iter().any(|grant| grant.is_grantable) {
             warnings.push(format!(
-                "{like} may pass its rights on, so its leases can give them to accounts that stay"
+                "{template} may grant its privileges to others, so its leases can give them to permanent accounts"
             ));
         }
         let changes_accounts = |grant: &Grant| {
@@ -72,7 +77,7 @@ impl Leases for Mysql {
         };
         if grants.iter().any(changes_accounts) {
             warnings.push(format!(
-                "{like} may write to the database mysql, so its leases can add accounts that stay"
+                "{template} may write to the database mysql, so its leases can create permanent accounts"
             ));
         }
         Ok(warnings)
@@ -80,8 +85,8 @@ impl Leases for Mysql {
 
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError> {
         let condition = match id {
-            Some(id) => format!("User = {}", quoted(&id.account(&self.user))),
-            None => format!("User LIKE {}", quoted(&format!("{}%", self.user))),
+            Some(id) => format!("User = {}", quote_literal(&id.account_name(&self.user))),
+            None => format!("User LIKE {}", quote_literal(&format!("{}%", self.user))),
         };
         let accounts = match self.is_mariadb {
             true => format!(
@@ -97,25 +102,25 @@ impl Leases for Mysql {
         );
         let mut now_s = 0;
         let mut by_name = BTreeMap::<String, Account>::new();
-        let prefix = prefix(&self.user);
+        let prefix = marker_prefix(&self.user);
         for row in self.rows(&query).await? {
             let (user, text) = (cell(&row, 1), cell(&row, 2));
             match (cell(&row, 0).as_str(), by_name.get_mut(&user)) {
                 ("clock", _) => now_s = user.parse().unwrap_or_default(),
                 // This row is another host of the same account.
-                ("account", Some(account)) => account.is_open |= text == "N",
+                ("account", Some(account)) => account.is_unlocked |= text == "N",
                 ("account", None) => {
-                    let account = Id::of_account(&user, &self.user).map(|id| Account {
+                    let account = Id::from_account_name(&user, &self.user).map(|id| Account {
                         id,
                         name: user.clone(),
                         sessions: 0,
-                        is_open: text == "N",
-                        marks: LeaseMetadata::from_json(&cell(&row, 3)),
+                        is_unlocked: text == "N",
+                        metadata: LeaseMetadata::from_json(&cell(&row, 3)),
                         now_s,
                     });
                     by_name.extend(account.map(|account| (user, account)));
                 }
-                ("mark", Some(Account { marks, .. })) => {
+                ("mark", Some(Account { metadata: marks, .. })) => {
                     match text.strip_prefix(&prefix).and_then(|mark| mark.split_once('-')) {
                         Some(("end", at)) => marks.end = at.parse().ok(),
                         Some(("shut", at)) => marks.shut = marks.shut.or(at.parse().ok()),
@@ -130,49 +135,58 @@ impl Leases for Mysql {
         Ok((now_s, by_name.into_values().collect()))
     }
 
-    async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), AccountError> {
-        let user = new.id.account(&self.user);
-        let holder = new.holder.word();
+    async fn create(&mut self, new: &NewLease<'_>, end_s: u64) -> Result<(), AccountError> {
+        let user = new.id.account_name(&self.user);
+        let holder = new.holder.encode();
         let hosts = self.hosts(new.like).await?;
-        let (first, _) = hosts.first().ok_or_else(|| no_account(&self.address, new.like))?;
+        let (first_host, _) = hosts
+            .first()
+            .ok_or_else(|| missing_account_error(&self.address, new.like))?;
         let user_clauses = hosts.iter().map(|(host, plugin)| {
-            let plugin = PLUGINS
+            let plugin = SUPPORTED_PLUGINS
                 .into_iter()
-                .find(|known| known == plugin)
+                .find(|supported| supported == plugin)
                 .unwrap_or(self.default_plugin());
             format!(
                 "{} {}",
-                named(&user, host),
+                quote_account(&user, host),
                 self.identified_clause(plugin, new.password)
             )
         });
-        // The program knows its password already. No certificate has this issuer, so it cannot log in until `equip` has given the
-        // account its real restrictions.
+        // The program knows its password already. No certificate has this issuer, so the program cannot log in until
+        // the account has been given its real restrictions.
         let create = format!(
             "CREATE USER {} REQUIRE ISSUER 'not ready' PASSWORD EXPIRE NEVER",
             Vec::from_iter(user_clauses).join(", ")
         );
         if !self.is_mariadb {
-            let marks = LeaseMetadata {
+            let metadata = LeaseMetadata {
                 holder: Some(holder),
                 end: Some(end_s),
                 ..LeaseMetadata::default()
             };
-            return self.run(&format!("{create} ATTRIBUTE {}", quoted(&marks.json()))).await;
+            return self
+                .run(&format!("{create} ATTRIBUTE {}", quote_literal(&metadata.to_json())))
+                .await;
         }
         let pieces = holder.as_bytes().chunks(HOLDER_CHUNK_CHARS).enumerate();
         let pieces = pieces.map(|(number, piece)| format!("{number}-{}", String::from_utf8_lossy(piece)));
-        let marks = pieces.chain([format!("end-{end_s}")]);
-        let marks = marks.map(|text| mark(&self.user, &text).to(&named(&user, first), false));
+        let marker_texts = pieces.chain([format!("end-{end_s}")]);
+        let marker_statements = marker_texts
+            .map(|text| metadata_grant(&self.user, &text).grant_statement(&quote_account(&user, first_host), false));
         // The server runs a block to its end, even if this process dies.
         self.run(&format!(
             "BEGIN NOT ATOMIC {create}; {}; END",
-            Vec::from_iter(marks).join("; ")
+            Vec::from_iter(marker_statements).join("; ")
         ))
         .await
     }
 
-    async fn equip(&mut self, account: &Account, new: &New<'_>) -> Result<Vec<AccountError>, AccountError> {
+    async fn grant_privileges(
+        &mut self,
+        account: &Account,
+        new: &NewLease<'_>,
+    ) -> Result<Vec<AccountError>, AccountError> {
         self.copy_limits(new.like, &account.name, new.options.requires_tls)
             .await?;
         let mut missing = self.copy_grants(new.like, &account.name).await?;
@@ -185,72 +199,77 @@ impl Leases for Mysql {
     }
 
     async fn extend(&mut self, account: &Account, end_s: u64) -> Result<(), AccountError> {
-        let (first, all) = self.with_hosts(account).await?;
+        let (first_account, all_accounts) = self.quoted_account_names(account).await?;
         if !self.is_mariadb {
-            let marks = LeaseMetadata {
+            let metadata = LeaseMetadata {
                 end: Some(end_s),
                 ..LeaseMetadata::default()
             };
             return self
-                .run(&format!("ALTER USER {all} ATTRIBUTE {}", quoted(&marks.json())))
+                .run(&format!(
+                    "ALTER USER {all_accounts} ATTRIBUTE {}",
+                    quote_literal(&metadata.to_json())
+                ))
                 .await;
         }
-        let [new, old] =
-            [end_s, account.marks.end.unwrap_or_default()].map(|end| mark(&self.user, &format!("end-{end}")));
+        let [new, old] = [end_s, account.metadata.end.unwrap_or_default()]
+            .map(|end| metadata_grant(&self.user, &format!("end-{end}")));
         self.run(&format!(
             "BEGIN NOT ATOMIC {}; {}; END",
-            new.to(&first, false),
-            old.from(&first)
+            new.grant_statement(&first_account, false),
+            old.revoke_statement(&first_account)
         ))
         .await
     }
 
-    async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError> {
-        let (first, all) = self.with_hosts(account).await?;
-        let lock = format!("ALTER USER {all} ACCOUNT LOCK");
-        let marks = LeaseMetadata {
+    async fn lock_account(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError> {
+        let (first_account, all_accounts) = self.quoted_account_names(account).await?;
+        let lock = format!("ALTER USER {all_accounts} ACCOUNT LOCK");
+        let metadata = LeaseMetadata {
             shut: Some(at_s),
             ..LeaseMetadata::default()
         };
         self.run(&match self.is_mariadb {
             true => format!(
                 "BEGIN NOT ATOMIC {lock}; {}; END",
-                mark(&self.user, &format!("shut-{at_s}")).to(&first, false)
+                metadata_grant(&self.user, &format!("shut-{at_s}")).grant_statement(&first_account, false)
             ),
-            false => format!("{lock} ATTRIBUTE {}", quoted(&marks.json())),
+            false => format!("{lock} ATTRIBUTE {}", quote_literal(&metadata.to_json())),
         })
         .await
     }
 
-    async fn kill(&mut self, account: &Account) -> Result<(), AccountError> {
+    async fn terminate_sessions(&mut self, account: &Account) -> Result<(), AccountError> {
         match self.kill_sessions(&account.name).await {
             // On managed servers, nobody may grant that privilege. So the account terminates its own sessions, with a
             // password that only we know.
             Err(error)
-                if error.fault == ErrorCategory::PermissionDenied
-                    && self.text("SELECT @@read_only + 0").await? == "0" =>
+                if error.category == ErrorCategory::PermissionDenied
+                    && self.query_text("SELECT @@read_only + 0").await? == "0" =>
             {
-                let (_, all) = self.with_hosts(account).await?;
+                let (_, all_accounts) = self.quoted_account_names(account).await?;
                 let unlimited = "MAX_USER_CONNECTIONS 0 MAX_CONNECTIONS_PER_HOUR 0 MAX_QUERIES_PER_HOUR 0";
-                self.run(&format!("ALTER USER {all} REQUIRE NONE WITH {unlimited}"))
+                self.run(&format!("ALTER USER {all_accounts} REQUIRE NONE WITH {unlimited}"))
                     .await?;
-                let ended = self.shut_out(&account.name, &Password::random()).await;
-                self.run(&format!("ALTER USER {all} ACCOUNT LOCK")).await.and(ended)
+                let result = self.revoke_access(&account.name, &Password::random()).await;
+                self.run(&format!("ALTER USER {all_accounts} ACCOUNT LOCK"))
+                    .await
+                    .and(result)
             }
             result => result,
         }
     }
 
     async fn remove(&mut self, account: &Account) -> Result<(), AccountError> {
-        let (_, all) = self.with_hosts(account).await?;
-        if let Some(object) = self.defined_by(&account.name).await?.first() {
+        let (_, all_accounts) = self.quoted_account_names(account).await?;
+        if let Some(object) = self.objects_defined_by(&account.name).await?.first() {
             let message = format!("{object} runs as {}, and would fail without it", account.name);
             return Err(AccountError::new(
                 message,
-                "drop it, or make it again with another DEFINER",
+                "drop it, or recreate it with another DEFINER",
             ));
         }
-        self.run(&format!("DROP USER IF EXISTS {all}")).await
+        self.run(&format!("DROP USER IF EXISTS {all_accounts}")).await
     }
 }
 
@@ -258,13 +277,13 @@ impl Mysql {
     /// Returns the grants of an account, including those of all roles that it can activate.
     async fn grants_with_roles(&mut self, account: &str) -> Result<Vec<Grant>, AccountError> {
         let hosts = self.hosts(account).await?;
-        let mut pending: Vec<String> = hosts.iter().map(|(host, _)| named(account, host)).collect();
+        let mut pending: Vec<String> = hosts.iter().map(|(host, _)| quote_account(account, host)).collect();
         let mut visited = BTreeSet::new();
         let mut grants = Vec::new();
         while let Some(grantee) = pending.pop() {
             for (grant, _) in self.show_grants(&grantee).await? {
                 if grant.object.is_none() {
-                    let roles = grant.rights.iter().cloned();
+                    let roles = grant.privileges.iter().cloned();
                     pending.extend(roles.filter(|role| visited.insert(role.clone())));
                 }
                 grants.push(grant);
@@ -273,27 +292,30 @@ impl Mysql {
         Ok(grants)
     }
 
-    /// Returns the quoted account with its first host, which holds the marks on MariaDB, and the list of the account
-    /// with all its hosts.
-    async fn with_hosts(&mut self, account: &Account) -> Result<(String, String), AccountError> {
+    /// Returns the account's quoted `user@host` name for its first host, which holds the marker grants on MariaDB, and
+    /// the comma-separated names for all its hosts.
+    async fn quoted_account_names(&mut self, account: &Account) -> Result<(String, String), AccountError> {
         let hosts = self.hosts(&account.name).await?;
-        let all: Vec<String> = hosts.iter().map(|(host, _)| named(&account.name, host)).collect();
-        let gone = || {
+        let names: Vec<String> = hosts
+            .iter()
+            .map(|(host, _)| quote_account(&account.name, host))
+            .collect();
+        let missing_error = || {
             AccountError::new(
                 format!("{} lacks the account {}", self.address, account.name),
                 "symbolon lease list",
             )
         };
-        Ok((all.first().ok_or_else(gone)?.clone(), all.join(", ")))
+        Ok((names.first().ok_or_else(missing_error)?.clone(), names.join(", ")))
     }
 
     /// Lists the views, routines, triggers and events that run with an account's privileges.
-    async fn defined_by(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
+    async fn objects_defined_by(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
         // They are visible with the roles that were used to create them.
-        if let Some((_, roles)) = self.roles(account).await?.first() {
+        if let Some((_, roles)) = self.default_roles(account).await?.first() {
             self.run(&format!("SET ROLE {roles}")).await?;
         }
-        let definer = quoted(&format!("{account}@%"));
+        let definer = quote_literal(&format!("{account}@%"));
         let as_definer = "AND SECURITY_TYPE = 'DEFINER'";
         let kinds = [
             ("view", "TABLE", as_definer),
@@ -301,10 +323,10 @@ impl Mysql {
             ("trigger", "TRIGGER", ""),
             ("event", "EVENT", ""),
         ];
-        let query = kinds.map(|(kind, column, only)| {
+        let query = kinds.map(|(kind, column, condition)| {
             format!(
                 "SELECT CONCAT('the {kind} ', {column}_SCHEMA, '.', {column}_NAME) FROM information_schema.{kind}s \
-                 WHERE DEFINER LIKE {definer} {only}"
+                 WHERE DEFINER LIKE {definer} {condition}"
             )
         });
         self.query_column(&query.join("; ")).await

@@ -1,12 +1,13 @@
-//! The restrictions of an account: which TLS and certificates it requires, its resource limits, and its lockout.
+//! Reads and copies the restrictions of an account: its TLS and certificate requirements, its resource limits, and its
+//! lockout after failed logins.
 
 use sqlx::mysql::MySqlRow;
 
-use super::{Mysql, cell, named, quoted};
+use super::{Mysql, cell, quote_account, quote_literal};
 use crate::AccountError;
 
-/// The resource limits, in the order of the query's columns.
-const RESOURCES: [&str; 4] = [
+/// The `ALTER USER` keywords of the resource limits, in the order in which they are selected from `mysql.user`.
+const RESOURCE_LIMIT_KEYWORDS: [&str; 4] = [
     "MAX_QUERIES_PER_HOUR",
     "MAX_UPDATES_PER_HOUR",
     "MAX_CONNECTIONS_PER_HOUR",
@@ -25,17 +26,19 @@ impl Mysql {
         let wanted = self.limits(original, requires_tls).await?;
         let present = self.limits(copy, false).await?;
         for (host, clauses) in wanted.iter().filter(|limits| !present.contains(limits)) {
-            self.run(&format!("ALTER USER {} {clauses}", named(copy, host))).await?;
+            self.run(&format!("ALTER USER {} {clauses}", quote_account(copy, host)))
+                .await?;
         }
         Ok(())
     }
 
-    /// Returns warnings about what the leases of this account need, or cannot have.
+    /// Returns warnings if the leases of this account will need a client certificate, or will lack its multi-factor
+    /// authentication.
     pub(super) async fn limit_warnings(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
         let users_where = |condition: &str| {
             format!(
                 "SELECT User FROM mysql.user WHERE User = {} AND {condition}",
-                quoted(account)
+                quote_literal(account)
             )
         };
         let mut warnings = Vec::new();
@@ -56,7 +59,7 @@ impl Mysql {
 
     /// Returns each host of an account with its restrictions, as `ALTER USER` takes them.
     async fn limits(&mut self, account: &str, requires_tls: bool) -> Result<Vec<(String, String)>, AccountError> {
-        let of_product = match self.is_mariadb {
+        let product_columns = match self.is_mariadb {
             true => ", max_statement_time",
             false => {
                 "/*!80019 , User_attributes->>'$.Password_locking.failed_login_attempts', \
@@ -65,8 +68,8 @@ impl Mysql {
         };
         let query = format!(
             "SELECT Host, ssl_type, x509_subject, x509_issuer, ssl_cipher, max_questions, max_updates, max_connections, \
-             max_user_connections {of_product} FROM mysql.user WHERE User = {} AND Host <> ''",
-            quoted(account)
+             max_user_connections {product_columns} FROM mysql.user WHERE User = {} AND Host <> ''",
+            quote_literal(account)
         );
         let mut limits = Vec::new();
         for row in self.rows(&query).await? {
@@ -90,14 +93,14 @@ impl Mysql {
                     .zip(["SUBJECT", "ISSUER", "CIPHER"])
                     .filter_map(|(column, keyword)| {
                         let value = cell(row, column);
-                        (!value.is_empty()).then(|| format!("{keyword} {}", quoted(&value)))
+                        (!value.is_empty()).then(|| format!("{keyword} {}", quote_literal(&value)))
                     });
                 parts.collect::<Vec<_>>().join(" AND ")
             }
             _ => return None,
         };
         let mut clauses = format!("REQUIRE {requirement} WITH");
-        for (column, keyword) in (5..).zip(RESOURCES) {
+        for (column, keyword) in (5..).zip(RESOURCE_LIMIT_KEYWORDS) {
             clauses += &format!(" {keyword} {}", cell(row, column).parse::<i64>().ok()?);
         }
         if self.is_mariadb {

@@ -22,11 +22,14 @@ pub use show_grants::{UnknownSyntax, parse as parse_grant};
 
 use crate::address::Address;
 use crate::password::Password;
-use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, lines, locked, timeout_error};
+use crate::server::{
+    LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, lock_timeout_error, summarize_sessions, timeout_error,
+};
 use crate::{AccountError, ErrorCategory};
 
-/// The server's error codes for a rejected login, and for statements that need more privileges.
+/// The server's error codes for a rejected login.
 const LOGIN_REJECTED_CODES: [u16; 2] = [1045, 1698];
+/// The error codes for statements that need more privileges.
 const PERMISSION_DENIED_CODES: [u16; 10] = [1044, 1045, 1095, 1142, 1143, 1227, 1370, 1410, 1698, 1787];
 /// The error codes for accounts that are locked, or whose password has expired.
 const ACCOUNT_LOCKED_CODES: [u16; 4] = [1820, 1862, 3118, ACCOUNT_BLOCKED_CODE];
@@ -60,22 +63,22 @@ impl Mysql {
             .username(user)
             .password(password.expose())
             .disable_statement_logging();
-        let opened = timeout(SERVER_TIMEOUT, options.connect())
+        let result = timeout(SERVER_TIMEOUT, options.connect())
             .await
             .map_err(|_| timeout_error(address))?;
-        let connection = opened.map_err(|error| match error_code(&error) {
-            Some(code) if LOGIN_REJECTED_CODES.contains(&code) => AccountError::refused_login(address, user),
+        let connection = result.map_err(|error| match error_code(&error) {
+            Some(code) if LOGIN_REJECTED_CODES.contains(&code) => AccountError::login_rejected(address, user),
             Some(code) if ACCOUNT_LOCKED_CODES.contains(&code) => {
                 let statement = match code {
                     ACCOUNT_BLOCKED_CODE => "FLUSH PRIVILEGES".to_owned(),
-                    _ => format!("ALTER USER {} ACCOUNT UNLOCK", name(user)),
+                    _ => format!("ALTER USER {} ACCOUNT UNLOCK", quote_identifier(user)),
                 };
                 AccountError::locked(address, user, &statement).because(error.to_string())
             }
             Some(code) if NO_SESSION_CODES.contains(&code) => AccountError {
-                fault: ErrorCategory::Session,
+                category: ErrorCategory::Session,
                 message: format!("{address} accepts the password of {user}, but opens no session"),
-                next: "give the account more sessions, or permission to use the database".to_owned(),
+                next_step: "give the account more sessions, or permission to use the database".to_owned(),
                 ..to_account_error(address, user, &error)
             },
             _ => to_account_error(address, user, &error),
@@ -90,7 +93,7 @@ impl Mysql {
         server
             .run("SET SESSION sql_mode = '', sql_quote_show_create = 1, wait_timeout = 60, lock_wait_timeout = 20")
             .await?;
-        server.is_mariadb = server.text("SELECT version()").await?.contains("MariaDB");
+        server.is_mariadb = server.query_text("SELECT version()").await?.contains("MariaDB");
         Ok(server)
     }
 
@@ -107,7 +110,7 @@ impl Mysql {
     }
 
     /// Runs a query and returns its first cell, or an empty string if there is none.
-    async fn text(&mut self, statement: &str) -> Result<String, AccountError> {
+    async fn query_text(&mut self, statement: &str) -> Result<String, AccountError> {
         Ok(self
             .rows(statement)
             .await?
@@ -124,19 +127,22 @@ impl Mysql {
     /// Returns the `IDENTIFIED` clause for a password. MariaDB logs statements verbatim, so it is sent only the hash.
     fn identified_clause(&self, plugin: &str, password: &Password) -> String {
         match self.is_mariadb {
-            true => format!("IDENTIFIED VIA {plugin} USING {}", quoted(&hash(plugin, password))),
-            false => format!("IDENTIFIED WITH {plugin} BY {}", quoted(password.expose())),
+            true => format!(
+                "IDENTIFIED VIA {plugin} USING {}",
+                quote_literal(&hash(plugin, password))
+            ),
+            false => format!("IDENTIFIED WITH {plugin} BY {}", quote_literal(password.expose())),
         }
     }
 
     /// Terminates all sessions of an account except this one.
     async fn kill_sessions(&mut self, account: &str) -> Result<(), AccountError> {
-        let own_id = self.text("SELECT CAST(connection_id() AS CHAR)").await?;
+        let own_id = self.query_text("SELECT CAST(connection_id() AS CHAR)").await?;
         for (user, _, id) in self.processes().await? {
             if user == account && id != own_id {
                 // The session may have closed in the meantime.
                 match self.run(&format!("KILL {id}")).await {
-                    Err(error) if !error.because.iter().any(|reason| reason.contains("Unknown thread")) => {
+                    Err(error) if !error.causes.iter().any(|reason| reason.contains("Unknown thread")) => {
                         return Err(error);
                     }
                     _ => {}
@@ -171,34 +177,36 @@ impl Server for Mysql {
     async fn lock(&mut self, owner: &str) -> Result<(), AccountError> {
         let hash = sha256(format!("symbolon rotation {owner}").as_bytes());
         let name: String = hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-        let until = Instant::now() + LOCK_TIMEOUT;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         while self
-            .text(&format!("SELECT CAST(GET_LOCK('{name}', 0) AS CHAR)"))
+            .query_text(&format!("SELECT CAST(GET_LOCK('{name}', 0) AS CHAR)"))
             .await?
             != "1"
         {
-            if Instant::now() >= until {
-                return Err(locked(owner));
+            if Instant::now() >= deadline {
+                return Err(lock_timeout_error(owner));
             }
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    async fn align(&mut self, owner: &str, twin: &str) -> Result<(), AccountError> {
-        self.copy_hosts(owner, twin).await?;
-        self.copy_limits(owner, twin, false).await?;
-        // Programs would fail on a twin that lacks a privilege.
-        if let Some(missing) = self.copy_grants(owner, twin).await?.pop() {
+    async fn sync_alternate(&mut self, owner: &str, alternate: &str) -> Result<(), AccountError> {
+        self.copy_hosts(owner, alternate).await?;
+        self.copy_limits(owner, alternate, false).await?;
+        // Programs would fail with an alternate account that lacks a privilege.
+        if let Some(missing) = self.copy_grants(owner, alternate).await?.pop() {
             return Err(missing);
         }
-        self.copy_default_roles(owner, twin).await
+        self.copy_default_roles(owner, alternate).await
     }
 
     async fn sessions(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
-        let all = self.processes().await?;
-        let own = all.into_iter().filter(|(user, ..)| user == account);
-        Ok(lines(own.map(|(_, host, _)| (String::new(), host))))
+        let processes = self.processes().await?;
+        let account_processes = processes.into_iter().filter(|(user, ..)| user == account);
+        Ok(summarize_sessions(
+            account_processes.map(|(_, host, _)| (String::new(), host)),
+        ))
     }
 
     async fn set_password(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
@@ -206,20 +214,20 @@ impl Server for Mysql {
         for (host, plugin) in self.hosts(account).await? {
             changes.push(format!(
                 "{} {}",
-                named(account, &host),
+                quote_account(account, &host),
                 self.identified_clause(&plugin, password)
             ));
         }
         if changes.is_empty() {
             return Err(AccountError::new(
                 format!("{} lacks the account {account}", self.address),
-                "as an admin: make it again, with the rights of the other one",
+                "as an admin: recreate it with the privileges of the other account",
             ));
         }
         self.run(&format!("ALTER USER {}", changes.join(", "))).await
     }
 
-    async fn ends_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError> {
+    async fn password_expires_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError> {
         let (changed, lifetime, table) = match self.is_mariadb {
             true => (
                 "JSON_VALUE(Priv, '$.password_last_changed')",
@@ -229,51 +237,51 @@ impl Server for Mysql {
             false => ("UNIX_TIMESTAMP(password_last_changed)", "password_lifetime", "user"),
         };
         let days = format!("COALESCE({lifetime}, @@global.default_password_lifetime)");
-        let ended = format!(
+        let query = format!(
             "SELECT User FROM mysql.{table} WHERE User = {} AND {days} > 0 AND {changed} + 86400 * {days} < UNIX_TIMESTAMP() + {}",
-            quoted(account),
+            quote_literal(account),
             time.as_secs()
         );
-        match self.query_column(&ended).await {
-            // On some managed servers nobody may see that.
+        match self.query_column(&query).await {
+            // On some managed servers, nobody may read the password's expiry.
             Err(error)
                 if matches!(
-                    error.fault,
+                    error.category,
                     ErrorCategory::PermissionDenied | ErrorCategory::ObjectDropped
                 ) =>
             {
                 Ok(false)
             }
-            found => Ok(!found?.is_empty()),
+            result => Ok(!result?.is_empty()),
         }
     }
 
-    async fn lives(&mut self, _: &str, _: &str, _: Duration) -> Result<(), AccountError> {
+    async fn extend_password_validity(&mut self, _: &str, _: &str, _: Duration) -> Result<(), AccountError> {
         Ok(())
     }
 
-    async fn end_sessions(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
+    async fn terminate_sessions(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
         // Every user may terminate its own sessions, whereas many admins cannot grant the privilege to terminate those
         // of others.
-        let mut own = Self::log_in(&self.address, account, password).await?;
-        own.kill_sessions(account).await
+        let mut session = Self::log_in(&self.address, account, password).await?;
+        session.kill_sessions(account).await
     }
 
-    async fn shut_out(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
+    async fn revoke_access(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
         self.set_password(account, password).await?;
         let hosts = self.hosts(account).await?;
-        let all: Vec<String> = hosts.iter().map(|(host, _)| named(account, host)).collect();
+        let names: Vec<String> = hosts.iter().map(|(host, _)| quote_account(account, host)).collect();
         // The account is unlocked so that it can terminate its sessions. Nobody else knows this password.
-        self.run(&format!("ALTER USER {} ACCOUNT UNLOCK", all.join(", ")))
+        self.run(&format!("ALTER USER {} ACCOUNT UNLOCK", names.join(", ")))
             .await?;
         if !self.is_mariadb {
             self.run(&format!(
                 "ALTER USER {}",
-                all.join(" DISCARD OLD PASSWORD, ") + " DISCARD OLD PASSWORD"
+                names.join(" DISCARD OLD PASSWORD, ") + " DISCARD OLD PASSWORD"
             ))
             .await?;
         }
-        self.end_sessions(account, password).await
+        self.terminate_sessions(account, password).await
     }
 }
 
@@ -284,26 +292,26 @@ fn cell(row: &MySqlRow, column: usize) -> String {
 }
 
 /// Quotes a user and a host as an account name.
-fn named(user: &str, host: &str) -> String {
-    format!("{}@{}", name(user), name(host))
+fn quote_account(user: &str, host: &str) -> String {
+    format!("{}@{}", quote_identifier(user), quote_identifier(host))
 }
 
-fn name(text: &str) -> String {
+fn quote_identifier(text: &str) -> String {
     format!("`{}`", text.replace('`', "``"))
 }
 
-fn quoted(text: &str) -> String {
+fn quote_literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 fn error_code(error: &sqlx::Error) -> Option<u16> {
-    let answer = error.as_database_error()?;
-    Some(answer.try_downcast_ref::<MySqlDatabaseError>()?.number())
+    let db_error = error.as_database_error()?;
+    Some(db_error.try_downcast_ref::<MySqlDatabaseError>()?.number())
 }
 
 fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> AccountError {
     let reason = match error {
-        sqlx::Error::Database(answer) => answer.message().to_owned(),
+        sqlx::Error::Database(db_error) => db_error.message().to_owned(),
         sqlx::Error::Io(error) => error.to_string(),
         sqlx::Error::Tls(error) => error.to_string(),
         error => error.to_string(),
@@ -316,9 +324,9 @@ fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> Accou
             reason if reason.contains("certificate") => return AccountError::untrusted_certificate(address, reason),
             _ => "check host and port, and whether the server listens there",
         };
-        return AccountError::away(address, reason, next);
+        return AccountError::unreachable(address, reason, next);
     };
-    let (message, next, fault) = match code {
+    let (message, next, category) = match code {
         1049 => (
             format!("{address}: there is no such database"),
             "check the end of the address: mysql://ADMIN@HOST/DATABASE",
@@ -340,12 +348,12 @@ fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> Accou
             ErrorCategory::Other,
         ),
         1290 if reason.contains("strict") => (
-            format!("{address} checks passwords, and takes none as a hash"),
+            format!("{address} validates passwords, and so rejects a password hash"),
             "SET GLOBAL strict_password_validation = OFF; only the hash is sent, because the server's logs show what it gets",
             ErrorCategory::Other,
         ),
         code if OBJECT_DROPPED_CODES.contains(&code) => (
-            format!("{address} lacks it"),
+            format!("{address} lacks an object that the statement refers to"),
             "see the reason",
             ErrorCategory::ObjectDropped,
         ),
@@ -358,7 +366,7 @@ fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> Accou
         _ => (format!("{address} refuses"), "see the reason", ErrorCategory::Other),
     };
     AccountError {
-        fault,
+        category,
         ..AccountError::new(message, next).because(reason)
     }
 }

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use super::grants::Grant;
-use super::name;
+use super::quote_identifier;
 
-/// A line that is neither a `GRANT` nor a `REVOKE` of a known form.
+/// The error for a line of `SHOW GRANTS` that is neither a `GRANT` nor a `REVOKE` of a known form.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("unknown syntax")]
 pub struct UnknownSyntax;
@@ -23,12 +23,12 @@ pub fn parse(line: &str) -> Result<Option<(Grant, String)>, UnknownSyntax> {
         return Ok(None);
     }
     let mut parser = Parser { rest: line };
-    let (is_taken, preposition) = match parser.word() {
+    let (is_partial_revoke, preposition) = match parser.word() {
         Some("GRANT") => (false, "TO"),
         Some("REVOKE") => (true, "FROM"),
         _ => return Err(UnknownSyntax),
     };
-    let (mut rights, object) = match parser.roles(preposition) {
+    let (mut privileges, object) = match parser.roles(preposition) {
         Some(roles) => (roles, None),
         None => parser
             .privileges_on_object(preposition)
@@ -47,14 +47,14 @@ pub fn parse(line: &str) -> Result<Option<(Grant, String)>, UnknownSyntax> {
         _ => return Err(UnknownSyntax),
     };
 
-    rights.remove("USAGE");
+    privileges.remove("USAGE");
     let grant = Grant {
-        rights,
+        privileges,
         object,
         is_grantable,
-        is_taken,
+        is_partial_revoke,
     };
-    Ok((!grant.rights.is_empty()).then_some((grant, recipient)))
+    Ok((!grant.privileges.is_empty()).then_some((grant, recipient)))
 }
 
 #[derive(Clone, Copy)]
@@ -88,10 +88,11 @@ impl<'a> Parser<'a> {
         self.attempt(|parser| (parser.word()? == keyword).then_some(()))
     }
 
-    /// Returns a name in backticks. Older versions of MariaDB print columns and roles without them.
+    /// Parses an identifier and returns it quoted in backticks. Older versions of MariaDB print columns and roles
+    /// without them.
     fn identifier(&mut self) -> Option<String> {
         if self.symbol('`').is_none() {
-            return self.word().map(name);
+            return self.word().map(quote_identifier);
         }
         let mut decoded = String::new();
         loop {
@@ -100,7 +101,7 @@ impl<'a> Parser<'a> {
             self.rest = rest;
             match rest.strip_prefix('`') {
                 Some(rest) => self.rest = rest,
-                None => return Some(name(&decoded)),
+                None => return Some(quote_identifier(&decoded)),
             }
             decoded.push('`');
         }
@@ -182,8 +183,8 @@ impl<'a> Parser<'a> {
 mod tests {
     use super::*;
 
-    fn copied(line: &str) -> Result<Option<String>, UnknownSyntax> {
-        Ok(parse(line)?.map(|(grant, _)| grant.to("`lease`@`%`", false)))
+    fn copied_statement(line: &str) -> Result<Option<String>, UnknownSyntax> {
+        Ok(parse(line)?.map(|(grant, _)| grant.grant_statement("`lease`@`%`", false)))
     }
 
     #[test]
@@ -196,22 +197,25 @@ mod tests {
             "';\n-- \\",
             "``",
         ];
-        for quoted in names.map(name) {
-            for what in [
+        for quoted in names.map(quote_identifier) {
+            for clause in [
                 format!("SELECT ({quoted}) ON `own`.`t`"),
                 format!("SELECT ON {quoted}.{quoted}"),
                 format!("EXECUTE ON PROCEDURE `own`.{quoted}"),
                 format!("{quoted}@{quoted}"),
             ] {
-                let line = format!("GRANT {what} TO `shop`@`%`");
-                assert_eq!(copied(&line), Ok(Some(format!("GRANT {what} TO `lease`@`%`"))));
+                let line = format!("GRANT {clause} TO `shop`@`%`");
+                assert_eq!(
+                    copied_statement(&line),
+                    Ok(Some(format!("GRANT {clause} TO `lease`@`%`")))
+                );
             }
         }
     }
 
     #[test]
     fn lines_of_servers_that_do_not_quote_columns_cannot_name_another_table() {
-        let plain = copied("GRANT SELECT (id, total) ON `own`.`t` TO `shop`@`%`");
+        let plain = copied_statement("GRANT SELECT (id, total) ON `own`.`t` TO `shop`@`%`");
         assert_eq!(
             plain.unwrap().unwrap(),
             "GRANT SELECT (`id`), SELECT (`total`) ON `own`.`t` TO `lease`@`%`"
@@ -222,7 +226,7 @@ mod tests {
             "a; DROP",
         ] {
             let line = format!("GRANT SELECT ({column}) ON `own`.`t` TO `shop`@`%`");
-            assert_eq!(copied(&line), Err(UnknownSyntax), "{line}");
+            assert_eq!(copied_statement(&line), Err(UnknownSyntax), "{line}");
         }
     }
 
@@ -230,6 +234,9 @@ mod tests {
     fn a_certificate_subject_gives_no_grant_option() {
         let line =
             "GRANT SELECT ON *.* TO `shop`@`%` REQUIRE SUBJECT '/CN=WITH GRANT OPTION' WITH MAX_USER_CONNECTIONS 1";
-        assert_eq!(copied(line).unwrap().unwrap(), "GRANT SELECT ON *.* TO `lease`@`%`");
+        assert_eq!(
+            copied_statement(line).unwrap().unwrap(),
+            "GRANT SELECT ON *.* TO `lease`@`%`"
+        );
     }
 }

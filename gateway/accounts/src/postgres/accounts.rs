@@ -1,5 +1,5 @@
-//! Sets up the accounts that rotations need: the managing account, and twins, which alternate with a program's original
-//! account.
+//! Sets up the accounts that rotations need: the managing account, and the alternate account, which takes turns with a
+//! program's original account (the *owner*).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use tokio_postgres::error::SqlState;
 use super::{OLDEST_VERSION, Postgres};
 use crate::AccountError;
 use crate::password::Password;
-use crate::server::{Setup, taken};
+use crate::server::{Setup, name_taken_error};
 
 /// The maximum length of a role name. PostgreSQL truncates longer names.
 const NAME_MAX: usize = 63;
@@ -23,7 +23,7 @@ type Settings = BTreeMap<Setting, String>;
 impl Setup for Postgres {
     async fn version(&mut self) -> Result<String, AccountError> {
         let query = "SELECT current_setting('server_version_num')::int, current_setting('server_version')";
-        let row = self.within(self.client.query_one(query, &[])).await?;
+        let row = self.with_timeout(self.client.query_one(query, &[])).await?;
         let version: String = row.get(1);
         match row.get::<_, i32>(0) < OLDEST_VERSION {
             true => Err(AccountError::new(
@@ -34,18 +34,22 @@ impl Setup for Postgres {
         }
     }
 
-    async fn make_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, AccountError> {
+    async fn set_up_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, AccountError> {
         self.set_up_login(name, "CREATEROLE", password, name).await?;
-        self.offer_logins(name, password).await
+        self.make_logins_joinable(name, password).await
     }
 
-    async fn leave_unused(&mut self, manager: &str, lent: &[String]) -> Result<Vec<String>, AccountError> {
-        self.leave_unused_logins(manager, lent).await
+    async fn leave_unused_roles(
+        &mut self,
+        manager: &str,
+        lease_templates: &[String],
+    ) -> Result<Vec<String>, AccountError> {
+        self.leave_unused_logins(manager, lease_templates).await
     }
 
-    async fn may_create(&mut self) -> Result<(), AccountError> {
+    async fn check_can_create_accounts(&mut self) -> Result<(), AccountError> {
         let query = "SELECT rolsuper OR rolcreaterole FROM pg_roles WHERE rolname = current_user";
-        match self.within(self.client.query_one(query, &[])).await?.get(0) {
+        match self.with_timeout(self.client.query_one(query, &[])).await?.get(0) {
             true => Ok(()),
             false => Err(AccountError::new(
                 format!("{} may not create accounts on {}", self.user, self.address),
@@ -57,13 +61,13 @@ impl Setup for Postgres {
         }
     }
 
-    async fn may_change(&mut self, account: &str) -> Result<(), AccountError> {
+    async fn ensure_can_change(&mut self, account: &str) -> Result<(), AccountError> {
         let query = "SELECT rolsuper, pg_has_role(oid, 'MEMBER'), rolreplication OR rolbypassrls FROM pg_roles WHERE rolname = $1";
-        let row = self.within(self.client.query_opt(query, &[&account])).await?;
+        let row = self.with_timeout(self.client.query_opt(query, &[&account])).await?;
         let row = row.ok_or_else(|| {
             AccountError::new(
                 format!("{} has no account {account}", self.address),
-                "check the user in the secret; or, if somebody has dropped the account, make it again",
+                "check the user in the secret; or, if somebody has dropped the account, recreate it",
             )
         })?;
         if !row.get::<_, bool>(0) && row.get(2) {
@@ -78,7 +82,7 @@ impl Setup for Postgres {
                 format!("{account} is a superuser, whose password only superusers can change"),
                 "give the program an ordinary account",
             )),
-            (false, false) if self.join(account).await? => Ok(()),
+            (false, false) if self.join_role(account).await? => Ok(()),
             (false, false) => Err(AccountError::new(
                 format!("{} may not change {account}", self.user),
                 format!(
@@ -90,74 +94,77 @@ impl Setup for Postgres {
         }
     }
 
-    async fn is_twin(&mut self, account: &str, owner: &str) -> Result<bool, AccountError> {
-        // This includes twins that another managing account created. `make_twin` then says what to do.
+    async fn is_alternate(&mut self, account: &str, owner: &str) -> Result<bool, AccountError> {
+        // This includes alternate accounts that another managing account created. Setting them up then fails with
+        // advice.
         let comment = self.comment(account).await?.flatten().unwrap_or_default();
         Ok(comment.starts_with(&format!("takes turns with {owner};")))
     }
 
-    async fn make_twin(&mut self, owner: &str, twin: &str) -> Result<Option<Password>, AccountError> {
-        if twin.len() > NAME_MAX {
+    async fn create_alternate(&mut self, owner: &str, alternate: &str) -> Result<Option<Password>, AccountError> {
+        if alternate.len() > NAME_MAX {
             let message =
-                format!("{owner} takes turns with {twin}, and names have at most {NAME_MAX} bytes on PostgreSQL");
+                format!("{owner} takes turns with {alternate}, and names have at most {NAME_MAX} bytes on PostgreSQL");
             return Err(AccountError::new(
                 message,
                 "give the program an account with a shorter name",
             ));
         }
-        let mark = self.mark(owner);
-        match self.comment(twin).await? {
+        let marker = self.marker_comment(owner);
+        match self.comment(alternate).await? {
             None => {}
-            Some(found) if found.as_ref() == Some(&mark) => return Ok(None),
+            Some(comment) if comment.as_ref() == Some(&marker) => return Ok(None),
             Some(_) => {
-                let statement = format!("COMMENT ON ROLE {twin} IS '{mark}'");
-                return Err(taken(&self.address, twin, &statement));
+                let statement = format!("COMMENT ON ROLE {alternate} IS '{marker}'");
+                return Err(name_taken_error(&self.address, alternate, &statement));
             }
         }
         let password = Password::random();
-        let account = escape_identifier(twin);
+        let account = escape_identifier(alternate);
         let quoted_owner = escape_identifier(owner);
-        // Sent together, they are one transaction.
+        // The statements are sent together, so they run as one transaction.
         let role = escape_literal(owner);
-        let mark = escape_literal(&mark);
+        let marker = escape_literal(&marker);
         let statements = |hash: &str| {
             format!(
                 "CREATE ROLE {account} LOGIN PASSWORD {hash} IN ROLE {quoted_owner}; GRANT {account} TO CURRENT_USER; \
-                 ALTER ROLE {account} SET role = {role}; COMMENT ON ROLE {account} IS {mark}"
+                 ALTER ROLE {account} SET role = {role}; COMMENT ON ROLE {account} IS {marker}"
             )
         };
-        self.with_password((twin, &password), owner, statements).await?;
+        self.run_with_password((alternate, &password), owner, statements)
+            .await?;
         Ok(Some(password))
     }
 }
 
 impl Postgres {
-    /// Creates a login with these attributes, or sets them and its password. The password is stored as that of `like` is.
+    /// Creates a login role with these attributes and password, or updates the role if it exists. The password is
+    /// hashed in the same format as the password of the account `template`.
     pub(super) async fn set_up_login(
         &mut self,
         name: &str,
         attributes: &str,
         password: &Password,
-        like: &str,
+        template: &str,
     ) -> Result<(), AccountError> {
         let exists = self.comment(name).await?.is_some();
         let verb = if exists { "ALTER" } else { "CREATE" };
         let role = escape_identifier(name);
-        self.with_password((name, password), like, |hash| {
+        self.run_with_password((name, password), template, |hash| {
             format!("{verb} ROLE {role} LOGIN {attributes} PASSWORD {hash}")
         })
         .await
     }
 
-    /// Returns the role comment that distinguishes a twin from other accounts.
-    fn mark(&self, owner: &str) -> String {
+    /// Returns the role comment that marks an account as the alternate account of `owner`.
+    fn marker_comment(&self, owner: &str) -> String {
         format!("takes turns with {owner}; {} changes its password", self.user)
     }
 
     /// Returns an account's comment, or `None` if there is no such account.
     async fn comment(&self, account: &str) -> Result<Option<Option<String>>, AccountError> {
         let query = "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = $1";
-        let row = self.within(self.client.query_opt(query, &[&account])).await?;
+        let row = self.with_timeout(self.client.query_opt(query, &[&account])).await?;
         Ok(row.map(|row| row.get(0)))
     }
 
@@ -177,16 +184,19 @@ impl Postgres {
         Ok(rows.iter().filter_map(setting).collect())
     }
 
-    /// Gives `twin` the connection limit of `owner`.
-    pub(super) async fn copy_limit(&self, owner: &str, twin: &str) -> Result<(), AccountError> {
+    /// Gives `alternate` the connection limit of `owner`.
+    pub(super) async fn copy_connection_limit(&self, owner: &str, alternate: &str) -> Result<(), AccountError> {
         let query = "SELECT owner.rolconnlimit, owner.rolconnlimit <> twin.rolconnlimit FROM pg_roles owner, pg_roles twin \
                      WHERE owner.rolname = $1 AND twin.rolname = $2";
-        let row = self.within(self.client.query_opt(query, &[&owner, &twin])).await?;
+        let row = self
+            .with_timeout(self.client.query_opt(query, &[&owner, &alternate]))
+            .await?;
         match row.filter(|row| row.get(1)) {
             Some(row) => {
-                let twin = escape_identifier(twin);
+                let alternate = escape_identifier(alternate);
                 let limit = row.get::<_, i32>(0);
-                self.run(&format!("ALTER ROLE {twin} CONNECTION LIMIT {limit}")).await
+                self.run(&format!("ALTER ROLE {alternate} CONNECTION LIMIT {limit}"))
+                    .await
             }
             None => Ok(()),
         }
@@ -198,28 +208,28 @@ impl Postgres {
     async fn desired_settings(&self, owner: &str, switches_role: bool) -> Result<Settings, AccountError> {
         let mut desired_settings = self.settings(owner).await?;
         let role = (None, "role".to_owned());
-        let here = Some(self.address.name.clone());
-        let acts_as = desired_settings.get(&role).map_or(owner, String::as_str).to_owned();
+        let current_database = Some(self.address.name.clone());
+        let effective_role = desired_settings.get(&role).map_or(owner, String::as_str).to_owned();
         if switches_role {
-            desired_settings.insert(role, acts_as.clone());
+            desired_settings.insert(role, effective_role.clone());
         }
-        let is_here = |of: &Option<String>| of.is_none() || *of == here;
+        let applies_here = |database: &Option<String>| database.is_none() || *database == current_database;
         if !desired_settings
             .keys()
-            .any(|(of, name)| name == "search_path" && is_here(of))
+            .any(|(database, name)| name == "search_path" && applies_here(database))
         {
-            desired_settings.insert((here, "search_path".to_owned()), self.search_path.clone());
+            desired_settings.insert((current_database, "search_path".to_owned()), self.search_path.clone());
         }
         for ((_, name), value) in &mut desired_settings {
             if name == "search_path" {
-                *value = value.replace("\"$user\"", &escape_identifier(&acts_as));
+                *value = value.replace("\"$user\"", &escape_identifier(&effective_role));
             }
         }
         Ok(desired_settings)
     }
 
     /// Returns the statements that give a new account the settings of `owner`.
-    pub(super) async fn settings_like(
+    pub(super) async fn copy_settings_statements(
         &self,
         owner: &str,
         account: &str,
@@ -233,24 +243,30 @@ impl Postgres {
             .join("; "))
     }
 
-    /// Gives `twin` the settings of `owner`.
-    pub(super) async fn copy_settings(&self, owner: &str, twin: &str) -> Result<(), AccountError> {
+    /// Gives `alternate` the settings of `owner`.
+    pub(super) async fn copy_settings(&self, owner: &str, alternate: &str) -> Result<(), AccountError> {
         let desired_settings = self.desired_settings(owner, true).await?;
-        let of_twin = self.settings(twin).await?;
-        for setting in of_twin.keys().filter(|setting| !desired_settings.contains_key(setting)) {
-            let (alter_role, name) = alter_role(twin, setting);
+        let current_settings = self.settings(alternate).await?;
+        for setting in current_settings
+            .keys()
+            .filter(|setting| !desired_settings.contains_key(setting))
+        {
+            let (alter_role, name) = alter_role(alternate, setting);
             self.run(&format!("{alter_role}RESET {name}")).await?;
         }
         for (setting, value) in desired_settings
             .iter()
-            .filter(|(setting, value)| of_twin.get(setting) != Some(value))
+            .filter(|(setting, value)| current_settings.get(setting) != Some(value))
         {
             if !self
-                .run_unless(&SqlState::INSUFFICIENT_PRIVILEGE, &set_statement(twin, setting, value))
+                .run_unless(
+                    &SqlState::INSUFFICIENT_PRIVILEGE,
+                    &set_statement(alternate, setting, value),
+                )
                 .await?
             {
-                let (alter_role, name) = alter_role(twin, setting);
-                let message = format!("only a superuser can give {twin} the setting {name} of {owner}");
+                let (alter_role, name) = alter_role(alternate, setting);
+                let message = format!("only a superuser can give {alternate} the setting {name} of {owner}");
                 return Err(AccountError::new(
                     message,
                     format!("as a superuser: {alter_role}SET {name} = …"),

@@ -1,4 +1,5 @@
-//! Makes the objects that a lease creates look as if its role's account had created them.
+//! Makes the objects that a lease creates look as if its template account had created them. The template is the account
+//! whose privileges the lease gets.
 
 use std::collections::BTreeSet;
 
@@ -9,33 +10,38 @@ use crate::AccountError;
 use crate::lease::SetRole;
 
 impl Postgres {
-    /// Returns whether the sessions of a new lease should switch to the account `like`.
-    pub(super) async fn switches_role(&self, like: &str, mode: SetRole) -> Result<bool, AccountError> {
+    /// Returns whether the sessions of a new lease should switch their role to the account `template`.
+    pub(super) async fn should_switch_role(&self, template: &str, mode: SetRole) -> Result<bool, AccountError> {
         if mode != SetRole::Auto {
             return Ok(mode == SetRole::Always);
         }
-        // The current user matters if it can create or owns objects, or if row security could tell it from its members.
+        // The current user matters if it can create or owns objects, or if row security could distinguish it from its
+        // members.
         let query = format!(
             "SELECT FROM pg_roles r WHERE rolname = {} AND (rolbypassrls OR rolcreatedb \
              OR has_database_privilege(r.oid, current_database(), 'CREATE') \
              OR EXISTS (SELECT FROM pg_namespace n WHERE has_schema_privilege(r.oid, n.oid, 'CREATE')) \
              OR EXISTS (SELECT FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass AND refobjid = r.oid AND deptype = 'o') \
              OR EXISTS (SELECT FROM pg_policy))",
-            escape_literal(like)
+            escape_literal(template)
         );
         Ok(!self.rows(&query).await?.is_empty())
     }
 
-    /// Returns the statements that give a new account the default privileges of `like` in this database. They apply if a
-    /// session does not act as `like`, as after `DISCARD ALL` on PostgreSQL 16.4.
-    pub(super) async fn default_privileges_like(&self, like: &str, account: &str) -> Result<String, AccountError> {
+    /// Returns the statements that give a new account the default privileges of `template` in this database. They apply
+    /// if a session does not act as `template`, as after `DISCARD ALL` on PostgreSQL 16.4.
+    pub(super) async fn default_privilege_statements(
+        &self,
+        template: &str,
+        account: &str,
+    ) -> Result<String, AccountError> {
         let query = format!(
             "SELECT CASE defaclobjtype WHEN 'r' THEN 'TABLES' WHEN 'S' THEN 'SEQUENCES' WHEN 'f' THEN 'FUNCTIONS' \
              WHEN 'T' THEN 'TYPES' WHEN 'n' THEN 'SCHEMAS' ELSE 'LARGE OBJECTS' END, n.nspname::text, \
              CASE WHEN a.grantee <> 0 THEN pg_get_userbyid(a.grantee)::text END, a.privilege_type, a.is_grantable \
              FROM pg_default_acl d LEFT JOIN pg_namespace n ON n.oid = d.defaclnamespace, aclexplode(d.defaclacl) a \
              WHERE d.defaclrole = to_regrole({})",
-            escape_literal(&escape_identifier(like))
+            escape_literal(&escape_identifier(template))
         );
         let account = escape_identifier(account);
         let alter = format!("ALTER DEFAULT PRIVILEGES FOR ROLE {account}");

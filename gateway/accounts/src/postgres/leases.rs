@@ -10,7 +10,7 @@ use tokio_postgres::error::SqlState;
 use super::Postgres;
 use crate::AccountError;
 use crate::address::Address;
-use crate::lease::{Account, Id, LeaseMetadata, Leases, New, no_account};
+use crate::lease::{Account, Id, LeaseMetadata, Leases, NewLease, missing_account_error};
 
 #[async_trait]
 impl Leases for Postgres {
@@ -34,19 +34,19 @@ impl Leases for Postgres {
         Ok(!self.rows(&query).await?.is_empty())
     }
 
-    async fn check_leasable(&mut self, like: &str) -> Result<Vec<String>, AccountError> {
+    async fn check_leasable(&mut self, template: &str) -> Result<Vec<String>, AccountError> {
         let query = format!(
             "SELECT pg_has_role(oid, 'MEMBER WITH ADMIN OPTION'), rolcanlogin FROM pg_roles WHERE rolname = {}",
-            escape_literal(like)
+            escape_literal(template)
         );
         let row = self
             .rows(&query)
             .await?
             .pop()
-            .ok_or_else(|| no_account(&self.address, like))?;
-        let quoted = escape_identifier(like);
-        if !row.get::<_, bool>(0) && !self.join(like).await? {
-            let message = format!("{} may not pass on the rights of {like}", self.user);
+            .ok_or_else(|| missing_account_error(&self.address, template))?;
+        let quoted = escape_identifier(template);
+        if !row.get::<_, bool>(0) && !self.join_role(template).await? {
+            let message = format!("{} may not grant the privileges of {template}", self.user);
             return Err(AccountError::new(
                 message,
                 format!("as an admin: GRANT {quoted} TO {} WITH ADMIN OPTION", self.user),
@@ -54,7 +54,7 @@ impl Leases for Postgres {
         }
         let warning = row.get::<_, bool>(1).then(|| {
             format!(
-                "{like} can log in, and PostgreSQL lets its leases change its password. Once no program needs that login: \
+                "{template} can log in, and PostgreSQL lets its leases change its password. Once no program needs that login: \
                  ALTER ROLE {quoted} NOLOGIN"
             )
         });
@@ -63,7 +63,7 @@ impl Leases for Postgres {
 
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError> {
         let condition = match id {
-            Some(id) => format!("rolname = {}", escape_literal(&id.account(&self.user))),
+            Some(id) => format!("rolname = {}", escape_literal(&id.account_name(&self.user))),
             None => format!("starts_with(rolname, {})", escape_literal(&self.user)),
         };
         // The query returns at least one row, for the server's time.
@@ -79,11 +79,11 @@ impl Leases for Postgres {
         let account = |row: &Row| {
             let name = row.get::<_, Option<String>>(1)?;
             Some(Account {
-                id: Id::of_account(&name, &self.user)?,
+                id: Id::from_account_name(&name, &self.user)?,
                 name,
                 sessions: number(row, 5).unwrap_or_default() as usize,
-                is_open: row.get(2),
-                marks: LeaseMetadata {
+                is_unlocked: row.get(2),
+                metadata: LeaseMetadata {
                     end: number(row, 4),
                     ..LeaseMetadata::from_json(row.get::<_, Option<&str>>(3).unwrap_or_default())
                 },
@@ -93,10 +93,10 @@ impl Leases for Postgres {
         Ok((now_s, rows.iter().filter_map(account).collect()))
     }
 
-    async fn create(&mut self, new: &New<'_>, end_s: u64) -> Result<(), AccountError> {
-        let name = new.id.account(&self.user);
-        let marks = LeaseMetadata {
-            holder: Some(new.holder.word()),
+    async fn create(&mut self, new: &NewLease<'_>, end_s: u64) -> Result<(), AccountError> {
+        let name = new.id.account_name(&self.user);
+        let metadata = LeaseMetadata {
+            holder: Some(new.holder.encode()),
             like: Some(new.like.to_owned()),
             ..LeaseMetadata::default()
         };
@@ -105,26 +105,29 @@ impl Leases for Postgres {
             escape_literal(new.like)
         );
         let limit = self.rows(&query).await?.pop();
-        let limit: i32 = limit.ok_or_else(|| no_account(&self.address, new.like))?.get(0);
-        let switches_role = self.switches_role(new.like, new.options.set_role).await?;
-        let settings = self.settings_like(new.like, &name, switches_role).await?;
-        let default_privileges = self.default_privileges_like(new.like, &name).await?;
+        let limit: i32 = limit
+            .ok_or_else(|| missing_account_error(&self.address, new.like))?
+            .get(0);
+        let switches_role = self.should_switch_role(new.like, new.options.set_role).await?;
+        let settings = self.copy_settings_statements(new.like, &name, switches_role).await?;
+        let default_privileges = self.default_privilege_statements(new.like, &name).await?;
         let account = escape_identifier(&name);
-        let like = escape_identifier(new.like);
+        let template = escape_identifier(new.like);
         let end = timestamp_literal(end_s);
-        let marks = escape_literal(&marks.json());
+        let metadata = escape_literal(&metadata.to_json());
         // Sent together, the statements are one transaction. They grant nothing on tables, whose ACLs have a size
         // limit.
         let statements = |hash: &str| {
             format!(
-                "CREATE ROLE {account} LOGIN PASSWORD {hash} VALID UNTIL {end} CONNECTION LIMIT {limit} IN ROLE {like}; \
-                 COMMENT ON ROLE {account} IS {marks}; {default_privileges}; {settings}"
+                "CREATE ROLE {account} LOGIN PASSWORD {hash} VALID UNTIL {end} CONNECTION LIMIT {limit} IN ROLE {template}; \
+                 COMMENT ON ROLE {account} IS {metadata}; {default_privileges}; {settings}"
             )
         };
-        self.with_password((&name, new.password), new.like, statements).await
+        self.run_with_password((&name, new.password), new.like, statements)
+            .await
     }
 
-    async fn equip(&mut self, _: &Account, _: &New<'_>) -> Result<Vec<AccountError>, AccountError> {
+    async fn grant_privileges(&mut self, _: &Account, _: &NewLease<'_>) -> Result<Vec<AccountError>, AccountError> {
         Ok(Vec::new())
     }
 
@@ -134,31 +137,31 @@ impl Leases for Postgres {
             .await
     }
 
-    async fn shut(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError> {
-        let marks = LeaseMetadata {
+    async fn lock_account(&mut self, account: &Account, at_s: u64) -> Result<(), AccountError> {
+        let metadata = LeaseMetadata {
             end: None,
             shut: Some(at_s),
-            ..account.marks.clone()
+            ..account.metadata.clone()
         };
         let name = escape_identifier(&account.name);
-        let marks = escape_literal(&marks.json());
+        let metadata = escape_literal(&metadata.to_json());
         let end = timestamp_literal(at_s);
         // Without a password and past its expiry, the account is also rejected by poolers that query the server.
         self.run(&format!(
-            "ALTER ROLE {name} NOLOGIN PASSWORD NULL VALID UNTIL {end}; COMMENT ON ROLE {name} IS {marks}"
+            "ALTER ROLE {name} NOLOGIN PASSWORD NULL VALID UNTIL {end}; COMMENT ON ROLE {name} IS {metadata}"
         ))
         .await
     }
 
-    /// Joins the account. This is done only when needed, because each membership slows all later statements of the
-    /// managing account.
-    async fn take_over(&mut self, account: &Account) -> Result<(), AccountError> {
+    /// Makes the managing account a member of the lease's account. This is done only when needed, because each
+    /// membership slows all later statements of the managing account.
+    async fn acquire_terminate_privilege(&mut self, account: &Account) -> Result<(), AccountError> {
         self.run(&format!("GRANT {} TO CURRENT_USER", escape_identifier(&account.name)))
             .await
     }
 
-    async fn kill(&mut self, account: &Account) -> Result<(), AccountError> {
-        self.terminate(&account.name).await
+    async fn terminate_sessions(&mut self, account: &Account) -> Result<(), AccountError> {
+        self.terminate_sessions(&account.name).await
     }
 
     async fn remove(&mut self, account: &Account) -> Result<(), AccountError> {
@@ -168,7 +171,7 @@ impl Leases for Postgres {
             return Ok(());
         }
         let cleanup = async {
-            self.hand_over(account).await?;
+            self.transfer_objects(account).await?;
             self.run(&drop).await
         };
         let Err(error) = cleanup.await else { return Ok(()) };
@@ -188,19 +191,22 @@ impl Leases for Postgres {
                 account.name
             ),
         };
-        Err(AccountError { next, ..error })
+        Err(AccountError {
+            next_step: next,
+            ..error
+        })
     }
 
-    async fn hand_over(&mut self, account: &Account) -> Result<(), AccountError> {
+    async fn transfer_objects(&mut self, account: &Account) -> Result<(), AccountError> {
         let query = format!(
             "SELECT FROM pg_shdepend WHERE refclassid = 'pg_authid'::regclass AND refobjid = to_regrole({}) LIMIT 1",
             escape_literal(&escape_identifier(&account.name))
         );
-        if let Some(like) = &account.marks.like
+        if let Some(template) = &account.metadata.like
             && !self.rows(&query).await?.is_empty()
         {
-            self.take_over(account).await?;
-            self.reassign_owned(&account.name, like).await?;
+            self.acquire_terminate_privilege(account).await?;
+            self.reassign_owned(&account.name, template).await?;
         }
         Ok(())
     }
@@ -214,19 +220,19 @@ impl Postgres {
         let new_owner = escape_identifier(new_owner);
         // This is one transaction, so nothing is dropped that was not reassigned.
         let statements = format!("REASSIGN OWNED BY {name} TO {new_owner}; DROP OWNED BY {name}");
-        let elsewhere = format!(
+        let other_databases_query = format!(
             "SELECT DISTINCT datname FROM pg_shdepend JOIN pg_database ON pg_database.oid = dbid \
              WHERE refclassid = 'pg_authid'::regclass AND refobjid = {}::regrole AND datname <> current_database()",
             escape_literal(&name)
         );
-        for row in self.rows(&elsewhere).await? {
+        for row in self.rows(&other_databases_query).await? {
             let address = Address {
                 name: row.get(0),
                 ..self.address.clone()
             };
-            let mut other = Self::log_in_hardened(&address, &self.user, &self.password).await?;
-            other.prepare().await?;
-            other.run(&statements).await?;
+            let mut session = Self::log_in_hardened(&address, &self.user, &self.password).await?;
+            session.prepare().await?;
+            session.run(&statements).await?;
         }
         self.run(&statements).await
     }

@@ -1,8 +1,8 @@
-//! The roles that the managing account belongs to.
+//! Manages the role memberships of the managing account.
 //!
-//! `pg_hba.conf` and RDS choose the authentication method by group, also through other roles. A member of every login would
-//! therefore be locked out as soon as any of them joins a group such as `rds_iam`. So the managing account joins only the
-//! accounts that it rotates or lends, when they are added.
+//! `pg_hba.conf` and RDS choose the authentication method by group, even through indirect membership. A member of every
+//! login would therefore be locked out as soon as any of them joins a group such as `rds_iam`. So the managing account
+//! joins only the accounts that it rotates or uses for leases, when they are added.
 //!
 //! Up to PostgreSQL 15, `CREATEROLE` lets it join without help. From 16 on, only a member with the admin option can let it in, and
 //! the admin's password is not stored. A second account, the *grantor*, holds that option for all ordinary logins. It is used
@@ -16,21 +16,24 @@ use crate::AccountError;
 use crate::lease::is_lease;
 use crate::password::Password;
 
-/// The first version in which `CREATEROLE` alone cannot grant a role.
-const ADMIN_OPTION_NEEDED: i32 = 160_000;
+/// The first PostgreSQL version in which granting a role needs the admin option, and `CREATEROLE` alone is not enough.
+const FIRST_VERSION_REQUIRING_ADMIN_OPTION: i32 = 160_000;
 const GRANTOR_PREFIX: &str = "grantor_of_";
-/// The condition for a row of `pg_roles` that the managing account may join automatically.
+/// The SQL condition that selects the rows of `pg_roles` for ordinary logins, which the managing account may join
+/// automatically.
 const ORDINARY_LOGIN: &str = "rolcanlogin AND NOT (rolsuper OR rolcreaterole OR rolreplication OR rolbypassrls)";
 
 impl Postgres {
     async fn needs_grantor(&self) -> Result<bool, AccountError> {
         let rows = self.rows("SELECT current_setting('server_version_num')::int").await?;
-        Ok(rows.iter().any(|row| row.get::<_, i32>(0) >= ADMIN_OPTION_NEEDED))
+        Ok(rows
+            .iter()
+            .any(|row| row.get::<_, i32>(0) >= FIRST_VERSION_REQUIRING_ADMIN_OPTION))
     }
 
-    /// Makes sure that `manager` can join ordinary logins later, and returns the logins that it can join. Runs as an
-    /// admin.
-    pub(super) async fn offer_logins(
+    /// Makes sure that `manager` can later become a member of the ordinary login roles, and returns the names of those
+    /// that it can join. The session must be an admin's.
+    pub(super) async fn make_logins_joinable(
         &mut self,
         manager: &str,
         password: &Password,
@@ -63,9 +66,9 @@ impl Postgres {
         Ok(accounts)
     }
 
-    /// Joins an ordinary login with the admin option. Returns false if only an admin can grant that. Runs as the
-    /// managing account.
-    pub(super) async fn join(&self, account: &str) -> Result<bool, AccountError> {
+    /// Makes the managing account a member of an ordinary login role, with the admin option. Returns false if only an
+    /// admin can grant the membership. The session must be the managing account's.
+    pub(super) async fn join_role(&self, account: &str) -> Result<bool, AccountError> {
         let query = format!(
             "SELECT FROM pg_roles WHERE rolname = {} AND {ORDINARY_LOGIN}",
             escape_literal(account)
@@ -104,12 +107,12 @@ impl Postgres {
         )))
     }
 
-    /// Removes `manager` from the logins that it neither rotates nor uses for leases, and returns their names. Runs as
-    /// an admin.
+    /// Revokes the membership of `manager` in the login roles that it neither rotates nor uses for leases, and returns
+    /// their names. The session must be an admin's.
     pub(super) async fn leave_unused_logins(
         &self,
         manager: &str,
-        lent: &[String],
+        lease_templates: &[String],
     ) -> Result<Vec<String>, AccountError> {
         let query = format!(
             "SELECT r.rolname, pg_get_userbyid(m.grantor) FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.roleid \
@@ -120,10 +123,10 @@ impl Postgres {
             escape_literal(&escape_identifier(manager))
         );
         let tracks_grantors = self.needs_grantor().await?;
-        let mut left = Vec::new();
+        let mut revoked_roles = Vec::new();
         for row in self.rows(&query).await? {
             let account: String = row.get(0);
-            if is_lease(&account) || lent.contains(&account) {
+            if is_lease(&account) || lease_templates.contains(&account) {
                 continue;
             }
             let mut revoke = format!(
@@ -140,9 +143,9 @@ impl Postgres {
                 SqlState::DEPENDENT_OBJECTS_STILL_EXIST,
             ];
             if self.run_unless_any(&tolerated, &revoke).await? {
-                left.push(account);
+                revoked_roles.push(account);
             }
         }
-        Ok(left)
+        Ok(revoked_roles)
     }
 }

@@ -23,7 +23,9 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::address::Address;
 use crate::password::Password;
-use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, lines, locked, timeout_error};
+use crate::server::{
+    LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, lock_timeout_error, summarize_sessions, timeout_error,
+};
 use crate::{AccountError, ErrorCategory};
 
 /// The oldest supported version. It is the first that closes idle sessions, on which [`Postgres::lock`] depends.
@@ -53,7 +55,8 @@ impl Postgres {
             match address.tls {
                 true => {
                     config.ssl_mode(SslMode::Require);
-                    let tls = symbolon_http::tls().map_err(|reason| AccountError::new(reason, "see the message"))?;
+                    let tls = symbolon_http::tls_client_config()
+                        .map_err(|reason| AccountError::new(reason, "see the message"))?;
                     Ok(open(&config, MakeRustlsConnect::new(tls)).await)
                 }
                 false => {
@@ -62,10 +65,10 @@ impl Postgres {
                 }
             }
         };
-        let opened = timeout(SERVER_TIMEOUT, connecting)
+        let result = timeout(SERVER_TIMEOUT, connecting)
             .await
             .map_err(|_| timeout_error(address))??;
-        let opened = opened.map_err(|error| {
+        let client = result.map_err(|error| {
             // The server reports these errors only after it has checked the password.
             let password_accepted = error.as_db_error().is_some_and(|db_error| {
                 let code = db_error.code();
@@ -74,11 +77,11 @@ impl Postgres {
             });
             match (to_account_error(address, user, &error), password_accepted) {
                 (converted, true) => AccountError {
-                    fault: ErrorCategory::Session,
+                    category: ErrorCategory::Session,
                     message: format!("{address} accepts the password of {user}, but opens no session"),
-                    next: match error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) {
+                    next_step: match error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) {
                         true => "give it more sessions: ALTER ROLE … CONNECTION LIMIT",
-                        false => "GRANT CONNECT ON DATABASE … to it, or to the account whose rights it has",
+                        false => "GRANT CONNECT ON DATABASE … to it, or to the account whose privileges it has",
                     }
                     .to_owned(),
                     ..converted
@@ -87,7 +90,7 @@ impl Postgres {
             }
         });
         Ok(Self {
-            client: opened?,
+            client: client?,
             search_path: String::new(),
             uses_md5: BTreeMap::new(),
             address: address.clone(),
@@ -105,18 +108,18 @@ impl Postgres {
         password: &Password,
     ) -> Result<Self, AccountError> {
         let mut session = Self::log_in(address, user, password).await?;
-        let usual = session.rows("SHOW search_path").await?.pop();
-        session.search_path = usual.map(|row| row.get(0)).unwrap_or_default();
+        let default_path = session.rows("SHOW search_path").await?.pop();
+        session.search_path = default_path.map(|row| row.get(0)).unwrap_or_default();
         session.run("SET search_path = pg_catalog, pg_temp").await?;
         Ok(session)
     }
 
     /// Runs a query in one round trip, and returns its rows.
     async fn rows(&self, query: &str) -> Result<Vec<Row>, AccountError> {
-        self.within(self.client.query_typed(query, &[])).await
+        self.with_timeout(self.client.query_typed(query, &[])).await
     }
 
-    async fn terminate(&self, account: &str) -> Result<(), AccountError> {
+    async fn terminate_sessions(&self, account: &str) -> Result<(), AccountError> {
         let account = escape_literal(account);
         self.run(&format!(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = {account}"
@@ -124,7 +127,8 @@ impl Postgres {
         .await
     }
 
-    async fn within<T>(
+    /// Awaits a query with the server timeout, and converts its error.
+    async fn with_timeout<T>(
         &self,
         future: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, AccountError> {
@@ -135,17 +139,18 @@ impl Postgres {
     }
 
     async fn run(&self, statements: &str) -> Result<(), AccountError> {
-        self.within(self.client.batch_execute(statements)).await
+        self.with_timeout(self.client.batch_execute(statements)).await
     }
 
     /// Runs statements like [`Self::run`], but returns false if the server rejects them with this SQLSTATE.
-    async fn run_unless(&self, reason: &SqlState, statements: &str) -> Result<bool, AccountError> {
-        self.run_unless_any(std::slice::from_ref(reason), statements).await
+    async fn run_unless(&self, tolerated_code: &SqlState, statements: &str) -> Result<bool, AccountError> {
+        self.run_unless_any(std::slice::from_ref(tolerated_code), statements)
+            .await
     }
 
-    async fn run_unless_any(&self, reasons: &[SqlState], statements: &str) -> Result<bool, AccountError> {
+    async fn run_unless_any(&self, tolerated_codes: &[SqlState], statements: &str) -> Result<bool, AccountError> {
         match timeout(SERVER_TIMEOUT, self.client.batch_execute(statements)).await {
-            Ok(Err(error)) if error.code().is_some_and(|code| reasons.contains(code)) => Ok(false),
+            Ok(Err(error)) if error.code().is_some_and(|code| tolerated_codes.contains(code)) => Ok(false),
             Ok(result) => result
                 .map(|()| true)
                 .map_err(|error| to_account_error(&self.address, &self.user, &error)),
@@ -162,14 +167,14 @@ impl Server for Postgres {
             .await?;
         let hash = sha256(format!("symbolon rotation {owner}").as_bytes());
         let key = i64::from_be_bytes(*hash.first_chunk().unwrap_or(&[0; 8]));
-        let until = Instant::now() + LOCK_TIMEOUT;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
             let query = "SELECT pg_try_advisory_lock($1)";
-            if self.within(self.client.query_one(query, &[&key])).await?.get(0) {
+            if self.with_timeout(self.client.query_one(query, &[&key])).await?.get(0) {
                 return Ok(());
             }
-            if Instant::now() >= until {
-                return Err(locked(owner));
+            if Instant::now() >= deadline {
+                return Err(lock_timeout_error(owner));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -177,36 +182,38 @@ impl Server for Postgres {
 
     async fn set_password(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
         let alter = format!("ALTER ROLE {}", escape_identifier(account));
-        self.with_password((account, password), account, |hash| format!("{alter} PASSWORD {hash}"))
+        self.run_with_password((account, password), account, |hash| format!("{alter} PASSWORD {hash}"))
             .await
     }
 
     async fn sessions(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
         let query = "SELECT coalesce(application_name, ''), coalesce(host(client_addr), '') FROM pg_stat_activity WHERE usename = $1";
-        let rows = self.within(self.client.query(query, &[&account])).await?;
-        Ok(lines(rows.iter().map(|row| (row.get(0), row.get(1)))))
+        let rows = self.with_timeout(self.client.query(query, &[&account])).await?;
+        Ok(summarize_sessions(rows.iter().map(|row| (row.get(0), row.get(1)))))
     }
 
-    async fn align(&mut self, owner: &str, twin: &str) -> Result<(), AccountError> {
-        self.copy_settings(owner, twin).await?;
-        self.copy_limit(owner, twin).await?;
-        // The twin owns something only if a program has given up the role.
-        let elsewhere = "SELECT DISTINCT datname FROM pg_shdepend JOIN pg_database ON pg_database.oid = dbid \
+    async fn sync_alternate(&mut self, owner: &str, alternate: &str) -> Result<(), AccountError> {
+        self.copy_settings(owner, alternate).await?;
+        self.copy_connection_limit(owner, alternate).await?;
+        // The alternate account owns objects only if a program has reset its session's role.
+        let other_databases_query = "SELECT DISTINCT datname FROM pg_shdepend JOIN pg_database ON pg_database.oid = dbid \
                          WHERE refclassid = 'pg_authid'::regclass AND deptype = 'o' AND datname <> current_database() \
                          AND refobjid = (SELECT oid FROM pg_roles WHERE rolname = $1)";
-        let elsewhere = self.within(self.client.query(elsewhere, &[&twin])).await?;
+        let other_databases = self
+            .with_timeout(self.client.query(other_databases_query, &[&alternate]))
+            .await?;
         let owner = escape_identifier(owner);
-        let twin = escape_identifier(twin);
-        let reassign = format!("REASSIGN OWNED BY {twin} TO {owner}");
-        for row in elsewhere {
+        let alternate = escape_identifier(alternate);
+        let reassign = format!("REASSIGN OWNED BY {alternate} TO {owner}");
+        for row in other_databases {
             let address = Address {
                 name: row.get(0),
                 ..self.address.clone()
             };
             // We may be unable to log in there. The owner's privileges then stay as they were.
-            if let Ok(other) = Self::log_in_hardened(&address, &self.user, &self.password).await {
-                other.run("SET lock_timeout = '2s'").await?;
-                other.run_unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign).await?;
+            if let Ok(session) = Self::log_in_hardened(&address, &self.user, &self.password).await {
+                session.run("SET lock_timeout = '2s'").await?;
+                session.run_unless(&SqlState::LOCK_NOT_AVAILABLE, &reassign).await?;
             }
         }
         // A table is in use: the next run tries again.
@@ -215,37 +222,42 @@ impl Server for Postgres {
             .map(drop)
     }
 
-    async fn ends_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError> {
+    async fn password_expires_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError> {
         let query = "SELECT coalesce(rolvaliduntil < now() + make_interval(secs => $2), false) FROM pg_roles WHERE rolname = $1";
         let row = self
-            .within(self.client.query_opt(query, &[&account, &time.as_secs_f64()]))
+            .with_timeout(self.client.query_opt(query, &[&account, &time.as_secs_f64()]))
             .await?;
         Ok(row.is_some_and(|row| row.get(0)))
     }
 
-    async fn lives(&mut self, account: &str, other: &str, time: Duration) -> Result<(), AccountError> {
+    async fn extend_password_validity(
+        &mut self,
+        account: &str,
+        other: &str,
+        time: Duration,
+    ) -> Result<(), AccountError> {
         let query = "SELECT to_char(greatest(now() + make_interval(secs => $3), max(rolvaliduntil) FILTER (WHERE isfinite(rolvaliduntil))) \
                      AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS\"+00\"') \
                      FROM pg_roles WHERE rolname IN ($1, $2) HAVING bool_or(isfinite(rolvaliduntil))";
         let seconds = time.as_secs_f64();
-        let found = self
-            .within(self.client.query_opt(query, &[&account, &other, &seconds]))
+        let row = self
+            .with_timeout(self.client.query_opt(query, &[&account, &other, &seconds]))
             .await?;
-        let Some(row) = found else {
+        let Some(row) = row else {
             return Ok(());
         };
         let account = escape_identifier(account);
-        let until = escape_literal(row.get(0));
-        self.run(&format!("ALTER ROLE {account} VALID UNTIL {until}")).await
+        let expiry = escape_literal(row.get(0));
+        self.run(&format!("ALTER ROLE {account} VALID UNTIL {expiry}")).await
     }
 
-    async fn end_sessions(&mut self, account: &str, _: &Password) -> Result<(), AccountError> {
-        self.terminate(account).await
+    async fn terminate_sessions(&mut self, account: &str, _: &Password) -> Result<(), AccountError> {
+        self.terminate_sessions(account).await
     }
 
-    async fn shut_out(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
+    async fn revoke_access(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
         self.set_password(account, password).await?;
-        self.end_sessions(account, password).await
+        self.terminate_sessions(account, password).await
     }
 }
 
@@ -261,7 +273,7 @@ where
 }
 
 fn to_account_error(address: &Address, user: &str, error: &tokio_postgres::Error) -> AccountError {
-    let place = format!("{}:{}", address.host, address.port);
+    let host_and_port = format!("{}:{}", address.host, address.port);
     let Some(db_error) = error.as_db_error() else {
         let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
         let next = match reason.as_str() {
@@ -271,36 +283,36 @@ fn to_account_error(address: &Address, user: &str, error: &tokio_postgres::Error
             reason if reason.contains("certificate") => return AccountError::untrusted_certificate(address, reason),
             _ => "check host and port, and whether the server listens there",
         };
-        return AccountError::away(address, reason, next);
+        return AccountError::unreachable(address, reason, next);
     };
     let (message, next) = match db_error.code() {
-        code if *code == SqlState::INVALID_PASSWORD => return AccountError::refused_login(address, user),
+        code if *code == SqlState::INVALID_PASSWORD => return AccountError::login_rejected(address, user),
         code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION
             && db_error.routine() == Some("InitializeSessionUserId") =>
         {
             return AccountError::locked(address, user, &format!("ALTER ROLE {user} LOGIN")).because(db_error.message());
         }
         code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION => (
-            format!("{place} does not let {user} in"),
-            "pg_hba.conf on the server says who may log in from where; `+ACCOUNT` there also lets in the accounts with its rights".to_owned(),
+            format!("{host_and_port} does not let {user} in"),
+            "pg_hba.conf on the server says who may log in from where; `+ACCOUNT` there also lets in the accounts with its privileges".to_owned(),
         ),
         code if *code == SqlState::INVALID_CATALOG_NAME => (
-            format!("{place} has no database {}", address.name),
+            format!("{host_and_port} has no database {}", address.name),
             "check the end of the address: postgres://ADMIN@HOST/DATABASE".to_owned(),
         ),
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE && db_error.file() == Some("guc.c") => (
-            format!("{user} may not copy a setting of that account on {place}"),
+            format!("{user} may not copy a setting of that account on {host_and_port}"),
             format!("as a superuser: GRANT SET ON PARAMETER … TO {user}"),
         ),
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE => (
-            format!("{user} may not do that on {place}"),
+            format!("{user} may not do that on {host_and_port}"),
             "use an account that may create others: ALTER ROLE … CREATEROLE".to_owned(),
         ),
         code if *code == SqlState::UNDEFINED_OBJECT => (
-            format!("{place} lacks an account"),
-            "the same symbolon rotation add makes it again".to_owned(),
+            format!("{host_and_port} lacks an account"),
+            "the same symbolon rotation add recreates it".to_owned(),
         ),
-        _ => (format!("{place} refuses"), "see the reason".to_owned()),
+        _ => (format!("{host_and_port} refuses"), "see the reason".to_owned()),
     };
     let detail = db_error.detail().and_then(|detail| detail.lines().next());
     detail.into_iter().fold(

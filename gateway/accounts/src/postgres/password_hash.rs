@@ -19,36 +19,39 @@ use crate::address::Address;
 use crate::password::Password;
 use crate::server::SERVER_TIMEOUT;
 
-/// The codes of the authentication methods that a server requests at login.
+/// The code with which a server requests MD5 authentication at login.
 const AUTH_MD5: u32 = 5;
+/// The code with which a server requests SASL (SCRAM) authentication at login.
 const AUTH_SASL: u32 = 10;
 
 impl Postgres {
-    /// Runs a statement that sets an account's password, hashed in the same format as the password of `like`. The
+    /// Runs a statement that sets an account's password, hashed in the same format as the password of `template`. The
     /// server and its logs thus never see the password, unless the server accepts only plaintext.
-    pub(super) async fn with_password(
+    pub(super) async fn run_with_password(
         &mut self,
         (account, password): (&str, &Password),
-        like: &str,
+        template: &str,
         statement: impl Fn(&str) -> String,
     ) -> Result<(), AccountError> {
         let text = password.expose();
-        let is_md5 = match self.uses_md5.get(like) {
-            Some(known) => *known,
-            None => self.uses_md5(like).await?,
+        let is_md5 = match self.uses_md5.get(template) {
+            Some(cached) => *cached,
+            None => self.uses_md5(template).await?,
         };
-        self.uses_md5.insert(like.to_owned(), is_md5);
+        self.uses_md5.insert(template.to_owned(), is_md5);
         let hash = match is_md5 {
             true => md5(text.as_bytes(), account),
             false => scram_sha_256(text.as_bytes()),
         };
-        let wants_plain = |error: &AccountError| {
-            let mut reason = error.because.iter().map(|reason| reason.to_lowercase());
-            reason.any(|reason| reason.contains("plaintext") || reason.contains("plain text"))
+        let requires_plaintext = |error: &AccountError| {
+            let mut reasons = error.causes.iter().map(|reasons| reasons.to_lowercase());
+            reasons.any(|reason| reason.contains("plaintext") || reason.contains("plain text"))
         };
         match self.run(&statement(&escape_literal(&hash))).await {
             // This happens on Neon, and on servers with a password check such as credcheck.
-            Err(error) if self.address.tls && wants_plain(&error) => self.run(&statement(&escape_literal(text))).await,
+            Err(error) if self.address.tls && requires_plaintext(&error) => {
+                self.run(&statement(&escape_literal(text))).await
+            }
             result => result,
         }
     }
@@ -62,7 +65,7 @@ impl Postgres {
             _ => {}
         }
         let setting = "SELECT current_setting('password_encryption') = 'md5'";
-        Ok(self.within(self.client.query_one(setting, &[])).await?.get(0))
+        Ok(self.with_timeout(self.client.query_one(setting, &[])).await?.get(0))
     }
 }
 
@@ -78,7 +81,7 @@ async fn probe_auth_method(address: &Address, account: &str) -> io::Result<u32> 
     if stream.read_u8().await? != b'S' {
         return Err(io::Error::other("the server does not encrypt"));
     }
-    let tls = TlsConnector::from(Arc::new(symbolon_http::tls().map_err(io::Error::other)?));
+    let tls = TlsConnector::from(Arc::new(symbolon_http::tls_client_config().map_err(io::Error::other)?));
     let host = address.host.clone().try_into().map_err(io::Error::other)?;
     read_auth_request(tls.connect(host, stream).await?, address, account).await
 }

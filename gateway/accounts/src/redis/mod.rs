@@ -21,9 +21,13 @@ use crate::AccountError;
 use crate::address::Address;
 use crate::lease::is_lease;
 use crate::password::Password;
-use crate::server::{LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, Setup, lines, locked, taken, timeout_error};
+use crate::server::{
+    LOCK_TIMEOUT, POLL_INTERVAL, SERVER_TIMEOUT, Server, Setup, lock_timeout_error, name_taken_error,
+    summarize_sessions, timeout_error,
+};
 
-/// The oldest supported major version. It is the first with selectors, which distinguish twins from other accounts.
+/// The oldest supported major version. It is the first with ACL selectors, which mark the accounts that Symbolon
+/// creates.
 const OLDEST_VERSION: u32 = 7;
 /// The ACL rules of the managing account.
 const MANAGER_RULES: [&str; 10] = [
@@ -51,10 +55,10 @@ impl Redis {
     pub(crate) async fn log_in(address: &Address, user: &str, password: &Password) -> Result<Self, AccountError> {
         let unreachable = |reason: String| {
             let next = match reason.contains("certificate") {
-                true => "name the file of its authority in SSL_CERT_FILE",
+                true => "set SSL_CERT_FILE to the file of its certificate authority",
                 false => "check host and port, and whether the server listens there: encrypted for rediss://, else not",
             };
-            AccountError::away(address, reason, next)
+            AccountError::unreachable(address, reason, next)
         };
         let connecting = async {
             let stream = TcpStream::connect((address.host.as_str(), address.port)).await;
@@ -64,7 +68,7 @@ impl Redis {
                     .await
                     .map_err(|error| to_account_error(address, user, &error));
             }
-            let tls = symbolon_http::tls().map_err(&unreachable)?;
+            let tls = symbolon_http::tls_client_config().map_err(&unreachable)?;
             let name = ServerName::try_from(address.host.clone()).map_err(|error| unreachable(error.to_string()))?;
             let stream = TlsConnector::from(std::sync::Arc::new(tls)).connect(name, stream).await;
             let stream = stream.map_err(|error| unreachable(error.to_string()))?;
@@ -82,13 +86,13 @@ impl Redis {
         })
     }
 
-    async fn ask<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T, AccountError> {
-        let answer = command.query_async(&mut self.connection).await;
-        answer.map_err(|error| to_account_error(&self.address, &self.user, &error))
+    async fn query<T: FromRedisValue>(&mut self, command: &Cmd) -> Result<T, AccountError> {
+        let result = command.query_async(&mut self.connection).await;
+        result.map_err(|error| to_account_error(&self.address, &self.user, &error))
     }
 
     async fn info(&mut self) -> Result<BTreeMap<String, String>, AccountError> {
-        let text: String = self.ask(&cmd("INFO")).await?;
+        let text: String = self.query(&cmd("INFO")).await?;
         let pairs = text.lines().filter_map(|line| line.split_once(':'));
         Ok(pairs
             .map(|(name, value)| (name.to_owned(), value.trim().to_owned()))
@@ -101,7 +105,7 @@ impl Redis {
     }
 
     async fn accounts(&mut self) -> Result<BTreeMap<String, Vec<String>>, AccountError> {
-        let lines: Vec<String> = self.ask(cmd("ACL").arg("LIST")).await?;
+        let lines: Vec<String> = self.query(cmd("ACL").arg("LIST")).await?;
         let account = |line: String| {
             let mut words = line.split(' ').map(str::to_owned).skip(1);
             Some((words.next()?, words.collect()))
@@ -109,30 +113,30 @@ impl Redis {
         Ok(lines.into_iter().filter_map(account).collect())
     }
 
-    async fn set(&mut self, account: &str, rules: &[String]) -> Result<(), AccountError> {
+    async fn replace_rules(&mut self, account: &str, rules: &[String]) -> Result<(), AccountError> {
         let rules = rules.iter().filter(|rule| !rule.is_empty());
         let rules: Vec<&String> = rules.collect();
-        self.ask(cmd("ACL").arg("SETUSER").arg(account).arg("reset").arg(rules))
+        self.query(cmd("ACL").arg("SETUSER").arg(account).arg("reset").arg(rules))
             .await
     }
 
     /// Saves the accounts, so that a change survives a restart of the server.
-    async fn keep(&mut self) -> Result<(), AccountError> {
-        let file: Vec<String> = self.ask(cmd("CONFIG").arg("GET").arg("aclfile")).await?;
+    async fn persist_accounts(&mut self) -> Result<(), AccountError> {
+        let file: Vec<String> = self.query(cmd("CONFIG").arg("GET").arg("aclfile")).await?;
         let result = match file.get(1).is_some_and(|file| !file.is_empty()) {
-            true => self.ask(cmd("ACL").arg("SAVE")).await,
-            false => self.ask(cmd("CONFIG").arg("REWRITE")).await,
+            true => self.query(cmd("ACL").arg("SAVE")).await,
+            false => self.query(cmd("CONFIG").arg("REWRITE")).await,
         };
         result.map_err(|error| AccountError {
             message: format!("{} would have the old passwords again after a restart", self.address),
-            next: "let it keep accounts in a file: `aclfile /etc/redis/users.acl` in redis.conf".to_owned(),
+            next_step: "let it keep accounts in a file: `aclfile /etc/redis/users.acl` in redis.conf".to_owned(),
             ..error
         })
     }
 
     /// Lists the sessions on this server, each as a map of its fields.
     async fn clients(&mut self) -> Result<Vec<BTreeMap<String, String>>, AccountError> {
-        let text: String = self.ask(cmd("CLIENT").arg("LIST")).await?;
+        let text: String = self.query(cmd("CLIENT").arg("LIST")).await?;
         let fields = |line: &str| -> BTreeMap<String, String> {
             let fields = line.split(' ').filter_map(|field| field.split_once('='));
             fields
@@ -158,16 +162,17 @@ impl Redis {
                 let host = host.to_owned();
                 let address = self.address.clone();
                 let replica = Address { host, port, ..address };
-                let opened = Self::log_in(&replica, &self.user, &self.password).await;
+                let session = Self::log_in(&replica, &self.user, &self.password).await;
                 sessions.push(
-                    opened.map_err(|error| match error.is_login_failure() {
+                    session.map_err(|error| match error.is_login_failure() {
                         true => AccountError::new(
                             format!("{replica} copies {}, and does not know {}", self.address, self.user),
                             "run the same symbolon database add again",
                         ),
                         false => AccountError {
-                            next: "let replicas announce an address at which they are reached: replica-announce-ip"
-                                .to_owned(),
+                            next_step:
+                                "let replicas announce an address at which they are reached: replica-announce-ip"
+                                    .to_owned(),
                             ..error
                         },
                     })?,
@@ -188,25 +193,25 @@ impl Redis {
                     on_primary.get(*account),
                     on_primary.get(*account) != on_replica.get(*account),
                 ) {
-                    replica.set(account, rules).await?;
+                    replica.replace_rules(account, rules).await?;
                     // The replica may have been unreachable when the credentials leaked.
                     let mut kill = cmd("CLIENT");
                     kill.arg("KILL").arg("USER").arg(*account);
                     if *account != self.user {
-                        let _: u64 = replica.ask(&kill).await?;
+                        let _: u64 = replica.query(&kill).await?;
                     }
                     has_changed = true;
                 }
             }
             if has_changed {
-                replica.keep().await?;
+                replica.persist_accounts().await?;
             }
         }
         Ok(())
     }
 
     /// Reconnects to the primary if this server is a replica, as after a failover. Only the primary propagates changes.
-    async fn go_to_primary(&mut self) -> Result<(), AccountError> {
+    async fn reconnect_to_primary(&mut self) -> Result<(), AccountError> {
         let info = self.info().await?;
         let field = |name: &str| info.get(name).map(String::as_str);
         if let (Some("slave"), Some(host), Some(Ok(port))) = (
@@ -221,8 +226,9 @@ impl Redis {
         Ok(())
     }
 
-    /// Returns the rule that distinguishes a twin from other accounts. It names a key that does not exist.
-    fn mark(&self) -> String {
+    /// Returns the ACL rule that marks an account as one that Symbolon created. The rule names a key that does not
+    /// exist.
+    fn marker_rule(&self) -> String {
         format!("(~{}", self.user)
     }
 }
@@ -232,21 +238,21 @@ impl Server for Redis {
     /// Takes the lock by setting the session's name. A session that sets it later sees the earlier one, and backs off.
     /// A session that has been idle for a minute is considered hung, and is terminated.
     async fn lock(&mut self, owner: &str) -> Result<(), AccountError> {
-        self.go_to_primary().await?;
+        self.reconnect_to_primary().await?;
         let mut lock = "symbolon-rotation-".to_owned();
         for byte in sha256(owner.as_bytes()).iter().take(16) {
             let _ = write!(lock, "{byte:02x}");
         }
-        let until = Instant::now() + 2 * LOCK_TIMEOUT;
+        let deadline = Instant::now() + 2 * LOCK_TIMEOUT;
         loop {
-            let _: () = self.ask(cmd("CLIENT").arg("SETNAME").arg(&lock)).await?;
-            let mut all = self.clients().await?;
-            all.retain(|client| client.get("name") == Some(&lock));
-            if all.len() == 1 {
+            let _: () = self.query(cmd("CLIENT").arg("SETNAME").arg(&lock)).await?;
+            let mut contenders = self.clients().await?;
+            contenders.retain(|client| client.get("name") == Some(&lock));
+            if contenders.len() == 1 {
                 return Ok(());
             }
-            let _: () = self.ask(cmd("CLIENT").arg("SETNAME").arg("")).await?;
-            for client in all {
+            let _: () = self.query(cmd("CLIENT").arg("SETNAME").arg("")).await?;
+            for client in contenders {
                 let number = |name: &str| {
                     client
                         .get(name)
@@ -254,43 +260,45 @@ impl Server for Redis {
                         .unwrap_or_default()
                 };
                 if number("idle") >= LOCK_TIMEOUT.as_secs() {
-                    let _: u64 = self.ask(cmd("CLIENT").arg("KILL").arg("ID").arg(number("id"))).await?;
+                    let _: u64 = self
+                        .query(cmd("CLIENT").arg("KILL").arg("ID").arg(number("id")))
+                        .await?;
                 }
             }
-            if Instant::now() >= until {
-                return Err(locked(owner));
+            if Instant::now() >= deadline {
+                return Err(lock_timeout_error(owner));
             }
             sleep(POLL_INTERVAL.mul_f64(0.5 + rand::random::<f64>())).await;
         }
     }
 
-    async fn align(&mut self, owner: &str, twin: &str) -> Result<(), AccountError> {
+    async fn sync_alternate(&mut self, owner: &str, alternate: &str) -> Result<(), AccountError> {
         let mut accounts = self.accounts().await?;
-        let (Some(owner_rules), Some(current_rules)) = (accounts.remove(owner), accounts.remove(twin)) else {
-            let message = format!("{} lacks an account: {owner} or {twin}", self.address);
+        let (Some(owner_rules), Some(current_rules)) = (accounts.remove(owner), accounts.remove(alternate)) else {
+            let message = format!("{} lacks an account: {owner} or {alternate}", self.address);
             return Err(AccountError::new(
                 message,
-                "the same symbolon rotation add makes it again",
+                "the same symbolon rotation add recreates it",
             ));
         };
-        let wanted = self.twin_rules(
+        let wanted = self.alternate_account_rules(
             &owner_rules,
             current_rules.iter().filter(|rule| rule.starts_with('#')).cloned(),
         );
         if wanted != current_rules {
-            self.set(twin, &wanted).await?;
-            self.keep().await?;
+            self.replace_rules(alternate, &wanted).await?;
+            self.persist_accounts().await?;
         }
         let user = self.user.clone();
-        self.copy_to_replicas(&[owner, twin, &user]).await
+        self.copy_to_replicas(&[owner, alternate, &user]).await
     }
 
     async fn sessions(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
-        let mut all = self.clients().await?;
+        let mut clients = self.clients().await?;
         for mut replica in self.replicas().await? {
-            all.extend(replica.clients().await?);
+            clients.extend(replica.clients().await?);
         }
-        all.retain(|client| client.get("user").is_some_and(|user| user == account));
+        clients.retain(|client| client.get("user").is_some_and(|user| user == account));
         let program = |client: BTreeMap<String, String>| {
             let text = |name: &str| client.get(name).filter(|text| !text.is_empty()).cloned();
             let host = text("addr").and_then(|addr| Some(addr.rsplit_once(':')?.0.to_owned()));
@@ -299,43 +307,44 @@ impl Server for Redis {
                 host.unwrap_or_default(),
             )
         };
-        Ok(lines(all.into_iter().map(program)))
+        Ok(summarize_sessions(clients.into_iter().map(program)))
     }
 
     async fn set_password(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
-        let mut set = cmd("ACL");
-        set.arg("SETUSER")
+        let mut command = cmd("ACL");
+        command
+            .arg("SETUSER")
             .arg(account)
             .arg("resetpass")
             .arg(password_rule(password));
-        let _: () = self.ask(&set).await?;
-        self.keep().await?;
+        let _: () = self.query(&command).await?;
+        self.persist_accounts().await?;
         self.copy_to_replicas(&[account]).await
     }
 
-    async fn ends_within(&mut self, _: &str, _: Duration) -> Result<bool, AccountError> {
+    async fn password_expires_within(&mut self, _: &str, _: Duration) -> Result<bool, AccountError> {
         Ok(false)
     }
 
-    async fn lives(&mut self, _: &str, _: &str, _: Duration) -> Result<(), AccountError> {
+    async fn extend_password_validity(&mut self, _: &str, _: &str, _: Duration) -> Result<(), AccountError> {
         Ok(())
     }
 
-    async fn end_sessions(&mut self, account: &str, _: &Password) -> Result<(), AccountError> {
+    async fn terminate_sessions(&mut self, account: &str, _: &Password) -> Result<(), AccountError> {
         let mut kill = cmd("CLIENT");
         kill.arg("KILL").arg("USER").arg(account);
         // The primary comes first, in case a replica is unreachable.
-        let _: u64 = self.ask(&kill).await?;
+        let _: u64 = self.query(&kill).await?;
         for mut replica in self.replicas().await? {
-            let _: u64 = replica.ask(&kill).await?;
+            let _: u64 = replica.query(&kill).await?;
         }
         Ok(())
     }
 
-    async fn shut_out(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
-        let everywhere = self.set_password(account, password).await;
-        self.end_sessions(account, password).await?;
-        everywhere
+    async fn revoke_access(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {
+        let set_result = self.set_password(account, password).await;
+        self.terminate_sessions(account, password).await?;
+        set_result
     }
 }
 
@@ -369,26 +378,26 @@ impl Setup for Redis {
         }
     }
 
-    async fn may_create(&mut self) -> Result<(), AccountError> {
-        self.go_to_primary().await?;
-        self.keep().await
+    async fn check_can_create_accounts(&mut self) -> Result<(), AccountError> {
+        self.reconnect_to_primary().await?;
+        self.persist_accounts().await
     }
 
-    async fn make_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, AccountError> {
+    async fn set_up_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, AccountError> {
         let mut rules = vec!["on".to_owned(), password_rule(password)];
         rules.extend(MANAGER_RULES.map(str::to_owned));
-        self.set(name, &rules).await?;
-        self.keep().await?;
+        self.replace_rules(name, &rules).await?;
+        self.persist_accounts().await?;
         self.copy_to_replicas(&[name]).await?;
-        let mut all = self.accounts().await?;
-        all.retain(|account, rules| {
+        let mut accounts = self.accounts().await?;
+        accounts.retain(|account, rules| {
             account != name && !is_lease(account) && rules.iter().any(|rule| rule.starts_with('#'))
         });
-        Ok(all.into_keys().collect())
+        Ok(accounts.into_keys().collect())
     }
 
-    async fn may_change(&mut self, account: &str) -> Result<(), AccountError> {
-        let next = "check the user in the secret; or, if somebody has dropped the account, make it again";
+    async fn ensure_can_change(&mut self, account: &str) -> Result<(), AccountError> {
+        let next = "check the user in the secret; or, if somebody has dropped the account, recreate it";
         match self.rules(account).await? {
             None => Err(AccountError::new(
                 format!("{} has no account {account}", self.address),
@@ -399,66 +408,70 @@ impl Setup for Redis {
                 format!("give it the one that programs use: ACL SETUSER {account} resetpass >PASSWORD"),
             )),
             Some(_) => {
-                let mut own = self.clients().await?;
-                own.retain(|client| client.get("user").is_some_and(|user| user == account));
-                let has = |field: &str, is: fn(&str) -> bool| {
-                    own.iter().any(|client| client.get(field).is_some_and(|text| is(text)))
+                let mut clients = self.clients().await?;
+                clients.retain(|client| client.get("user").is_some_and(|user| user == account));
+                let any_client = |field: &str, predicate: fn(&str) -> bool| {
+                    clients
+                        .iter()
+                        .any(|client| client.get(field).is_some_and(|text| predicate(text)))
                 };
-                let (who, next) = if has("flags", |flags| flags.contains('S')) {
+                let (dependents, settings) = if any_client("flags", |flags| flags.contains('S')) {
                     ("replicas", "masteruser, masterauth")
-                } else if has("name", |name| name.starts_with("sentinel-")) {
+                } else if any_client("name", |name| name.starts_with("sentinel-")) {
                     ("Sentinels", "sentinel auth-user, sentinel auth-pass")
                 } else {
                     return Ok(());
                 };
                 let message = format!(
-                    "{who} of {} log in as {account}, and would not learn of the new password",
+                    "{dependents} of {} log in as {account}, and would not learn of the new password",
                     self.address
                 );
                 Err(AccountError::new(
                     message,
-                    format!("give them an account of their own: {next}"),
+                    format!("give them an account of their own: {settings}"),
                 ))
             }
         }
     }
 
-    async fn is_twin(&mut self, account: &str, _: &str) -> Result<bool, AccountError> {
-        // This includes twins that another managing account created. `make_twin` then says what to do.
+    async fn is_alternate(&mut self, account: &str, _: &str) -> Result<bool, AccountError> {
+        // This includes alternate accounts that another managing account created. Setting them up then fails with
+        // advice.
         let rules = self.rules(account).await?.unwrap_or_default();
         Ok(rules.iter().any(|rule| rule.starts_with("(~symbolon_")))
     }
 
-    async fn make_twin(&mut self, owner: &str, twin: &str) -> Result<Option<Password>, AccountError> {
-        if let Some(rules) = self.rules(twin).await? {
-            return match rules.contains(&self.mark()) {
+    async fn create_alternate(&mut self, owner: &str, alternate: &str) -> Result<Option<Password>, AccountError> {
+        if let Some(rules) = self.rules(alternate).await? {
+            return match rules.contains(&self.marker_rule()) {
                 true => Ok(None),
-                false => Err(taken(
+                false => Err(name_taken_error(
                     &self.address,
-                    twin,
-                    &format!("ACL SETUSER {twin} {} +ping)", self.mark()),
+                    alternate,
+                    &format!("ACL SETUSER {alternate} {} +ping)", self.marker_rule()),
                 )),
             };
         }
         let password = Password::random();
         let owner_rules = self.rules(owner).await?.unwrap_or_default();
-        let rules = self.twin_rules(&owner_rules, [password_rule(&password)]);
-        self.set(twin, &rules).await?;
-        self.keep().await?;
+        let rules = self.alternate_account_rules(&owner_rules, [password_rule(&password)]);
+        self.replace_rules(alternate, &rules).await?;
+        self.persist_accounts().await?;
         Ok(Some(password))
     }
 }
 
 impl Redis {
-    /// Returns the rules of a twin: the owner's rules, with the twin's own password hashes.
-    fn twin_rules(&self, owner_rules: &[String], hashes: impl IntoIterator<Item = String>) -> Vec<String> {
+    /// Returns the ACL rules of an alternate account: those of the original account, with the alternate's own password
+    /// hashes and the marker.
+    fn alternate_account_rules(&self, owner_rules: &[String], hashes: impl IntoIterator<Item = String>) -> Vec<String> {
         let (flags, rules): (Vec<_>, Vec<_>) = owner_rules
             .iter()
             .filter(|rule| is_permission_rule(rule))
             .cloned()
             .partition(|rule| rule.contains("sanitize"));
-        let mark = [
-            self.mark(),
+        let marker = [
+            self.marker_rule(),
             "resetchannels".to_owned(),
             "-@all".to_owned(),
             "+ping)".to_owned(),
@@ -468,12 +481,12 @@ impl Redis {
             .chain(flags)
             .chain(hashes)
             .chain(rules)
-            .chain(mark)
+            .chain(marker)
             .collect()
     }
 }
 
-/// Returns whether a rule says what an account may do, rather than how it logs in.
+/// Returns whether an ACL rule concerns an account's permissions, rather than its passwords or whether it is enabled.
 fn is_permission_rule(rule: &str) -> bool {
     !(rule.starts_with('#') || ["on", "off", "nopass"].contains(&rule))
 }
@@ -504,7 +517,7 @@ fn password_rule(password: &Password) -> String {
 fn to_account_error(address: &Address, user: &str, error: &RedisError) -> AccountError {
     let reason = error.to_string();
     match error.code() {
-        _ if error.kind() == ErrorKind::AuthenticationFailed => AccountError::refused_login(address, user),
+        _ if error.kind() == ErrorKind::AuthenticationFailed => AccountError::login_rejected(address, user),
         Some("NOPERM") => AccountError::new(
             format!("{user} may not do that on {address}"),
             "use an account that may change others: +acl +config|get +config|rewrite +client +info",

@@ -1,4 +1,5 @@
-//! Real servers of each kind, with an admin `admin` whose password is `admin`, and data that the account `shop` uses.
+//! Starts real database servers of each kind. Each has an account `admin` with the password `admin`, and data that the
+//! account `shop` uses.
 
 mod mysql;
 mod postgres;
@@ -21,26 +22,26 @@ use symbolon_accounts::server::log_in;
 pub(crate) trait Live: Send + Sync {
     fn address(&self) -> &Address;
 
-    /// The first value of the secret: the login of `shop`.
+    /// Returns the initial value of the secret, which contains the credentials of `shop`.
     fn value(&self) -> &'static str;
 
-    /// A session as programs have it; `None` if the server refuses the login.
+    /// Opens a session as an application would. Returns `None` if the server rejects the credentials.
     async fn session(&self, user: &str, password: &str) -> Option<Box<dyn Session>>;
 
-    /// Makes an account that belongs to somebody else.
+    /// Creates an account that Symbolon does not own.
     async fn make(&self, account: &str, password: &str);
 
-    /// Lets nobody in with this account, as an admin does after a leak.
+    /// Locks `account` so that nobody can log in with it, as an admin does after a leak.
     async fn lock(&self, account: &str);
 }
 
 #[async_trait]
 pub(crate) trait Session: Send {
-    /// Reads and writes the data of the shop.
+    /// Reads and writes the shop's data, and returns whether that succeeded.
     async fn works(&mut self) -> bool;
 }
 
-/// Makes a test of each function, for each kind of server.
+/// Generates a test for each listed function and each kind of server.
 macro_rules! on_each_server {
     ($($name:ident)*) => {
         crate::on_each_server!(@postgres crate::server::Server, $($name)*);
@@ -58,10 +59,10 @@ macro_rules! on_each_server {
 }
 pub(crate) use on_each_server;
 
-pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let begun = std::time::Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < Duration::from_secs(120), "never: {what}");
+pub(crate) async fn eventually(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let started = std::time::Instant::now();
+    while !condition().await {
+        assert!(started.elapsed() < Duration::from_secs(120), "never: {description}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -70,6 +71,7 @@ pub(crate) fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
+/// Waits until the account `admin` can log in to the server at `address`.
 async fn started(address: &Address, admin: &str) {
     for _ in 0..600 {
         if log_in(address, admin, &Password::new("admin")).await.is_ok() {
@@ -80,6 +82,7 @@ async fn started(address: &Address, admin: &str) {
     panic!("{address} does not start");
 }
 
+/// A server process that is killed when this value is dropped.
 struct Running(Child);
 
 impl Drop for Running {

@@ -1,5 +1,5 @@
-//! MariaDB, with `SYMBOLON_MARIADB` the one whose programs are in that folder; or with `SYMBOLON_MYSQL` the `mysqld` of MySQL at
-//! that path.
+//! Starts a MariaDB or MySQL server for one test. The default is MariaDB, and `SYMBOLON_MARIADB` selects the directory
+//! of its installation. If `SYMBOLON_MYSQL` is set, the MySQL `mysqld` at that path is used instead.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -18,7 +18,7 @@ pub(crate) struct Mysql {
     folder: TempDir,
 }
 
-/// A test that fails shows the server's log.
+/// Prints the server's log if the test fails.
 impl Drop for Mysql {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -38,7 +38,7 @@ CREATE USER shop@'%' IDENTIFIED BY 's3cret';
 CREATE USER shop@'10.0.0.%' IDENTIFIED BY 's3cret';
 GRANT INSERT, DELETE ON shop.* TO shop@'%';
 ";
-/// `shop` may read by its role alone.
+/// The SQL that gives `shop` read access through a role only.
 const ROLE: &str =
     "CREATE ROLE reader; GRANT SELECT ON shop.* TO reader; GRANT reader TO shop@'%'; SET DEFAULT ROLE reader";
 
@@ -46,50 +46,52 @@ impl Mysql {
     pub(crate) async fn start() -> Self {
         let folder = tempfile::Builder::new().prefix("symbolon-mysql").tempdir().unwrap();
         let data = format!("--datadir={}", folder.path().join("data").display());
-        let own = std::env::var_os("SYMBOLON_MYSQL").map(PathBuf::from);
+        let mysqld = std::env::var_os("SYMBOLON_MYSQL").map(PathBuf::from);
         let mariadb = PathBuf::from(std::env::var_os("SYMBOLON_MARIADB").unwrap_or_else(|| "/usr".into()));
-        let (mut made, server, whose) = match &own {
+        let (mut init_command, server, role_keyword) = match &mysqld {
             Some(server) => {
-                let mut made = Command::new(server);
-                made.arg("--initialize-insecure");
-                (made, server.clone(), "TO")
+                let mut init_command = Command::new(server);
+                init_command.arg("--initialize-insecure");
+                (init_command, server.clone(), "TO")
             }
             None => {
-                let mut made = Command::new(mariadb.join("bin/mariadb-install-db"));
-                made.args([
+                let mut init_command = Command::new(mariadb.join("bin/mariadb-install-db"));
+                init_command.args([
                     "--no-defaults",
                     "--auth-root-authentication-method=normal",
                     "--skip-test-db",
                 ]);
-                made.arg(format!("--basedir={}", mariadb.display()));
-                (made, mariadb.join("sbin/mariadbd"), "FOR")
+                init_command.arg(format!("--basedir={}", mariadb.display()));
+                (init_command, mariadb.join("sbin/mariadbd"), "FOR")
             }
         };
-        // A starting MariaDB deletes all temporary tables in its tmpdir, also those of other servers. A server that loses one
-        // during a query crashes in `ha_maria::drop_table`.
+        // A starting MariaDB deletes all temporary tables in its tmpdir, even those of other servers. A server that
+        // loses one during a query crashes in `ha_maria::drop_table`.
         let tmpdir = format!("--tmpdir={}", folder.path().display());
         let common = [data.as_str(), tmpdir.as_str(), "--user=root"];
-        let quiet = |command: &mut Command| {
+        let redirect_output = |command: &mut Command| {
             command
                 .args(common)
                 .stdout(Stdio::null())
                 .stderr(std::fs::File::create(folder.path().join("log")).unwrap());
         };
-        let output = made.args(common).output().unwrap();
-        let told = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{made:?}: {told}");
+        let output = init_command.args(common).output().unwrap();
+        let init_output = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "{init_command:?}: {init_output}");
+
+        // Start the server.
         let setup = folder.path().join("setup.sql");
         std::fs::write(&setup, SETUP).unwrap();
         let port = free_port();
         let mut command = Command::new(server);
-        match own {
+        match mysqld {
             None => command
                 .arg("--no-defaults")
                 .arg(format!("--basedir={}", mariadb.display())),
-            // A turn that was killed would set the same password again, which this refuses.
+            // A rotation that was killed would set the same password again, which the password history rejects.
             Some(_) => command.arg("--password-history=5"),
         };
-        quiet(&mut command);
+        redirect_output(&mut command);
         command.args([
             format!("--init-file={}", setup.display()),
             format!("--socket={}", folder.path().join("socket").display()),
@@ -104,7 +106,7 @@ impl Mysql {
             address,
             folder,
         };
-        server.run(&format!("{ROLE} {whose} shop@'%'")).await;
+        server.run(&format!("{ROLE} {role_keyword} shop@'%'")).await;
         server
     }
 
@@ -129,7 +131,7 @@ impl Mysql {
         admin.close().await.unwrap();
     }
 
-    /// Whether the server takes this statement.
+    /// Executes `statement` as the admin, and returns whether the server accepts it.
     pub(crate) async fn takes(&self, statement: &str) -> bool {
         let mut admin = self.client("admin", "admin").await.unwrap();
         sqlx::raw_sql(AssertSqlSafe(statement))
@@ -138,7 +140,7 @@ impl Mysql {
             .is_ok()
     }
 
-    /// The only number of the answer.
+    /// Runs a query as the admin, and returns the single number in its result.
     pub(crate) async fn number(&self, statement: &str) -> i64 {
         let mut admin = self.client("admin", "admin").await.unwrap();
         let row = sqlx::raw_sql(AssertSqlSafe(statement))

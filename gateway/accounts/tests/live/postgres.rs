@@ -8,7 +8,8 @@ use super::{Live, Session};
 use crate::server::{NOBODY, Server, command, programs};
 
 impl Server {
-    /// A server that copies this one, on which programs only read; `None` if this version came without the program for it.
+    /// Starts a read-only replica of this server. Returns `None` if this installation of PostgreSQL lacks what
+    /// replication needs.
     pub(crate) async fn copy(&self) -> Option<Self> {
         let program = programs().join("pg_basebackup");
         if !program.exists() {
@@ -18,7 +19,7 @@ impl Server {
         let folder = tempfile::Builder::new().prefix("symbolon-postgres").tempdir().unwrap();
         let is_root = chown(folder.path(), Some(NOBODY), Some(NOBODY)).is_ok();
         let port = self.address.port.to_string();
-        let copied = command(&program, folder.path(), is_root)
+        let status = command(&program, folder.path(), is_root)
             .args([
                 "-D",
                 "data",
@@ -35,14 +36,14 @@ impl Server {
             ])
             .env("PGPASSWORD", "admin")
             .status();
-        assert!(copied.unwrap().success(), "pg_basebackup");
-        let mut copy = Self::run_in(folder, is_root, &[]).await;
-        copy.address.name.clone_from(&self.address.name);
-        let streams = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'";
+        assert!(status.unwrap().success(), "pg_basebackup");
+        let mut replica = Self::run_in(folder, is_root, &[]).await;
+        replica.address.name.clone_from(&self.address.name);
+        let streaming_query = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'";
         let admin = self.client("admin", "admin").await.unwrap();
         for _ in 0..50 {
-            if admin.query_one(streams, &[]).await.unwrap().get::<_, i64>(0) > 0 {
-                return Some(copy);
+            if admin.query_one(streaming_query, &[]).await.unwrap().get::<_, i64>(0) > 0 {
+                return Some(replica);
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

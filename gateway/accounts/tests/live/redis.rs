@@ -1,4 +1,4 @@
-//! Redis, or with `SYMBOLON_REDIS` the server at that path.
+//! Starts a Redis server for one test. If `SYMBOLON_REDIS` is set, the server at that path is used.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
@@ -17,7 +17,7 @@ pub(crate) struct Redis {
     folder: TempDir,
 }
 
-/// A file of accounts, as most use it.
+/// The contents of the ACL file, which is how most installations define accounts.
 const ACCOUNTS: &str = "\
 user default off
 user admin on >admin ~* &* +@all
@@ -32,14 +32,14 @@ impl Redis {
         Self::with(folder, &format!("aclfile {}", accounts.display())).await
     }
 
-    /// With these lines in its configuration.
+    /// Starts a server in `folder` with `lines` added to its configuration.
     pub(crate) async fn with(folder: TempDir, lines: &str) -> Self {
         let port = free_port();
-        let own = format!(
+        let config = format!(
             "port {port}\nbind 127.0.0.1\nsave \"\"\ndir {}\n{lines}\n",
             folder.path().display()
         );
-        std::fs::write(folder.path().join("redis.conf"), own).unwrap();
+        std::fs::write(folder.path().join("redis.conf"), config).unwrap();
         let (address, _) = Address::parse(&format!("redis://admin@127.0.0.1:{port}")).unwrap();
         let mut server = Self {
             running: None,
@@ -56,7 +56,7 @@ impl Redis {
         started(&self.address, "admin").await;
     }
 
-    /// Its only account is `default`.
+    /// Restarts the server without a configuration file, so that its only account is `default`.
     pub(crate) async fn start_without_file(&mut self) {
         let port = self.address.port.to_string();
         self.run(&[
@@ -72,21 +72,19 @@ impl Redis {
         started(&self.address, "default").await;
     }
 
-    fn run(&mut self, words: &[&str]) {
+    fn run(&mut self, args: &[&str]) {
         self.running = None;
         let mut command = match std::env::var_os("SYMBOLON_REDIS") {
             Some(server) => Command::new(server),
             None => {
-                // The same program; Debian's package of that name would also start a server at each boot.
+                // `redis-check-rdb` is the same program. Debian's `redis-server` package would also start a server at
+                // each boot.
                 let mut command = Command::new("redis-check-rdb");
                 command.arg0("redis-server");
                 command
             }
         };
-        command
-            .current_dir(self.folder.path())
-            .args(words)
-            .stdout(Stdio::null());
+        command.current_dir(self.folder.path()).args(args).stdout(Stdio::null());
         self.running = Some(Running(command.spawn().unwrap()));
     }
 

@@ -1,4 +1,4 @@
-//! A cluster with one agent, one secret, policies and an audit log in memory.
+//! A test fixture: a cluster with one agent, one secret, policies and an in-memory audit log.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -16,11 +16,13 @@ use std::task::{Context, Poll, Waker};
 use symbolon_crypto::Hash;
 use symbolon_crypto::provider::Portable;
 use symbolon_crypto::secret::Secret;
-use symbolon_custody::fragments::{Checked, Holder};
-use symbolon_custody::gate::{self, Asker, AuditFailed, AuditLog, Permit, Receipt, Recorded, Refusal, Ruling, Scene};
+use symbolon_custody::fragments::{FragmentCheck, Holder};
+use symbolon_custody::gate::{
+    self, AuditFailed, AuditLog, DecisionContext, Permit, Receipt, Recorded, Refusal, Requester, Ruling,
+};
 use symbolon_custody::login::Login;
 use symbolon_state::records::{SessionRecord, VersionRecord};
-use symbolon_state::testing::{Author, Put, World};
+use symbolon_state::testing::{Author, Put, TestCluster};
 use symbolon_state::{View, keys, query};
 use symbolon_wire::Message;
 use symbolon_wire::ids::SecretId;
@@ -39,18 +41,18 @@ forbid(principal, action == Action::"read", resource)
 when { context.sourceAddress.isInRange(ip("192.168.7.0/24")) };
 "#;
 
-/// Runs a future that never waits for anything outside.
-pub fn wait<T>(future: impl Future<Output = T>) -> T {
+/// Polls `future` to completion. The future must not wait for any external event.
+pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     let mut context = Context::from_waker(Waker::noop());
     loop {
-        if let Poll::Ready(done) = future.as_mut().poll(&mut context) {
-            return done;
+        if let Poll::Ready(output) = future.as_mut().poll(&mut context) {
+            return output;
         }
     }
 }
 
-/// An audit log in memory; if it is `full`, it accepts nothing.
+/// An in-memory audit log. If `full` is set, every append fails.
 #[derive(Default)]
 pub struct Log {
     pub leaves: Mutex<Vec<Bytes>>,
@@ -65,9 +67,9 @@ impl AuditLog for Log {
                 reason: "no space left".to_owned(),
             });
         }
-        let mut kept = self.leaves.lock().unwrap();
-        let first = kept.len() as u64;
-        kept.extend(leaves);
+        let mut stored_leaves = self.leaves.lock().unwrap();
+        let first = stored_leaves.len() as u64;
+        stored_leaves.extend(leaves);
         *self.appends.lock().unwrap() += 1;
         Ok(first)
     }
@@ -83,8 +85,8 @@ impl Log {
     }
 }
 
-/// The parts of a request, besides its path.
-pub struct Ask {
+/// The parameters of a test request, other than its path.
+pub struct RequestParams {
     pub client_key: Hash,
     pub login: Option<Login>,
     pub source: IpAddr,
@@ -95,21 +97,21 @@ pub struct Ask {
     pub salt: [u8; 16],
 }
 
-/// A cluster of three with a secret of one version.
-pub struct Stage {
-    pub world: World,
+/// A test cluster, of three nodes by default, with an agent and one version of one secret.
+pub struct SecretFixture {
+    pub world: TestCluster,
     pub agent: Author,
     pub id: SecretId,
     pub put: Put,
 }
 
-impl Stage {
+impl SecretFixture {
     pub fn new() -> Self {
-        Self::of(3)
+        Self::with_nodes(3)
     }
 
-    pub fn of(n: usize) -> Self {
-        let mut world = World::new(11, n, 1);
+    pub fn with_nodes(n: usize) -> Self {
+        let mut world = TestCluster::new(11, n, 1);
         let outcome = world.set_policies(POLICIES);
         assert_eq!(outcome.code, 0, "{}", outcome.message);
         let mut agent = world.agent("agent");
@@ -120,8 +122,8 @@ impl Stage {
         Self { world, agent, id, put }
     }
 
-    pub fn ask(&self) -> Ask {
-        Ask {
+    pub fn request(&self) -> RequestParams {
+        RequestParams {
             client_key: self.agent.fingerprint(),
             login: None,
             source: IpAddr::from([10, 0, 0, 7]),
@@ -133,50 +135,56 @@ impl Stage {
         }
     }
 
-    /// Calls `rule` with the scene and the asker that `ask` describes.
-    pub fn with<T>(&self, ask: &Ask, rule: impl FnOnce(&Scene<'_>, &Asker<'_>) -> T) -> T {
-        let scene = Scene {
+    /// Calls `rule` with the release context and the requester that `request` describes.
+    pub fn with_context<T>(
+        &self,
+        request: &RequestParams,
+        rule: impl FnOnce(&DecisionContext<'_>, &Requester<'_>) -> T,
+    ) -> T {
+        let context = DecisionContext {
             node: 2,
             boot_counter: 1,
-            salt: ask.salt,
-            local_time_ms: ask.local_time_ms,
-            log_time_ms: ask.log_time_ms,
-            clocks_ms: ask.clocks_ms,
+            salt: request.salt,
+            local_time_ms: request.local_time_ms,
+            log_time_ms: request.log_time_ms,
+            clocks_ms: request.clocks_ms,
             state_index: self.world.index,
             view: &self.world.records,
             policies: self.world.machine.policies(),
         };
-        let asker = Asker {
+        let requester = Requester {
             secrets: 0,
-            client_key: &ask.client_key,
-            login: ask.login.as_ref(),
-            source: ask.source,
+            client_key: &request.client_key,
+            login: request.login.as_ref(),
+            source: request.source,
             tls_group: TLS_GROUP,
             request_hash: &REQUEST_HASH,
-            purpose: &ask.purpose,
+            purpose: &request.purpose,
         };
-        rule(&scene, &asker)
+        rule(&context, &requester)
     }
 
-    pub fn rule(&self, ask: &Ask, path: &str, version: u64) -> Ruling {
-        self.with(ask, |scene, asker| gate::rule_read(scene, asker, path, version))
-            .unwrap()
+    pub fn decide_read(&self, request: &RequestParams, path: &str, version: u64) -> Ruling {
+        self.with_context(request, |context, requester| {
+            gate::decide_read(context, requester, path, version)
+        })
+        .unwrap()
     }
 
-    /// Rules and records; returns the outcome, and the one leaf that it left.
-    pub fn read(&self, ask: &Ask, path: &str, version: u64) -> (Recorded, AuditLeaf) {
-        recorded(self.rule(ask, path, version))
+    /// Decides a read and records the decision. Returns the outcome and its audit leaf.
+    pub fn read(&self, request: &RequestParams, path: &str, version: u64) -> (Recorded, AuditLeaf) {
+        record_ruling(self.decide_read(request, path, version))
     }
 
-    pub fn permitted(&self, path: &str, version: u64) -> (Permit, Receipt) {
-        match self.read(&self.ask(), path, version).0 {
+    pub fn expect_permit(&self, path: &str, version: u64) -> (Permit, Receipt) {
+        match self.read(&self.request(), path, version).0 {
             Recorded::Permitted(permit, receipt) => (permit, receipt),
             other => panic!("{other:?}"),
         }
     }
 
-    pub fn refused(&self, ask: &Ask, path: &str, version: u64) -> (Refusal, AuditLeaf) {
-        match self.read(ask, path, version) {
+    pub fn expect_refusal(&self, request: &RequestParams, path: &str, version: u64) -> (Refusal, AuditLeaf) {
+        match self.read(request, path, version) {
             (Recorded::Refused(refusal, _), leaf) => (refusal, leaf),
             other => panic!("{other:?}"),
         }
@@ -195,11 +203,12 @@ impl Stage {
 
     pub fn session(&self, record: &VersionRecord) -> SessionRecord {
         let id = record.session.as_ref().try_into().unwrap();
-        let found = self.world.records.get(&keys::session(&id)).unwrap().unwrap();
-        SessionRecord::decode(found).unwrap()
+        let encoded = self.world.records.get(&keys::session(&id)).unwrap().unwrap();
+        SessionRecord::decode(encoded).unwrap()
     }
 
-    /// The holder at a position; each byte of its epoch storage key is the position plus one.
+    /// Returns the fragment holder of the node at `position`. Each byte of its epoch storage key is the position plus
+    /// one.
     pub fn holder(&self, position: usize) -> Holder {
         self.holder_with(position, position as u8 + 1)
     }
@@ -217,21 +226,21 @@ impl Stage {
         .unwrap()
     }
 
-    /// The own fragment of the holder at a position, checked and sealed for its disk.
-    pub fn at_rest(&self, position: usize, version: u64) -> Bytes {
+    /// Returns the fragment of `version` that the node at `position` holds, checked and sealed for its disk.
+    pub fn fragment_at_rest(&self, position: usize, version: u64) -> Bytes {
         let record = self.record(version);
         let checked = self.holder(position).check(&record, Some(&self.session(&record)));
         match checked.unwrap() {
-            Some(Checked::Good { at_rest }) => Bytes::copy_from_slice(&at_rest),
+            Some(FragmentCheck::Good { at_rest }) => Bytes::copy_from_slice(&at_rest),
             other => panic!("{other:?}"),
         }
     }
 }
 
-/// Records one ruling in a log of its own.
-pub fn recorded(ruling: Ruling) -> (Recorded, AuditLeaf) {
+/// Records one ruling in a new audit log. Returns the outcome and its audit leaf.
+pub fn record_ruling(ruling: Ruling) -> (Recorded, AuditLeaf) {
     let log = Log::default();
-    let mut recorded = wait(gate::record(&log, vec![ruling])).unwrap();
+    let mut recorded = block_on(gate::record(&log, vec![ruling])).unwrap();
     let mut leaves = log.decoded();
     assert_eq!((recorded.len(), leaves.len()), (1, 1), "one decision, one leaf");
     (recorded.remove(0), leaves.remove(0))

@@ -1,4 +1,4 @@
-//! Maps RocksDB's errors to ours. They are strings, of which only the beginnings are stable.
+//! Converts RocksDB's errors to the store's errors. RocksDB reports strings, of which only the prefixes are stable.
 
 use symbolon_consensus::StoreFault;
 
@@ -8,7 +8,7 @@ use crate::engine::Space;
 const LOCKED_ERROR_PREFIXES: [&str; 2] = ["IO error: While lock file: ", "IO error: lock hold by current process"];
 
 /// Returns a function that converts a RocksDB error from `operation` to a [`StoreFault`].
-pub(crate) fn io(operation: &'static str) -> impl Fn(rocksdb::Error) -> StoreFault {
+pub(crate) fn rocksdb_error(operation: &'static str) -> impl Fn(rocksdb::Error) -> StoreFault {
     move |error| {
         let message = error.to_string();
         if message.contains("No space left on device") {
@@ -22,7 +22,7 @@ pub(crate) fn io(operation: &'static str) -> impl Fn(rocksdb::Error) -> StoreFau
                 what: "database file",
                 kind: 0,
             },
-            // Only the beginning counts: a path follows it, which may contain anything.
+            // Match only the prefix, because it is followed by a path that may contain anything.
             rocksdb::ErrorKind::IOError if LOCKED_ERROR_PREFIXES.iter().any(|prefix| message.starts_with(prefix)) => {
                 StoreFault::Locked
             }
@@ -35,7 +35,7 @@ pub(crate) fn io(operation: &'static str) -> impl Fn(rocksdb::Error) -> StoreFau
 }
 
 /// Returns a function that converts a file system error from `operation` to a [`StoreFault`].
-pub(crate) fn file(operation: &'static str) -> impl Fn(std::io::Error) -> StoreFault {
+pub(crate) fn filesystem_error(operation: &'static str) -> impl Fn(std::io::Error) -> StoreFault {
     move |error| {
         if error.kind() == std::io::ErrorKind::StorageFull {
             return StoreFault::DiskFull {
@@ -51,7 +51,7 @@ pub(crate) fn file(operation: &'static str) -> impl Fn(std::io::Error) -> StoreF
 }
 
 /// Returns the error for a missing column family.
-pub(crate) fn missing(space: Space) -> StoreFault {
+pub(crate) fn missing_family_error(space: Space) -> StoreFault {
     StoreFault::Corrupt {
         what: space.name(),
         kind: 0,

@@ -1,5 +1,5 @@
-//! States that are kept for snapshots. Each is a RocksDB checkpoint, which shares the database's files through hard
-//! links.
+//! Frozen states: read-only copies of the database from which snapshots are served. Each is a RocksDB checkpoint, which
+//! shares the database's files through hard links.
 //!
 //! ```text
 //! <store>/db                    the database
@@ -18,83 +18,85 @@ use rocksdb::{DB, Options};
 use symbolon_consensus::StoreFault;
 
 use super::directory::{create_dir_durably, sync_directory};
-use super::fault::{file, io};
+use super::fault::{filesystem_error, rocksdb_error};
 use super::open::Database;
-use super::{add_memory_usage, descriptors};
+use super::{add_memory_usage, family_descriptors};
 use crate::engine::{MemoryUsage, Pair, Read, RetainedState, Space};
 use crate::limits::{FROZEN_CACHE_BYTES, FROZEN_OPEN_FILES_MAX};
 
-/// The directory of kept states, below the store's directory.
-pub(crate) const MARKS: &str = "marks";
-/// The extension of a directory that is unfinished or half removed.
-const PART: &str = "part";
+/// The name of the directory of frozen database copies for snapshots, inside the store's directory.
+pub(crate) const FROZEN_DIRECTORY: &str = "marks";
+/// The extension of a checkpoint directory that is not completely created or not completely removed.
+const PARTIAL_EXTENSION: &str = "part";
 
-/// The kept states on disk, by the log index of their snapshot mark.
-pub(crate) struct Marks {
+/// The frozen database copies on disk, by the log index of their snapshot.
+pub(crate) struct FrozenDatabases {
     directory: PathBuf,
-    states: Mutex<BTreeMap<u64, Arc<Mark>>>,
+    states: Mutex<BTreeMap<u64, Arc<FrozenDatabase>>>,
 }
 
-/// One kept state. Once it is unwanted, its files are removed when the last reader drops it.
-struct Mark {
+/// A read-only copy of the database for a snapshot. Once it is obsolete, its files are removed when the last reader
+/// drops it.
+struct FrozenDatabase {
     db: Database,
     path: PathBuf,
-    unwanted: AtomicBool,
+    is_obsolete: AtomicBool,
 }
 
-impl Drop for Mark {
+impl Drop for FrozenDatabase {
     fn drop(&mut self) {
-        if self.unwanted.load(Ordering::Acquire)
+        if self.is_obsolete.load(Ordering::Acquire)
             && let Err(fault) = remove(&self.path)
         {
-            // Removal is retried when the store opens, or when it keeps this index again.
+            // Removal is retried when the store opens, or when it freezes a state at this index again.
             tracing::warn!(%fault, "a kept state could not be removed");
         }
     }
 }
 
-/// Removes a kept state. It is durably renamed first: otherwise a crash in the middle would leave half of it under its
-/// name, and the store would refuse to open.
+/// Removes the directory of a frozen database copy. The directory is durably renamed first, because a crash could
+/// otherwise leave half of it under its original name, and the store would then fail to open.
 fn remove(path: &Path) -> Result<(), StoreFault> {
-    let part = path.with_extension(PART);
-    if part.exists() {
-        std::fs::remove_dir_all(&part).map_err(file("removing a kept state"))?;
+    let partial_path = path.with_extension(PARTIAL_EXTENSION);
+    if partial_path.exists() {
+        std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing a kept state"))?;
     }
-    std::fs::rename(path, &part).map_err(file("removing a kept state"))?;
+    std::fs::rename(path, &partial_path).map_err(filesystem_error("removing a kept state"))?;
     if let Some(directory) = path.parent() {
         sync_directory(directory)?;
     }
-    std::fs::remove_dir_all(&part).map_err(file("removing a kept state"))
+    std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing a kept state"))
 }
 
-/// Returns whether a directory is unfinished. It may be ours or from RocksDB, which creates checkpoints under a longer
-/// name.
+/// Returns whether `path` names an incomplete checkpoint directory. This includes the temporary directories of RocksDB,
+/// which creates checkpoints under a longer name.
 fn is_partial(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    name.split_once('.').is_some_and(|(_, rest)| rest.starts_with(PART))
+    name.split_once('.')
+        .is_some_and(|(_, rest)| rest.starts_with(PARTIAL_EXTENSION))
 }
 
-fn open(path: PathBuf) -> Result<Arc<Mark>, StoreFault> {
+fn open(path: PathBuf) -> Result<Arc<FrozenDatabase>, StoreFault> {
     let mut options = Options::default();
     options.set_max_open_files(FROZEN_OPEN_FILES_MAX);
-    // RocksDB need not log that it opens a kept state.
+    // RocksDB need not log that it opens a frozen copy.
     options.set_log_level(rocksdb::LogLevel::Fatal);
-    let db = DB::open_cf_descriptors_read_only(&options, &path, descriptors(FROZEN_CACHE_BYTES), false)
-        .map_err(io("opening a kept state"))?;
-    Ok(Arc::new(Mark {
+    let db = DB::open_cf_descriptors_read_only(&options, &path, family_descriptors(FROZEN_CACHE_BYTES), false)
+        .map_err(rocksdb_error("opening a kept state"))?;
+    Ok(Arc::new(FrozenDatabase {
         db: db.into(),
         path,
-        unwanted: AtomicBool::new(false),
+        is_obsolete: AtomicBool::new(false),
     }))
 }
 
-impl Marks {
+impl FrozenDatabases {
     pub(crate) fn open(store: &Path) -> Result<Self, StoreFault> {
-        let directory = store.join(MARKS);
+        let directory = store.join(FROZEN_DIRECTORY);
         create_dir_durably(&directory)?;
         let mut states = BTreeMap::new();
-        for entry in std::fs::read_dir(&directory).map_err(file("reading a directory"))? {
-            let path = entry.map_err(file("reading a directory"))?.path();
+        for entry in std::fs::read_dir(&directory).map_err(filesystem_error("reading a directory"))? {
+            let path = entry.map_err(filesystem_error("reading a directory"))?.path();
             let index = path
                 .file_name()
                 .and_then(|name| name.to_str())
@@ -104,7 +106,7 @@ impl Marks {
                     states.insert(index, open(path)?);
                 }
                 None if is_partial(&path) => {
-                    std::fs::remove_dir_all(&path).map_err(file("removing an unfinished kept state"))?;
+                    std::fs::remove_dir_all(&path).map_err(filesystem_error("removing an unfinished kept state"))?;
                 }
                 None => {}
             }
@@ -117,53 +119,53 @@ impl Marks {
 
     pub(crate) fn freeze(&self, db: &DB, index: u64) -> Result<Arc<dyn Read>, StoreFault> {
         let mut states = self.states.lock();
-        if let Some(mark) = states.get(&index) {
-            return Ok(Arc::clone(mark) as Arc<dyn Read>);
+        if let Some(frozen) = states.get(&index) {
+            return Ok(Arc::clone(frozen) as Arc<dyn Read>);
         }
         let path = self.directory.join(index.to_string());
-        let part = self.directory.join(format!("{index}.{PART}"));
+        let partial_path = self.directory.join(format!("{index}.{PARTIAL_EXTENSION}"));
         if path.exists() {
             remove(&path)?;
         }
-        if part.exists() {
-            std::fs::remove_dir_all(&part).map_err(file("removing an unfinished kept state"))?;
+        if partial_path.exists() {
+            std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing an unfinished kept state"))?;
         }
         Checkpoint::new(db)
-            .and_then(|checkpoint| checkpoint.create_checkpoint(&part))
-            .map_err(io("keeping a state"))?;
-        std::fs::rename(&part, &path).map_err(file("keeping a state"))?;
+            .and_then(|checkpoint| checkpoint.create_checkpoint(&partial_path))
+            .map_err(rocksdb_error("keeping a state"))?;
+        std::fs::rename(&partial_path, &path).map_err(filesystem_error("keeping a state"))?;
         sync_directory(&self.directory)?;
-        let mark = open(path)?;
-        states.insert(index, Arc::clone(&mark));
-        Ok(mark)
+        let frozen = open(path)?;
+        states.insert(index, Arc::clone(&frozen));
+        Ok(frozen)
     }
 
     pub(crate) fn all(&self) -> Vec<RetainedState> {
         self.states
             .lock()
             .iter()
-            .map(|(index, mark)| (*index, Arc::clone(mark) as Arc<dyn Read>))
+            .map(|(index, frozen)| (*index, Arc::clone(frozen) as Arc<dyn Read>))
             .collect()
     }
 
-    pub(crate) fn add_memory_usage(&self, held: &mut MemoryUsage) -> Result<(), StoreFault> {
+    pub(crate) fn add_memory_usage(&self, usage: &mut MemoryUsage) -> Result<(), StoreFault> {
         self.states
             .lock()
             .values()
-            .try_for_each(|mark| add_memory_usage(&mark.db, held))
+            .try_for_each(|frozen| add_memory_usage(&frozen.db, usage))
     }
 
-    pub(crate) fn forget(&self, upto: u64, except: &[u64]) {
+    pub(crate) fn remove_up_to(&self, upto: u64, except: &[u64]) {
         let mut states = self.states.lock();
-        let old = states.keys().copied().filter(|index| *index <= upto);
-        let unwanted: Vec<u64> = old.filter(|index| !except.contains(index)).collect();
-        for mark in unwanted.iter().filter_map(|index| states.remove(index)) {
-            mark.unwanted.store(true, Ordering::Release);
+        let old_indices = states.keys().copied().filter(|index| *index <= upto);
+        let obsolete_indices: Vec<u64> = old_indices.filter(|index| !except.contains(index)).collect();
+        for frozen in obsolete_indices.iter().filter_map(|index| states.remove(index)) {
+            frozen.is_obsolete.store(true, Ordering::Release);
         }
     }
 }
 
-impl Read for Mark {
+impl Read for FrozenDatabase {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         Read::get(&self.db, space, key)
     }
@@ -191,28 +193,31 @@ mod tests {
     use crate::limits::BLOCK_CACHE_BYTES;
     use crate::rocks::{database_options, family};
 
-    /// Without its limit, the cache adds 34 MiB to a node's memory at the first mark.
+    /// Without its limit, the block cache adds 34 MiB to a node's memory at the first snapshot.
     #[test]
     fn reading_a_whole_kept_state_takes_little_memory() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("db");
-        let db = DB::open_cf_descriptors(&database_options(), &path, descriptors(BLOCK_CACHE_BYTES)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("db");
+        let db = DB::open_cf_descriptors(&database_options(), &path, family_descriptors(BLOCK_CACHE_BYTES)).unwrap();
         let state = family(&db, Space::State).unwrap();
         for number in 0_u16..16 * 1024 {
             db.put_cf(state, number.to_be_bytes(), [7; 1024]).unwrap();
         }
-        let mut held = MemoryUsage::default();
-        add_memory_usage(&db, &mut held).unwrap();
-        assert!(held.memtables > 0 && held.cache < BLOCK_CACHE_BYTES as u64, "{held:?}");
-        let marks = Marks::open(folder.path()).unwrap();
-        marks.freeze(&db, 1).unwrap();
-        let mark = Arc::clone(&marks.states.lock()[&1]);
-        let read = mark.scan(Space::State, &[], &[0xff], usize::MAX, usize::MAX).unwrap();
-        assert_eq!(read.len(), 16 * 1024);
-        let mut held = MemoryUsage::default();
-        marks.add_memory_usage(&mut held).unwrap();
+        let mut usage = MemoryUsage::default();
+        add_memory_usage(&db, &mut usage).unwrap();
+        assert!(
+            usage.memtables > 0 && usage.cache < BLOCK_CACHE_BYTES as u64,
+            "{usage:?}"
+        );
+        let frozen_databases = FrozenDatabases::open(directory.path()).unwrap();
+        frozen_databases.freeze(&db, 1).unwrap();
+        let frozen = Arc::clone(&frozen_databases.states.lock()[&1]);
+        let pairs = frozen.scan(Space::State, &[], &[0xff], usize::MAX, usize::MAX).unwrap();
+        assert_eq!(pairs.len(), 16 * 1024);
+        let mut usage = MemoryUsage::default();
+        frozen_databases.add_memory_usage(&mut usage).unwrap();
         // Blocks in use do not count towards the limit.
-        assert!(held.cache <= 2 * FROZEN_CACHE_BYTES as u64, "{held:?}");
-        assert!(held.readers > 0, "{held:?}");
+        assert!(usage.cache <= 2 * FROZEN_CACHE_BYTES as u64, "{usage:?}");
+        assert!(usage.readers > 0, "{usage:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! The RocksDB storage engine.
 //!
-//! Every write goes into one write-ahead log and is visible at once; only the sync queue ([`queue`]) makes it durable.
-//! Applied batches are written without a sync: after a crash they are applied again from the log.
+//! Every write goes into one write-ahead log and is visible immediately, but only the sync queue ([`queue`]) makes it
+//! durable. Applied batches are written without a sync, because after a crash they are applied again from the Raft log.
 
 mod directory;
 pub(crate) mod fault;
@@ -18,44 +18,44 @@ use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, Direction, IteratorMode,
     Options, ReadOptions, WriteBatch, properties,
 };
-use symbolon_consensus::{Done, Durability, StoreFault};
+use symbolon_consensus::{CompletionCallback, Durability, StoreFault};
 
 use crate::engine::{Engine, MemoryUsage, Op, Pair, Read, RetainedState, Space};
 use crate::limits::{
-    BLOCK_CACHE_BYTES, MEMTABLE_BLOCK_BYTES, MEMTABLE_BYTES, MEMTABLE_BYTES_EACH, MERGED_FILES, OPEN_FILES_MAX,
-    WAL_BYTES_MAX,
+    BLOCK_CACHE_BYTES, COMPACTION_TRIGGER_FILES, MEMTABLE_BLOCK_BYTES, MEMTABLE_BYTES, MEMTABLE_BYTES_EACH,
+    OPEN_FILES_MAX, WAL_BYTES_MAX,
 };
 use directory::create_dir_durably;
-use fault::{io, missing};
-use frozen::Marks;
+use fault::{missing_family_error, rocksdb_error};
+use frozen::FrozenDatabases;
 use open::Database;
 use queue::SyncQueue;
 
-/// The database's directory, below the store's directory.
-pub(crate) const DATABASE: &str = "db";
+/// The name of the RocksDB directory inside the store's directory.
+pub(crate) const DATABASE_DIRECTORY: &str = "db";
 
 pub(crate) struct RocksEngine {
-    // Dropped first: its thread ends before the database closes.
+    // This field is dropped first, so that its thread exits before the database closes.
     queue: SyncQueue,
     db: Arc<Database>,
     path: PathBuf,
-    marks: Marks,
+    frozen_databases: FrozenDatabases,
 }
 
 impl RocksEngine {
     pub(crate) fn open(path: &Path) -> Result<Self, StoreFault> {
-        let database = path.join(DATABASE);
+        let database = path.join(DATABASE_DIRECTORY);
         // RocksDB syncs the contents of its directory, but not the directory's own entry in its parent.
         create_dir_durably(&database)?;
-        let db = DB::open_cf_descriptors(&database_options(), &database, descriptors(BLOCK_CACHE_BYTES))
-            .map_err(io("opening"))?;
+        let db = DB::open_cf_descriptors(&database_options(), &database, family_descriptors(BLOCK_CACHE_BYTES))
+            .map_err(rocksdb_error("opening"))?;
         let db = Arc::new(Database::from(db));
-        let marks = Marks::open(path)?;
+        let frozen_databases = FrozenDatabases::open(path)?;
         Ok(Self {
             queue: SyncQueue::start(Arc::clone(&db))?,
             db,
             path: path.to_owned(),
-            marks,
+            frozen_databases,
         })
     }
 }
@@ -71,9 +71,10 @@ pub(crate) fn database_options() -> Options {
     options.set_max_total_wal_size(WAL_BYTES_MAX);
     options.set_max_open_files(OPEN_FILES_MAX);
     options.set_max_background_jobs(2);
-    // A torn tail is what a crash leaves and was never acknowledged. Damage before it is not a crash: refuse to open.
+    // A crash can leave an incomplete last record, which was never acknowledged. Earlier damage is not from a crash, so
+    // opening fails.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-    // RocksDB's own log: few, small, without statistics.
+    // Keep RocksDB's own log files few and small, and omit statistics.
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1024 * 1024);
     options.set_stats_dump_period_sec(0);
@@ -81,9 +82,9 @@ pub(crate) fn database_options() -> Options {
     options
 }
 
-/// Returns the column families and their options, with one shared cache of `cache_bytes`. Otherwise each would have its
-/// own cache of 32 MiB.
-pub(crate) fn descriptors(cache_bytes: usize) -> Vec<ColumnFamilyDescriptor> {
+/// Returns the descriptors of all column families, which share one block cache of `cache_bytes`. By default, each would
+/// have its own cache of 32 MiB.
+pub(crate) fn family_descriptors(cache_bytes: usize) -> Vec<ColumnFamilyDescriptor> {
     let cache = Cache::new_lru_cache(cache_bytes);
     let spaces = Space::ALL.iter().map(|space| space.name());
     // RocksDB requires a family of this name; it stays empty.
@@ -102,15 +103,15 @@ fn family_options(cache: &Cache) -> Options {
     let mut options = Options::default();
     options.set_write_buffer_size(MEMTABLE_BYTES_EACH);
     options.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
-    options.set_level_zero_file_num_compaction_trigger(MERGED_FILES);
+    options.set_level_zero_file_num_compaction_trigger(COMPACTION_TRIGGER_FILES);
     options.set_block_based_table_factory(&block);
-    // Sealed values do not compress.
+    // Encrypted values do not compress.
     options.set_compression_type(rocksdb::DBCompressionType::None);
     options
 }
 
 pub(crate) fn family(db: &DB, space: Space) -> Result<&ColumnFamily, StoreFault> {
-    db.cf_handle(space.name()).ok_or_else(|| missing(space))
+    db.cf_handle(space.name()).ok_or_else(|| missing_family_error(space))
 }
 
 pub(crate) fn add_to_batch(batch: &mut WriteBatch, db: &DB, ops: &[Op]) -> Result<(), StoreFault> {
@@ -127,15 +128,15 @@ pub(crate) fn add_to_batch(batch: &mut WriteBatch, db: &DB, ops: &[Op]) -> Resul
 }
 
 /// Returns one of RocksDB's size properties for a space, in bytes.
-fn size(db: &DB, space: Space, name: &CStr) -> Result<u64, StoreFault> {
+fn size_property(db: &DB, space: Space, name: &CStr) -> Result<u64, StoreFault> {
     let size = db.property_int_value_cf(family(db, space)?, name);
-    Ok(size.map_err(io("asking for sizes"))?.unwrap_or(0))
+    Ok(size.map_err(rocksdb_error("asking for sizes"))?.unwrap_or(0))
 }
 
 /// Adds the memory that one database uses to `usage`.
 fn add_memory_usage(db: &DB, usage: &mut MemoryUsage) -> Result<(), StoreFault> {
     let add = |sum: &mut u64, space, name| {
-        *sum = sum.saturating_add(size(db, space, name)?);
+        *sum = sum.saturating_add(size_property(db, space, name)?);
         Ok(())
     };
     for space in Space::ALL {
@@ -146,7 +147,7 @@ fn add_memory_usage(db: &DB, usage: &mut MemoryUsage) -> Result<(), StoreFault> 
     add(&mut usage.cache, Space::ALL[0], properties::BLOCK_CACHE_USAGE)
 }
 
-fn collect(
+fn collect_pairs(
     pairs: impl Iterator<Item = Result<(Box<[u8]>, Box<[u8]>), rocksdb::Error>>,
     limit: usize,
     bytes_max: usize,
@@ -154,7 +155,7 @@ fn collect(
     let mut collected = Vec::new();
     let mut bytes = 0usize;
     for pair in pairs.take(limit) {
-        let (key, value) = pair.map_err(io("reading"))?;
+        let (key, value) = pair.map_err(rocksdb_error("reading"))?;
         if bytes >= bytes_max && !collected.is_empty() {
             break;
         }
@@ -172,7 +173,7 @@ fn upper_bound_options(until: &[u8]) -> ReadOptions {
 
 impl Read for Database {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
-        self.get_cf(family(self, space)?, key).map_err(io("reading"))
+        self.get_cf(family(self, space)?, key).map_err(rocksdb_error("reading"))
     }
 
     fn scan(
@@ -184,7 +185,7 @@ impl Read for Database {
         bytes_max: usize,
     ) -> Result<Vec<Pair>, StoreFault> {
         let mode = IteratorMode::From(from, Direction::Forward);
-        collect(
+        collect_pairs(
             self.iterator_cf_opt(family(self, space)?, upper_bound_options(until), mode),
             limit,
             bytes_max,
@@ -193,7 +194,7 @@ impl Read for Database {
 
     fn last(&self, space: Space, from: &[u8], until: &[u8]) -> Result<Option<Pair>, StoreFault> {
         let mut iterator = self.iterator_cf_opt(family(self, space)?, upper_bound_options(until), IteratorMode::End);
-        let pair = iterator.next().transpose().map_err(io("reading"))?;
+        let pair = iterator.next().transpose().map_err(rocksdb_error("reading"))?;
         Ok(pair
             .filter(|(key, _)| **key >= *from)
             .map(|(key, value)| (key.into_vec(), value.into_vec())))
@@ -210,7 +211,7 @@ impl Read for DbSnapshot<'_> {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Vec<u8>>, StoreFault> {
         self.snapshot
             .get_cf(family(self.db, space)?, key)
-            .map_err(io("reading"))
+            .map_err(rocksdb_error("reading"))
     }
 
     fn scan(
@@ -223,7 +224,7 @@ impl Read for DbSnapshot<'_> {
     ) -> Result<Vec<Pair>, StoreFault> {
         let mode = IteratorMode::From(from, Direction::Forward);
         let family = family(self.db, space)?;
-        collect(
+        collect_pairs(
             self.snapshot.iterator_cf_opt(family, upper_bound_options(until), mode),
             limit,
             bytes_max,
@@ -235,7 +236,7 @@ impl Read for DbSnapshot<'_> {
         let mut iterator = self
             .snapshot
             .iterator_cf_opt(family, upper_bound_options(until), IteratorMode::End);
-        let pair = iterator.next().transpose().map_err(io("reading"))?;
+        let pair = iterator.next().transpose().map_err(rocksdb_error("reading"))?;
         Ok(pair
             .filter(|(key, _)| **key >= *from)
             .map(|(key, value)| (key.into_vec(), value.into_vec())))
@@ -284,10 +285,10 @@ impl Engine for RocksEngine {
     }
 
     fn write(&self, ops: Vec<Op>) -> Result<(), StoreFault> {
-        self.queue.healthy()?;
+        self.queue.check_healthy()?;
         let mut batch = WriteBatch::default();
         add_to_batch(&mut batch, &self.db, &ops)?;
-        self.db.write(batch).map_err(io("writing"))
+        self.db.write(batch).map_err(rocksdb_error("writing"))
     }
 
     fn write_durably(&self, ops: Vec<Op>) -> Result<(), StoreFault> {
@@ -295,26 +296,26 @@ impl Engine for RocksEngine {
         self.queue.sync_now()
     }
 
-    fn submit(&self, ops: Vec<Op>, durability: Durability, done: Done) {
+    fn submit(&self, ops: Vec<Op>, durability: Durability, done: CompletionCallback) {
         self.queue.submit(ops, durability, done);
     }
 
     fn freeze(&self, index: u64) -> Result<Arc<dyn Read>, StoreFault> {
-        self.marks.freeze(&self.db, index)
+        self.frozen_databases.freeze(&self.db, index)
     }
 
     fn copy(&self, to: &Path) -> Result<(), StoreFault> {
         Checkpoint::new(&self.db)
             .and_then(|checkpoint| checkpoint.create_checkpoint(to))
-            .map_err(fault::io("copying the store"))
+            .map_err(fault::rocksdb_error("copying the store"))
     }
 
-    fn frozen(&self) -> Result<Vec<RetainedState>, StoreFault> {
-        Ok(self.marks.all())
+    fn frozen_states(&self) -> Result<Vec<RetainedState>, StoreFault> {
+        Ok(self.frozen_databases.all())
     }
 
-    fn forget_frozen(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault> {
-        self.marks.forget(upto, except);
+    fn remove_frozen_states(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault> {
+        self.frozen_databases.remove_up_to(upto, except);
         Ok(())
     }
 
@@ -323,20 +324,20 @@ impl Engine for RocksEngine {
     }
 
     fn space_bytes(&self, space: Space) -> Result<u64, StoreFault> {
-        let files = size(&self.db, space, properties::TOTAL_SST_FILES_SIZE)?;
-        let memory = size(&self.db, space, properties::CUR_SIZE_ALL_MEM_TABLES)?;
+        let files = size_property(&self.db, space, properties::TOTAL_SST_FILES_SIZE)?;
+        let memory = size_property(&self.db, space, properties::CUR_SIZE_ALL_MEM_TABLES)?;
         Ok(files.saturating_add(memory))
     }
 
-    fn held(&self) -> Result<MemoryUsage, StoreFault> {
+    fn memory_usage(&self) -> Result<MemoryUsage, StoreFault> {
         let mut usage = MemoryUsage::default();
         add_memory_usage(&self.db, &mut usage)?;
-        self.marks.add_memory_usage(&mut usage)?;
+        self.frozen_databases.add_memory_usage(&mut usage)?;
         Ok(usage)
     }
 
-    fn syncs(&self) -> u64 {
-        self.queue.syncs()
+    fn sync_count(&self) -> u64 {
+        self.queue.sync_count()
     }
 }
 
@@ -350,9 +351,9 @@ mod tests {
     fn index_and_filter_take_less_than_half_a_per_cent_of_the_data() {
         const RECORDS: u64 = 64 * 1024;
         const BYTES: u64 = 1024;
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("db");
-        let db = DB::open_cf_descriptors(&database_options(), &path, descriptors(BLOCK_CACHE_BYTES)).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("db");
+        let db = DB::open_cf_descriptors(&database_options(), &path, family_descriptors(BLOCK_CACHE_BYTES)).unwrap();
         let state = family(&db, Space::State).unwrap();
         for record in 0..RECORDS {
             // Fifty versions of each secret.
@@ -362,9 +363,9 @@ mod tests {
             db.put_cf(state, key, [7; BYTES as usize]).unwrap();
         }
         db.flush_cf(state).unwrap();
-        let mut held = MemoryUsage::default();
-        add_memory_usage(&db, &mut held).unwrap();
-        assert!(held.readers > 0, "{held:?}");
-        assert!(held.readers < RECORDS * BYTES / 200, "{held:?}");
+        let mut usage = MemoryUsage::default();
+        add_memory_usage(&db, &mut usage).unwrap();
+        assert!(usage.readers > 0, "{usage:?}");
+        assert!(usage.readers < RECORDS * BYTES / 200, "{usage:?}");
     }
 }

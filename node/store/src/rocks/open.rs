@@ -1,7 +1,8 @@
 //! Counts the databases that are open in this process.
 //!
 //! RocksDB's own threads run until a database is closed, and any thread may drop the last handle. A process that exits
-//! before that destroys locks that these threads still use, and ends by a signal instead of its exit code.
+//! earlier destroys locks that these threads still use, and is then killed by a signal instead of returning its exit
+//! code.
 
 use std::ops::Deref;
 use std::time::Duration;
@@ -10,23 +11,23 @@ use parking_lot::{Condvar, Mutex};
 use rocksdb::DB;
 
 /// The number of open databases.
-static OPEN: Mutex<usize> = Mutex::new(0);
-/// Signals whenever a database has closed.
+static OPEN_COUNT: Mutex<usize> = Mutex::new(0);
+/// The condition variable that is notified whenever a database has closed.
 static CLOSED: Condvar = Condvar::new();
 
-/// An open database.
+/// An open RocksDB database, which is included in the process's count of open databases.
 pub(super) struct Database {
     // This field is dropped first, so that the database counts as closed only after it has closed.
     db: DB,
-    _counted: OpenCountGuard,
+    _count_guard: OpenCountGuard,
 }
 
 impl From<DB> for Database {
     fn from(db: DB) -> Self {
-        *OPEN.lock() += 1;
+        *OPEN_COUNT.lock() += 1;
         Self {
             db,
-            _counted: OpenCountGuard,
+            _count_guard: OpenCountGuard,
         }
     }
 }
@@ -39,22 +40,22 @@ impl Deref for Database {
     }
 }
 
-/// Decrements the number of open databases when it is dropped.
+/// A guard that decrements the number of open databases when it is dropped.
 struct OpenCountGuard;
 
 impl Drop for OpenCountGuard {
     fn drop(&mut self) {
-        let mut open = OPEN.lock();
-        *open = open.saturating_sub(1);
+        let mut open_count = OPEN_COUNT.lock();
+        *open_count = open_count.saturating_sub(1);
         CLOSED.notify_all();
     }
 }
 
-/// Waits until no store is open in this process, which is about to exit. Returns `false` if one is still open after
-/// `within`.
+/// Waits until all stores of this process are closed. Call this before the process exits. Returns `false` if a store is
+/// still open after `timeout`.
 #[must_use]
-pub fn all_closed(within: Duration) -> bool {
-    let mut open = OPEN.lock();
-    CLOSED.wait_while_for(&mut open, |open| *open > 0, within);
-    *open == 0
+pub fn wait_until_all_closed(timeout: Duration) -> bool {
+    let mut open_count = OPEN_COUNT.lock();
+    CLOSED.wait_while_for(&mut open_count, |count| *count > 0, timeout);
+    *open_count == 0
 }

@@ -1,8 +1,8 @@
 //! Group commit: one thread writes and syncs for all callers.
 //!
-//! Whatever is submitted while a sync is under way shares the next one, log entries and audit leaves alike. The thread
-//! first writes, then syncs the write-ahead log; the two are separate so that unsynced writes of applied batches do not
-//! wait behind a sync. A submission that is [`Durability::SyncedSoon`] is written at once, and waits a moment for
+//! All log entries and audit leaves that are submitted during a sync share the next one. The thread first writes, and
+//! then syncs the write-ahead log. The two steps are separate so that unsynced writes of applied batches do not wait
+//! behind a sync. A submission with [`Durability::SyncedSoon`] is written immediately, and briefly waits to share
 //! another submission's sync before it gets its own.
 
 use std::sync::Arc;
@@ -12,26 +12,27 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use symbolon_consensus::{Done, Durability, StoreFault};
+use symbolon_consensus::{CompletionCallback, Durability, StoreFault};
 
-use super::fault::io;
+use super::fault::rocksdb_error;
 use super::open::Database;
 use crate::engine::Op;
 use crate::limits::GROUP_BYTES_MAX;
 
-/// How long a submission that is [`Durability::SyncedSoon`] waits for a sync to share.
+/// The maximum time that a write with [`Durability::SyncedSoon`] waits to share another write's disk sync.
 const SYNC_DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// One caller's atomic write, and the callback that receives its result.
 struct Submission {
     ops: Vec<Op>,
     durability: Durability,
-    done: Done,
+    done: CompletionCallback,
 }
 
 /// The queue to the thread that writes and syncs submissions in groups.
 pub(crate) struct SyncQueue {
-    /// `None` while the queue is being dropped: closing the channel ends the thread.
+    /// The channel to the sync thread. It is `None` while the queue is being dropped, because closing the channel stops
+    /// the thread.
     sender: Mutex<Option<Sender<Submission>>>,
     thread: Option<JoinHandle<()>>,
     state: Arc<State>,
@@ -40,14 +41,15 @@ pub(crate) struct SyncQueue {
 /// The state that the queue shares with its thread.
 struct State {
     db: Arc<Database>,
-    syncs: AtomicU64,
-    /// After a failed write or sync, the content of the disk is unknown: nothing more is written until a restart.
+    sync_count: AtomicU64,
+    /// Whether a write or sync has failed. The content of the disk is then unknown, so nothing more is written until a
+    /// restart.
     failed: AtomicBool,
 }
 
 impl State {
     /// Fails if an earlier write or sync has failed.
-    fn healthy(&self) -> Result<(), StoreFault> {
+    fn check_healthy(&self) -> Result<(), StoreFault> {
         if self.failed.load(Ordering::Acquire) {
             Err(StoreFault::Stopped)
         } else {
@@ -59,20 +61,22 @@ impl State {
         if crate::sabotage::skips_syncs() {
             return Ok(());
         }
-        self.syncs.fetch_add(1, Ordering::Relaxed);
-        self.db.flush_wal(true).map_err(io("syncing the write-ahead log"))
+        self.sync_count.fetch_add(1, Ordering::Relaxed);
+        self.db
+            .flush_wal(true)
+            .map_err(rocksdb_error("syncing the write-ahead log"))
     }
 
     fn commit(&self, group: &[Submission], needs_sync: bool) -> Result<(), StoreFault> {
-        self.healthy()?;
-        let mut committed = self.write(group);
+        self.check_healthy()?;
+        let mut result = self.write(group);
         if needs_sync {
-            committed = committed.and_then(|()| self.sync());
+            result = result.and_then(|()| self.sync());
         }
-        if committed.is_err() {
+        if result.is_err() {
             self.failed.store(true, Ordering::Release);
         }
-        committed
+        result
     }
 
     fn write(&self, group: &[Submission]) -> Result<(), StoreFault> {
@@ -83,7 +87,7 @@ impl State {
         for submission in group {
             super::add_to_batch(&mut batch, &self.db, &submission.ops)?;
         }
-        self.db.write(batch).map_err(io("writing"))
+        self.db.write(batch).map_err(rocksdb_error("writing"))
     }
 }
 
@@ -92,7 +96,7 @@ impl SyncQueue {
         let (sender, receiver) = channel();
         let state = Arc::new(State {
             db,
-            syncs: AtomicU64::new(0),
+            sync_count: AtomicU64::new(0),
             failed: AtomicBool::new(false),
         });
         let shared = Arc::clone(&state);
@@ -110,7 +114,7 @@ impl SyncQueue {
         })
     }
 
-    pub(crate) fn submit(&self, ops: Vec<Op>, durability: Durability, done: Done) {
+    pub(crate) fn submit(&self, ops: Vec<Op>, durability: Durability, done: CompletionCallback) {
         let submission = Submission { ops, durability, done };
         let unsent = match &*self.sender.lock() {
             Some(sender) => sender.send(submission).err().map(|error| error.0),
@@ -121,27 +125,27 @@ impl SyncQueue {
         }
     }
 
-    pub(crate) fn healthy(&self) -> Result<(), StoreFault> {
-        self.state.healthy()
+    pub(crate) fn check_healthy(&self) -> Result<(), StoreFault> {
+        self.state.check_healthy()
     }
 
     pub(crate) fn sync_now(&self) -> Result<(), StoreFault> {
-        self.state.healthy()?;
-        let synced = self.state.sync();
-        if synced.is_err() {
+        self.state.check_healthy()?;
+        let result = self.state.sync();
+        if result.is_err() {
             self.state.failed.store(true, Ordering::Release);
         }
-        synced
+        result
     }
 
-    pub(crate) fn syncs(&self) -> u64 {
-        self.state.syncs.load(Ordering::Relaxed)
+    pub(crate) fn sync_count(&self) -> u64 {
+        self.state.sync_count.load(Ordering::Relaxed)
     }
 }
 
 fn run(state: &State, receiver: &Receiver<Submission>) {
-    // Callers whose submissions are written but not synced, and when their sync must begin.
-    let mut unsynced: Vec<Done> = Vec::new();
+    // The callbacks of submissions that are written but not synced, and the time by which their sync must begin.
+    let mut unsynced: Vec<CompletionCallback> = Vec::new();
     let mut deadline = None;
     while let Some(group) = next_group(receiver, deadline) {
         let needs_sync = group.is_empty()
@@ -171,8 +175,8 @@ fn run(state: &State, receiver: &Receiver<Submission>) {
     }
 }
 
-/// Waits for submissions, and returns `None` once the queue is closed. With a `deadline`, the group is empty if the
-/// deadline passes or the queue is closed first.
+/// Waits for the next group of submissions to commit together. Without a `deadline`, returns `None` once the queue is
+/// closed. With a `deadline`, returns an empty group if the deadline passes or the queue is closed first.
 fn next_group(receiver: &Receiver<Submission>, deadline: Option<Instant>) -> Option<Vec<Submission>> {
     let first = match deadline {
         None => receiver.recv().ok()?,
@@ -181,11 +185,11 @@ fn next_group(receiver: &Receiver<Submission>, deadline: Option<Instant>) -> Opt
             Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => return Some(Vec::new()),
         },
     };
-    let mut bytes: usize = first.ops.iter().map(Op::bytes).sum();
+    let mut bytes: usize = first.ops.iter().map(Op::size_bytes).sum();
     let mut group = vec![first];
     while bytes < GROUP_BYTES_MAX {
         let Ok(next) = receiver.try_recv() else { break };
-        bytes = bytes.saturating_add(next.ops.iter().map(Op::bytes).sum());
+        bytes = bytes.saturating_add(next.ops.iter().map(Op::size_bytes).sum());
         group.push(next);
     }
     Some(group)
@@ -198,7 +202,7 @@ impl Drop for SyncQueue {
             && thread.thread().id() != std::thread::current().id()
             && thread.join().is_err()
         {
-            tracing::error!("the sync thread ended by a panic");
+            tracing::error!("the sync thread panicked");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A cluster in one process: members over an in-process network that can be cut.
+//! Helpers that run a cluster in one process, over a simulated network that tests can partition.
 #![allow(
     dead_code,
     clippy::unwrap_used,
@@ -25,22 +25,23 @@ use symbolon_store::{MemoryDisk, Options, Store};
 pub(crate) const CLUSTER: [u8; 16] = [7; 16];
 pub(crate) const GENESIS: [u8; 32] = [9; 32];
 
-/// An ordinary write: `key ‖ 0 ‖ value`. Also adds the key to the name index.
+/// The entry kind of an ordinary write, whose payload is `key ‖ 0 ‖ value`. The write also adds the key to the name
+/// index.
 pub(crate) const KIND_PUT: u16 = 16;
-/// Marks a snapshot.
+/// The entry kind that marks a snapshot.
 pub(crate) const KIND_MARK: u16 = 17;
-/// Writes [`MANY`] records at once.
-pub(crate) const KIND_MANY: u16 = 18;
-pub(crate) const MANY: u32 = 20_000;
+/// The entry kind that writes [`BULK_RECORDS`] records at once.
+pub(crate) const KIND_BULK: u16 = 18;
+pub(crate) const BULK_RECORDS: u32 = 20_000;
 
 pub(crate) const NAME_KIND: u8 = 1;
 pub(crate) const PARENT: &[u8] = b"root";
 
-const CLOSES_WITHIN: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn options(node: u64) -> Options {
     let mut rng = rand_chacha::ChaCha20Rng::seed_from_u64(0xd15c + node);
-    // Each opening draws other nonces, as an operating system would.
+    // Each opening of a store gets different nonces, as it would from the operating system's random number generator.
     let stream = NONCES.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     rng.set_stream(stream);
     let key = Secret::fill(|bytes| bytes.fill(u8::try_from(node).unwrap()));
@@ -51,12 +52,15 @@ pub(crate) fn options(node: u64) -> Options {
 
 static NONCES: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
 
-/// Opens a store. A stopped member may still hold it until the last frame on its way to that member is handled.
+/// Opens the store of `node`, and retries while it is locked. A stopped member may still hold the store until the last
+/// frame in flight to it has been handled.
 pub(crate) fn open(path: &Path, node: u64) -> Store {
-    let asked = Instant::now();
+    let started = Instant::now();
     loop {
         match Store::open(path, options(node)) {
-            Err(StoreFault::Locked) if asked.elapsed() < CLOSES_WITHIN => std::thread::sleep(Duration::from_millis(10)),
+            Err(StoreFault::Locked) if started.elapsed() < CLOSE_TIMEOUT => {
+                std::thread::sleep(Duration::from_millis(10))
+            }
             opened => return opened.unwrap(),
         }
     }
@@ -66,36 +70,37 @@ pub(crate) fn open_in_memory(disk: &MemoryDisk, node: u64) -> Store {
     Store::open_in_memory(disk, options(node)).unwrap()
 }
 
-/// A key-value application; remembers what it applied.
+/// A key-value state machine that records which entries it applied, published and restored.
 #[derive(Default)]
-pub(crate) struct Keys {
+pub(crate) struct KeyValueMachine {
     pub(crate) applied: Arc<Mutex<Vec<u64>>>,
     pub(crate) published: Arc<Mutex<u64>>,
     pub(crate) restored: Arc<Mutex<Vec<u64>>>,
-    /// Set by a test that checks what others see when an index is published.
+    /// The member's progress tracker. A test sets it to check what readers can see at the moment when an index is
+    /// published.
     pub(crate) progress: Arc<OnceLock<Arc<Progress>>>,
     pub(crate) seen_before_published: Arc<Mutex<Vec<u64>>>,
 }
 
-impl StateMachine for Keys {
+impl StateMachine for KeyValueMachine {
     fn apply(&mut self, records: &mut dyn RecordsMut, entry: Committed<'_>) -> Result<Outcome, Fatal> {
         self.applied.lock().unwrap().push(entry.index);
         match entry.kind {
             KIND_PUT => {
-                let at = entry.payload.iter().position(|b| *b == 0).unwrap();
-                let key = &entry.payload[..at];
-                let value = &entry.payload[at + 1..];
-                let known = records.get(key)?.is_some();
+                let separator = entry.payload.iter().position(|b| *b == 0).unwrap();
+                let key = &entry.payload[..separator];
+                let value = &entry.payload[separator + 1..];
+                let exists = records.get(key)?.is_some();
                 records.put(key.to_vec(), Bytes::copy_from_slice(value));
                 records.name_put(NAME_KIND, PARENT, key, Bytes::copy_from_slice(key));
-                let reply = if known { "replaced" } else { "new" };
+                let reply = if exists { "replaced" } else { "new" };
                 Ok(Outcome {
                     reply: Bytes::from_static(reply.as_bytes()),
                     mark_snapshot: false,
                 })
             }
-            KIND_MANY => {
-                for number in 0..MANY {
+            KIND_BULK => {
+                for number in 0..BULK_RECORDS {
                     records.put(number.to_be_bytes().to_vec(), Bytes::from(vec![b'v'; 500]));
                 }
                 Ok(Outcome::default())
@@ -127,18 +132,20 @@ impl StateMachine for Keys {
     }
 }
 
-/// Members by index, and the connections that are cut.
+/// A simulated network: the members by ID, and the connections between them that are cut.
 #[derive(Clone, Default)]
 pub(crate) struct Net(Arc<Mutex<NetState>>);
 
-type Says = dyn Fn(Bytes) -> Bytes + Send + Sync;
+/// A function that computes a scripted response from a request frame.
+type Responder = dyn Fn(Bytes) -> Bytes + Send + Sync;
 
 #[derive(Default)]
 struct NetState {
     members: BTreeMap<u64, Consensus>,
     cut: BTreeSet<(u64, u64)>,
-    /// Scripted answers, by answering and asking member. The answering member does not get the request.
-    answers: BTreeMap<(u64, u64), Arc<Says>>,
+    /// Scripted responses, keyed by the responding and the requesting member. The responding member does not receive
+    /// the request.
+    answers: BTreeMap<(u64, u64), Arc<Responder>>,
     delay: Duration,
 }
 
@@ -159,14 +166,20 @@ impl Net {
         }
     }
 
-    /// The others receive nothing from this node, not even its answers; it receives their messages.
+    /// Drops all traffic from `node` to `others`, including its responses. The node still receives their messages.
     pub(crate) fn mute(&self, node: u64, others: &[u64]) {
         let mut state = self.0.lock().unwrap();
         state.cut.extend(others.iter().map(|other| (node, *other)));
     }
 
-    pub(crate) fn answer(&self, from: u64, to: u64, says: impl Fn(Bytes) -> Bytes + Send + Sync + 'static) {
-        self.0.lock().unwrap().answers.insert((from, to), Arc::new(says));
+    /// Makes `respond` answer all requests that member `to` sends to member `from`.
+    pub(crate) fn script_responses(
+        &self,
+        from: u64,
+        to: u64,
+        respond: impl Fn(Bytes) -> Bytes + Send + Sync + 'static,
+    ) {
+        self.0.lock().unwrap().answers.insert((from, to), Arc::new(respond));
     }
 
     pub(crate) fn heal(&self) {
@@ -179,26 +192,27 @@ impl Net {
         self.0.lock().unwrap().delay = delay;
     }
 
-    pub(crate) fn from(&self, node: u64) -> Arc<dyn Transport> {
-        Arc::new(Way {
+    pub(crate) fn transport_for(&self, node: u64) -> Arc<dyn Transport> {
+        Arc::new(NetTransport {
             net: self.clone(),
             from: node,
         })
     }
 }
 
-struct Way {
+/// The transport through which the member `from` calls the others.
+struct NetTransport {
     net: Net,
     from: u64,
 }
 
-impl Transport for Way {
+impl Transport for NetTransport {
     fn call(&self, to: u64, frame: Bytes, timeout: Duration) -> Call<'_> {
         Box::pin(async move {
             let (member, delay) = {
                 let state = self.net.0.lock().unwrap();
-                if let Some(says) = state.answers.get(&(to, self.from)) {
-                    return Ok(says(frame));
+                if let Some(respond) = state.answers.get(&(to, self.from)) {
+                    return Ok(respond(frame));
                 }
                 let cut = state.cut.contains(&(self.from, to));
                 (state.members.get(&to).filter(|_| !cut).cloned(), state.delay)
@@ -218,10 +232,11 @@ impl Transport for Way {
     }
 }
 
-/// Vouches for every snapshot with one word, and accepts a snapshot only with that word.
-pub(crate) struct Word(pub(crate) &'static [u8]);
+/// A snapshot guard that offers a fixed password as the evidence for every snapshot, and accepts only snapshots with
+/// that password.
+pub(crate) struct PasswordGuard(pub(crate) &'static [u8]);
 
-impl SnapshotGuard for Word {
+impl SnapshotGuard for PasswordGuard {
     fn accept(&self, meta: &SnapshotMeta, evidence: &[u8]) -> Result<(), SnapshotRefused> {
         if evidence == self.0 {
             return Ok(());
@@ -236,7 +251,7 @@ impl SnapshotGuard for Word {
         Some(Bytes::from_static(self.0))
     }
 
-    fn replaceable(&self, _applied: u64) -> bool {
+    fn may_replace_state(&self, _applied: u64) -> bool {
         true
     }
 }
@@ -252,8 +267,8 @@ pub(crate) async fn start(net: &Net, node: u64, store: &Store) -> Consensus {
         net,
         settings(node),
         store,
-        Box::new(Keys::default()),
-        Arc::new(Word(b"word")),
+        Box::new(KeyValueMachine::default()),
+        Arc::new(PasswordGuard(b"word")),
     )
     .await
 }
@@ -266,9 +281,15 @@ pub(crate) async fn start_with(
     guard: Arc<dyn SnapshotGuard>,
 ) -> Consensus {
     let node = settings.node;
-    let member = Consensus::start(settings, Arc::new(store.clone()), machine, net.from(node), guard)
-        .await
-        .unwrap();
+    let member = Consensus::start(
+        settings,
+        Arc::new(store.clone()),
+        machine,
+        net.transport_for(node),
+        guard,
+    )
+    .await
+    .unwrap();
     net.join(node, member.clone());
     member
 }
@@ -281,22 +302,22 @@ pub(crate) fn put(key: &str, value: &str) -> Payload {
     }
 }
 
-pub(crate) fn many() -> Payload {
+pub(crate) fn bulk_write() -> Payload {
     Payload {
-        kind: KIND_MANY,
+        kind: KIND_BULK,
         bytes: Bytes::new(),
     }
 }
 
-pub(crate) fn mark() -> Payload {
+pub(crate) fn snapshot_mark() -> Payload {
     Payload {
         kind: KIND_MARK,
         bytes: Bytes::new(),
     }
 }
 
-/// Waits for something, failing the test after a minute: disks and processors may be slow.
-pub(crate) async fn eventually(what: &str, mut done: impl FnMut() -> bool) {
+/// Waits until `done` returns true. Fails the test only after a minute, because disks and processors may be slow.
+pub(crate) async fn eventually(description: &str, mut done: impl FnMut() -> bool) {
     let waited = tokio::time::timeout(Duration::from_secs(60), async {
         while !done() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -304,22 +325,23 @@ pub(crate) async fn eventually(what: &str, mut done: impl FnMut() -> bool) {
     });
     waited
         .await
-        .unwrap_or_else(|_| panic!("{what} did not happen in a minute"));
+        .unwrap_or_else(|_| panic!("{description} did not happen in a minute"));
 }
 
-/// The leader, once all members name the same one.
+/// Waits until all members name the same leader, and returns its ID.
 pub(crate) async fn leader(members: &[&Consensus]) -> u64 {
-    let mut found = None;
+    let mut agreed_leader = None;
     eventually("a common leader", || {
-        let leaders: BTreeSet<Option<u64>> = members.iter().map(|m| m.leader()).collect();
-        found = leaders.first().copied().flatten().filter(|_| leaders.len() == 1);
-        found.is_some_and(|leader| members.iter().any(|m| m.node() == leader))
+        let leaders: BTreeSet<Option<u64>> = members.iter().map(|member| member.leader()).collect();
+        agreed_leader = leaders.first().copied().flatten().filter(|_| leaders.len() == 1);
+        agreed_leader.is_some_and(|leader| members.iter().any(|member| member.node() == leader))
     })
     .await;
-    found.unwrap()
+    agreed_leader.unwrap()
 }
 
-/// Proposes to whichever member leads, and retries after a definite refusal; an unknown outcome is returned.
+/// Proposes `payload` to whichever member is the leader. Retries after a definite refusal, but returns an unknown
+/// outcome to the caller.
 pub(crate) async fn propose(members: &[&Consensus], payload: Payload) -> Result<AppliedProposal, ProposeError> {
     for _ in 0..6000 {
         for member in members {
@@ -333,8 +355,9 @@ pub(crate) async fn propose(members: &[&Consensus], payload: Payload) -> Result<
     panic!("nobody leads");
 }
 
-/// Proposes a payload that may be logged twice, until its outcome is known: leaders change where the disk is slow.
-pub(crate) async fn certainly(members: &[&Consensus], payload: Payload) -> AppliedProposal {
+/// Proposes `payload` until its outcome is known, so it may be logged twice. Retries are needed because leaders change
+/// when the disk is slow.
+pub(crate) async fn propose_until_known(members: &[&Consensus], payload: Payload) -> AppliedProposal {
     for _ in 0..20 {
         match propose(members, payload.clone()).await {
             Err(ProposeError::Unknown) => {}

@@ -1,4 +1,4 @@
-//! What a crash must leave, derived from what the run acknowledged.
+//! Computes what the store must contain after a crash, from the steps that the run acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -6,118 +6,127 @@ use symbolon_fault_injection::Event;
 
 use crate::script::{Node, Step, is_durable, steps};
 
-/// What the store must show after each number of steps, taken from the in-memory twin.
+/// The expected contents of the store after each step, taken from a run on an in-memory store.
 pub(crate) struct Oracle {
-    shown: Vec<Vec<String>>,
-    /// The expected kept states, by index.
-    kept: BTreeMap<u64, String>,
+    /// The expected contents, indexed by the number of steps performed.
+    contents: Vec<Vec<String>>,
+    /// The expected frozen states, by log index.
+    frozen_states: BTreeMap<u64, String>,
 }
 
-/// How far a run got.
+/// How far a run of the script got.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Reached {
-    /// Steps that must be there: up to the last durable one that was acknowledged.
+pub(crate) struct RunProgress {
+    /// The number of steps that must survive a crash: all steps up to the last durable one that was acknowledged.
     pub(crate) acknowledged: usize,
-    /// Steps that may be there: those that were begun.
+    /// The number of steps that were started, and so may survive a crash.
     pub(crate) begun: usize,
-    /// Steps that were reported done or refused.
+    /// The number of steps that were reported as done or refused.
     pub(crate) done: usize,
-    /// Those that were refused.
+    /// The positions in the script of the steps that were refused.
     pub(crate) refused: Vec<usize>,
 }
 
-impl Reached {
-    /// Reads a note of the run.
-    pub(crate) fn note(&mut self, note: &str) {
-        let Some((word, place)) = note.trim().split_once(' ') else {
+impl RunProgress {
+    /// Updates the progress from one note that the run wrote, such as `done 3`.
+    pub(crate) fn note(&mut self, record_note: &str) {
+        let Some((word, rest)) = record_note.trim().split_once(' ') else {
             return;
         };
-        let place: usize = place.split(' ').next().unwrap().parse().unwrap();
+        let position: usize = rest.split(' ').next().unwrap().parse().unwrap();
         match word {
-            "begin" => self.begun = place + 1,
+            "begin" => self.begun = position + 1,
             "done" => {
-                self.done = place + 1;
-                if is_durable(steps()[place]) {
-                    self.acknowledged = place + 1;
+                self.done = position + 1;
+                if is_durable(steps()[position]) {
+                    self.acknowledged = position + 1;
                 }
             }
             "refused" => {
-                self.done = place + 1;
-                self.refused.push(place);
+                self.done = position + 1;
+                self.refused.push(position);
             }
             other => panic!("the run says {other}"),
         }
     }
 
-    pub(crate) fn of(events: &[Event]) -> Self {
-        let mut reached = Self::default();
+    pub(crate) fn from_events(events: &[Event]) -> Self {
+        let mut progress = Self::default();
         for event in events {
             if let Event::Note(note) = event {
-                reached.note(note);
+                progress.note(note);
             }
         }
-        reached
+        progress
     }
 }
 
 impl Oracle {
     pub(crate) async fn new() -> Self {
         let node = Node::in_memory();
-        let mut shown = vec![node.shown().unwrap()];
-        let mut kept = BTreeMap::new();
-        for (place, step) in steps().into_iter().enumerate() {
+        let mut contents = vec![node.dump().unwrap()];
+        let mut frozen_states = BTreeMap::new();
+        for (position, step) in steps().into_iter().enumerate() {
             if step != Step::Reopen {
-                node.take(place, step).await.unwrap();
+                node.perform(position, step).await.unwrap();
             }
             if let Step::Freeze(index) = step {
-                kept.insert(
+                frozen_states.insert(
                     index,
-                    node.kept().unwrap().into_iter().find(|(at, _)| *at == index).unwrap().1,
+                    node.dump_frozen_states()
+                        .unwrap()
+                        .into_iter()
+                        .find(|(frozen_index, _)| *frozen_index == index)
+                        .unwrap()
+                        .1,
                 );
             }
-            shown.push(node.shown().unwrap());
+            contents.push(node.dump().unwrap());
         }
-        Self { shown, kept }
+        Self {
+            contents,
+            frozen_states,
+        }
     }
 
-    /// Checks that the store shows what some number of first steps leaves: no acknowledged step is missing, and none is
-    /// there that was not begun.
-    pub(crate) fn check(&self, node: &Node, reached: &Reached) -> Result<(), String> {
-        let found = node.shown().map_err(|fault| format!("cannot be read: {fault}"))?;
-        let allowed = &self.shown[reached.acknowledged..=reached.begun];
-        if !allowed.contains(&found) {
-            let near = &self.shown[reached.acknowledged];
-            let missing: Vec<_> = near.iter().filter(|line| !found.contains(line)).collect();
-            let other: Vec<_> = found.iter().filter(|line| !near.contains(line)).collect();
+    /// Checks that the store's contents are the result of some prefix of the script. No acknowledged step may be
+    /// missing, and no step that was not started may be present.
+    pub(crate) fn check(&self, node: &Node, progress: &RunProgress) -> Result<(), String> {
+        let actual = node.dump().map_err(|fault| format!("cannot be read: {fault}"))?;
+        let allowed = &self.contents[progress.acknowledged..=progress.begun];
+        if !allowed.contains(&actual) {
+            let minimum = &self.contents[progress.acknowledged];
+            let missing: Vec<_> = minimum.iter().filter(|line| !actual.contains(line)).collect();
+            let unexpected: Vec<_> = actual.iter().filter(|line| !minimum.contains(line)).collect();
             return Err(format!(
-                "is left by no {} to {} steps; against the first: missing {missing:#?}, besides {other:#?}",
-                reached.acknowledged, reached.begun
+                "is left by no {} to {} steps; against the first: missing {missing:#?}, besides {unexpected:#?}",
+                progress.acknowledged, progress.begun
             ));
         }
-        self.check_kept(node, reached)
+        self.check_frozen_states(node, progress)
     }
 
-    fn check_kept(&self, node: &Node, reached: &Reached) -> Result<(), String> {
-        let found = node
-            .kept()
+    fn check_frozen_states(&self, node: &Node, progress: &RunProgress) -> Result<(), String> {
+        let actual = node
+            .dump_frozen_states()
             .map_err(|fault| format!("a kept state cannot be read: {fault}"))?;
-        for (index, state) in &found {
-            if self.kept.get(index) != Some(state) {
+        for (index, state) in &actual {
+            if self.frozen_states.get(index) != Some(state) {
                 return Err(format!("the state kept under {index} is another"));
             }
         }
-        // States that were kept, and that no step has begun to drop, must be there.
+        // A frozen state must be present unless a step has started to drop it.
         let steps = steps();
-        let begun = &steps[..reached.begun];
-        for (place, step) in steps[..reached.done].iter().enumerate() {
+        let begun = &steps[..progress.begun];
+        for (position, step) in steps[..progress.done].iter().enumerate() {
             let Step::Freeze(index) = step else { continue };
-            if reached.refused.contains(&place) {
+            if progress.refused.contains(&position) {
                 continue;
             }
-            let wanted = begun
+            let must_exist = begun
                 .iter()
                 .all(|step| !matches!(step, Step::KeepFrozen(only) if only != index));
-            if wanted && !found.iter().any(|(at, _)| at == index) {
+            if must_exist && !actual.iter().any(|(frozen_index, _)| frozen_index == index) {
                 return Err(format!("the state kept under {index} is gone"));
             }
         }

@@ -1,8 +1,9 @@
-//! The scripted run: every kind of operation that a node performs on its store, and what the store then shows.
+//! The scripted run, which covers every kind of operation that a node performs on its store, and helpers to dump the
+//! store's contents.
 //!
-//! All steps write through one write-ahead log, so a crash must leave what some number of first steps leaves: at least
-//! as many as were acknowledged, at most as many as were begun. The in-memory twin, which has no files, provides the
-//! expected content.
+//! All steps write through one write-ahead log, so a crash must leave the result of a prefix of the script: at least
+//! the steps that were acknowledged, and at most those that were started. A run on an in-memory store provides the
+//! expected contents.
 
 use std::path::Path;
 
@@ -13,42 +14,43 @@ use tokio::sync::oneshot;
 
 use crate::common::{NAME_KIND, PARENT, options};
 
-/// One step.
+/// One operation of the script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A log entry, synced.
+    /// Appends a log entry at this index, and syncs.
     Append(u64),
-    /// Log entries from here on are replaced with another one, synced.
+    /// Replaces the log entries from this index on with one new entry, and syncs.
     Replace(u64),
-    /// A vote, synced.
+    /// Stores a vote for this term, and syncs.
     Vote(u64),
-    /// How far the log is committed, without a sync.
+    /// Stores the commit index, without a sync.
     Committed(u64),
-    /// An entry is applied, without a sync.
+    /// Applies the entry at this index, without a sync.
     Apply(u64),
-    /// Audit leaves, synced.
+    /// Appends this number of audit leaves, and syncs.
     Leaves(u64),
-    /// A checkpoint over the leaves so far, synced.
+    /// Saves a checkpoint over all audit leaves so far, and syncs.
     Checkpoint,
-    /// Audit leaves before this one are forgotten, synced.
+    /// Discards the audit leaves before this index, and syncs.
     Forget(u64),
-    /// A record of the node's own, synced.
-    Own(u64),
-    /// A record of the node's own, durable with the next sync.
-    OwnLazy(u64),
-    /// Old log entries are purged.
+    /// Writes a node-local record, and syncs.
+    PutLocal(u64),
+    /// Writes a node-local record, which becomes durable with the next sync.
+    PutLocalLazy(u64),
+    /// Purges the log entries up to this index.
     Purge(u64),
-    /// The state is kept under an index.
+    /// Saves a frozen copy of the state under this log index.
     Freeze(u64),
-    /// Other kept states are dropped.
+    /// Drops all frozen states except the one at this log index.
     KeepFrozen(u64),
-    /// A snapshot of a peer replaces the state.
+    /// Replaces the state with a peer's snapshot at this log index.
     Install(u64),
-    /// The store is closed, and opened again.
+    /// Closes the store and opens it again.
     Reopen,
 }
 
-/// The run: three rounds of a node's life with restarts, marks, a change of leader and a snapshot of a peer.
+/// Returns the script: three runs of a node, with restarts, snapshot marks, a change of leader and a snapshot from a
+/// peer.
 pub(crate) fn steps() -> Vec<Step> {
     use Step::*;
     let mut steps = vec![Vote(1)];
@@ -56,8 +58,8 @@ pub(crate) fn steps() -> Vec<Step> {
         steps.extend([Append(index), Committed(index), Apply(index), Leaves(1)]);
     }
     steps.extend([
-        Own(1),
-        OwnLazy(2),
+        PutLocal(1),
+        PutLocalLazy(2),
         Freeze(4),
         Checkpoint,
         Append(5),
@@ -78,7 +80,7 @@ pub(crate) fn steps() -> Vec<Step> {
     steps.extend([
         Leaves(3),
         Forget(256),
-        Own(1),
+        PutLocal(1),
         Install(20),
         Purge(20),
         Append(21),
@@ -88,15 +90,20 @@ pub(crate) fn steps() -> Vec<Step> {
         Append(22),
         Apply(22),
     ]);
-    steps.extend([Freeze(22), Vote(3), Leaves(2), OwnLazy(3), Own(4)]);
+    steps.extend([Freeze(22), Vote(3), Leaves(2), PutLocalLazy(3), PutLocal(4)]);
     steps
 }
 
-/// Whether a step is on the disk once it is done.
+/// Returns whether `step` is durable on disk as soon as it completes.
 pub(crate) const fn is_durable(step: Step) -> bool {
     !matches!(
         step,
-        Step::Committed(_) | Step::Apply(_) | Step::OwnLazy(_) | Step::Reopen | Step::KeepFrozen(_) | Step::Freeze(_)
+        Step::Committed(_)
+            | Step::Apply(_)
+            | Step::PutLocalLazy(_)
+            | Step::Reopen
+            | Step::KeepFrozen(_)
+            | Step::Freeze(_)
     )
 }
 
@@ -106,8 +113,8 @@ pub(crate) struct Node {
     audit: AuditLog,
 }
 
-fn fault(fault: AuditFault) -> StoreFault {
-    match fault {
+fn fault(expect_store_fault: AuditFault) -> StoreFault {
+    match expect_store_fault {
         AuditFault::Store(fault) => fault,
         other => panic!("{other}"),
     }
@@ -115,14 +122,14 @@ fn fault(fault: AuditFault) -> StoreFault {
 
 impl Node {
     pub(crate) fn open(path: &Path) -> Result<Self, AuditFault> {
-        Self::of(Store::open(path, options(1))?)
+        Self::from_store(Store::open(path, options(1))?)
     }
 
     pub(crate) fn in_memory() -> Self {
-        Self::of(Store::open_in_memory(&MemoryDisk::new(), options(1)).unwrap()).unwrap()
+        Self::from_store(Store::open_in_memory(&MemoryDisk::new(), options(1)).unwrap()).unwrap()
     }
 
-    fn of(store: Store) -> Result<Self, AuditFault> {
+    fn from_store(store: Store) -> Result<Self, AuditFault> {
         let audit = store.audit()?;
         Ok(Self { store, audit })
     }
@@ -136,10 +143,10 @@ impl Node {
         done.await.unwrap_or(Err(StoreFault::Stopped))
     }
 
-    /// Performs one step; any but [`Step::Reopen`].
-    pub(crate) async fn take(&self, place: usize, step: Step) -> Result<(), StoreFault> {
+    /// Performs `step`, which is at `position` in the script. Panics on [`Step::Reopen`], which the caller must handle.
+    pub(crate) async fn perform(&self, position: usize, step: Step) -> Result<(), StoreFault> {
         // No two steps write the same bytes.
-        let text = |what: &str, index: u64| Bytes::from(format!("{what} {index} of step {place}"));
+        let text = |label: &str, index: u64| Bytes::from(format!("{label} {index} of step {position}"));
         match step {
             Step::Append(index) => {
                 let bytes = text("entry", index);
@@ -170,8 +177,11 @@ impl Node {
                     changes.records.insert(format!("key of {}", index - 2).into(), None);
                 }
                 changes.names.insert(name(index % 4), Some(text("name", index)));
-                self.store
-                    .commit(changes, &[(index, [place_byte(place); 32])], text("applied", index))
+                self.store.commit(
+                    changes,
+                    &[(index, [position_byte(position); 32])],
+                    text("applied", index),
+                )
             }
             Step::Leaves(count) => {
                 let leaves: Vec<_> = (0..count).map(|n| text("leaf", n).to_vec()).collect();
@@ -191,23 +201,23 @@ impl Node {
                 assert_eq!(kept_from, until);
                 Ok(())
             }
-            Step::Own(n) => {
+            Step::PutLocal(n) => {
                 let batch = vec![LocalOp::Put(format!("own {n}").into(), text("own", n))];
                 self.store.local().write(batch, Durability::Synced).await
             }
-            Step::OwnLazy(n) => {
+            Step::PutLocalLazy(n) => {
                 let batch = vec![LocalOp::Put(format!("own {n}").into(), text("own", n))];
                 self.store.local().write_now(batch)
             }
             Step::Freeze(index) => self.store.freeze(index).map(drop),
-            Step::KeepFrozen(index) => self.store.forget_frozen(u64::MAX, &[index]),
+            Step::KeepFrozen(index) => self.store.delete_frozen_states(u64::MAX, &[index]),
             Step::Install(index) => {
                 let mut staged = self.store.stage()?;
                 for n in 0..40u64 {
                     staged.put(&[(format!("received {n:02}").into(), text("value", n))])?;
                 }
                 staged.put_names(&[(name(9), text("name", 9))])?;
-                staged.install(index, [place_byte(place); 32], text("applied", index))
+                staged.install(index, [position_byte(position); 32], text("applied", index))
             }
             Step::Reopen => panic!("whoever holds the store opens it again"),
         }
@@ -217,55 +227,55 @@ impl Node {
         self.log(vec![LogOp::Set { slot, bytes }], durability).await
     }
 
-    /// Everything that the store shows, except kept states.
-    pub(crate) fn shown(&self) -> Result<Vec<String>, AuditFault> {
+    /// Returns the store's contents as lines of text, without the frozen states.
+    pub(crate) fn dump(&self) -> Result<Vec<String>, AuditFault> {
         let store = &self.store;
         let loaded = store.load()?;
-        let mut shown = vec![format!("{:?} {:?} {:?}", loaded.vote, loaded.committed, loaded.purged)];
-        shown.push(format!("last {:?}", loaded.last));
+        let mut lines = vec![format!("{:?} {:?} {:?}", loaded.vote, loaded.committed, loaded.purged)];
+        lines.push(format!("last {:?}", loaded.last));
         for (index, bytes) in store.read_log(0, 100, usize::MAX)? {
-            shown.push(format!("log {index} {bytes:?}"));
+            lines.push(format!("log {index} {bytes:?}"));
         }
-        shown.push(format!("applied {:?}", store.applied()?));
+        lines.push(format!("applied {:?}", store.applied()?));
         let view = store.reader();
         for (key, value) in symbolon_consensus::View::scan(&view, &[], None, 1000)? {
-            shown.push(format!("record {} {value:?}", String::from_utf8_lossy(&key)));
+            lines.push(format!("record {} {value:?}", String::from_utf8_lossy(&key)));
         }
         for (name, value) in symbolon_consensus::View::names(&view, NAME_KIND, PARENT, None, 1000)? {
-            shown.push(format!("name {} {value:?}", String::from_utf8_lossy(&name)));
+            lines.push(format!("name {} {value:?}", String::from_utf8_lossy(&name)));
         }
         drop(view);
         for index in 0..30 {
             if let Some(chain) = store.chain_at(index)? {
-                shown.push(format!("chain {index} {}", chain[0]));
+                lines.push(format!("chain {index} {}", chain[0]));
             }
         }
         let root = self.audit.verify()?;
-        shown.push(format!(
+        lines.push(format!(
             "audit {} to {} {root:?} {:?}",
             self.audit.kept_from(),
             self.audit.size(),
             self.audit.checkpoint()?
         ));
         for (key, value) in store.local().scan(&[], None, 1000)? {
-            shown.push(format!("own {} {value:?}", String::from_utf8_lossy(&key)));
+            lines.push(format!("own {} {value:?}", String::from_utf8_lossy(&key)));
         }
-        Ok(shown)
+        Ok(lines)
     }
 
-    /// Kept states by index: everything in them.
-    pub(crate) fn kept(&self) -> Result<Vec<(u64, String)>, StoreFault> {
-        let frozen = self.store.frozen()?;
-        let one = |state: std::sync::Arc<dyn symbolon_consensus::Frozen>| {
+    /// Returns the log index and the contents of each frozen state.
+    pub(crate) fn dump_frozen_states(&self) -> Result<Vec<(u64, String)>, StoreFault> {
+        let frozen = self.store.frozen_states()?;
+        let dump_state = |state: std::sync::Arc<dyn symbolon_consensus::Frozen>| {
             let records = state.scan(None, 1000, usize::MAX)?;
             Ok((state.index(), format!("{:?} {records:?}", state.applied()?)))
         };
-        frozen.into_iter().map(one).collect()
+        frozen.into_iter().map(dump_state).collect()
     }
 }
 
-fn place_byte(place: usize) -> u8 {
-    u8::try_from(place).unwrap()
+fn position_byte(position: usize) -> u8 {
+    u8::try_from(position).unwrap()
 }
 
 fn name(n: u64) -> NameKey {

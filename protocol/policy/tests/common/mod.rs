@@ -1,4 +1,5 @@
-//! A request with a default for every field, of which a test changes only those that matter to it.
+//! Helpers for policy tests, including a request with a default for every field, so that a test sets only the fields
+//! that matter to it.
 #![allow(dead_code, clippy::panic, reason = "helpers of tests; each file uses a part")]
 
 use std::net::IpAddr;
@@ -37,7 +38,7 @@ pub(crate) fn noon() -> Option<LocalFacts> {
     })
 }
 
-/// 03:12 UTC on the same day.
+/// Returns the same facts as [`noon`], but at 03:12 UTC on the same day.
 pub(crate) fn night() -> Option<LocalFacts> {
     noon().map(|local| LocalFacts {
         time_ms: NOON_MS - (8 * 60 + 48) * 60_000,
@@ -45,8 +46,9 @@ pub(crate) fn night() -> Option<LocalFacts> {
     })
 }
 
+/// The inputs of a policy decision, with a default for every field.
 #[derive(Clone, Debug)]
-pub(crate) struct Ask<'a> {
+pub(crate) struct TestRequest<'a> {
     pub(crate) kind: PrincipalKind,
     pub(crate) id: [u8; 16],
     pub(crate) name: &'a str,
@@ -60,12 +62,12 @@ pub(crate) struct Ask<'a> {
     pub(crate) path: &'a str,
     pub(crate) resource: Option<Resource<'a>>,
     pub(crate) log_time_ms: u64,
-    /// Applies to writes only.
+    /// Whether the write uses compare-and-set. Other actions ignore this field.
     pub(crate) cas: Option<bool>,
     pub(crate) local: Option<LocalFacts>,
 }
 
-impl Default for Ask<'_> {
+impl Default for TestRequest<'_> {
     fn default() -> Self {
         Self {
             kind: PrincipalKind::Agent,
@@ -86,8 +88,8 @@ impl Default for Ask<'_> {
     }
 }
 
-impl Ask<'_> {
-    pub(crate) fn with<T>(&self, use_request: impl FnOnce(&Request<'_>) -> T) -> T {
+impl TestRequest<'_> {
+    pub(crate) fn with_request<T>(&self, use_request: impl FnOnce(&Request<'_>) -> T) -> T {
         let groups: Vec<String> = self.groups.iter().map(|group| (*group).to_owned()).collect();
         let claims = self
             .claims
@@ -124,8 +126,8 @@ impl Ask<'_> {
         })
     }
 
-    pub(crate) fn of(&self, set: &PolicySet) -> Decision {
-        self.with(|request| set.decide(request))
+    pub(crate) fn decide(&self, set: &PolicySet) -> Decision {
+        self.with_request(|request| set.decide(request))
     }
 }
 

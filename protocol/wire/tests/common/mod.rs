@@ -1,4 +1,4 @@
-//! A valid roster, in which a test breaks one rule.
+//! Helpers that build a valid roster, in which a test can then break one rule.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -25,7 +25,7 @@ pub fn bytes(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// A varint of protobuf.
+/// Encodes `value` as a protobuf varint.
 pub fn varint(mut value: u64) -> Vec<u8> {
     let mut out = Vec::new();
     while value >= 0x80 {
@@ -36,32 +36,32 @@ pub fn varint(mut value: u64) -> Vec<u8> {
     out
 }
 
-/// A field of protobuf: a number (wire type 0).
+/// Encodes a protobuf field that holds a number (wire type 0).
 pub fn number_field(number: u64, value: u64) -> Vec<u8> {
     [varint(number << 3), varint(value)].concat()
 }
 
-/// A field of protobuf: bytes, text or a message (wire type 2).
+/// Encodes a protobuf field that holds bytes, text or a message (wire type 2).
 pub fn bytes_field(number: u64, value: &[u8]) -> Vec<u8> {
     [varint(number << 3 | 2), varint(value.len() as u64), value.to_vec()].concat()
 }
 
-/// An X-Wing public key.
+/// Derives an X-Wing public key from `seed`.
 pub fn sealing_key(seed: u8) -> Bytes {
     let seed = Secret::fill(|bytes: &mut [u8; 32]| bytes.fill(seed));
     bytes(&SealingKeyPair::from_seed(&seed).public_key().to_bytes())
 }
 
-/// A cluster before its first boot: keys, and an unsigned body.
-pub struct Founding {
+/// The signing keys of a cluster's operators and nodes, and the unsigned body of its roster.
+pub struct RosterFixture {
     pub operators: Vec<SigningKey>,
     pub nodes: Vec<SigningKey>,
     pub body: v1::RosterBody,
 }
 
-impl Founding {
-    /// `n` nodes in as many regions, two operators.
-    pub fn of(n: usize) -> Self {
+impl RosterFixture {
+    /// Creates a genesis roster with two operators and `n` nodes, each in its own region.
+    pub fn with_nodes(n: usize) -> Self {
         let rng = &mut rng(n as u64);
         let operators: Vec<SigningKey> = (0..2).map(|_| SigningKey::generate(rng)).collect();
         let nodes: Vec<SigningKey> = (0..n).map(|_| SigningKey::generate(rng)).collect();
@@ -104,12 +104,12 @@ impl Founding {
         self.body.encode_to_vec().into()
     }
 
-    /// Signed by everyone.
+    /// Returns the roster, signed by all operators and nodes.
     pub fn signed(&self) -> v1::Roster {
         self.signed_over(self.body_bytes())
     }
 
-    /// The same over another body.
+    /// Returns a roster with the given encoded `body`, signed by all operators and nodes.
     pub fn signed_over(&self, body: Bytes) -> v1::Roster {
         let statement = roster_signature(&roster_hash(&body));
         let operators = self.body.operators.iter().zip(&self.operators);
@@ -131,8 +131,8 @@ impl Founding {
         }
     }
 
-    /// Places the nodes: one letter a region, in the order of the nodes.
-    pub fn placed(mut self, regions: &str) -> Self {
+    /// Assigns the nodes to regions. Each letter of `regions` names the region of one node, in order.
+    pub fn with_regions(mut self, regions: &str) -> Self {
         for (node, region) in self.body.nodes.iter_mut().zip(regions.chars()) {
             node.region = region.to_string();
         }

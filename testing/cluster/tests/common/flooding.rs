@@ -1,6 +1,6 @@
-//! Shared by the flood tests: raw connections to node 1, and the memory use of its process.
+//! Helpers for the flood tests: raw QUIC connections to node 1, and the memory use of its process.
 
-use super::{Running, config};
+use super::{RunningCluster, tls_config};
 use prost::Message;
 use quinn::crypto::rustls::QuicClientConfig;
 use std::net::SocketAddr;
@@ -11,47 +11,47 @@ use symbolon_wire::frame::{ALPN_CLIENT, server_name};
 use symbolon_wire::reply::decode_response;
 use symbolon_wire::v1::{request::Kind, response};
 
-/// A client that is admitted gets in within this time, however busy the machine is.
-pub const IN_TIME: Duration = Duration::from_secs(30);
+/// The time within which an admitted client must be connected, however busy the machine is.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where node 1 listens.
-pub fn first_node(run: &Running) -> SocketAddr {
+/// Returns the address on which node 1 listens.
+pub fn first_node_address(run: &RunningCluster) -> SocketAddr {
     run.operator.roster().nodes[0].address.parse().unwrap()
 }
 
-/// How to connect to node 1 as a client.
-pub fn quic(run: &Running, identity: symbolon_wire::tls::Identity) -> quinn::ClientConfig {
-    let crypto = QuicClientConfig::try_from(config(run, identity, ALPN_CLIENT)).unwrap();
+/// Returns the QUIC configuration for connecting to node 1 as a client with `identity`.
+pub fn quic_config(run: &RunningCluster, identity: symbolon_wire::tls::Identity) -> quinn::ClientConfig {
+    let crypto = QuicClientConfig::try_from(tls_config(run, identity, ALPN_CLIENT)).unwrap();
     quinn::ClientConfig::new(Arc::new(crypto))
 }
 
-/// An endpoint that is bound to this address.
+/// Creates a QUIC client endpoint that is bound to `address`.
 pub fn endpoint(address: &str) -> quinn::Endpoint {
     quinn::Endpoint::client(address.parse().unwrap()).unwrap()
 }
 
-/// Connects to node 1 and waits for its first message; the error says why none came.
-pub async fn enter(
+/// Connects to node 1 and waits for its first message. The error explains why no message arrived.
+pub async fn connect(
     endpoint: &quinn::Endpoint,
     config: quinn::ClientConfig,
-    to: SocketAddr,
+    address: SocketAddr,
 ) -> Result<quinn::Connection, String> {
-    let entering = async {
-        let connecting = endpoint.connect_with(config, to, &server_name(1));
+    let attempt = async {
+        let connecting = endpoint.connect_with(config, address, &server_name(1));
         let connection = connecting
-            .map_err(|refused| refused.to_string())?
+            .map_err(|error| error.to_string())?
             .await
-            .map_err(|refused| format!("connecting: {refused}"))?;
-        let greeted = connection.accept_uni().await;
-        greeted.map_err(|refused| format!("waiting for its first message: {refused}"))?;
+            .map_err(|error| format!("connecting: {error}"))?;
+        let greeting = connection.accept_uni().await;
+        greeting.map_err(|error| format!("waiting for its first message: {error}"))?;
         Ok(connection)
     };
-    let entered = tokio::time::timeout(IN_TIME, entering).await;
-    entered.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+    let result = tokio::time::timeout(CONNECT_TIMEOUT, attempt).await;
+    result.unwrap_or_else(|_| Err("no answer in time".to_owned()))
 }
 
 /// Sends one message, complete or not, and returns node 1's answer.
-pub async fn ask(connection: &quinn::Connection, bytes: &[u8]) -> Option<response::Result> {
+pub async fn send_request(connection: &quinn::Connection, bytes: &[u8]) -> Option<response::Result> {
     let (mut send, mut receive) = connection.open_bi().await.ok()?;
     // The node may answer before it has everything.
     let _ = send.write_all(bytes).await;
@@ -60,11 +60,16 @@ pub async fn ask(connection: &quinn::Connection, bytes: &[u8]) -> Option<respons
     decode_response(frame).ok()?.0.result
 }
 
-/// Checks that node 1 admits a registered key and answers it as such; the error says why not.
-pub async fn served(endpoint: &quinn::Endpoint, config: quinn::ClientConfig, to: SocketAddr) -> Result<(), String> {
+/// Checks that node 1 accepts a connection with a registered key and answers a status request on it. The error explains
+/// the failure.
+pub async fn check_served(
+    endpoint: &quinn::Endpoint,
+    config: quinn::ClientConfig,
+    address: SocketAddr,
+) -> Result<(), String> {
     let status = v1::Request::from(Kind::Status(v1::StatusRequest::default()));
-    let connection = enter(endpoint, config, to).await?;
-    match tokio::time::timeout(IN_TIME, ask(&connection, &status.encode_to_vec())).await {
+    let connection = connect(endpoint, config, address).await?;
+    match tokio::time::timeout(CONNECT_TIMEOUT, send_request(&connection, &status.encode_to_vec())).await {
         Ok(Some(response::Result::Status(_))) => Ok(()),
         other => Err(format!("no status: {other:?}")),
     }
@@ -72,42 +77,50 @@ pub async fn served(endpoint: &quinn::Endpoint, config: quinn::ClientConfig, to:
 
 /// Lets an agent retry until it is served, and returns the number of retries: its packets may get lost in the flood,
 /// and the token that validates its address may expire meanwhile.
-pub async fn gets_in(run: &Running, endpoint: &quinn::Endpoint, config: &quinn::ClientConfig) -> usize {
-    let (asked, mut again) = (Instant::now(), 0);
-    while let Err(why) = served(endpoint, config.clone(), first_node(run)).await {
-        // The node must never take it for a stranger.
-        assert!(!why.contains("nobody has registered"), "{why}");
-        println!("after {:.1} s: {why}", asked.elapsed().as_secs_f64());
-        again += 1;
-        assert!(asked.elapsed() < 2 * IN_TIME, "an agent was kept out\n{}", run.logs());
+pub async fn retry_until_served(
+    run: &RunningCluster,
+    endpoint: &quinn::Endpoint,
+    config: &quinn::ClientConfig,
+) -> usize {
+    let (started, mut retries) = (Instant::now(), 0);
+    while let Err(error) = check_served(endpoint, config.clone(), first_node_address(run)).await {
+        // The node must never treat the agent as an unregistered client.
+        assert!(!error.contains("nobody has registered"), "{error}");
+        println!("after {:.1} s: {error}", started.elapsed().as_secs_f64());
+        retries += 1;
+        assert!(
+            started.elapsed() < 2 * CONNECT_TIMEOUT,
+            "an agent was kept out\n{}",
+            run.logs()
+        );
     }
-    again
+    retries
 }
 
-/// Memory use of a node's process, compared with an earlier moment.
-pub struct Memory {
+/// The memory use of a node's process at one moment, against which later growth is measured.
+pub struct MemoryBaseline {
     node: u16,
     pub before_kib: u64,
 }
 
-impl Memory {
-    pub fn of(run: &mut Running, node: u16) -> Self {
+impl MemoryBaseline {
+    pub fn measure(run: &mut RunningCluster, node: u16) -> Self {
         let before_kib = resident_kib(run, node);
         Self { node, before_kib }
     }
 
-    /// By how much the node's peak exceeds the earlier value.
-    pub fn growth_kib(&self, run: &mut Running) -> u64 {
+    /// Returns by how many KiB the node's peak resident memory exceeds the baseline.
+    pub fn growth_kib(&self, run: &mut RunningCluster) -> u64 {
         status_kib(run, self.node, "VmHWM:").saturating_sub(self.before_kib)
     }
 }
 
-/// Resident memory of a node.
-pub fn resident_kib(run: &mut Running, node: u16) -> u64 {
+/// Returns the resident memory of a node's process, in KiB.
+pub fn resident_kib(run: &mut RunningCluster, node: u16) -> u64 {
     status_kib(run, node, "VmRSS:")
 }
 
-fn status_kib(run: &mut Running, node: u16, field: &str) -> u64 {
+fn status_kib(run: &mut RunningCluster, node: u16, field: &str) -> u64 {
     let pid = run.cluster.pid(node).unwrap();
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = status.lines().find(|line| line.starts_with(field)).unwrap();

@@ -1,5 +1,5 @@
-//! A socket that drops outgoing datagrams by a rule: for connections that stop half-way and streams with gaps, which no
-//! QUIC library sends by itself.
+//! A UDP socket that drops outgoing datagrams according to a rule. Tests use it for handshakes that stop halfway and
+//! for streams with gaps, which no QUIC library produces on its own.
 
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, Endpoint, EndpointConfig, Runtime, TokioRuntime, UdpPoller};
@@ -10,13 +10,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-/// An endpoint that drops the datagrams for which `lost` is true.
-pub fn endpoint(address: &str, lost: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Endpoint {
+/// Creates a QUIC endpoint that drops the outgoing datagrams for which `should_drop` returns true.
+pub fn endpoint(address: &str, should_drop: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Endpoint {
     let socket = std::net::UdpSocket::bind(address).unwrap();
     socket.set_nonblocking(true).unwrap();
-    let socket = Lossy {
+    let socket = LossySocket {
         socket: TokioRuntime.wrap_udp_socket(socket).unwrap(),
-        lost: Box::new(lost),
+        should_drop: Box::new(should_drop),
     };
     Endpoint::new_with_abstract_socket(
         EndpointConfig::default(),
@@ -27,28 +27,28 @@ pub fn endpoint(address: &str, lost: impl Fn(&[u8]) -> bool + Send + Sync + 'sta
     .unwrap()
 }
 
-/// Whether a datagram is lost.
-type Rule = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
+/// A predicate that returns true for each datagram to drop.
+type DropRule = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-struct Lossy {
+struct LossySocket {
     socket: Arc<dyn AsyncUdpSocket>,
-    lost: Rule,
+    should_drop: DropRule,
 }
 
-impl fmt::Debug for Lossy {
+impl fmt::Debug for LossySocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.socket.fmt(f)
     }
 }
 
-impl AsyncUdpSocket for Lossy {
+impl AsyncUdpSocket for LossySocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Arc::clone(&self.socket).create_io_poller()
     }
 
     // Each transmit is one datagram, because `max_transmit_segments` stays 1.
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        if (self.lost)(transmit.contents) {
+        if (self.should_drop)(transmit.contents) {
             return Ok(());
         }
         self.socket.try_send(transmit)

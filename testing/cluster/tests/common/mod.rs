@@ -1,4 +1,4 @@
-//! The setup of all end-to-end tests: one cluster at a time, of real processes with real SoftHSM tokens.
+//! The setup for all end-to-end tests. It runs one cluster at a time, of real processes with real SoftHSM tokens.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -24,39 +24,40 @@ use symbolon_wire::tls;
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 
-/// One cluster at a time: the machine has two cores, and the tests assert measured figures.
-pub static TURN: Mutex<()> = Mutex::const_new(());
+/// The lock that allows only one cluster at a time, because the machine has two cores and the tests assert measured
+/// figures.
+pub static CLUSTER_LOCK: Mutex<()> = Mutex::const_new(());
 
-/// Policies that let the group `writers` do all and `readers` read below `prod`.
+/// Policies that allow the groups `writers` and `operators` every action, and let `readers` read below `prod`.
 pub const POLICIES: &str = r#"@id("writers") permit(principal in Group::"writers", action, resource);
 @id("readers") permit(principal in Group::"readers", action == Action::"read", resource in Folder::"prod");
 @id("operators") permit(principal in Group::"operators", action, resource);
 "#;
 
 /// A running cluster and its clients.
-pub struct Running {
-    /// The cluster.
+pub struct RunningCluster {
+    /// The cluster's node processes and files.
     pub cluster: Cluster,
-    /// Its operator.
+    /// A client with the identity of the cluster's operator.
     pub operator: Client,
-    /// An agent of the group `writers`.
+    /// A client for an agent in the group `writers`.
     pub writer: Client,
-    /// An agent of the group `readers`.
+    /// A client for an agent in the group `readers`.
     pub reader: Client,
-    folder: TempDir,
-    _turn: MutexGuard<'static, ()>,
+    directory: TempDir,
+    _cluster_guard: MutexGuard<'static, ()>,
 }
 
-/// Starts three nodes, sets the policies, registers two agents.
-pub async fn running() -> Running {
-    running_as(Spec::default()).await
+/// Starts a cluster of three nodes, sets the policies, and registers two agents.
+pub async fn start_cluster() -> RunningCluster {
+    start_cluster_with(Spec::default()).await
 }
 
-/// Like [`running`], with a cluster of this kind.
-pub async fn running_as(spec: Spec) -> Running {
-    let turn = TURN.lock().await;
-    let folder = tempfile::Builder::new().prefix("symbolon-e2e").tempdir().unwrap();
-    let mut cluster = Cluster::create(folder.path().join("cluster"), spec).await.unwrap();
+/// Starts a cluster as [`start_cluster`] does, with the settings in `spec`.
+pub async fn start_cluster_with(spec: Spec) -> RunningCluster {
+    let guard = CLUSTER_LOCK.lock().await;
+    let directory = tempfile::Builder::new().prefix("symbolon-e2e").tempdir().unwrap();
+    let mut cluster = Cluster::create(directory.path().join("cluster"), spec).await.unwrap();
     cluster.start_all(Duration::from_secs(60)).await.unwrap();
     let operator = cluster.operator().await.unwrap();
     operator
@@ -70,37 +71,37 @@ pub async fn running_as(spec: Spec) -> Running {
         .await
         .unwrap();
     let writer = cluster
-        .agent(&operator, AgentSpec::new("writer", &["writers"]))
+        .register_agent(&operator, AgentSpec::new("writer", &["writers"]))
         .await
         .unwrap();
     let reader = cluster
-        .agent(&operator, AgentSpec::new("reader", &["readers"]))
+        .register_agent(&operator, AgentSpec::new("reader", &["readers"]))
         .await
         .unwrap();
     let writer = cluster.client(writer, Options::default()).await.unwrap();
     let reader = cluster.client(reader, Options::default()).await.unwrap();
-    Running {
+    RunningCluster {
         cluster,
         operator,
         writer,
         reader,
-        folder,
-        _turn: turn,
+        directory,
+        _cluster_guard: guard,
     }
 }
 
-impl Running {
+impl RunningCluster {
     /// Checks that every node's audit log verifies, from its first leaf on.
-    pub async fn audit_logs_verify(&self) {
+    pub async fn verify_audit_logs(&self) {
         for node in self.cluster.nodes() {
-            let audited = symbolon_client::audit::verify(&self.operator, node).await;
-            assert!(audited.is_ok(), "node {node}: {}", audited.unwrap_err());
+            let result = symbolon_client::audit::verify(&self.operator, node).await;
+            assert!(result.is_ok(), "node {node}: {}", result.unwrap_err());
         }
     }
 
-    /// Reads as the reader, with the retries of [`decided`].
+    /// Reads a secret as the `reader` agent, with the retries of [`retry_transient`].
     pub async fn read(&self, path: &str, version: Option<u64>) -> Result<Opened, Error> {
-        decided(|| self.reader.get(path, version, "")).await
+        retry_transient(|| self.reader.get(path, version, "")).await
     }
 
     /// Reads while a node is paused, so that the client asks the third node. The pause lasts until the read ends, at
@@ -109,14 +110,14 @@ impl Running {
     pub async fn read_without(&mut self, node: u16, path: &str) -> Result<Opened, Error> {
         self.cluster.pause(node).unwrap();
         let reader = self.reader.clone();
-        let owned = path.to_owned();
-        let mut reading = tokio::spawn(async move { reader.get(&owned, None, "").await });
-        let read = tokio::time::timeout(Duration::from_secs(2), &mut reading).await;
+        let owned_path = path.to_owned();
+        let mut read_task = tokio::spawn(async move { reader.get(&owned_path, None, "").await });
+        let read = tokio::time::timeout(Duration::from_secs(2), &mut read_task).await;
         self.cluster.resume(node).unwrap();
         let read = match read {
             Ok(read) => read.unwrap(),
             // The paused node may be the leader, or may be needed against a node that lies.
-            Err(_) => reading.await.unwrap(),
+            Err(_) => read_task.await.unwrap(),
         };
         match read {
             Err(_) => self.read(path, None).await,
@@ -124,7 +125,7 @@ impl Running {
         }
     }
 
-    /// What the nodes logged, for a failing test.
+    /// Returns the logs of all nodes, for the message of a failing test.
     pub fn logs(&self) -> String {
         let read = |node| std::fs::read_to_string(self.cluster.paths().log(node)).unwrap_or_default();
         self.cluster
@@ -135,49 +136,51 @@ impl Running {
     }
 }
 
-/// Retries while no node can tell what is fresh: between two leaders, a change that a slow disk may cause; or while two
-/// nodes contradict each other and the third has not answered.
-pub async fn decided<T, F: Future<Output = Result<T, Error>>>(mut done: impl FnMut() -> F) -> Result<T, Error> {
-    let begun = Instant::now();
+/// Retries `operation` for up to 60 s while no node can tell whether its state is fresh. That happens during a change
+/// of leader, which a slow disk may cause, or while two nodes contradict each other and the third has not answered.
+pub async fn retry_transient<T, F: Future<Output = Result<T, Error>>>(
+    mut operation: impl FnMut() -> F,
+) -> Result<T, Error> {
+    let started = Instant::now();
     loop {
-        match done().await {
+        match operation().await {
             Err(error)
                 if matches!(error.code, Code::NotFresh | Code::NoQuorum | Code::Diverged)
-                    && begun.elapsed() < Duration::from_secs(60) => {}
-            done => return done,
+                    && started.elapsed() < Duration::from_secs(60) => {}
+            result => return result,
         }
     }
 }
 
-/// Polls until `holds` returns true, and returns how long that took.
-pub async fn until(what: &str, within: Duration, mut holds: impl AsyncFnMut() -> bool) -> Duration {
-    let begun = Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < within, "not within {within:?}: {what}");
+/// Polls until `condition` returns true, and returns how long that took. Panics after `timeout`.
+pub async fn wait_until(description: &str, timeout: Duration, mut condition: impl AsyncFnMut() -> bool) -> Duration {
+    let started = Instant::now();
+    while !condition().await {
+        assert!(started.elapsed() < timeout, "not within {timeout:?}: {description}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    begun.elapsed()
+    started.elapsed()
 }
 
-/// How much of something a test does: `otherwise`, unless the environment variable sets another number, as `make soak`
-/// does.
-pub fn number<N: FromStr>(variable: &str, otherwise: N) -> N {
-    std::env::var(variable).map_or(otherwise, |number| number.parse().ok().expect("a number"))
+/// Returns the number in the environment variable `variable`, or `default` if it is not set. `make soak` sets such
+/// variables to change how much work a test does.
+pub fn number_from_env<N: FromStr>(variable: &str, default: N) -> N {
+    std::env::var(variable).map_or(default, |number| number.parse().ok().expect("a number"))
 }
 
-/// The TLS identity of an unregistered client.
-pub fn stranger() -> tls::Identity {
+/// Generates the TLS identity of an unregistered client.
+pub fn unregistered_identity() -> tls::Identity {
     let key = SigningKey::generate(&mut rand::rng());
     tls::self_signed(key.to_pkcs8_der().unwrap().expose(), now_s() - 60, now_s() + 600).unwrap()
 }
 
-/// Seconds since the epoch.
+/// Returns the current Unix time in seconds.
 pub fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// The TLS identity of a registered agent, from its identity file.
-pub fn known(run: &Running, name: &str) -> tls::Identity {
+/// Loads the TLS identity of a registered agent from its identity file.
+pub fn registered_identity(run: &RunningCluster, name: &str) -> tls::Identity {
     use base64::Engine;
     let text = std::fs::read_to_string(run.cluster.paths().identity(name)).unwrap();
     let (_, pem) = text.split_once("-----BEGIN PRIVATE KEY-----").unwrap();
@@ -187,13 +190,13 @@ pub fn known(run: &Running, name: &str) -> tls::Identity {
     tls::self_signed(&der, now_s() - 60, now_s() + 600).unwrap()
 }
 
-/// The TLS configuration to connect to node 1 with this identity.
-pub fn config(run: &Running, identity: tls::Identity, alpn: &[u8]) -> rustls::ClientConfig {
+/// Returns the TLS configuration for connecting to node 1 with `identity`.
+pub fn tls_config(run: &RunningCluster, identity: tls::Identity, alpn: &[u8]) -> rustls::ClientConfig {
     let expected = run.operator.roster().nodes.first().unwrap().identity.clone();
     tls::client_config(identity, alpn, Some(expected), Arc::new(AwsLc)).unwrap()
 }
 
-/// Shares a client among tasks.
+/// Clones a client into an `Arc`, so that tasks can share it.
 pub fn shared(client: &Client) -> Arc<Client> {
     Arc::new(client.clone())
 }

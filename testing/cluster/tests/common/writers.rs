@@ -1,20 +1,20 @@
-//! Writers that run during a test's faults, and a check that their acknowledged writes are there afterwards.
+//! Background writers that run while a test injects faults, and a check that their acknowledged writes survive.
 
-use super::{Running, shared};
+use super::{RunningCluster, shared};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use symbolon_client::{Client, PutOptions};
 
 /// The last acknowledged write of each path: path → (version, value).
-pub type Acknowledged = BTreeMap<String, (u64, String)>;
+pub type AcknowledgedWrites = BTreeMap<String, (u64, String)>;
 
-/// Writers that write until they are told to stop.
+/// Background tasks that write secrets until they are stopped.
 pub struct Writers {
     stop: Arc<AtomicBool>,
-    /// Number of acknowledged writes.
-    pub written: Arc<AtomicU64>,
-    tasks: Vec<tokio::task::JoinHandle<Acknowledged>>,
+    /// The number of acknowledged writes.
+    pub write_count: Arc<AtomicU64>,
+    tasks: Vec<tokio::task::JoinHandle<AcknowledgedWrites>>,
 }
 
 impl Writers {
@@ -46,23 +46,23 @@ impl Writers {
         Self {
             tasks: (0..tasks).map(spawn).collect(),
             stop,
-            written,
+            write_count: written,
         }
     }
 
-    pub async fn stop(self) -> Acknowledged {
+    pub async fn stop(self) -> AcknowledgedWrites {
         self.stop.store(true, Ordering::Relaxed);
-        let mut all = BTreeMap::new();
+        let mut acknowledged = BTreeMap::new();
         for task in self.tasks {
-            all.extend(task.await.unwrap());
+            acknowledged.extend(task.await.unwrap());
         }
-        all
+        acknowledged
     }
 }
 
-/// Checks that every acknowledged version is there as it was written, that no older one is taken for the latest, and
-/// that no honest node is blamed.
-pub async fn all_there(run: &Running, acknowledged: &Acknowledged) {
+/// Checks that every acknowledged version can be read as it was written, that no older version is returned as the
+/// latest, and that no honest node is blamed.
+pub async fn assert_none_lost(run: &RunningCluster, acknowledged: &AcknowledgedWrites) {
     for (path, (version, value)) in acknowledged {
         let latest = run.read(path, None).await.unwrap();
         assert!(
@@ -70,12 +70,12 @@ pub async fn all_there(run: &Running, acknowledged: &Acknowledged) {
             "{path}: version {version} was acknowledged, {} is there",
             latest.version
         );
-        let that = run.read(path, Some(*version)).await.unwrap();
-        assert_eq!(that.value.expose(), value.as_bytes(), "{path} version {version}");
+        let opened = run.read(path, Some(*version)).await.unwrap();
+        assert_eq!(opened.value.expose(), value.as_bytes(), "{path} version {version}");
         assert!(
-            that.culprits.is_empty(),
+            opened.culprits.is_empty(),
             "an honest node was blamed: {:?}",
-            that.culprits
+            opened.culprits
         );
     }
 }

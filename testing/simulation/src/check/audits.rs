@@ -1,36 +1,37 @@
-//! A durable audit record before each release: when a node's disk is opened after the next power cut, its audit log has
-//! a record of every fragment that left it, at the index that the client was given.
+//! Checks that each release has a durable audit record. When a node's disk is opened after the next power cut, its
+//! audit log must have a record of every fragment that the node released, at the index that the client was given.
 
-use super::places;
+use super::with_positions;
 use crate::history::{Event, EventKind, Leaf, Release};
 use std::collections::BTreeMap;
 
 pub(super) fn check(events: &[Event]) -> Vec<String> {
     let mut released: BTreeMap<u16, Vec<&Release>> = BTreeMap::new();
     // Releases not yet compared with a reopened disk, by node.
-    let mut unseen: BTreeMap<u16, usize> = BTreeMap::new();
+    let mut unchecked: BTreeMap<u16, usize> = BTreeMap::new();
     let mut violations = Vec::new();
-    for (_, what) in places(events) {
-        match what {
+    for (_, kind) in with_positions(events) {
+        match kind {
             EventKind::Released(release) => {
                 released.entry(release.node).or_default().push(release);
-                *unseen.entry(release.node).or_default() += 1;
+                *unchecked.entry(release.node).or_default() += 1;
             }
             EventKind::Kept { node, leaves } => {
-                unseen.remove(node);
-                let of_node = released.get(node).into_iter().flatten();
-                violations.extend(of_node.filter_map(|release| missing(release, leaves)));
+                unchecked.remove(node);
+                let node_releases = released.get(node).into_iter().flatten();
+                violations.extend(node_releases.filter_map(|release| check_audit_record(release, leaves)));
             }
             _ => {}
         }
     }
-    violations.extend(unseen.into_iter().map(|(node, releases)| {
+    violations.extend(unchecked.into_iter().map(|(node, releases)| {
         format!("{releases} releases of node {node} were never compared with what its disk keeps")
     }));
     violations
 }
 
-fn missing(release: &Release, leaves: &[Leaf]) -> Option<String> {
+/// Returns a violation if `leaves` has no matching record at the release's audit index.
+fn check_audit_record(release: &Release, leaves: &[Leaf]) -> Option<String> {
     let leaf = usize::try_from(release.audit_index)
         .ok()
         .and_then(|index| leaves.get(index));
@@ -75,18 +76,18 @@ mod tests {
         }
     }
 
-    fn opened(leaves: Vec<Leaf>) -> Vec<String> {
+    fn check_with_leaves(leaves: Vec<Leaf>) -> Vec<String> {
         check(&history(vec![release(1, 0, 5), EventKind::Kept { node: 1, leaves }]))
     }
 
     #[test]
     fn a_release_whose_record_is_kept_passes() {
-        assert_eq!(opened(vec![leaf()]), Vec::<String>::new());
+        assert_eq!(check_with_leaves(vec![leaf()]), Vec::<String>::new());
     }
 
     #[test]
     fn a_release_whose_record_is_lost_is_found() {
-        assert_eq!(opened(Vec::new()).len(), 1);
+        assert_eq!(check_with_leaves(Vec::new()).len(), 1);
     }
 
     #[test]
@@ -103,7 +104,7 @@ mod tests {
             },
             Leaf { version: 2, ..leaf() },
         ] {
-            assert_eq!(opened(vec![wrong]).len(), 1);
+            assert_eq!(check_with_leaves(vec![wrong]).len(), 1);
         }
     }
 
@@ -113,14 +114,14 @@ mod tests {
             allowed: false,
             ..leaf()
         };
-        assert_eq!(opened(vec![denied]).len(), 1);
+        assert_eq!(check_with_leaves(vec![denied]).len(), 1);
     }
 
     #[test]
     fn a_record_lost_by_a_later_crash_is_found() {
-        let kept = |leaves| EventKind::Kept { node: 1, leaves };
-        let whats = vec![release(1, 0, 5), kept(vec![leaf()]), kept(Vec::new())];
-        assert_eq!(check(&history(whats)).len(), 1);
+        let audit_log = |leaves| EventKind::Kept { node: 1, leaves };
+        let events = vec![release(1, 0, 5), audit_log(vec![leaf()]), audit_log(Vec::new())];
+        assert_eq!(check(&history(events)).len(), 1);
     }
 
     #[test]

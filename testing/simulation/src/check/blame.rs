@@ -1,20 +1,21 @@
-//! All nodes and authors are honest here: none may be blamed, and every value that t nodes release must open.
+//! Checks that nobody is blamed in a run in which all nodes and authors are honest, and that every value that t nodes
+//! release can be decrypted.
 
-use super::places;
+use super::with_positions;
 use crate::history::{Answer, Event, EventKind};
 
 pub(super) fn check(events: &[Event]) -> Vec<String> {
-    let blamed = places(events).filter_map(|(_, what)| match what {
+    let violations = with_positions(events).filter_map(|(_, kind)| match kind {
         EventKind::Blamed { by, what } => Some(format!("node {by} says: {what}")),
         EventKind::Froze { node, index } => Some(format!("node {node} froze over entry {index}")),
         EventKind::Outvoted { node, by } => Some(format!("node {by} says that the log of node {node} differs")),
         EventKind::Answered {
             op,
-            answer: Answer::Wrong(why),
-        } => Some(format!("operation {op}: {why}")),
+            answer: Answer::Wrong(reason),
+        } => Some(format!("operation {op}: {reason}")),
         _ => None,
     });
-    blamed.collect()
+    violations.collect()
 }
 
 #[cfg(test)]

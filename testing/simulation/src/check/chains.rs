@@ -1,6 +1,7 @@
-//! Equal chain values at equal indices, on all nodes and in all their boots; equal state roots at marks.
+//! Checks that all nodes, in all their boots, have the same chain value at each log index and the same state root at
+//! each snapshot mark.
 
-use super::places;
+use super::with_positions;
 use crate::history::{Event, EventKind};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -10,8 +11,8 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
     let mut chains = BTreeMap::new();
     let mut roots = BTreeMap::new();
     let mut violations = Vec::new();
-    for (_, what) in places(events) {
-        match what {
+    for (_, kind) in with_positions(events) {
+        match kind {
             EventKind::Applied { node, index, chain, .. } => {
                 violations.extend(compare(&mut chains, "chains", *node, *index, *chain))
             }
@@ -24,15 +25,22 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
     violations
 }
 
-fn compare(known: &mut BTreeMap<u64, (u16, Hash)>, of: &str, node: u16, index: u64, value: Hash) -> Option<String> {
-    match known.entry(index) {
-        Entry::Vacant(place) => {
-            place.insert((node, value));
+/// Remembers the first value seen at `index`, and returns a violation if `value` differs from it.
+fn compare(
+    first_seen: &mut BTreeMap<u64, (u16, Hash)>,
+    label: &str,
+    node: u16,
+    index: u64,
+    value: Hash,
+) -> Option<String> {
+    match first_seen.entry(index) {
+        Entry::Vacant(entry) => {
+            entry.insert((node, value));
             None
         }
-        Entry::Occupied(place) => {
-            let (other, expected) = place.get();
-            (value != *expected).then(|| format!("the {of} of nodes {other} and {node} differ at index {index}"))
+        Entry::Occupied(entry) => {
+            let (other, expected) = entry.get();
+            (value != *expected).then(|| format!("the {label} of nodes {other} and {node} differ at index {index}"))
         }
     }
 }
@@ -44,20 +52,20 @@ mod tests {
 
     #[test]
     fn one_log_on_all_nodes_passes() {
-        let whats = vec![applied(1, 1, 1), applied(2, 1, 1), applied(2, 2, 5), applied(1, 2, 5)];
-        assert_eq!(check(&history(whats)), Vec::<String>::new());
+        let events = vec![applied(1, 1, 1), applied(2, 1, 1), applied(2, 2, 5), applied(1, 2, 5)];
+        assert_eq!(check(&history(events)), Vec::<String>::new());
     }
 
     #[test]
     fn two_entries_at_one_index_are_found() {
-        let whats = vec![applied(1, 1, 1), applied(2, 1, 2)];
-        assert_eq!(check(&history(whats)).len(), 1);
+        let events = vec![applied(1, 1, 1), applied(2, 1, 2)];
+        assert_eq!(check(&history(events)).len(), 1);
     }
 
     #[test]
     fn a_node_that_applies_something_else_after_a_restart_is_found() {
-        let whats = vec![applied(1, 1, 1), EventKind::Stopped { node: 1 }, applied(1, 1, 2)];
-        assert_eq!(check(&history(whats)).len(), 1);
+        let events = vec![applied(1, 1, 1), EventKind::Stopped { node: 1 }, applied(1, 1, 2)];
+        assert_eq!(check(&history(events)).len(), 1);
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! A write is acknowledged at level `verified` or `full` only once the log has enough nodes' confirmations that their
-//! fragment is valid, no matter how often a message was sent.
+//! Checks that a write is acknowledged at level `verified` or `full` only once the log has enough nodes' confirmations
+//! that their fragment is valid, no matter how often a message was sent.
 
-use super::places;
+use super::with_positions;
 use crate::history::{Answer, Call, Entry, Event, EventKind};
 use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;
@@ -9,11 +9,11 @@ use symbolon_crypto::Hash;
 pub(super) fn check(events: &[Event]) -> Vec<String> {
     let mut writes: BTreeMap<u64, usize> = BTreeMap::new();
     // The first log index of each dealing: a repeated command creates no second one.
-    let mut dealt: BTreeMap<Hash, u64> = BTreeMap::new();
-    let mut confirmed: BTreeMap<u64, BTreeSet<u16>> = BTreeMap::new();
+    let mut dealing_indices: BTreeMap<Hash, u64> = BTreeMap::new();
+    let mut confirmations: BTreeMap<u64, BTreeSet<u16>> = BTreeMap::new();
     let mut violations = Vec::new();
-    for (_, what) in places(events) {
-        match what {
+    for (_, kind) in with_positions(events) {
+        match kind {
             EventKind::Called {
                 op,
                 call: Call::Write { confirmed_by, .. },
@@ -26,7 +26,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
                 entry: Entry::Dealt(record),
                 ..
             } => {
-                let first = dealt.entry(*record).or_insert(*index);
+                let first = dealing_indices.entry(*record).or_insert(*index);
                 *first = (*first).min(*index);
             }
             EventKind::Applied {
@@ -34,7 +34,7 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
                 ..
             } => {
                 for index in indices {
-                    confirmed.entry(*index).or_default().insert(*node);
+                    confirmations.entry(*index).or_default().insert(*node);
                 }
             }
             EventKind::Answered {
@@ -46,11 +46,11 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
                 let Some(needed) = writes.get(op) else {
                     continue;
                 };
-                let by = dealt.get(record).and_then(|index| confirmed.get(index));
-                let found = by.map_or(0, BTreeSet::len);
-                if found < *needed {
+                let confirming_nodes = dealing_indices.get(record).and_then(|index| confirmations.get(index));
+                let count = confirming_nodes.map_or(0, BTreeSet::len);
+                if count < *needed {
                     violations.push(format!(
-                        "operation {op} was acknowledged with {found} of {needed} confirmations"
+                        "operation {op} was acknowledged with {count} of {needed} confirmations"
                     ));
                 }
             }
@@ -79,7 +79,7 @@ mod tests {
         entry(index + 1, Entry::Confirmed { node, indices })
     }
 
-    fn acknowledged_after(entries: Vec<EventKind>) -> usize {
+    fn count_violations(entries: Vec<EventKind>) -> usize {
         let call = Call::Write {
             key: KEY,
             version: 1,
@@ -91,10 +91,10 @@ mod tests {
             chain: [0; 32],
             record: Some([1; 32]),
         };
-        let mut whats = vec![EventKind::Called { op: 1, agent: 1, call }];
-        whats.extend(entries);
-        whats.push(EventKind::Answered { op: 1, answer });
-        check(&history(whats)).len()
+        let mut events = vec![EventKind::Called { op: 1, agent: 1, call }];
+        events.extend(entries);
+        events.push(EventKind::Answered { op: 1, answer });
+        check(&history(events)).len()
     }
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
             confirmed(2, 4),
             confirmed(3, 4),
         ];
-        assert_eq!(acknowledged_after(entries), 0);
+        assert_eq!(count_violations(entries), 0);
     }
 
     #[test]
@@ -116,7 +116,7 @@ mod tests {
             confirmed(2, 4),
             confirmed(2, 4),
         ];
-        assert_eq!(acknowledged_after(entries), 1);
+        assert_eq!(count_violations(entries), 1);
     }
 
     #[test]
@@ -128,7 +128,7 @@ mod tests {
             confirmed(2, 3),
             confirmed(3, 3),
         ];
-        assert_eq!(acknowledged_after(entries), 1);
+        assert_eq!(count_violations(entries), 1);
     }
 
     #[test]
@@ -140,6 +140,6 @@ mod tests {
             confirmed(2, 9),
             confirmed(3, 9),
         ];
-        assert_eq!(acknowledged_after(entries), 1);
+        assert_eq!(count_violations(entries), 1);
     }
 }

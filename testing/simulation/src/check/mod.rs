@@ -1,5 +1,5 @@
-//! The invariants (docs/contributing/testing.md): one checker over the history for each. Each checker has a test with a broken
-//! history, and the campaign must fail on seeded bugs.
+//! Checks the invariants (docs/contributing/testing.md) against the history of a run, with one checker for each
+//! invariant. Each checker has a test with an invalid history, and the campaign must fail on seeded bugs.
 
 mod audits;
 mod blame;
@@ -19,9 +19,9 @@ use symbolon_crypto::Hash;
 /// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The invariant.
+    /// The name of the invariant.
     pub invariant: &'static str,
-    /// What is wrong.
+    /// A description of the violation.
     pub detail: String,
 }
 
@@ -33,8 +33,8 @@ impl std::fmt::Display for Violation {
 
 type Check = fn(&[Event]) -> Vec<String>;
 
-/// Invariants of every history, including an incomplete one.
-const ALWAYS: [(&str, Check); 6] = [
+/// The invariants that hold in every history, including an incomplete one.
+const SAFETY_CHECKS: [(&str, Check); 6] = [
     ("equal chains and state roots at equal index", chains::check),
     (
         "fewer than t releases to requests that arrive after a revocation was committed",
@@ -50,39 +50,40 @@ const ALWAYS: [(&str, Check); 6] = [
 ];
 
 /// Invariants of a complete run, after healing and the final inspection.
-const AT_THE_END: [(&str, Check); 3] = [
+const FINAL_CHECKS: [(&str, Check); 3] = [
     ("no acknowledged write is lost", writes::check),
     ("a durable audit record before each release", audits::check),
     ("a leader within 10 s of healing, health within 60 s", recovery::check),
 ];
 
 /// Checks all invariants over a whole run.
-pub fn all(events: &[Event]) -> Vec<Violation> {
-    let mut found = meanwhile(events);
-    found.extend(run(&AT_THE_END, events));
-    found
+pub fn complete_run(events: &[Event]) -> Vec<Violation> {
+    let mut violations = partial_run(events);
+    violations.extend(run_checks(&FINAL_CHECKS, events));
+    violations
 }
 
 /// Checks the invariants that hold although nodes lose their disks.
-pub(crate) fn despite_losses(events: &[Event]) -> Vec<Violation> {
-    const STILL: [(&str, Check); 2] = [
-        ("no acknowledged write is lost", writes::despite_losses),
+pub(crate) fn run_with_losses(events: &[Event]) -> Vec<Violation> {
+    const CHECKS: [(&str, Check); 2] = [
+        ("no acknowledged write is lost", writes::check_with_losses),
         ("a leader within 10 s of healing, health within 60 s", recovery::check),
     ];
-    let mut found = meanwhile(events);
-    found.extend(run(&STILL, events));
-    found
+    let mut violations = partial_run(events);
+    violations.extend(run_checks(&CHECKS, events));
+    violations
 }
 
 /// Checks the invariants that also hold for an incomplete run.
-pub fn meanwhile(events: &[Event]) -> Vec<Violation> {
-    run(&ALWAYS, events)
+pub fn partial_run(events: &[Event]) -> Vec<Violation> {
+    run_checks(&SAFETY_CHECKS, events)
 }
 
-/// Checks the invariants that hold although one node lies: over the actions of honest nodes and over what clients saw.
-/// Acknowledgements and refusals count as unknown outcomes, since the liar may have invented them.
-pub(crate) fn despite_a_liar(events: &[Event], liar: u16) -> Vec<Violation> {
-    const STILL: [(&str, Check); 3] = [
+/// Checks the invariants that hold even if the node `liar` is malicious, using the actions of honest nodes and what
+/// clients saw. Acknowledgements and refusals count as unknown outcomes, since the malicious node may have invented
+/// them.
+pub(crate) fn run_with_liar(events: &[Event], liar: u16) -> Vec<Violation> {
+    const CHECKS: [(&str, Check); 3] = [
         (
             "fewer than t releases to requests that arrive after a revocation was committed",
             revocations::check,
@@ -90,31 +91,32 @@ pub(crate) fn despite_a_liar(events: &[Event], liar: u16) -> Vec<Violation> {
         ("fewer than t fragments without t permits", permits::check),
         ("reads and writes of one secret are linearizable", registers::check),
     ];
-    let seen: Vec<Event> = events.iter().filter_map(|event| believed(event, liar)).collect();
-    let mut found = run(&STILL, &seen);
-    found.extend(events.iter().filter_map(|event| match &event.what {
+    let trusted_events: Vec<Event> = events.iter().filter_map(|event| trusted_part(event, liar)).collect();
+    let mut violations = run_checks(&CHECKS, &trusted_events);
+    violations.extend(events.iter().filter_map(|event| match &event.what {
         EventKind::Named { node, what } if *node != liar => Some(Violation {
             invariant: "no client names an honest node",
             detail: format!("node {node}: {what}"),
         }),
         _ => None,
     }));
-    let wrong = events.iter().filter_map(|event| match &event.what {
+    let wrong_answers = events.iter().filter_map(|event| match &event.what {
         EventKind::Answered {
             op,
-            answer: Answer::Wrong(why),
+            answer: Answer::Wrong(reason),
         } => Some(Violation {
             invariant: "every value that is read opens",
-            detail: format!("operation {op}: {why}"),
+            detail: format!("operation {op}: {reason}"),
         }),
         _ => None,
     });
-    found.extend(wrong);
-    found
+    violations.extend(wrong_answers);
+    violations
 }
 
-/// The event without claims that may be the liar's; `None` if the whole event is the liar's.
-fn believed(event: &Event, liar: u16) -> Option<Event> {
+/// Returns the event without the claims that may come from the malicious node, or `None` if the whole event comes from
+/// that node.
+fn trusted_part(event: &Event, liar: u16) -> Option<Event> {
     let mut event = event.clone();
     match &mut event.what {
         EventKind::Applied { node, .. } if *node == liar => return None,
@@ -127,86 +129,89 @@ fn believed(event: &Event, liar: u16) -> Option<Event> {
     Some(event)
 }
 
-fn run(checks: &[(&'static str, Check)], events: &[Event]) -> Vec<Violation> {
-    let mut found = Vec::new();
+fn run_checks(checks: &[(&'static str, Check)], events: &[Event]) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for (invariant, check) in checks {
         let details = check(events).into_iter().take(VIOLATIONS_MAX);
-        found.extend(details.map(|detail| Violation { invariant, detail }));
+        violations.extend(details.map(|detail| Violation { invariant, detail }));
     }
-    found
+    violations
 }
 
-/// The events, each with its place in the history.
-fn places(events: &[Event]) -> impl Iterator<Item = (Moment, &EventKind)> {
-    events.iter().enumerate().map(|(place, event)| (place, &event.what))
+/// Iterates over the events, each with its position in the history.
+fn with_positions(events: &[Event]) -> impl Iterator<Item = (Moment, &EventKind)> {
+    events
+        .iter()
+        .enumerate()
+        .map(|(position, event)| (position, &event.what))
 }
 
-/// The agents' rights to read, by log index, computed from the applied commands.
-struct Rights {
-    /// By log index: when the entry was first known to be committed, and what it changed.
+/// The agents' read permissions at each log index, computed from the applied commands.
+struct PermissionHistory {
+    /// The permission changes by log index, each with the moment at which it was first known to be committed.
     changes: BTreeMap<u64, (Moment, ChangeKind)>,
 }
 
-impl Rights {
-    /// An entry is known to be committed once the first node applies it. A command that is logged again changes
-    /// nothing.
-    fn of(events: &[Event]) -> Self {
-        let mut first: BTreeMap<Hash, u64> = BTreeMap::new();
+impl PermissionHistory {
+    /// Collects the permission changes from a history. An entry is known to be committed once the first node applies
+    /// it. A command that is logged again changes nothing.
+    fn from_events(events: &[Event]) -> Self {
+        let mut first_indices: BTreeMap<Hash, u64> = BTreeMap::new();
         let mut changes: BTreeMap<u64, (Moment, ChangeKind)> = BTreeMap::new();
-        for (place, what) in places(events) {
+        for (position, kind) in with_positions(events) {
             let EventKind::Applied {
                 index,
                 entry: Entry::Change(change),
                 ..
-            } = what
+            } = kind
             else {
                 continue;
             };
-            let lowest = first.entry(change.nonce).or_insert(*index);
+            let lowest = first_indices.entry(change.nonce).or_insert(*index);
             *lowest = (*lowest).min(*index);
-            changes.entry(*index).or_insert_with(|| (place, change.kind.clone()));
+            changes.entry(*index).or_insert_with(|| (position, change.kind.clone()));
         }
-        let effective: BTreeSet<u64> = first.into_values().collect();
+        let effective: BTreeSet<u64> = first_indices.into_values().collect();
         changes.retain(|index, _| effective.contains(index));
         Self { changes }
     }
 
-    /// The changes of `agent`'s right to read in `folder`, in log order.
-    fn turns(&self, agent: u16, folder: u8) -> Vec<Turn> {
-        let (mut granted, mut live) = (false, false);
-        let mut turns: Vec<Turn> = Vec::new();
+    /// Returns the changes of `agent`'s permission to read in `folder`, in log order.
+    fn transitions(&self, agent: u16, folder: u8) -> Vec<Transition> {
+        let (mut granted, mut registered) = (false, false);
+        let mut transitions: Vec<Transition> = Vec::new();
         for (index, (committed, change)) in &self.changes {
             match change {
-                ChangeKind::Policies(grants) => granted = grants.allow(agent, folder),
-                ChangeKind::Registered(who) if *who == agent => live = true,
-                ChangeKind::Removed(who) if *who == agent => live = false,
+                ChangeKind::Policies(grants) => granted = grants.allows(agent, folder),
+                ChangeKind::Registered(subject) if *subject == agent => registered = true,
+                ChangeKind::Removed(subject) if *subject == agent => registered = false,
                 ChangeKind::Registered(_) | ChangeKind::Removed(_) => {}
             }
-            let allowed = granted && live;
-            if turns.last().map_or(allowed, |turn| turn.allowed != allowed) {
-                turns.push(Turn {
+            let allowed = granted && registered;
+            if transitions.last().map_or(allowed, |last| last.allowed != allowed) {
+                transitions.push(Transition {
                     index: *index,
                     committed: *committed,
                     allowed,
                 });
             }
         }
-        turns
+        transitions
     }
 
-    /// Whether `agent` may read in `folder` at log index `index`.
-    fn allowed(&self, agent: u16, folder: u8, index: u64) -> bool {
-        let turns = self.turns(agent, folder);
-        turns
+    /// Returns whether `agent` may read in `folder` at log index `index`.
+    fn is_allowed(&self, agent: u16, folder: u8, index: u64) -> bool {
+        let transitions = self.transitions(agent, folder);
+        transitions
             .iter()
             .rev()
-            .find(|turn| turn.index <= index)
-            .is_some_and(|turn| turn.allowed)
+            .find(|transition| transition.index <= index)
+            .is_some_and(|transition| transition.allowed)
     }
 }
 
-/// A change of one agent's rights in one folder.
-struct Turn {
+/// A change of one agent's permission to read in one folder.
+struct Transition {
     index: u64,
     committed: Moment,
     allowed: bool,
@@ -214,17 +219,17 @@ struct Turn {
 
 #[cfg(test)]
 pub(crate) mod fixtures {
-    //! Pieces of hand-made histories.
+    //! Helpers that build histories for the checkers' tests.
 
     use super::*;
-    use crate::grants::{Grants, Key};
+    use crate::grants::{Grants, SecretRef};
     use crate::history::{Release, RightsChange};
 
-    pub(crate) const KEY: Key = Key { folder: 0, secret: 0 };
+    pub(crate) const KEY: SecretRef = SecretRef { folder: 0, secret: 0 };
 
-    pub(crate) fn history(whats: Vec<EventKind>) -> Vec<Event> {
+    pub(crate) fn history(kinds: Vec<EventKind>) -> Vec<Event> {
         let event = |(at_ms, what)| Event { at_ms, what };
-        (0..).zip(whats).map(event).collect()
+        (0..).zip(kinds).map(event).collect()
     }
 
     pub(crate) fn applied(node: u16, index: u64, chain: u8) -> EventKind {
@@ -246,7 +251,8 @@ pub(crate) mod fixtures {
         }
     }
 
-    /// Agent 1 is registered at index 1, may read everything from 2 on and nothing in folder 0 from 9 on.
+    /// Returns a history in which agent 1 is registered at index 1, may read everything from index 2, and loses access
+    /// to folder 0 at index 9.
     pub(crate) fn revoked_at_9() -> Vec<EventKind> {
         let everything = Grants::everything(1);
         vec![
@@ -298,40 +304,40 @@ pub(crate) mod fixtures {
             let read = vec![called(3, Call::Read(KEY)), EventKind::Answered { op: 3, answer }];
             history([begun, read].concat())
         };
-        let value = |mark: u8| Answer::Value {
+        let value = |byte: u8| Answer::Value {
             version: 1,
-            record: [mark; 32],
-            value: [mark; 32],
+            record: [byte; 32],
+            value: [byte; 32],
         };
         let dropped = read(Answer::Nothing);
-        assert_eq!(despite_a_liar(&dropped, 3), Vec::new());
+        assert_eq!(run_with_liar(&dropped, 3), Vec::new());
         assert!(!registers::check(&dropped).is_empty(), "without a liar it is a loss");
-        assert_eq!(despite_a_liar(&read(value(1)), 3), Vec::new());
-        assert!(!despite_a_liar(&read(value(9)), 3).is_empty());
-        assert!(!despite_a_liar(&read(Answer::Wrong("it does not open".to_owned())), 3).is_empty());
+        assert_eq!(run_with_liar(&read(value(1)), 3), Vec::new());
+        assert!(!run_with_liar(&read(value(9)), 3).is_empty());
+        assert!(!run_with_liar(&read(Answer::Wrong("it does not open".to_owned())), 3).is_empty());
         let named = |node| {
             let what = "its reply does not verify".to_owned();
-            despite_a_liar(&history(vec![EventKind::Named { node, what }]), 3)
+            run_with_liar(&history(vec![EventKind::Named { node, what }]), 3)
         };
         assert!(named(3).is_empty() && !named(2).is_empty());
     }
 
     #[test]
     fn a_repeated_command_changes_no_rights() {
-        let mut whats = revoked_at_9();
+        let mut events = revoked_at_9();
         // The grant is logged again after the revocation, under its old nonce.
-        let EventKind::Applied { entry, .. } = whats[1].clone() else {
+        let EventKind::Applied { entry, .. } = events[1].clone() else {
             panic!("a change");
         };
-        whats.push(EventKind::Applied {
+        events.push(EventKind::Applied {
             node: 1,
             index: 12,
             chain: [0; 32],
             entry,
         });
-        let rights = Rights::of(&history(whats));
-        assert!(!rights.allowed(1, 0, 1) && rights.allowed(1, 0, 2) && rights.allowed(1, 0, 8));
-        assert!(!rights.allowed(1, 0, 9) && !rights.allowed(1, 0, 12));
-        assert!(rights.allowed(1, 1, 12), "the other folder stays open");
+        let permissions = PermissionHistory::from_events(&history(events));
+        assert!(!permissions.is_allowed(1, 0, 1) && permissions.is_allowed(1, 0, 2) && permissions.is_allowed(1, 0, 8));
+        assert!(!permissions.is_allowed(1, 0, 9) && !permissions.is_allowed(1, 0, 12));
+        assert!(permissions.is_allowed(1, 1, 12), "the other folder stays open");
     }
 }

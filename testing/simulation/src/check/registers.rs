@@ -1,7 +1,7 @@
-//! Reads, writes, deletions and changes of rights are linearizable, for each secret.
+//! Checks that reads, writes, deletions and permission changes are linearizable, for each secret.
 
-use super::places;
-use crate::grants::Key;
+use super::with_positions;
+use crate::grants::SecretRef;
 use crate::history::{Answer, Call, ChangeKind, Event, EventKind, Moment};
 use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;
@@ -13,14 +13,17 @@ pub(super) fn check(events: &[Event]) -> Vec<String> {
     let agents = agents(events);
     let operations = operations(events);
     let mut violations = Vec::new();
-    for key in Key::all() {
-        let of_key: Vec<_> = operations.iter().filter_map(|one| about(one, key, &agents)).collect();
+    for key in SecretRef::all() {
+        let key_operations: Vec<_> = operations
+            .iter()
+            .filter_map(|operation| to_model_operation(operation, key, &agents))
+            .collect();
         // Every agent counts as registered from the start: none reads before its registration.
-        if let Err(fault) = symbolon_linearizability::check(Secret::new(0, BTreeSet::new()), &of_key) {
+        if let Err(fault) = symbolon_linearizability::check(Secret::new(0, BTreeSet::new()), &key_operations) {
             violations.push(format!("{}: {fault}", key.path()));
         }
     }
-    violations.extend(forged(events));
+    violations.extend(find_forged_reads(events));
     violations
 }
 
@@ -33,62 +36,63 @@ struct RecordedOperation<'a> {
 }
 
 fn agents(events: &[Event]) -> BTreeSet<u16> {
-    let asked = places(events).filter_map(|(_, what)| match what {
+    let callers = with_positions(events).filter_map(|(_, kind)| match kind {
         EventKind::Called { agent, .. } => Some(*agent),
         _ => None,
     });
-    asked.collect()
+    callers.collect()
 }
 
 fn operations(events: &[Event]) -> Vec<RecordedOperation<'_>> {
-    let mut told: BTreeMap<u64, RecordedOperation<'_>> = BTreeMap::new();
-    for (place, what) in places(events) {
-        match what {
+    let mut operations: BTreeMap<u64, RecordedOperation<'_>> = BTreeMap::new();
+    for (position, kind) in with_positions(events) {
+        match kind {
             EventKind::Called { op, agent, call } => {
-                let begun = RecordedOperation {
+                let operation = RecordedOperation {
                     agent: *agent,
                     call,
-                    began: place,
+                    began: position,
                     ended: None,
                 };
-                told.insert(*op, begun);
+                operations.insert(*op, operation);
             }
             EventKind::Answered { op, answer } => {
-                if let Some(begun) = told.get_mut(op) {
-                    begun.ended = Some((place, answer));
+                if let Some(operation) = operations.get_mut(op) {
+                    operation.ended = Some((position, answer));
                 }
             }
             _ => {}
         }
     }
-    told.into_values().collect()
+    operations.into_values().collect()
 }
 
-/// The operation as it concerns `key`; `None` if it does not.
-fn about(
-    told: &RecordedOperation<'_>,
-    key: Key,
+/// Converts a recorded operation to an operation on the model of the secret `key`. Returns `None` if it does not affect
+/// that secret.
+fn to_model_operation(
+    operation: &RecordedOperation<'_>,
+    key: SecretRef,
     agents: &BTreeSet<u16>,
 ) -> Option<Operation<secret::Call, secret::Answer>> {
-    let call = match told.call {
-        Call::Read(of) if *of == key => secret::Call::Read {
-            reader: told.agent,
+    let call = match operation.call {
+        Call::Read(target) if *target == key => secret::Call::Read {
+            reader: operation.agent,
             version: None,
         },
         Call::Write {
-            key: of,
+            key: target,
             version,
             value,
             ..
-        } if *of == key => secret::Call::Write {
+        } if *target == key => secret::Call::Write {
             previous: version.saturating_sub(1),
             value: *value,
         },
         Call::Alter {
-            key: of,
+            key: target,
             alteration,
             version,
-        } if *of == key => secret::Call::Change {
+        } if *target == key => secret::Call::Change {
             change: *alteration,
             version: *version,
             // The client looks the latest version up by itself, and again after a conflict.
@@ -100,7 +104,7 @@ fn about(
                 readers: agents
                     .iter()
                     .copied()
-                    .filter(|agent| grants.allow(*agent, key.folder))
+                    .filter(|agent| grants.allows(*agent, key.folder))
                     .collect(),
             },
             ChangeKind::Registered(_) => return None,
@@ -108,8 +112,8 @@ fn about(
         },
         _ => return None,
     };
-    let Some((at, answer)) = told.ended else {
-        return Some(unknown(call, told.began));
+    let Some((at, answer)) = operation.ended else {
+        return Some(with_unknown_outcome(call, operation.began));
     };
     let answer = match answer {
         Answer::Value { version, value, .. } => secret::Answer::Value {
@@ -121,7 +125,7 @@ fn about(
         Answer::Refused(Code::Conflict) => secret::Answer::Conflict,
         // The version was written, then destroyed before enough nodes had confirmed it.
         Answer::Refused(Code::NotFound) if matches!(call, secret::Call::Write { .. }) => {
-            return Some(unknown(call, told.began));
+            return Some(with_unknown_outcome(call, operation.began));
         }
         Answer::Refused(Code::NotFound) => secret::Answer::NotFound,
         Answer::Refused(Code::Denied | Code::UnknownKey) if matches!(call, secret::Call::Read { .. }) => {
@@ -129,34 +133,35 @@ fn about(
         }
         // Refused for a reason unrelated to the secret, or failed without effect.
         Answer::Refused(_) | Answer::Failed(_) => return None,
-        Answer::Unknown | Answer::Wrong(_) => return Some(unknown(call, told.began)),
+        Answer::Unknown | Answer::Wrong(_) => return Some(with_unknown_outcome(call, operation.began)),
     };
     Some(Operation {
         call,
-        began: moment(told.began),
-        ended: Some((moment(at), answer)),
+        began: timestamp(operation.began),
+        ended: Some((timestamp(at), answer)),
     })
 }
 
-fn unknown(call: secret::Call, began: Moment) -> Operation<secret::Call, secret::Answer> {
+fn with_unknown_outcome(call: secret::Call, began: Moment) -> Operation<secret::Call, secret::Answer> {
     Operation {
         call,
-        began: moment(began),
+        began: timestamp(began),
         ended: None,
     }
 }
 
-fn moment(place: Moment) -> u64 {
-    u64::try_from(place).unwrap_or(u64::MAX)
+fn timestamp(position: Moment) -> u64 {
+    u64::try_from(position).unwrap_or(u64::MAX)
 }
 
-/// Reads that returned a value which nobody had begun to write as that version, or one version under two record hashes.
-fn forged(events: &[Event]) -> Vec<String> {
+/// Finds reads that returned a value which nobody had begun to write as that version, or one version under two record
+/// hashes.
+fn find_forged_reads(events: &[Event]) -> Vec<String> {
     let mut written: BTreeMap<Hash, u64> = BTreeMap::new();
     let mut records: BTreeMap<Hash, Hash> = BTreeMap::new();
     let mut violations = Vec::new();
-    for (_, what) in places(events) {
-        match what {
+    for (_, kind) in with_positions(events) {
+        match kind {
             EventKind::Called {
                 call: Call::Write { version, value, .. },
                 ..
@@ -184,11 +189,11 @@ mod tests {
     use crate::grants::Grants;
     use symbolon_linearizability::secret::VersionChange as Alteration;
 
-    fn write(op: u64, version: u64, mark: u8) -> EventKind {
+    fn write(op: u64, version: u64, byte: u8) -> EventKind {
         let call = Call::Write {
             key: KEY,
             version,
-            value: [mark; 32],
+            value: [byte; 32],
             confirmed_by: 0,
         };
         EventKind::Called { op, agent: 1, call }
@@ -215,17 +220,18 @@ mod tests {
         ended(op, answer)
     }
 
-    fn value(op: u64, version: u64, mark: u8) -> EventKind {
+    fn value(op: u64, version: u64, byte: u8) -> EventKind {
         let answer = Answer::Value {
             version,
-            record: [mark; 32],
-            value: [mark; 32],
+            record: [byte; 32],
+            value: [byte; 32],
         };
         ended(op, answer)
     }
 
-    /// Whether the check fails on this history, which starts with a grant of all rights.
-    fn broken(whats: Vec<EventKind>) -> bool {
+    /// Returns whether the check fails on a history that starts with a grant of all permissions and continues with
+    /// `events`.
+    fn check_fails(events: Vec<EventKind>) -> bool {
         let grant = Call::Change {
             kind: ChangeKind::Policies(Grants::everything(2)),
             previous: 0,
@@ -235,13 +241,13 @@ mod tests {
             agent: 1_000,
             call: grant,
         };
-        let whats = [vec![granted, done(100)], whats].concat();
-        !check(&history(whats)).is_empty()
+        let events = [vec![granted, done(100)], events].concat();
+        !check(&history(events)).is_empty()
     }
 
     #[test]
     fn reads_and_writes_in_order_pass() {
-        let whats = vec![
+        let events = vec![
             read(0),
             ended(0, Answer::Nothing),
             write(1, 1, 1),
@@ -255,21 +261,21 @@ mod tests {
             read(5),
             value(5, 2, 2),
         ];
-        assert!(!broken(whats));
+        assert!(!check_fails(events));
     }
 
     #[test]
     fn a_write_with_unknown_outcome_may_be_read_or_not() {
         let unknown = |then| {
-            let mut whats = vec![
+            let mut events = vec![
                 write(1, 1, 1),
                 done(1),
                 write(2, 2, 2),
                 ended(2, Answer::Unknown),
                 read(3),
             ];
-            whats.push(then);
-            broken(whats)
+            events.push(then);
+            check_fails(events)
         };
         assert!(!unknown(value(3, 1, 1)));
         assert!(!unknown(value(3, 2, 2)));
@@ -277,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_stale_read_is_found() {
-        let whats = vec![
+        let events = vec![
             write(1, 1, 1),
             done(1),
             write(2, 2, 2),
@@ -285,12 +291,12 @@ mod tests {
             read(3),
             value(3, 1, 1),
         ];
-        assert!(broken(whats));
+        assert!(check_fails(events));
     }
 
     #[test]
     fn a_read_that_goes_back_is_found() {
-        let whats = vec![
+        let events = vec![
             write(1, 1, 1),
             done(1),
             write(2, 2, 2),
@@ -299,12 +305,12 @@ mod tests {
             read(4),
             value(4, 1, 1),
         ];
-        assert!(broken(whats));
+        assert!(check_fails(events));
     }
 
     #[test]
     fn an_empty_read_after_a_write_is_found() {
-        assert!(broken(vec![
+        assert!(check_fails(vec![
             write(1, 1, 1),
             done(1),
             read(2),
@@ -314,18 +320,18 @@ mod tests {
 
     #[test]
     fn a_value_that_nobody_wrote_is_found() {
-        assert!(broken(vec![read(1), value(1, 1, 9)]));
+        assert!(check_fails(vec![read(1), value(1, 1, 9)]));
     }
 
     #[test]
     fn a_value_from_the_future_is_found() {
-        assert!(broken(vec![read(1), value(1, 1, 1), write(2, 1, 1), done(2)]));
+        assert!(check_fails(vec![read(1), value(1, 1, 1), write(2, 1, 1), done(2)]));
     }
 
     #[test]
     fn two_values_of_one_version_are_found() {
         assert!(
-            broken(vec![write(1, 1, 1), write(2, 1, 2), done(1), done(2)]),
+            check_fails(vec![write(1, 1, 1), write(2, 1, 2), done(1), done(2)]),
             "both were acknowledged"
         );
     }
@@ -337,13 +343,13 @@ mod tests {
             record: [1; 32],
             value: [7; 32],
         };
-        assert!(broken(vec![write(1, 1, 1), done(1), read(2), ended(2, answer)]));
+        assert!(check_fails(vec![write(1, 1, 1), done(1), read(2), ended(2, answer)]));
     }
 
     #[test]
     fn a_write_that_makes_an_old_version_is_found() {
-        let whats = vec![write(1, 1, 1), done(1), write(2, 1, 1), done(2)];
-        assert!(broken(whats));
+        let events = vec![write(1, 1, 1), done(1), write(2, 1, 1), done(2)];
+        assert!(check_fails(events));
     }
 
     fn altered(op: u64, alteration: Alteration) -> EventKind {
@@ -365,7 +371,7 @@ mod tests {
                 done(2),
                 read(3),
             ];
-            broken([deleting, vec![then]].concat())
+            check_fails([deleting, vec![then]].concat())
         };
         assert!(deleted(value(3, 1, 1)));
         assert!(!deleted(ended(3, Answer::Nothing)));
@@ -384,9 +390,9 @@ mod tests {
         };
         let denied = |op| ended(op, Answer::Refused(Code::Denied));
         let written = vec![write(1, 1, 1), done(1)];
-        let revoked = |then| broken([written.clone(), vec![revoking.clone(), done(5), read(6), then]].concat());
+        let revoked = |then| check_fails([written.clone(), vec![revoking.clone(), done(5), read(6), then]].concat());
         assert!(revoked(value(6, 1, 1)));
         assert!(!revoked(denied(6)));
-        assert!(broken([written.clone(), vec![read(6), denied(6)]].concat()));
+        assert!(check_fails([written.clone(), vec![read(6), denied(6)]].concat()));
     }
 }

@@ -1,9 +1,9 @@
-//! No acknowledged write is lost: after all nodes have lost their unsynced data, each of them has applied the log up to
-//! the acknowledged index, with the acknowledged chain value, and has the version that was written. A node that
-//! installed a later snapshot does not know the chain value, but at least one node does.
+//! Checks that no acknowledged write is lost. After all nodes have lost their unsynced data, each of them must have
+//! applied the log up to the acknowledged index, with the acknowledged chain value, and must have the version that was
+//! written. A node that installed a later snapshot does not know the chain value, but at least one node must.
 
-use super::places;
-use crate::grants::Key;
+use super::with_positions;
+use crate::grants::SecretRef;
 use crate::history::{Answer, Call, Event, EventKind};
 use crate::limits::NODES;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,22 +18,24 @@ struct CheckCounts {
 }
 
 pub(super) fn check(events: &[Event]) -> Vec<String> {
-    find(events, true)
+    find_violations(events, true)
 }
 
-/// The same if nodes that knew chain values may be gone.
-pub(super) fn despite_losses(events: &[Event]) -> Vec<String> {
-    find(events, false)
+/// Like [`check`], but for a run in which the nodes that knew a chain value may have been lost.
+pub(super) fn check_with_losses(events: &[Event]) -> Vec<String> {
+    find_violations(events, false)
 }
 
-fn find(events: &[Event], chains_stay: bool) -> Vec<String> {
+fn find_violations(events: &[Event], require_chain: bool) -> Vec<String> {
     let mut writes: BTreeSet<u64> = BTreeSet::new();
     let mut acknowledged: BTreeMap<u64, (u64, Hash, Option<Hash>)> = BTreeMap::new();
-    let mut found: BTreeMap<u64, CheckCounts> = BTreeMap::new();
+    let mut counts_by_op: BTreeMap<u64, CheckCounts> = BTreeMap::new();
     let mut violations = Vec::new();
-    let destroyed: BTreeSet<(Key, u64)> = places(events).filter_map(|(_, what)| destroyed(what)).collect();
-    for (_, what) in places(events) {
-        match what {
+    let destroyed: BTreeSet<(SecretRef, u64)> = with_positions(events)
+        .filter_map(|(_, kind)| destroyed_version(kind))
+        .collect();
+    for (_, kind) in with_positions(events) {
+        match kind {
             EventKind::Called {
                 op,
                 call: Call::Write { key, version, .. },
@@ -57,9 +59,9 @@ fn find(events: &[Event], chains_stay: bool) -> Vec<String> {
                 let Some((index, expected, written)) = acknowledged.get(op) else {
                     continue;
                 };
-                let seen = found.entry(*op).or_default();
-                seen.nodes += 1;
-                seen.chains += usize::from(chain.is_some());
+                let counts = counts_by_op.entry(*op).or_default();
+                counts.nodes += 1;
+                counts.chains += usize::from(chain.is_some());
                 if !applied || chain.is_some_and(|chain| chain != *expected) {
                     violations.push(format!(
                         "node {node} has lost entry {index}, acknowledged to operation {op}"
@@ -75,13 +77,13 @@ fn find(events: &[Event], chains_stay: bool) -> Vec<String> {
     }
     // Without findings from all nodes this check would prove nothing.
     for (op, (index, ..)) in &acknowledged {
-        let seen = found.get(op).copied().unwrap_or_default();
-        if seen.nodes < usize::from(NODES) {
+        let counts = counts_by_op.get(op).copied().unwrap_or_default();
+        if counts.nodes < usize::from(NODES) {
             violations.push(format!(
                 "only {} nodes were asked for entry {index} of operation {op}",
-                seen.nodes
+                counts.nodes
             ));
-        } else if chains_stay && seen.chains == 0 {
+        } else if require_chain && counts.chains == 0 {
             violations.push(format!(
                 "no node knows the chain at {index}, acknowledged to operation {op}"
             ));
@@ -90,9 +92,10 @@ fn find(events: &[Event], chains_stay: bool) -> Vec<String> {
     violations
 }
 
-/// The version that a client tried to destroy: it may be gone, whatever the outcome.
-fn destroyed(what: &EventKind) -> Option<(Key, u64)> {
-    match what {
+/// Returns the version that a client tried to destroy in this event, if any. That version may be gone, whatever the
+/// outcome.
+fn destroyed_version(kind: &EventKind) -> Option<(SecretRef, u64)> {
+    match kind {
         EventKind::Called {
             call:
                 Call::Alter {
@@ -140,21 +143,27 @@ mod tests {
         }
     }
 
-    fn look(third: EventKind) -> Vec<String> {
-        let mut whats = written();
-        whats.extend([1, 2].map(|node| found(node, Some([3; 32]), Some([1; 32]))));
-        whats.push(third);
-        check(&history(whats))
+    fn check_with_third_node(third: EventKind) -> Vec<String> {
+        let mut events = written();
+        events.extend([1, 2].map(|node| found(node, Some([3; 32]), Some([1; 32]))));
+        events.push(third);
+        check(&history(events))
     }
 
     #[test]
     fn a_write_on_every_node_passes() {
-        assert_eq!(look(found(3, Some([3; 32]), Some([1; 32]))), Vec::<String>::new());
+        assert_eq!(
+            check_with_third_node(found(3, Some([3; 32]), Some([1; 32]))),
+            Vec::<String>::new()
+        );
     }
 
     #[test]
     fn a_node_that_took_over_a_snapshot_need_not_know_the_chain() {
-        assert_eq!(look(found(3, None, Some([1; 32]))), Vec::<String>::new());
+        assert_eq!(
+            check_with_third_node(found(3, None, Some([1; 32]))),
+            Vec::<String>::new()
+        );
     }
 
     #[test]
@@ -166,24 +175,24 @@ mod tests {
             chain: None,
             record: None,
         };
-        assert_eq!(look(behind).len(), 1);
+        assert_eq!(check_with_third_node(behind).len(), 1);
     }
 
     #[test]
     fn another_entry_at_that_index_is_found() {
-        assert_eq!(look(found(3, Some([4; 32]), Some([1; 32]))).len(), 1);
+        assert_eq!(check_with_third_node(found(3, Some([4; 32]), Some([1; 32]))).len(), 1);
     }
 
     #[test]
     fn a_missing_version_is_found() {
-        assert_eq!(look(found(3, Some([3; 32]), None)).len(), 1);
+        assert_eq!(check_with_third_node(found(3, Some([3; 32]), None)).len(), 1);
     }
 
     #[test]
     fn an_entry_whose_chain_nobody_knows_is_found() {
-        let mut whats = written();
-        whats.extend([1, 2, 3].map(|node| found(node, None, Some([1; 32]))));
-        assert_eq!(check(&history(whats)).len(), 1);
+        let mut events = written();
+        events.extend([1, 2, 3].map(|node| found(node, None, Some([1; 32]))));
+        assert_eq!(check(&history(events)).len(), 1);
     }
 
     #[test]

@@ -1,10 +1,10 @@
-//! An agent: writes, reads, deletes, undeletes and destroys versions.
+//! A simulated agent, which writes, reads, deletes, undeletes and destroys versions.
 
-use super::{OpCounter, failed};
-use crate::environment::Site;
-use crate::grants::Key;
+use super::{OpCounter, error_answer};
+use crate::environment::Environment;
+use crate::grants::SecretRef;
 use crate::history::{Answer, Call, EventKind};
-use crate::rng::Dice;
+use crate::rng::SeededRng;
 use std::sync::Arc;
 use symbolon_client::{Client, Code, Identity, Level, Opened, PutOptions, Who, v1};
 use symbolon_crypto::Hash;
@@ -13,18 +13,18 @@ use symbolon_linearizability::secret::VersionChange;
 use symbolon_wire::Message;
 use symbolon_wire::roster::Roster;
 
-/// See the module.
+/// A client that operates on secrets and records each operation in the history.
 pub(crate) struct Agent {
-    pub(crate) site: Arc<Site>,
-    /// Its number, from 1.
+    pub(crate) environment: Arc<Environment>,
+    /// The agent's number, starting at 1.
     pub(crate) agent: u16,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) dice: Dice,
+    pub(crate) rng: SeededRng,
     client: Client,
     ops: OpCounter,
 }
 
-/// How many nodes of a cluster must have confirmed a write at this level.
+/// Returns how many nodes must confirm a write at `level`.
 fn confirmations(roster: &Roster, level: Level) -> usize {
     let n = roster.nodes.len();
     let t = usize::from(roster.threshold);
@@ -36,52 +36,65 @@ fn confirmations(roster: &Roster, level: Level) -> usize {
 }
 
 impl Agent {
-    pub(crate) fn new(site: Arc<Site>, agent: u16, identity: Arc<Identity>, client: Client, ops: OpCounter) -> Self {
-        let dice = Dice::new(site.seed, &format!("agent {agent}"));
+    pub(crate) fn new(
+        environment: Arc<Environment>,
+        agent: u16,
+        identity: Arc<Identity>,
+        client: Client,
+        ops: OpCounter,
+    ) -> Self {
+        let rng = SeededRng::new(environment.seed, &format!("agent {agent}"));
         Self {
-            site,
+            environment,
             agent,
             identity,
-            dice,
+            rng,
             client,
             ops,
         }
     }
 
-    /// Its client, for what is not recorded.
+    /// Returns the agent's client, for operations that should not be recorded in the history.
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Records the start of an operation.
-    fn call(&self, call: Call) -> u64 {
+    /// Records the start of an operation, and returns the operation's number.
+    fn call(&self, record_call: Call) -> u64 {
         let (op, agent) = (self.ops.next(), self.agent);
-        self.site.recorder.note(EventKind::Called { op, agent, call });
+        self.environment.recorder.record(EventKind::Called {
+            op,
+            agent,
+            call: record_call,
+        });
         op
     }
 
-    fn answer(&self, op: u64, answer: Answer) {
-        self.site.recorder.note(EventKind::Answered { op, answer });
+    fn answer(&self, op: u64, record_answer: Answer) {
+        self.environment.recorder.record(EventKind::Answered {
+            op,
+            answer: record_answer,
+        });
     }
 
     /// Writes a new version at a level. Returns whether it was acknowledged.
-    pub(crate) async fn put(&mut self, key: Key, level: Level) -> bool {
-        self.put_for(key, level, 0).await
+    pub(crate) async fn put(&mut self, key: SecretRef, level: Level) -> bool {
+        self.put_with_ttl(key, level, 0).await
     }
 
     /// Like [`Agent::put`], but the version expires after `ttl_ms` of log time, unless that is 0.
-    pub(crate) async fn put_for(&mut self, key: Key, level: Level, ttl_ms: u64) -> bool {
+    pub(crate) async fn put_with_ttl(&mut self, key: SecretRef, level: Level, ttl_ms: u64) -> bool {
         let Ok(latest) = self.client.latest_version(&key.path()).await else {
             return false;
         };
         let version = latest + 1;
-        let noise = hex::encode(self.dice.bytes::<8>());
+        let noise = hex::encode(self.rng.bytes::<8>());
         let value = format!("{} {version} by {}: {noise}", key.path(), self.agent);
         let op = self.call(Call::Write {
             key,
             version,
             value: sha256(value.as_bytes()),
-            confirmed_by: confirmations(&self.site.roster, level),
+            confirmed_by: confirmations(&self.environment.roster, level),
         });
         let options = PutOptions {
             ttl_ms,
@@ -100,7 +113,7 @@ impl Agent {
                 "a write of version {version} was acknowledged as {}",
                 put.version
             )),
-            Err(error) => failed(&error),
+            Err(error) => error_answer(&error),
         };
         let done = matches!(answer, Answer::Done { .. });
         self.answer(op, answer);
@@ -108,7 +121,7 @@ impl Agent {
     }
 
     /// Reads the latest version.
-    pub(crate) async fn read(&mut self, key: Key) {
+    pub(crate) async fn read(&mut self, key: SecretRef) {
         let op = self.call(Call::Read(key));
         let read = self.client.get(&key.path(), None, "simulation").await;
         let culprits = match &read {
@@ -119,33 +132,35 @@ impl Agent {
             Who::Node(node) => Some((node, culprit.what.to_string())),
             Who::Author(_) => None,
         });
-        let named: Vec<(u16, String)> = nodes.collect();
-        let liar_is_named = named.iter().any(|(node, _)| self.site.liar(*node).is_some());
+        let reported: Vec<(u16, String)> = nodes.collect();
+        let liar_is_reported = reported.iter().any(|(node, _)| self.environment.liar(*node).is_some());
         let answer = match read {
             // Two nodes are left, and they contradict each other: the client shows both.
-            Err(error) if error.code == Code::Diverged && liar_is_named => {
+            Err(error) if error.code == Code::Diverged && liar_is_reported => {
                 return self.answer(op, Answer::Failed(error.code));
             }
-            Ok(opened) => value(&opened).unwrap_or_else(|| Answer::Wrong("a value without a receipt".to_owned())),
+            Ok(opened) => {
+                value_answer(&opened).unwrap_or_else(|| Answer::Wrong("a value without a receipt".to_owned()))
+            }
             Err(error) if error.code == Code::NotFound => Answer::Nothing,
-            // The client has named the liar, and could not go on without it.
-            Err(error) if error.code == Code::NodeAtFault && liar_is_named => Answer::Failed(error.code),
-            Err(error) => failed(&error),
+            // The client has reported the liar, and could not continue without it.
+            Err(error) if error.code == Code::NodeAtFault && liar_is_reported => Answer::Failed(error.code),
+            Err(error) => error_answer(&error),
         };
-        for (node, what) in named {
-            self.site.recorder.note(EventKind::Named { node, what });
+        for (node, what) in reported {
+            self.environment.recorder.record(EventKind::Named { node, what });
         }
         self.answer(op, answer);
     }
 
     /// Deletes, undeletes or destroys the latest version or the one before it.
-    pub(crate) async fn alter(&mut self, key: Key) {
+    pub(crate) async fn alter(&mut self, key: SecretRef) {
         let latest = match self.client.latest_version(&key.path()).await {
             Ok(latest) if latest > 0 => latest,
             _ => return,
         };
-        let version = latest - u64::from(latest > 1 && self.dice.percent(30));
-        let alteration = match self.dice.between((0, 9)) {
+        let version = latest - u64::from(latest > 1 && self.rng.percent(30));
+        let alteration = match self.rng.between((0, 9)) {
             0..=4 => VersionChange::Delete,
             5..=8 => VersionChange::Undelete,
             _ => VersionChange::Destroy,
@@ -156,24 +171,24 @@ impl Agent {
             version,
         });
         let (path, versions) = (key.path(), [version]);
-        let altered = match alteration {
+        let result = match alteration {
             VersionChange::Delete => self.client.delete(&path, &versions).await,
             VersionChange::Undelete => self.client.undelete(&path, &versions).await,
             VersionChange::Destroy => self.client.destroy(&path, &versions).await,
         };
-        let answer = match altered {
+        let answer = match result {
             Ok(done) => Answer::Done {
                 index: done.index,
                 chain: done.chain,
                 record: None,
             },
-            Err(error) => failed(&error),
+            Err(error) => error_answer(&error),
         };
         self.answer(op, answer);
     }
 }
 
-fn value(opened: &Opened) -> Option<Answer> {
+fn value_answer(opened: &Opened) -> Option<Answer> {
     let reply = v1::ReadReply::decode(opened.receipts.first()?.reply.clone()).ok()?;
     Some(Answer::Value {
         version: opened.version,

@@ -1,6 +1,6 @@
-//! Asks one node: clients ask several, and some scenarios are about one.
+//! Sends requests to a single node. Real clients ask several nodes, but some scenarios need the answer of one.
 
-use crate::environment::Site;
+use crate::environment::Environment;
 use crate::net::{IncomingRequest, NoAnswer, Party};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use symbolon_crypto::Hash;
 use symbolon_wire::reply::{ReleasedFragment, decode_response};
 use symbolon_wire::v1::response;
 
-/// Asks as one client.
+/// A minimal client that sends raw requests to one node at a time, under a given identity.
 #[derive(Clone)]
 pub(crate) struct Probe {
-    pub(crate) site: Arc<Site>,
+    pub(crate) environment: Arc<Environment>,
     client: u16,
     key: Hash,
 }
@@ -22,16 +22,21 @@ pub(crate) struct Probe {
 type Response = (response::Result, Option<ReleasedFragment>);
 
 impl Probe {
-    pub(crate) fn new(site: Arc<Site>, client: u16, identity: &Identity) -> Self {
+    pub(crate) fn new(environment: Arc<Environment>, client: u16, identity: &Identity) -> Self {
         let key = *identity.fingerprint();
-        Self { site, client, key }
+        Self {
+            environment,
+            client,
+            key,
+        }
     }
 
-    /// An answer that does not parse counts as [`NoAnswer::Broken`].
-    pub(crate) async fn ask(&self, node: u16, bytes: Bytes, within: Duration) -> Result<Response, NoAnswer> {
-        let asked = IncomingRequest::Client { key: self.key, bytes };
+    /// Sends an encoded request to `node` and decodes the answer. An answer that does not parse counts as
+    /// [`NoAnswer::Broken`].
+    pub(crate) async fn ask(&self, node: u16, bytes: Bytes, timeout: Duration) -> Result<Response, NoAnswer> {
+        let request = IncomingRequest::Client { key: self.key, bytes };
         let from = Party::Client(self.client);
-        let answer = self.site.net.ask(from, node, asked, within).await?;
+        let answer = self.environment.net.ask(from, node, request, timeout).await?;
         let (response, fragment) = decode_response(answer.to_vec()).map_err(|_| NoAnswer::Broken)?;
         Ok((response.result.ok_or(NoAnswer::Broken)?, fragment))
     }

@@ -1,11 +1,11 @@
-//! New machines take the places of lost nodes: what `symbolon node replace`, `symbolon operator override` and
-//! `symbolon-node` do on a machine that joins.
+//! Replaces lost nodes with new machines. It simulates `symbolon node replace`, `symbolon operator override`, and
+//! `symbolon-node` on a machine that joins.
 
 use super::Operator;
 use crate::cluster::Cluster;
 use crate::environment::spare_address;
-use crate::limits::{COMMAND_LIFE, SUBMIT_WITHIN};
-use crate::world::stranger;
+use crate::limits::{COMMAND_TTL, SUBMIT_TIMEOUT};
+use crate::world::unregistered_identity;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,40 +13,41 @@ use symbolon_client::{Client, Endpoint, Identity, Options};
 use symbolon_crypto::provider::AwsLc;
 use symbolon_crypto::sealing::SealingKeyPair;
 use symbolon_crypto::secret::Secret;
-use symbolon_node_core::succession::learn;
+use symbolon_node_core::succession::store_learned_rosters;
 use symbolon_wire::Message;
 use symbolon_wire::roster::{Node, Roster};
 use symbolon_wire::rosters::Rosters;
 use symbolon_wire::statements::{roster_hash, roster_signature};
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// How often operators and new machines ask how far it is.
-const EVERY: Duration = Duration::from_secs(1);
+/// How often operators and new machines poll the progress of a replacement.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Operator {
-    /// Puts the machines `joining` in the place of the nodes `lost`. Returns once the roster with them is in force and they start.
+    /// Replaces the nodes `lost` with the machines `joining`. Returns once the new roster is active and the new nodes
+    /// have been started.
     pub(crate) async fn replace(&self, cluster: &Arc<Cluster>, lost: &[u16], joining: &[u16]) {
-        let waiting = joining.iter().map(|node| {
+        let join_tasks = joining.iter().map(|node| {
             let joined = join(Arc::clone(cluster), *node, self.client.endpoint());
             tokio::spawn(joined)
         });
-        let waiting: Vec<_> = waiting.collect();
+        let join_tasks: Vec<_> = join_tasks.collect();
         let mut step = None;
         let has_all = |roster: &Roster| joining.iter().all(|node| roster.node(*node).is_some());
         while !has_all(self.client.roster()) {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let signed = matches!(self.client.successor().await, Ok(Some(next)) if has_all(&next));
             // With this answer, the client may have learned that the change is done.
             if has_all(self.client.roster()) {
                 break;
             }
-            let given_up = lost.iter().filter(|node| signed || cluster.burnt().contains(node));
-            self.go_on_without(given_up.copied().collect()).await;
+            let given_up = lost.iter().filter(|node| signed || cluster.destroyed().contains(node));
+            self.continue_without(given_up.copied().collect()).await;
             if signed {
                 continue;
             }
             if step.is_none() {
-                step = self.draft(cluster, lost, joining);
+                step = self.draft_roster(cluster, lost, joining);
             }
             if let Some(drafted) = &step
                 && self.client.propose_successor(drafted.clone()).await.is_err()
@@ -54,9 +55,9 @@ impl Operator {
                 step = None;
             }
         }
-        for joined in waiting {
+        for task in join_tasks {
             // A panic shows in the end: the node is not there.
-            let _ = joined.await;
+            let _ = task.await;
         }
         cluster.replace(lost, joining);
         for node in joining {
@@ -64,26 +65,26 @@ impl Operator {
         }
     }
 
-    /// The next roster, signed by all operators. Each new machine is in the region of the node that it replaces.
-    fn draft(&self, cluster: &Cluster, lost: &[u16], joining: &[u16]) -> Option<v1::RosterStep> {
+    /// Builds the next roster, signed by all operators. Each new machine is in the region of the node that it replaces.
+    fn draft_roster(&self, cluster: &Cluster, lost: &[u16], joining: &[u16]) -> Option<v1::RosterStep> {
         let roster = self.client.roster();
-        let places = lost.iter().filter_map(|node| roster.node(*node));
-        let entries = places.zip(joining).filter_map(|(place, node)| {
+        let lost_nodes = lost.iter().filter_map(|node| roster.node(*node));
+        let entries = lost_nodes.zip(joining).filter_map(|(lost_node, node)| {
             let machine = cluster.machines.get(node)?;
             let sealing = SealingKeyPair::from_seed(&Secret::fill(|seed: &mut [u8; 32]| *seed = machine.seed));
             Some(v1::RosterNode {
                 index: (*node).into(),
                 identity_key: machine.identity.verifying_key().spki().to_vec().into(),
                 sealing_key: sealing.public_key().to_bytes().to_vec().into(),
-                region: place.region.clone(),
+                region: lost_node.region.clone(),
                 address: spare_address(*node),
             })
         });
         let staying = roster.nodes.iter().filter(|node| !lost.contains(&node.index));
         let nodes = staying.map(Node::to_message).chain(entries).collect();
-        let known = Rosters::known(self.client.rosters(), self.client.endpoint().genesis(), &AwsLc).ok()?;
+        let rosters = Rosters::known(self.client.rosters(), self.client.endpoint().genesis(), &AwsLc).ok()?;
         // The operators stay the same throughout a run.
-        let body = known.next_body(nodes, known.operators(), self.client.now_ms());
+        let body = rosters.next_body(nodes, rosters.operators(), self.client.now_ms());
         let body = Bytes::from(body.encode_to_vec());
         let statement = roster_signature(&roster_hash(&body));
         let signed = self.identities.iter().map(|identity| {
@@ -103,8 +104,8 @@ impl Operator {
         })
     }
 
-    /// Lets restarted nodes go on without those that are lost.
-    async fn go_on_without(&self, lost: Vec<u16>) {
+    /// Lets restarted nodes continue without the nodes in `lost`.
+    async fn continue_without(&self, lost: Vec<u16>) {
         let answers = self.client.status().await;
         let booting = answers.iter().filter_map(|(node, answer)| {
             let status = answer.as_ref().ok().filter(|status| status.state == "booting")?;
@@ -119,7 +120,7 @@ impl Operator {
         }
         let without = lost.into_iter().map(u32::from).collect();
         let payload = Payload::GoOn(v1::GoOn { without, boots });
-        let mut command = self.client.build_command(payload, COMMAND_LIFE);
+        let mut command = self.client.build_command(payload, COMMAND_TTL);
         let signed = self
             .identities
             .iter()
@@ -131,18 +132,19 @@ impl Operator {
     }
 }
 
-/// A new machine asks the cluster, signs the roster that names it, and returns once that is in force.
+/// Joins the cluster as a new machine: signs the roster that names the machine, and returns once that roster is active.
 async fn join(cluster: Arc<Cluster>, node: u16, endpoint: Endpoint) {
-    let Ok(identity) = stranger(cluster.site.seed, node) else {
+    let Ok(identity) = unregistered_identity(cluster.environment.seed, node) else {
         return;
     };
-    while !ask(&cluster, node, &endpoint, &identity).await.unwrap_or(false) {
-        tokio::time::sleep(EVERY).await;
+    while !try_join(&cluster, node, &endpoint, &identity).await.unwrap_or(false) {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether the roster in force names the machine, which then knows all rosters.
-async fn ask(
+/// Makes one attempt to join. If the active roster names the machine, stores all rosters on it and returns true.
+/// Otherwise signs the proposed roster if that names the machine.
+async fn try_join(
     cluster: &Cluster,
     node: u16,
     endpoint: &Endpoint,
@@ -152,14 +154,14 @@ async fn ask(
         return Ok(false);
     };
     let options = Options {
-        write_within: SUBMIT_WITHIN,
+        write_within: SUBMIT_TIMEOUT,
         ..Options::default()
     };
     let client = Client::connect(endpoint.clone(), None, Arc::clone(identity), options).await?;
-    let known = Rosters::known(client.rosters(), endpoint.genesis(), &AwsLc)?;
-    if known.newest().node(node).is_some() {
-        let store = machine.open(&cluster.site)?;
-        return Ok(learn(&store, &cluster.site.succession.rosters, known.steps()).await?);
+    let rosters = Rosters::known(client.rosters(), endpoint.genesis(), &AwsLc)?;
+    if rosters.newest().node(node).is_some() {
+        let store = machine.open_store(&cluster.environment)?;
+        return Ok(store_learned_rosters(&store, &cluster.environment.succession.rosters, rosters.steps()).await?);
     }
     if let Some(next) = client.successor().await?
         && next.node(node).is_some()
