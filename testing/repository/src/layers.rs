@@ -10,6 +10,7 @@ use crate::Finding;
 const LAYERS: &[&str] = &[
     "benches",
     "softhsm-tests",
+    "testing/boot-model",
     "testing/cluster",
     "testing/fuzz",
     "testing/repository",
