@@ -2,7 +2,9 @@
 //! their tokens.
 
 use crate::common::writers::{self, Writers};
-use crate::common::{number_from_env, retry_transient, shared, start_cluster, start_cluster_with, wait_until};
+use crate::common::{
+    number_from_env, retry_transient, shared, start_busy_cluster, start_cluster, start_cluster_with, wait_until,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -243,7 +245,7 @@ async fn a_cluster_that_was_stopped_whole_comes_back_with_everything() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_9_under_load_loses_no_acknowledged_write_and_every_audit_log_verifies() {
-    let mut run = start_cluster().await;
+    let mut run = start_busy_cluster(Spec::default()).await;
     let writers = Writers::start(&run.writer, 8);
     for kill in 0..number_from_env("SYMBOLON_KILLS", 20_usize) {
         let before = writers.write_count.load(Ordering::Relaxed);
@@ -453,7 +455,7 @@ async fn operators_let_a_restarted_node_go_on_without_a_lost_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_reads_with_restarts_slow_nodes_and_new_versions_blame_no_honest_node() {
     const READS: u64 = 10_000;
-    let mut run = start_cluster().await;
+    let mut run = start_busy_cluster(Spec::default()).await;
     for number in 0..5 {
         run.writer
             .put(&format!("prod/load/0-{number}"), b"first", PutOptions::default())

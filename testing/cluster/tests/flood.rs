@@ -5,7 +5,7 @@ use crate::common::flooding::{
     retry_until_served,
 };
 use crate::common::{
-    RunningCluster, lossy, number_from_env, registered_identity, start_cluster, tls_config, unregistered_identity,
+    RunningCluster, lossy, number_from_env, registered_identity, start_busy_cluster, tls_config, unregistered_identity,
     wait_until,
 };
 use quinn::crypto::rustls::QuicClientConfig;
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use symbolon_client::PutOptions;
+use symbolon_devcluster::Spec;
 use symbolon_wire::frame::{ALPN_CLIENT, server_name};
 use symbolon_wire::limits::STRANGER_REQUEST_BYTES_MAX;
 use tokio::task::JoinSet;
@@ -62,7 +63,7 @@ async fn hold_streams_open(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfinished_requests_of_strangers_take_bounded_memory_and_agents_are_served() {
-    let mut run = start_cluster().await;
+    let mut run = start_busy_cluster(Spec::default()).await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     run.reader.get("prod/key", None, "").await.unwrap();
     let before = resident_kib(&mut run, 1);
@@ -172,7 +173,7 @@ impl Flood {
 /// Floods node 1 from `addresses` until at least `min_connections` unregistered clients have connected. Checks that
 /// agents can connect and read meanwhile, and that a killed node rejoins, which needs an answer from node 1.
 async fn check_service_during_flood(min_connections: usize, addresses: &[String]) {
-    let mut run = start_cluster().await;
+    let mut run = start_busy_cluster(Spec::default()).await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     let memory = MemoryBaseline::measure(&mut run, 1);
     let agent = quic_config(&run, registered_identity(&run, "reader"));
@@ -252,7 +253,7 @@ const ABANDONED_HANDSHAKES: usize = 1_500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handshakes_that_are_left_half_done_keep_nobody_out() {
-    let mut run = start_cluster().await;
+    let mut run = start_busy_cluster(Spec::default()).await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     let memory = MemoryBaseline::measure(&mut run, 1);
     let node = first_node_address(&run);

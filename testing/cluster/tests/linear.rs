@@ -1,14 +1,14 @@
 //! Checks that the history which clients of real processes observe is linearizable. It covers reads, writes, deletions
 //! and permission changes, while nodes are killed and paused.
 
-use crate::common::{POLICIES, RunningCluster, number_from_env, shared, start_cluster};
+use crate::common::{POLICIES, RunningCluster, number_from_env, shared, start_busy_cluster};
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use symbolon_client::{Client, Code, Error, Options, PutOptions, v1};
 use symbolon_crypto::enc::sha256;
-use symbolon_devcluster::AgentSpec;
+use symbolon_devcluster::{AgentSpec, Spec};
 use symbolon_linearizability::secret::{Answer, Call, Secret, VersionChange};
 use symbolon_linearizability::{Operation, check};
 
@@ -246,7 +246,7 @@ async fn inject_faults(run: &mut RunningCluster, history: &History, operations: 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_clients_of_real_processes_saw_is_linearizable() {
-    let mut run = start_cluster().await;
+    let mut run = start_busy_cluster(Spec::default()).await;
     let agent_spec = AgentSpec::new("fickle", &["fickle"]);
     let identity = run.cluster.register_agent(&run.operator, agent_spec).await.unwrap();
     let intermittent_reader = Arc::new(run.cluster.client(identity, Options::default()).await.unwrap());

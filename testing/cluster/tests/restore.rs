@@ -1,6 +1,6 @@
 //! Restores real nodes from a backup, with the program's own commands (docs/operations/backup.md).
 
-use crate::common::{RunningCluster, retry_transient, start_cluster, start_cluster_with, wait_until};
+use crate::common::{RunningCluster, retry_transient, start_busy_cluster, start_cluster, wait_until};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -179,7 +179,7 @@ async fn a_restored_node_regains_thousands_of_lost_fragments_from_the_others() {
         snapshot_entries: Some(WRITES_AFTER_BACKUP - 100),
         ..Spec::default()
     };
-    let mut run = start_cluster_with(spec).await;
+    let mut run = start_busy_cluster(spec).await;
     put(&run, "prod/before", "before").await;
     run.cluster.stop(RESTORED).await.unwrap();
     backup(&run, RESTORED);

@@ -3,11 +3,12 @@
 //! that was revoked meanwhile.
 
 use crate::common::writers::{self, Writers};
-use crate::common::{RunningCluster, shared, start_cluster, wait_until};
+use crate::common::{RunningCluster, shared, start_busy_cluster, start_cluster, wait_until};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use symbolon_client::{AuditRange, PutOptions};
+use symbolon_devcluster::Spec;
 use symbolon_wire::Code;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,7 +68,7 @@ async fn a_leader_stopped_in_the_middle_of_writes_loses_none_that_was_acknowledg
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_stopped_in_the_middle_of_reads_delays_them_little_and_answers_none_from_its_old_state() {
-    let mut run = start_cluster().await;
+    let mut run = start_busy_cluster(Spec::default()).await;
     run.writer.put("prod/key", b"0", PutOptions::default()).await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
     let newest = Arc::new(AtomicU64::new(1));

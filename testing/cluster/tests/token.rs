@@ -1,12 +1,13 @@
 //! Tests real nodes whose HSM tokens stall, return wrong results, disappear and come back. A PKCS#11 module in front of
 //! SoftHSM's misbehaves on request (`testing/fault-injection/shims/token.c`).
 
-use crate::common::{RunningCluster, retry_transient, shared, start_cluster, wait_until};
+use crate::common::{RunningCluster, retry_transient, shared, start_busy_cluster, wait_until};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use symbolon_client::PutOptions;
+use symbolon_devcluster::Spec;
 use symbolon_fault_injection::{TokenFault, TokenShim};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,7 +23,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Starts a cluster in which one node, the first leader, has the fault-injecting module in front of its token. Returns
 /// the cluster, that node and the shim.
 async fn start_with_token_shim() -> (RunningCluster, u16, TokenShim) {
-    let mut run = start_cluster().await;
+    let mut run = start_busy_cluster(Spec::default()).await;
     run.writer.put("prod/key", b"x", PutOptions::default()).await.unwrap();
     let node = run.cluster.leader(&run.operator).await.unwrap();
     run.cluster.stop(node).await.unwrap();

@@ -3,7 +3,7 @@
 //! version three before it.
 
 use crate::common::writers::{self, Writers};
-use crate::common::{RunningCluster, shared, start_cluster_with, wait_until};
+use crate::common::{RunningCluster, shared, start_busy_cluster, wait_until};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ async fn start() -> RunningCluster {
         snapshot_entries: Some(50),
         ..Spec::default()
     };
-    start_cluster_with(spec).await
+    start_busy_cluster(spec).await
 }
 
 /// Returns the status of each node that answers.

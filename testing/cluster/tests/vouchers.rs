@@ -66,8 +66,8 @@ async fn a_voucher_proves_only_what_t_nodes_have_signed() {
     assert!(unsigned > 0);
 }
 
-#[test]
-fn seeded_bugs_are_found() {
-    let _cluster_guard = crate::common::CLUSTER_LOCK.blocking_lock();
+#[tokio::test]
+async fn seeded_bugs_are_found() {
+    let _permit = crate::common::CLUSTER_PERMITS.acquire().await.unwrap();
     symbolon_sabotage::caught_in(file!());
 }

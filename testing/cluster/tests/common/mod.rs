@@ -1,4 +1,4 @@
-//! The setup for all end-to-end tests. It runs one cluster at a time, of real processes with real SoftHSM tokens.
+//! The setup for all end-to-end tests: clusters of real processes with real SoftHSM tokens.
 #![allow(
     dead_code,
     unreachable_pub,
@@ -22,11 +22,14 @@ use symbolon_crypto::sign::SigningKey;
 use symbolon_devcluster::{AgentSpec, Cluster, Spec};
 use symbolon_wire::tls;
 use tempfile::TempDir;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The lock that allows only one cluster at a time, because the machine has two cores and the tests assert measured
-/// figures.
-pub static CLUSTER_LOCK: Mutex<()> = Mutex::const_new(());
+/// Limits the clusters that run concurrently, so that two cores are enough for their nodes to answer in time. A cluster
+/// that mostly waits takes one permit, and a cluster under load takes [`BUSY_PERMITS`].
+pub static CLUSTER_PERMITS: Semaphore = Semaphore::const_new(3);
+
+/// The permits that a cluster under load takes. They are more than half, so that two such clusters never run together.
+const BUSY_PERMITS: u32 = 2;
 
 /// Policies that allow the groups `writers` and `operators` every action, and let `readers` read below `prod`.
 pub const POLICIES: &str = r#"@id("writers") permit(principal in Group::"writers", action, resource);
@@ -45,7 +48,7 @@ pub struct RunningCluster {
     /// A client for an agent in the group `readers`.
     pub reader: Client,
     directory: TempDir,
-    _cluster_guard: MutexGuard<'static, ()>,
+    _permit: SemaphorePermit<'static>,
 }
 
 /// Starts a cluster of three nodes, sets the policies, and registers two agents.
@@ -55,7 +58,15 @@ pub async fn start_cluster() -> RunningCluster {
 
 /// Starts a cluster as [`start_cluster`] does, with the settings in `spec`.
 pub async fn start_cluster_with(spec: Spec) -> RunningCluster {
-    let guard = CLUSTER_LOCK.lock().await;
+    start(spec, CLUSTER_PERMITS.acquire().await.unwrap()).await
+}
+
+/// Starts a cluster as [`start_cluster_with`] does, for a test that keeps a processor busy.
+pub async fn start_busy_cluster(spec: Spec) -> RunningCluster {
+    start(spec, CLUSTER_PERMITS.acquire_many(BUSY_PERMITS).await.unwrap()).await
+}
+
+async fn start(spec: Spec, permit: SemaphorePermit<'static>) -> RunningCluster {
     let directory = tempfile::Builder::new().prefix("symbolon-e2e").tempdir().unwrap();
     let mut cluster = Cluster::create(directory.path().join("cluster"), spec).await.unwrap();
     cluster.start_all(Duration::from_secs(60)).await.unwrap();
@@ -86,7 +97,7 @@ pub async fn start_cluster_with(spec: Spec) -> RunningCluster {
         writer,
         reader,
         directory,
-        _cluster_guard: guard,
+        _permit: permit,
     }
 }
 
