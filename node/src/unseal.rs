@@ -369,7 +369,7 @@ impl Unsealing {
         operators: Option<&Operators>,
     ) -> v1::UnsealReply {
         let adopt_result = match &request.keys {
-            Some(keys) => self.adopt(keys, operators),
+            Some(keys) => self.adopt_from_operator(keys, operators),
             None => Ok(()),
         };
         let rejection = adopt_result
@@ -426,7 +426,7 @@ impl Unsealing {
     }
 
     /// Accepts new unseal keys from an operator, if the node is unsealed.
-    fn adopt(&self, message: &v1::UnsealKeys, operators: Option<&Operators>) -> Result<(), v1::Error> {
+    fn adopt_from_operator(&self, message: &v1::UnsealKeys, operators: Option<&Operators>) -> Result<(), v1::Error> {
         let Some(operators) = operators else {
             let message = "the node is sealed: it accepts new keys only after it is unsealed";
             return Err(error(Code::Sealed, message, "symbolon ceremony unseal"));

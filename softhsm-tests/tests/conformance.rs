@@ -19,7 +19,7 @@ macro_rules! properties {
                 #[test]
                 fn $property() {
                     super::in_own_process(concat!("softhsm::", stringify!($property)), |softhsm| {
-                        super::conformance::$property(&softhsm.root("conformance"));
+                        super::conformance::$property(&softhsm.create_and_open("conformance"));
                     });
                 }
             )*

@@ -92,7 +92,7 @@ pub enum ClusterError {
         log: String,
     },
     /// A node did not become ready in time.
-    #[error("after {} s node {node} is not ready ({last_response}); the end of its log:\n{log}", within.as_secs())]
+    #[error("after {} s node {node} is not ready ({last_response}); the end of its log:\n{log}", timeout.as_secs())]
     NotReady {
         /// The node.
         node: u16,

@@ -31,7 +31,7 @@ const DEFAULT_MODULE_PATHS: [&str; 6] = [
 #[error(
     "SoftHSM is not installed: no libsofthsm2.so in {}. \
      Install it with `apt-get install softhsm2`, or name the file in {MODULE_VARIABLE}",
-    join_paths(looked_at)
+    join_paths(searched_paths)
 )]
 pub struct NotInstalled {
     /// The paths that were searched.

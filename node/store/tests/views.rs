@@ -121,7 +121,7 @@ fn readers_beside_a_writer_see_whole_commits_and_none_go_back() {
         writer_done.store(true, Ordering::Relaxed);
         readers.map(|reader| reader.join().unwrap())
     });
-    assert!(commits_seen.iter().all(|count| *count > 0), "{count:?}");
+    assert!(commits_seen.iter().all(|count| *count > 0), "{commits_seen:?}");
 }
 
 #[test]

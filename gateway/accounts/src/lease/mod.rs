@@ -121,7 +121,7 @@ pub trait Leases {
     }
 
     /// Terminates an account's sessions on this server.
-    async fn terminate_sessions(&mut self, account: &Account) -> Result<(), AccountError>;
+    async fn disconnect(&mut self, account: &Account) -> Result<(), AccountError>;
 
     /// Transfers the objects that a locked account owns to the role's account.
     async fn transfer_objects(&mut self, _: &Account) -> Result<(), AccountError> {
@@ -256,7 +256,7 @@ impl LeaseSession {
             };
             if account.sessions > 0 {
                 last_result = last_result.and(self.server.acquire_terminate_privilege(&account).await);
-                last_result = last_result.and(self.server.terminate_sessions(&account).await);
+                last_result = last_result.and(self.server.disconnect(&account).await);
             }
             if attempt > 0 {
                 sleep(BACKOFF_STEP * attempt).await;
@@ -306,7 +306,7 @@ impl LeaseSession {
             self.server.acquire_terminate_privilege(replica_account).await?;
             // The privilege reaches the replica a moment later.
             let mut attempt = 0;
-            while let Err(error) = replica.server.terminate_sessions(replica_account).await {
+            while let Err(error) = replica.server.disconnect(replica_account).await {
                 attempt += 1;
                 if attempt == ATTEMPTS_MAX {
                     return Err(error);

@@ -239,7 +239,7 @@ impl Leases for Mysql {
         .await
     }
 
-    async fn terminate_sessions(&mut self, account: &Account) -> Result<(), AccountError> {
+    async fn disconnect(&mut self, account: &Account) -> Result<(), AccountError> {
         match self.kill_sessions(&account.name).await {
             // On managed servers, nobody may grant that privilege. So the account terminates its own sessions, with a
             // password that only we know.

@@ -160,8 +160,8 @@ impl Leases for Postgres {
             .await
     }
 
-    async fn terminate_sessions(&mut self, account: &Account) -> Result<(), AccountError> {
-        self.terminate_sessions(&account.name).await
+    async fn disconnect(&mut self, account: &Account) -> Result<(), AccountError> {
+        self.terminate_backends(&account.name).await
     }
 
     async fn remove(&mut self, account: &Account) -> Result<(), AccountError> {

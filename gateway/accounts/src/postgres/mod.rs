@@ -119,7 +119,7 @@ impl Postgres {
         self.with_timeout(self.client.query_typed(query, &[])).await
     }
 
-    async fn terminate_sessions(&self, account: &str) -> Result<(), AccountError> {
+    async fn terminate_backends(&self, account: &str) -> Result<(), AccountError> {
         let account = escape_literal(account);
         self.run(&format!(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = {account}"
@@ -252,7 +252,7 @@ impl Server for Postgres {
     }
 
     async fn terminate_sessions(&mut self, account: &str, _: &Password) -> Result<(), AccountError> {
-        self.terminate_sessions(account).await
+        self.terminate_backends(account).await
     }
 
     async fn revoke_access(&mut self, account: &str, password: &Password) -> Result<(), AccountError> {

@@ -139,7 +139,7 @@ impl Leases for Redis {
         self.apply_rules(account, &rules).await
     }
 
-    async fn terminate_sessions(&mut self, account: &Account) -> Result<(), AccountError> {
+    async fn disconnect(&mut self, account: &Account) -> Result<(), AccountError> {
         self.query(cmd("CLIENT").arg("KILL").arg("USER").arg(&account.name))
             .await
     }
