@@ -3,7 +3,7 @@
 
 use crate::memcheck::Report;
 
-/// One exception.
+/// A branch on secret data that is allowed, with its reason.
 pub(crate) struct Allowed {
     pub(crate) case: &'static str,
     /// Must occur in one of the innermost [`FRAMES`] frames; with the prefix `^`, in the innermost one.
@@ -46,7 +46,7 @@ const fn allow(case: &'static str, frame: &'static str, why: &'static str) -> Al
     Allowed { case, frame, why }
 }
 
-/// The exception that allows this report, if one does. Only branches can be allowed, as an address reveals more than
+/// Returns the index of the exception that allows this report. Only branches can be allowed: an address reveals more than
 /// one bit.
 pub(crate) fn of(case: &str, report: &Report) -> Option<usize> {
     let stands = |frame: &str| match frame.strip_prefix('^') {

@@ -99,7 +99,7 @@ fn rng() -> ChaCha20Rng {
     ChaCha20Rng::seed_from_u64(1)
 }
 
-/// A secret with these bytes, which memcheck treats as undefined.
+/// Returns a secret with these bytes, which memcheck treats as undefined.
 fn secret<const N: usize>(bytes: [u8; N]) -> Secret<N> {
     Secret::fill(|place: &mut [u8; N]| {
         *place = bytes;
@@ -153,7 +153,7 @@ fn split(aead: &impl Aead) {
     black_box(dealt.expect("a deal"));
 }
 
-/// A dealing without any marked secrets, for the operations that read one.
+/// Returns a dealing without any marked secrets, for the operations that read one.
 fn dealt(session: &SealingSession) -> Dealt {
     deal(
         &Portable,
@@ -187,7 +187,7 @@ fn with_dealing<T>(dealt: &Dealt, key_commitment: &[u8; 32], then: impl FnOnce(&
     then(&Dealing::parse(&value, WRITE.author, &sharing, &unchecked).expect("an honest dealing"))
 }
 
-/// The fragments of nodes 1 and 2, marked as secret.
+/// Returns the fragments of nodes 1 and 2, marked as secret.
 fn fragments(dealt: &Dealt, session: &SealingSession) -> Vec<Fragment> {
     let places = pairs()
         .into_iter()

@@ -29,7 +29,7 @@ fn request(number: u64, address: u64, length: u64) -> u64 {
     answer
 }
 
-/// Whether the program runs under valgrind.
+/// Returns whether the program runs under valgrind.
 pub(crate) fn watched() -> bool {
     request(RUNNING_ON_VALGRIND, 0, 0) != 0
 }

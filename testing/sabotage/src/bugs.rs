@@ -89,7 +89,7 @@ bugs! {
     "Two keys of one person count as two approvals."
     ApproverCountsTwice "approver-counts-twice" at "node/state/src/approvals.rs" breaks "the claims about approvals"
         Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
-    "An approval counts after its end."
+    "An approval is still valid after it expires."
     ApprovalNeverEnds "approval-never-ends" at "node/state/src/approvals.rs" breaks "the claims about approvals"
         Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
     "Suspending an approver lifts that approver's refusal."
@@ -107,7 +107,7 @@ bugs! {
     "One operator shortens a suspension."
     SuspensionShortened "suspension-shortened" at "node/state/src/suspensions.rs" breaks "the claims about approvals"
         Fails "node/custody/tests/approvals.rs" "approvals::a_value_is_released_exactly_as_approvals_and_suspensions_say";
-    "People are registered before all nodes know them."
+    "People are registered before all nodes support that kind of principal."
     PersonTooEarly "person-too-early" at "node/state/src/identity.rs" breaks "the claims about approvals"
         Fails "node/custody/tests/approvals.rs" "approvals::below_their_level_new_commands_leave_what_older_builds_leave";
     // crypto
@@ -135,16 +135,16 @@ bugs! {
     "A node helps in a repair that names another boot of it."
     AnyBootHelps "any-boot-helps" at "node/core/src/repair_helper.rs" breaks "claim 9"
         Fails "testing/simulation/src/repairs.rs" "repairs::a_helper_gives_no_part_for_what_it_should_not";
-    "A helper gives its part of any dealing at hand, whichever is meant and whether it can be read."
+    "A helper returns its part of any dealing it has, even if another was requested or it cannot be read."
     AnyDealingRepaired "any-dealing-repaired" at "node/core/src/repair_helper.rs" breaks "claim 1"
         Fails "testing/simulation/src/repairs.rs" "repairs::a_helper_gives_no_part_for_what_it_should_not";
     "A helper makes its part from an unproven fragment, though a proven one is asked for."
     UnprovenParts "unproven-parts" at "node/core/src/repair_helper.rs" breaks "claim 6"
         Fails "testing/simulation/src/repairs.rs" "repairs::an_unproven_fragment_is_used_only_on_request";
-    "A client deals blinding numbers on no polynomial, as older builds do."
+    "A client deals blinding values that do not lie on a polynomial, as older builds do."
     OldDealer "old-dealer" at "crypto/src/dealing/deal.rs" breaks "lost fragments come back proven"
         Found "testing/simulation/src/repairs.rs" "repairs::values_of_older_clients_are_read_with_repaired_fragments";
-    "A node sees no sealing session, as if all had ended: it gets no fragment but from others."
+    "A node sees no sealing session, as if all had expired, so it gets fragments only from other nodes."
     SessionsUnseen "sessions-unseen" at "node/core/src/fragments.rs" breaks "nodes open their fragments by themselves"
         Found "testing/cluster/tests/repair.rs" "repair::of_five_nodes_one_that_gives_wrong_parts_is_named_and_spoils_nothing";
     "A helper gives wrong parts of fragments."
@@ -153,10 +153,10 @@ bugs! {
     "A node releases an unproven fragment to a client that did not ask for one."
     UnprovenServed "unproven-served" at "node/core/src/release.rs" breaks "claim 6"
         Fails "testing/simulation/src/repairs.rs" "repairs::an_unproven_fragment_is_used_only_on_request";
-    "The key of a fragment at rest does not hang on its context."
+    "The key of a fragment at rest does not depend on its context."
     OwnFragmentWithoutContext "own-fragment-without-context" at "crypto/src/own.rs" breaks "claim 4"
         Fails "crypto/src/own.rs" "own::tests::an_own_fragment_comes_back_under_its_epoch_key_and_dealing_only";
-    "A witness takes a larger tree without its proof."
+    "A witness accepts a larger tree without a consistency proof."
     ConsistencyUnproved "consistency-unproved" at "crypto/src/witness.rs" breaks "claim 12"
         Fails "node/custody/tests/witness.rs" "witness::a_smaller_or_unproved_tree_is_not_cosigned_and_what_is_known_is_told";
     "A first coefficient of the operators' key is taken without proof that its dealer knows it."
@@ -173,27 +173,27 @@ bugs! {
         Fails "crypto/src/unseal/tests.rs" "unseal::tests::each_node_and_generation_has_a_key_of_its_own";
 
     // policy
-    "A permit for everybody reaches every job of a public platform."
+    "A permit for all principals applies to every job of a public OIDC issuer."
     AnyJobPermitted "any-job-permitted" at "protocol/policy/src/index.rs" breaks "claim 23"
         Fails "protocol/policy/tests/jobs.rs" "jobs::a_permit_for_everybody_reaches_no_job";
-    "A forbid whose evaluation fails is passed over, as Cedar does by itself."
+    "A forbid policy whose evaluation fails is skipped, as Cedar does by default."
     FailedForbidSkipped "failed-forbid-skipped" at "protocol/policy/src/set.rs" breaks "any error denies"
         Fails "protocol/policy/tests/deciding.rs" "deciding::an_overflow_in_a_forbid_denies_although_cedar_would_skip_it";
 
     // state
-    "Other bytes under a nonce that was used get the outcome that is recorded for it."
+    "A different command that reuses a nonce gets the outcome recorded for that nonce."
     RetryWithOtherBytes "retry-with-other-bytes" at "node/state/src/commands.rs" breaks "a changed retry is refused"
         Fails "node/state/tests/writes.rs" "writes::a_retry_with_changed_bytes_under_one_nonce_is_refused";
     "A command's signature is not verified."
     SignatureUnchecked "signature-unchecked" at "node/state/src/signatures.rs" breaks "claim 7"
         Fails "node/state/tests/commands.rs" "commands::a_signature_over_other_bytes_is_refused";
-    "One operator's signature counts as often as it is there."
+    "An operator's signature is counted each time it appears."
     OperatorCountsTwice "operator-counts-twice" at "node/state/src/signatures.rs" breaks "claim 7"
         Fails "node/state/tests/commands.rs" "commands::policies_need_as_many_operators_as_the_roster_says";
     "A write is not compared with the version that it says it follows."
     CheckAndSetIgnored "check-and-set-ignored" at "node/state/src/secrets.rs" breaks "reads and writes of one secret are linearizable"
         Fails "node/state/tests/writes.rs" "writes::two_writers_of_one_version_get_one_success_and_one_conflict";
-    "Policy is not asked when a write is applied."
+    "Policies are not evaluated when a write is applied."
     PolicyNotAskedAtApply "policy-not-asked-at-apply" at "node/state/src/secrets.rs" breaks "deny by default"
         Fails "node/state/tests/writes.rs" "writes::without_policies_nobody_may_write";
     "A destroyed version keeps its dealing."
@@ -202,7 +202,7 @@ bugs! {
     "A version is shown past its time to live."
     TimeToLiveIgnored "time-to-live-ignored" at "node/state/src/query.rs" breaks "claim 10"
         Fails "node/state/tests/writes.rs" "writes::a_version_past_its_time_to_live_is_not_shown";
-    "A removed principal goes on."
+    "A removed principal stays active."
     RemovedStaysLive "removed-stays-live" at "node/state/src/query.rs" breaks "claim 8"
         Fails "node/state/tests/commands.rs" "commands::a_removed_principal_and_its_key_never_come_back_but_its_name_may";
     "Log time follows the median backwards."
@@ -220,10 +220,10 @@ bugs! {
     "A node is declared lost although it has taken part since the command was made."
     LostWhileThere "lost-while-there" at "node/state/src/lost.rs" breaks "no node that takes part is given up"
         Fails "node/state/tests/levels.rs" "levels::a_node_that_has_taken_part_since_the_command_was_made_is_not_lost";
-    "A roster is taken although fewer than t nodes stay."
+    "A roster is accepted although fewer than t nodes remain."
     TooFewStay "too-few-stay" at "node/state/src/rosters.rs" breaks "any t nodes open everything"
         Fails "node/state/tests/succession.rs" "succession::rosters_that_would_endanger_values_or_bring_back_a_lost_node_are_refused";
-    "A working node is given up although a staying node is dead."
+    "A working node is removed although one of the remaining nodes is down."
     DeadNodesStay "dead-nodes-stay" at "node/state/src/rosters.rs" breaks "any t nodes open everything"
         Fails "node/state/tests/succession.rs" "succession::a_working_node_is_not_given_up_while_a_staying_node_is_dead";
     "A roster brings back a lost node."
@@ -238,7 +238,7 @@ bugs! {
     "A node counts as having signed the next roster although it has not."
     RosterUnsigned "roster-unsigned" at "node/state/src/rosters.rs" breaks "no seat counts twice"
         Fails "node/state/tests/succession.rs" "succession::a_roster_is_in_force_once_each_of_its_nodes_has_signed";
-    "A node goes by the roster with which its process began."
+    "A node keeps using the roster with which its process started."
     RosterOfTheProcess "roster-of-the-process" at "node/state/src/rosters.rs" breaks "all nodes apply an entry alike"
         Fails "node/state/tests/succession.rs" "succession::a_roster_is_in_force_once_each_of_its_nodes_has_signed";
     "A node does not tell a booted one which boots of the others are the newest."
@@ -262,7 +262,7 @@ bugs! {
     "The feature level rises when t nodes support it, not all."
     LevelByMajority "level-by-majority" at "node/state/src/machine.rs" breaks "equal chains and state roots at equal index"
         Fails "node/state/tests/upgrade.rs" "upgrade::the_level_never_rises_while_builds_are_mixed";
-    "The next build does what comes with its level at once, whatever level is in force."
+    "The next build enables the behaviour of its feature level immediately, regardless of the current level."
     NextAtOnce "next-at-once" at "node/state/src/versions_kept.rs" breaks "equal chains and state roots at equal index"
         Fails "node/state/tests/upgrade.rs" "upgrade::below_the_level_two_builds_apply_every_log_alike";
     "A dealing may use another dealer's sealing session."
@@ -272,15 +272,15 @@ bugs! {
     ComplaintBelieved "complaint-believed" at "node/state/src/dealings.rs" breaks "claim 6"
         Fails "node/state/tests/fragments.rs" "fragments::a_complaint_about_a_good_fragment_blames_the_complainer_and_changes_nothing";
 
-    "The key of an invitation lets its bearer in, as if it were the machine's own."
+    "An invitation's key authenticates its bearer as if it were the machine's own key."
     InvitationLetsIn "invitation-lets-in" at "node/state/src/query.rs" breaks "claim 24"
         Fails "node/state/tests/invitations.rs" "invitations::an_invitation_is_good_for_joining_alone";
-    "A key that one node reports signs tokens for all."
+    "An issuer key that only one node reports is trusted by all."
     IssuerKeyByOneNode "issuer-key-by-one-node" at "node/state/src/issuers.rs" breaks "claim 23"
         Fails "node/state/tests/issuers.rs" "issuers::a_key_counts_while_enough_nodes_see_it";
 
     // logins
-    "A claim that a token names twice counts as it came last."
+    "If a token contains a claim twice, the last value is used."
     ClaimTwice "claim-twice" at "protocol/logins/src/token.rs" breaks "claim 23"
         Fails "protocol/logins/tests/main.rs" "tokens_that_two_readers_could_understand_differently_are_refused";
     "Jobs that outsiders can start count like those of a repository's own people."
@@ -288,7 +288,7 @@ bugs! {
         Fails "protocol/logins/tests/main.rs" "a_job_that_outsiders_can_start_is_in_no_group_but_theirs";
 
     // custody
-    "A token is accepted from whoever shows it, whomever it is for."
+    "An OIDC token is accepted from anyone who presents it, regardless of its audience."
     TokenForAnybody "token-for-anybody" at "node/custody/src/login.rs" breaks "claim 23"
         Fails "node/custody/tests/logins.rs" "logins::a_token_counts_only_for_the_key_and_the_cluster_that_it_names";
     "A login outlives the key that signed its token."
@@ -300,43 +300,43 @@ bugs! {
     "A decision is acted on however old it is."
     LateGrant "late-grant" at "node/custody/src/gate.rs" breaks "claim 8"
         Fails "node/custody/tests/gate.rs" "gate::a_decision_older_than_two_seconds_makes_no_grant";
-    "Releases go on although log time and the node's clock are far apart."
+    "Releases continue although log time and the node's clock are far apart."
     ClocksApartIgnored "clocks-apart-ignored" at "node/custody/src/gate.rs" breaks "claim 10"
         Fails "node/custody/tests/gate.rs" "gate::clocks_sixty_seconds_apart_release_and_one_millisecond_more_refuses_in_both_directions";
     "A read is released whatever policy says."
     PolicyNotAskedAtRelease "policy-not-asked-at-release" at "node/custody/src/gate.rs" breaks "deny by default"
         Fails "node/custody/tests/gate.rs" "gate::every_refusal_has_its_code_and_leaves_a_leaf_that_says_so";
-    "After a change the decision from before it stands, though policy says otherwise now."
+    "A decision made before a change is still used, although policy now decides otherwise."
     SecondLookSkipped "second-look-skipped" at "node/custody/src/gate.rs" breaks "claim 8"
         Fails "node/custody/tests/gate.rs" "gate::a_second_look_after_a_change_of_policy_or_a_new_version_sees_it";
-    "Every entry that is not applied yet is taken for harmless, so that no reader waits for it."
+    "Every unapplied entry is treated as harmless, so no reader waits for it."
     EverythingHarmless "everything-harmless" at "node/custody/src/freshness.rs" breaks "claim 8"
         Found "testing/simulation/tests/held_back.rs" "held_back::nodes_that_ignore_policy_changes_yield_t_releases_after_a_revocation";
     "The signature of a head is not verified."
     HeadUnsigned "head-unsigned" at "node/custody/src/divergence.rs" breaks "claim 22"
         Fails "node/custody/tests/heads.rs" "heads::a_head_counts_only_with_the_signature_of_its_node_boot_and_cluster";
-    "Two heads of one node at one index are no evidence."
+    "Two heads from one node at one index are not treated as evidence of equivocation."
     EquivocationIgnored "equivocation-ignored" at "node/custody/src/divergence.rs" breaks "claim 22"
         Fails "node/custody/tests/heads.rs" "heads::two_heads_of_one_node_at_one_index_exclude_it_and_both_are_kept_as_evidence";
-    "A node that is contradicted and supported by fewer than t goes on."
+    "A node continues although it is contradicted and fewer than t nodes support it."
     ContradictionIgnored "contradiction-ignored" at "node/custody/src/divergence.rs" breaks "claim 22"
         Found "testing/simulation/tests/sabotage.rs" "sabotage::nodes_that_go_on_when_they_are_contradicted_are_caught";
-    "A snapshot is taken over without anybody's word for it."
+    "A snapshot is installed although no node vouches for it."
     SnapshotUnvouched "snapshot-unvouched" at "node/custody/src/snapshots.rs" breaks "a snapshot is taken only on the word of t others"
         Fails "node/custody/tests/snapshots.rs" "snapshots::t_others_are_enough_and_one_fewer_is_not";
-    "A node goes on although t others sign another state than its own."
+    "A node continues although t other nodes sign a state that differs from its own."
     OtherStateIgnored "other-state-ignored" at "node/custody/src/snapshots.rs" breaks "equal chains and state roots at equal index"
         Fails "node/custody/tests/snapshots.rs" "snapshots::only_the_node_whose_state_t_others_contradict_finds_out";
-    "A checkpoint is cosigned though it could not be remembered."
+    "A checkpoint is cosigned although it could not be stored."
     CosignedUnremembered "cosigned-unremembered" at "node/custody/src/witness.rs" breaks "claim 12"
         Fails "node/custody/tests/witness.rs" "witness::a_note_that_is_not_remembered_is_not_cosigned";
-    "A sealing session is taken for the one that a dealing names."
+    "A sealing session is assumed to be the one that a dealing names."
     SessionUnnamed "session-unnamed" at "node/custody/src/fragments.rs" breaks "claim 6"
         Fails "node/custody/tests/fragments.rs" "fragments::another_dealer_s_session_is_not_taken_for_the_dealing_s_and_spoils_nothing";
-    "Who booted takes part once one other node that takes part has answered."
+    "A booted node participates as soon as one other participating node has answered."
     OneAnswerIsEnough "one-answer-is-enough" at "node/custody/src/admission.rs" breaks "claim 13"
         Fails "node/custody/tests/admission.rs" "admission::a_node_is_admitted_by_t_participants_but_not_by_fewer";
-    "What a node said to an earlier boot is taken for an answer to this one."
+    "A node's answer to an earlier boot is accepted as an answer to this boot."
     AnswerToAnyBoot "answer-to-any-boot" at "node/custody/src/admission.rs" breaks "claim 13"
         Fails "node/custody/tests/admission.rs" "admission::an_answer_to_another_boot_by_another_node_or_changed_on_its_way_does_not_count";
 
@@ -347,13 +347,13 @@ bugs! {
     "Readers do not wait until what the node had accepted is applied."
     StaleReads "stale-reads" at "consensus/src/progress.rs" breaks "claim 8"
         Found "testing/simulation/tests/held_back.rs" "held_back::nodes_that_do_not_catch_up_yield_t_releases_after_a_revocation";
-    "The chain leaves out what an entry says."
+    "The hash chain omits the payload of an entry."
     ChainWithoutPayload "chain-without-payload" at "consensus/src/chain.rs" breaks "claim 22"
         Fails "consensus/src/chain.rs" "chain::tests::every_field_of_a_step_changes_the_chain";
     "The state root leaves out the values of records."
     StateRootWithoutValues "state-root-without-values" at "consensus/src/snapshot.rs" breaks "a snapshot is taken only on the word of t others"
         Fails "consensus/src/snapshot.rs" "snapshot::tests::the_state_root_is_the_hash_of_its_written_out_encoding";
-    "Entries of a leader are taken whatever their order and terms."
+    "A leader's entries are accepted regardless of their order and terms."
     AppendUnchecked "append-unchecked" at "consensus/src/receive.rs" breaks "claim 21"
         Fails "consensus/src/receive.rs" "receive::tests::entries_with_a_gap_a_repeat_or_a_falling_or_future_term_are_refused";
     "A leader may log any membership."
@@ -365,39 +365,39 @@ bugs! {
     "A member may raise the term as often as it likes."
     TermsWithoutEnd "terms-without-end" at "consensus/src/receive.rs" breaks "no member ends leader after leader"
         Fails "node/store/tests/cluster.rs" "cluster::a_member_that_invents_terms_ends_few_leaders";
-    "A holder's word on a dealing counts for whatever stands at that index."
+    "A holder's confirmation of a dealing counts for whichever entry is at that index."
     ConfirmedElsewhere "confirmed-elsewhere" at "node/state/src/dealings.rs" breaks "docs/specs/sealing.md: a holder's word is of one history"
         Fails "node/state/tests/fragments.rs" "fragments::confirmations_of_another_historys_dealing_do_not_count";
     "Commands are logged whoever signed them, and however often."
     GarbageLogged "garbage-logged" at "node/state/src/commands.rs" breaks "what leaves no record is not logged"
         Fails "node/state/tests/commands.rs" "commands::refusals_without_a_record_are_sent_before_logging";
-    "A member refuses whoever is further ahead than elections lead, and stays where it is."
+    "A member rejects peers whose term is further ahead than elections explain, and stays in its own term."
     FarTermsRefused "far-terms-refused" at "consensus/src/receive.rs" breaks "no member keeps others apart"
         Fails "node/store/tests/cluster.rs" "cluster::members_with_very_different_terms_recover";
     "A member that enters a later term votes for itself there."
     TermEnteredForItself "term-entered-for-itself" at "consensus/src/receive.rs" breaks "nobody leads a term in which it was not elected"
         Fails "node/store/tests/cluster.rs" "cluster::a_leader_that_sees_a_later_term_steps_down";
-    "Who is told that it leads a later term leads it."
+    "A member that is told that it leads a later term becomes the leader of that term."
     ElectedByAnswer "elected-by-answer" at "consensus/src/network.rs" breaks "nobody leads a term in which it was not elected"
         Fails "node/store/tests/cluster.rs" "cluster::a_leader_cannot_be_talked_into_a_later_term";
-    "Whatever a leader says counts, also one that another vote has ended."
+    "A leader's messages are accepted even after another vote has deposed it."
     StaleFramesCount "stale-frames-count" at "consensus/src/receive.rs" breaks "who is no leader stops nobody"
         Fails "node/store/tests/cluster.rs" "cluster::frames_of_a_false_leader_do_not_stop_a_member_from_applying";
     "Every mark is kept and described, however many come at once."
     EveryMarkKept "every-mark-kept" at "consensus/src/apply.rs" breaks "claim 21"
         Fails "node/store/tests/snapshot.rs" "snapshot::marks_that_follow_each_other_closely_keep_few_states";
-    "A leader believes every follower that there is a later one."
+    "A leader believes any follower that reports a later leader."
     LaterLeaderBelieved "later-leader-believed" at "consensus/src/network.rs" breaks "one follower does not depose leader after leader"
         Fails "testing/simulation/tests/malicious.rs" "malicious::a_false_later_leader_delays_writes_only_briefly";
 
     // store
-    "Syncs only pretend."
+    "Syncs report success without syncing."
     SkipSyncs "skip-syncs" at "node/store/src/sabotage.rs" breaks "claim 9"
         Found "testing/simulation/tests/skipped_syncs.rs" "skipped_syncs::with_skipped_syncs_acknowledged_writes_and_audit_records_are_lost";
-    "Whoever appended to the audit log does not wait until it is durable."
+    "A writer to the audit log does not wait until its record is durable."
     AuditNotAwaited "audit-not-awaited" at "node/store/src/audit.rs" breaks "claim 11"
         Found "testing/simulation/tests/sabotage.rs" "sabotage::nodes_that_do_not_wait_for_their_audit_record_are_caught";
-    "A sealed value opens at any place of the disk."
+    "An encrypted value can be decrypted at any location on the disk."
     SealedForAnyPlace "sealed-for-any-place" at "node/store/src/barrier.rs" breaks "claim 2"
         Fails "node/store/src/barrier.rs" "barrier::tests::a_sealed_value_opens_only_at_its_key";
 
@@ -408,7 +408,7 @@ bugs! {
     OldViewsKeepRecords "old-views-keep-records" at "node/store/src/state_cache.rs" breaks "reads and writes of one secret are linearizable"
         Fails "node/store/tests/views.rs" "views::a_view_sees_each_record_as_it_was_when_the_view_was_taken";
 
-    "A second snapshot is written to where the first one waits to come into force."
+    "A second snapshot is written to the place where the first waits to be installed."
     StagingShared "staging-shared" at "node/store/src/staging.rs" breaks "a forged snapshot changes nothing"
         Fails "node/store/tests/staging.rs" "staging::a_second_snapshot_is_not_written_into_one_that_was_checked_nor_into_the_state_in_force";
     "A snapshot replaces a state that nobody has compared with the others'."
@@ -425,10 +425,10 @@ bugs! {
     "A second process of a node is answered although the first one answers."
     CopyAnswered "copy-answered" at "node/core/src/duplicate_processes.rs" breaks "a copied disk does not displace the original"
         Found "testing/cluster/tests/clone.rs" "clone::nodes_that_answer_a_copy_let_it_displace_the_original";
-    "A fence rises while a frame of the older boot is worked on."
+    "A fence is raised while a frame from the older boot is still being processed."
     FenceRisesAtOnce "fence-rises-at-once" at "node/core/src/fences.rs" breaks "claim 13"
         Fails "testing/simulation/tests/fences.rs" "fences::a_fence_waits_for_current_frames_then_blocks_the_older_boot";
-    "A node takes unseal keys of somebody who is no operator."
+    "A node accepts unseal keys from someone who is not an operator."
     HolderNoOperator "holder-no-operator" at "node/src/unseal.rs" breaks "claim 7"
         Fails "node/src/unseal/tests.rs" "unseal::tests::only_operators_in_force_and_enough_of_them_make_keys";
 
@@ -452,10 +452,10 @@ bugs! {
     OlderBootBelieved "older-boot-believed" at "client/src/hello.rs" breaks "claim 13"
         Fails "client/tests/connect.rs" "connect::an_older_boot_than_was_seen_is_refused";
 
-    "A command is taken for applied when one node says so."
+    "A command is considered applied when a single node reports it."
     OneNodesWord "one-nodes-word" at "client/src/confirm.rs" breaks "claim 9"
         Fails "client/tests/write.rs" "write::a_false_success_from_one_node_is_not_believed";
-    "One node says for all how many have confirmed a write."
+    "A single node is trusted to report how many nodes have confirmed a write."
     OneNodesLevel "one-nodes-level" at "client/src/confirm.rs" breaks "levels verified and full take the word of t nodes"
         Fails "client/tests/write.rs" "write::a_confirmation_level_needs_the_word_of_t_nodes";
 
@@ -470,7 +470,7 @@ bugs! {
     "A leader changes a byte of every payload for one member only (`fork:2`)."
     Fork "fork" at "consensus/src/malice.rs" breaks "claim 22"
         Found "testing/cluster/tests/lying.rs" "lying::a_follower_that_gets_forged_entries_freezes_and_the_other_serves";
-    "A leader sends nothing where something was proposed: what it acknowledges is gone."
+    "A leader sends nothing in place of a proposal, so what it acknowledges is lost."
     Drop "drop" at "consensus/src/malice.rs" breaks "claim 22"
         Found "testing/cluster/tests/lying.rs" "lying::a_leader_that_drops_what_it_acknowledges_is_deposed_and_the_others_serve_on";
     "A leader sends an earlier payload where another was proposed."
@@ -521,13 +521,13 @@ bugs! {
     "A node claims a state far ahead of the one it has."
     AheadOfItself "ahead-of-itself" at "node/custody/src/malice.rs" breaks "reads and writes of one secret are linearizable"
         Found "testing/cluster/tests/lying_serving.rs" "lying_serving::a_node_that_claims_a_later_state_is_ignored";
-    "A node says that commands are done, and hands them to nobody."
+    "A node reports commands as done without forwarding them."
     DoneByNobody "done-by-nobody" at "node/core/src/sabotage.rs" breaks "claim 9"
         Found "testing/cluster/tests/lying.rs" "lying::a_revocation_works_though_a_node_drops_it_and_says_done";
     "A node signs heads of another history."
     OtherHeads "other-heads" at "node/core/src/sabotage.rs" breaks "claim 22"
         Found "testing/cluster/tests/lying.rs" "lying::a_node_that_signs_heads_of_another_history_is_outvoted_and_the_others_go_on";
-    "A node releases and does not write it down."
+    "A node releases a fragment without recording it in its audit log."
     Unrecorded "unrecorded" at "node/core/src/sabotage.rs" breaks "claim 11"
         Found "testing/cluster/tests/audit_liars.rs" "audit_liars::a_node_that_releases_without_writing_it_down_is_named_by_its_own_receipt";
     "A node signs another history of its audit log than the one that was cosigned."
@@ -536,10 +536,10 @@ bugs! {
     "A node hides the end of its audit log and signs the smaller tree."
     CutAudit "cut-audit" at "node/core/src/sabotage.rs" breaks "claim 12"
         Found "testing/cluster/tests/audit_liars.rs" "audit_liars::a_node_that_hides_the_end_of_its_audit_log_is_named_by_receipt_and_by_anchor";
-    "A node tells statements as large as one message may be."
+    "A node sends statements of the maximum message size."
     FatStatements "fat-statements" at "node/core/src/sabotage.rs" breaks "claim 22"
         Found "testing/cluster/tests/lying.rs" "lying::oversized_statements_do_not_block_other_messages";
-    "No lie: a node panics when it applies a command."
+    "A node panics when it applies a command (a crash, not a lie)."
     PanicAtApply "panic-at-apply" at "node/core/src/sabotage.rs" breaks "a node whose agreement ends by a defect ends itself"
         Found "testing/cluster/tests/lying.rs" "lying::a_node_whose_agreement_ends_by_a_panic_ends_itself_and_the_others_serve_on";
 }
