@@ -49,13 +49,13 @@ const fn allow(case: &'static str, frame: &'static str, why: &'static str) -> Al
 /// Returns the index of the exception that allows this report. Only branches can be allowed: an address reveals more than
 /// one bit.
 pub(crate) fn of(case: &str, report: &Report) -> Option<usize> {
-    let stands = |frame: &str| match frame.strip_prefix('^') {
-        Some(innermost) => report.frames.first().is_some_and(|one| one.contains(innermost)),
-        None => report.frames.iter().take(FRAMES).any(|one| one.contains(frame)),
+    let has_frame = |frame: &str| match frame.strip_prefix('^') {
+        Some(innermost) => report.frames.first().is_some_and(|name| name.contains(innermost)),
+        None => report.frames.iter().take(FRAMES).any(|name| name.contains(frame)),
     };
     ALLOWED
         .iter()
-        .position(|one| one.case == case && report.branch && stands(one.frame))
+        .position(|entry| entry.case == case && report.branch && has_frame(entry.frame))
 }
 
 #[cfg(test)]

@@ -34,14 +34,14 @@ fn names() -> String {
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let ran = match arguments.as_slice() {
+    let result = match arguments.as_slice() {
         [] => all(),
         [once, name] if once == "once" => run_once(name),
         [name, ..] => {
             find(name).map(|case| println!("run without arguments; '{}' is one of the operations", case.name))
         }
     };
-    match ran {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("error: {failure}");

@@ -37,8 +37,8 @@ impl fmt::Display for Report {
 
 /// Runs the operation `case` in a new process of this program, under valgrind.
 pub(crate) fn run(case: &str) -> Result<Vec<Report>, MemcheckError> {
-    let own = std::env::current_exe().map_err(MemcheckError::Start)?;
-    let done = Command::new("valgrind")
+    let program = std::env::current_exe().map_err(MemcheckError::Start)?;
+    let output = Command::new("valgrind")
         .args([
             "--tool=memcheck",
             "--quiet",
@@ -47,12 +47,12 @@ pub(crate) fn run(case: &str) -> Result<Vec<Report>, MemcheckError> {
             "--num-callers=40",
             "--log-fd=2",
         ])
-        .arg(own)
+        .arg(program)
         .args(["once", case])
         .output()
         .map_err(MemcheckError::Start)?;
-    let said = String::from_utf8_lossy(&done.stderr).into_owned();
-    if !done.status.success() {
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    if !output.status.success() {
         let case = case.to_owned();
         return Err(MemcheckError::Failed { case, said });
     }

@@ -82,7 +82,7 @@ bugs! {
     "A voucher never becomes too old."
     VoucherOfAnyAge "voucher-of-any-age" at "gateway/src/handlers.rs" breaks "a lease needs the nodes' consent"
         Fails "gateway/src/handlers.rs" "handlers::tests::a_voucher_counts_for_a_minute";
-    "Any reader of a role may renew or end the lease of another."
+    "Any reader of a role may renew or revoke another reader's lease."
     AnyHolderOfALease "any-holder-of-a-lease" at "gateway/accounts/src/lease/account.rs" breaks "a lease needs the nodes' consent"
         Fails "gateway/accounts/tests/leases.rs" "leases::only_its_holder_has_a_lease";
     // approvals
@@ -111,7 +111,7 @@ bugs! {
     PersonTooEarly "person-too-early" at "node/state/src/identity.rs" breaks "the claims about approvals"
         Fails "node/custody/tests/approvals.rs" "approvals::below_their_level_new_commands_leave_what_older_builds_leave";
     // crypto
-    "The hash of an audit leaf is made as that of an inner node."
+    "An audit leaf is hashed like an inner node."
     LeafAsNode "leaf-as-node" at "crypto/src/merkle/mod.rs" breaks "claim 12"
         Fails "crypto/tests/merkle.rs" "merkle::roots_are_those_of_certificate_transparency";
     "A combined key is not compared with the key commitment."
@@ -159,10 +159,10 @@ bugs! {
     "A witness accepts a larger tree without a consistency proof."
     ConsistencyUnproved "consistency-unproved" at "crypto/src/witness.rs" breaks "claim 12"
         Fails "node/custody/tests/witness.rs" "witness::a_smaller_or_unproved_tree_is_not_cosigned_and_what_is_known_is_told";
-    "A first coefficient of the operators' key is taken without proof that its dealer knows it."
+    "A first coefficient of the operators' key is accepted without proof that its dealer knows it."
     KnowledgeUnproved "knowledge-unproved" at "crypto/src/unseal/dealing.rs" breaks "claim 18"
         Fails "crypto/src/unseal/tests.rs" "unseal::tests::a_dealing_without_proof_of_knowledge_is_refused";
-    "An operator's part of a node's key is taken without its proof."
+    "An operator's part of a node's key is accepted without its proof."
     PartUnchecked "part-unchecked" at "crypto/src/unseal/part.rs" breaks "claim 18"
         Fails "crypto/src/unseal/tests.rs" "unseal::tests::a_part_counts_only_at_its_node_and_only_for_its_holder";
     "A node may present any point as one that it drew, also another node's."
@@ -214,7 +214,7 @@ bugs! {
     "One clock moves log time."
     OneClockIsEnough "one-clock-is-enough" at "node/state/src/clock.rs" breaks "claim 10"
         Fails "node/state/tests/clocks.rs" "clocks::log_time_is_the_lower_median_and_never_goes_back";
-    "Log time leaps as soon as t clocks agree."
+    "Log time jumps ahead as soon as t clocks agree."
     LeapAtOnce "leap-at-once" at "node/state/src/clock.rs" breaks "two wrong clocks end no lifetimes within a minute"
         Fails "node/state/tests/clocks.rs" "clocks::two_clocks_that_are_years_ahead_for_seconds_do_not_move_log_time";
     "A node is declared lost although it has taken part since the command was made."
@@ -303,7 +303,7 @@ bugs! {
     "Releases continue although log time and the node's clock are far apart."
     ClocksApartIgnored "clocks-apart-ignored" at "node/custody/src/gate.rs" breaks "claim 10"
         Fails "node/custody/tests/gate.rs" "gate::clocks_sixty_seconds_apart_release_and_one_millisecond_more_refuses_in_both_directions";
-    "A read is released whatever policy says."
+    "A fragment is released regardless of policy."
     PolicyNotAskedAtRelease "policy-not-asked-at-release" at "node/custody/src/gate.rs" breaks "deny by default"
         Fails "node/custody/tests/gate.rs" "gate::every_refusal_has_its_code_and_leaves_a_leaf_that_says_so";
     "A decision made before a change is still used, although policy now decides otherwise."
@@ -350,7 +350,7 @@ bugs! {
     "The hash chain omits the payload of an entry."
     ChainWithoutPayload "chain-without-payload" at "consensus/src/chain.rs" breaks "claim 22"
         Fails "consensus/src/chain.rs" "chain::tests::every_field_of_a_step_changes_the_chain";
-    "The state root leaves out the values of records."
+    "The state root omits the values of records."
     StateRootWithoutValues "state-root-without-values" at "consensus/src/snapshot.rs" breaks "a snapshot is taken only on the word of t others"
         Fails "consensus/src/snapshot.rs" "snapshot::tests::the_state_root_is_the_hash_of_its_written_out_encoding";
     "A leader's entries are accepted regardless of their order and terms."
@@ -368,7 +368,7 @@ bugs! {
     "A holder's confirmation of a dealing counts for whichever entry is at that index."
     ConfirmedElsewhere "confirmed-elsewhere" at "node/state/src/dealings.rs" breaks "docs/specs/sealing.md: a holder's word is of one history"
         Fails "node/state/tests/fragments.rs" "fragments::confirmations_of_another_historys_dealing_do_not_count";
-    "Commands are logged whoever signed them, and however often."
+    "Commands are logged regardless of who signed them and how often they are sent."
     GarbageLogged "garbage-logged" at "node/state/src/commands.rs" breaks "what leaves no record is not logged"
         Fails "node/state/tests/commands.rs" "commands::refusals_without_a_record_are_sent_before_logging";
     "A member rejects peers whose term is further ahead than elections explain, and stays in its own term."
@@ -416,7 +416,7 @@ bugs! {
         Fails "node/store/tests/snapshot.rs" "snapshot::a_snapshot_replaces_a_state_only_once_the_others_agree_with_it";
 
     // node
-    "Heads are passed on without the boot statements under which they were signed."
+    "Heads are forwarded without the boot statements under which they were signed."
     BootsNotPassedOn "boots-not-passed-on" at "node/core/src/evidence.rs" breaks "claim 22"
         Fails "testing/simulation/tests/malicious.rs" "malicious::two_followers_to_whom_the_leader_shows_different_boots_never_both_go_on";
     "A node forgets at its own boot which boots of the others it vouched to."
@@ -448,7 +448,7 @@ bugs! {
     "Chain values that nodes show are not compared."
     HistoriesNotCompared "histories-not-compared" at "client/src/reply.rs" breaks "claim 22"
         Fails "client/tests/read.rs" "read::of_two_histories_without_a_third_opinion_neither_is_believed";
-    "A node is believed under a boot older than one that was seen."
+    "A node is trusted under an older boot than one that the client has already seen."
     OlderBootBelieved "older-boot-believed" at "client/src/hello.rs" breaks "claim 13"
         Fails "client/tests/connect.rs" "connect::an_older_boot_than_was_seen_is_refused";
 
@@ -512,7 +512,7 @@ bugs! {
     "A node serves the version before the latest, and claims to have applied the latest."
     OldVersion "old-version" at "node/custody/src/malice.rs" breaks "reads and writes of one secret are linearizable"
         Found "testing/cluster/tests/lying_serving.rs" "lying_serving::an_old_version_served_as_the_latest_is_not_accepted";
-    "A node serves an old state, says so, and does not catch up when it is asked to."
+    "A node serves an old state, reports it as such, and does not catch up when asked to."
     OldState "old-state" at "node/custody/src/malice.rs" breaks "claim 8"
         Found "testing/cluster/tests/lying_serving.rs" "lying_serving::a_node_that_goes_on_serving_an_old_state_is_named";
     "A node claims an epoch that is not the cluster's."
