@@ -142,7 +142,7 @@ pub enum BadHeader {
         found: usize,
     },
     /// The header is not a sequence of encoded fields.
-    #[error("the header's fields cannot be decoded: {0}")]
+    #[error("the header is no encoding of its fields: {0}")]
     Encoding(#[from] BadEncoding),
     /// The header does not begin with the domain separation label for headers.
     #[error("the header does not begin with its label")]

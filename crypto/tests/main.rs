@@ -13,6 +13,7 @@ mod conformance;
 mod dealing;
 mod merkle;
 mod repair;
+mod replicated_errors;
 mod rfc9380;
 mod specs;
 mod wycheproof;
