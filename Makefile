@@ -13,11 +13,12 @@ setup:
 # means that Cedar is compiled only once.
 BUILD = cargo build -p symbolon-cli -p symbolon-node --bins --no-default-features --features serde_json/unbounded_depth
 
-# The main job on real processes: three nodes, three tokens, kill -9, a leak scan. The feature lets the client tell the
-# data key and fragments that the scan looks for; no release build has it.
+# The main job on real processes: three nodes, three tokens, kill -9, a leak scan. The feature lets the client reveal the
+# data key and fragments that the scan looks for; no release build has it. This is a new user's first build, so it is not
+# incremental, which saves time. Fewer arenas in the C library's allocator keep the core dumps small.
 demo: setup-build
-	$(BUILD) --features symbolon-cli/evidence
-	target/debug/symbolon demo
+	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 $(BUILD) --features symbolon-cli/evidence
+	MALLOC_ARENA_MAX=2 target/debug/symbolon demo
 
 # An agent that uses a key without having it.
 demo-agent: setup
