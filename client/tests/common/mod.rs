@@ -5,6 +5,7 @@
 pub mod behaviour;
 pub mod log;
 pub mod server;
+mod socket;
 
 use behaviour::Behaviour;
 use bytes::Bytes;

@@ -3,16 +3,14 @@
 use super::behaviour::{self, Behaviour};
 use super::log::{Log, Version};
 use super::signing_key;
+use super::socket::CuttableSocket;
 use bytes::Bytes;
+use quinn::Runtime;
 use quinn::crypto::rustls::QuicServerConfig;
-use quinn::{AsyncUdpSocket, Runtime, UdpPoller};
 use rustls::pki_types::CertificateDer;
-use std::io;
-use std::net::{SocketAddr, UdpSocket};
-use std::pin::Pin;
+use std::net::UdpSocket;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use symbolon_crypto::Hash;
 use symbolon_crypto::checkpoint::Checkpoint;
@@ -144,44 +142,6 @@ impl Drop for FakeNode {
 
 fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
-}
-
-/// A node's UDP socket, which a test can make drop all packets.
-#[derive(Debug)]
-struct CuttableSocket {
-    socket: Arc<dyn AsyncUdpSocket>,
-    is_cut: AtomicBool,
-}
-
-impl AsyncUdpSocket for CuttableSocket {
-    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        self.socket.clone().create_io_poller()
-    }
-
-    fn try_send(&self, transmit: &quinn::udp::Transmit<'_>) -> io::Result<()> {
-        if self.is_cut.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        self.socket.try_send(transmit)
-    }
-
-    fn poll_recv(
-        &self,
-        cx: &mut Context<'_>,
-        bufs: &mut [io::IoSliceMut<'_>],
-        meta: &mut [quinn::udp::RecvMeta],
-    ) -> Poll<io::Result<usize>> {
-        loop {
-            let received = self.socket.poll_recv(cx, bufs, meta);
-            if received.is_pending() || !self.is_cut.load(Ordering::Relaxed) {
-                return received;
-            }
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.socket.local_addr()
-    }
 }
 
 /// Starts a node on `socket`.

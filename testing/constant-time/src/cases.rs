@@ -291,7 +291,7 @@ fn compare() {
 /// A planted leak: a comparison that stops at the first byte that differs.
 fn planted_compare() {
     let one = secret([1; 32]);
-let other = black_box([1_u8; 32]);
+    let other = black_box([1_u8; 32]);
     let mut same = true;
     for (one, other) in one.expose().iter().zip(&other) {
         if black_box(*one) != *other {

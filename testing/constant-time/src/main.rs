@@ -88,7 +88,7 @@ fn all() -> Result<(), Failure> {
             (Expected::Leak, false) => "PLANTED, MISSED",
         };
         let branches = rest.iter().filter(|one| one.branch).count();
-let tables = rest.iter().filter(|one| !one.branch).count();
+        let tables = rest.iter().filter(|one| !one.branch).count();
         println!(
             "{:<18} {branches:>9} {tables:>8} {:>8}  {verdict}",
             case.name,

@@ -8,6 +8,7 @@ use crate::grants::SecretRef;
 use crate::schedule::wait_for_roles;
 use crate::workload::{Agent, Level};
 use crate::world::{World, simulate};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_node_core::Member;
@@ -20,7 +21,7 @@ const WRITES_PER_AGENT: u8 = 8;
 const RECORDING_DELAY: Duration = Duration::from_secs(1);
 
 /// Sets the node's published index back whenever the node advances it. Never returns.
-async fn keep_published_state_behind(member: &Member) {
+async fn keep_published_state_behind(member: &Member) -> Infallible {
     let stale_index = member.published.load().applied;
     loop {
         member.published.store(Arc::new(PublishedState {
@@ -69,7 +70,7 @@ fn a_node_records_applied_writes_while_its_published_state_is_behind() {
         };
         let written = tokio::select! {
             biased;
-            () = keep_published_state_behind(&follower) => Vec::new(),
+            never = keep_published_state_behind(&follower) => match never {},
             paths = writing => paths,
         };
         assert_eq!(written.len(), 2 * usize::from(WRITES_PER_AGENT));
