@@ -26,7 +26,7 @@ pub(crate) fn suggest_equivalent(words: &[&str]) -> Option<(String, String)> {
         _ => return None,
     };
     Some((
-        format!("what other tools call '{typed}' is '{verb}' here"),
+        format!("the equivalent of '{typed}' in symbolon is '{verb}'"),
         format!("symbolon {verb} --help"),
     ))
 }

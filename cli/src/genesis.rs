@@ -135,7 +135,7 @@ fn to_cli_error(error: &RosterError) -> Error {
     };
     let cli_error = Error::new(code, error.to_string());
     match code {
-        Code::Malformed => cli_error.next("symbolon init --help   (a roster that came as a file: have it sent again)"),
+        Code::Malformed => cli_error.next("symbolon init --help   (if the roster came as a file, ask for it again)"),
         _ => cli_error,
     }
 }

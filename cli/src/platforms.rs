@@ -226,7 +226,7 @@ impl Platform {
         PLATFORMS.iter().find(|platform| platform.name == name).ok_or_else(|| {
             let names: Vec<&str> = PLATFORMS.iter().map(|platform| platform.name).collect();
             usage(format!(
-                "no platform is called {}",
+                "unknown platform {}",
                 symbolon_cli_common::output::printable(name)
             ))
             .because(format!("the known platforms are {}", names.join(", ")))
@@ -338,8 +338,8 @@ pub(crate) async fn resolve_subject(issuer: &v1::SetIssuer, text: &str) -> Resul
             base.trim_end_matches('/'),
             text.replace('/', "%2F")
         );
-        let next = "check the spelling; a private project needs your login: GITLAB_TOKEN=…; a server with another address than \
-                    its tokens name: GITLAB_HOST=…";
+        let next = "check the spelling; a private project needs your login: GITLAB_TOKEN=…; a server whose address differs from \
+                    the one in its tokens needs GITLAB_HOST=…";
         let project: Project = fetch_json(&url, token, text, next).await?;
         return Ok(ids(
             project.path_with_namespace,
@@ -367,7 +367,7 @@ pub(crate) async fn resolve_subject(issuer: &v1::SetIssuer, text: &str) -> Resul
             claims: vec![(claim.clone(), text.to_owned())],
         }),
         claims => {
-            Err(usage(format!("the id of {text} cannot be looked up")).next(format!("name {}=…", claims.join("=…,"))))
+            Err(usage(format!("cannot look up the id of {text}")).next(format!("name {}=…", claims.join("=…,"))))
         }
     }
 }
@@ -420,7 +420,7 @@ async fn fetch_json<T: serde::de::DeserializeOwned>(
 async fn resolve_service_account(text: &str) -> Result<SubjectClaims, Error> {
     let (namespace, name) = text
         .split_once('/')
-        .ok_or_else(|| usage("a service account is named NAMESPACE/NAME"))?;
+        .ok_or_else(|| usage("specify a service account as NAMESPACE/NAME"))?;
     let arguments = ["get", "serviceaccount", name, "--namespace", namespace];
     let uid = kubectl(&[&arguments[..], &["--output", "jsonpath={.metadata.uid}"]].concat()).await?;
     Ok(SubjectClaims {

@@ -34,7 +34,7 @@ pub(crate) fn explain_unknown_key(error: Error, settings: &Settings) -> Error {
     error.next(
         "never registered: an operator runs symbolon agent register FILE.pub\n\
          expired or suspended: an operator runs symbolon agent change NAME --expires 90d, or symbolon agent resume NAME\n\
-         removed or rekeyed: symbolon identity new, and have that registered; ids and keys do not come back\n\
-         another cluster or file was meant: --context NAME, --identity FILE; symbolon agent list shows who is known",
+         removed or rekeyed: symbolon identity new, and have that registered; ids and keys cannot be reused\n\
+         wrong cluster or file: --context NAME, --identity FILE; symbolon agent list shows who is known",
     )
 }

@@ -16,7 +16,7 @@ pub(crate) async fn describe_outdated_nodes(client: &Client) -> Option<String> {
         Ok(status) => (status.build_level < FEATURE_LEVEL).then(|| format!("node {node} runs an earlier build")),
         Err(_) => Some(format!("node {node} gives no answer")),
     });
-    let summary = format!("feature level {level} of {FEATURE_LEVEL} is in force");
+    let summary = format!("feature level {level} of {FEATURE_LEVEL} is active");
     (level < FEATURE_LEVEL).then(|| [summary].into_iter().chain(outdated).collect::<Vec<_>>().join("; "))
 }
 

@@ -43,7 +43,7 @@ fn usage_error(error: &clap::Error, words: &[OsString]) -> Error {
     if error.kind() == ErrorKind::InvalidSubcommand && verbs.is_empty() {
         let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
         if let (Some((explanation, next)), Some(word)) = (foreign_commands::suggest_equivalent(&rest), rest.first()) {
-            return usage(format!("there is no verb '{}'", printable(word)))
+            return usage(format!("unknown command '{}'", printable(word)))
                 .because(explanation)
                 .next(next);
         }
@@ -115,11 +115,11 @@ fn error_without_input(error: &clap::Error, verb: &str) -> Error {
     };
     let report = match (error.kind(), text(ContextKind::InvalidArg)) {
         (ErrorKind::UnknownArgument, _) | (_, None) if verb == "run" => {
-            usage("an argument is not known").because("the command and its arguments must come after '--'")
+            usage("unexpected argument").because("the command and its arguments must come after '--'")
         }
-        (ErrorKind::UnknownArgument, _) | (_, None) => usage("an argument is not known"),
+        (ErrorKind::UnknownArgument, _) | (_, None) => usage("unexpected argument"),
         (_, Some(argument)) => {
-            let report = usage(format!("what was given for '{argument}' cannot be used"));
+            let report = usage(format!("invalid value for '{argument}'"));
             // Our own parsers' messages are safe: they name a place or a format, never the input.
             error
                 .source()
@@ -135,7 +135,7 @@ fn error_without_input(error: &clap::Error, verb: &str) -> Error {
         "run" => "store a key first, with symbolon put PATH",
         _ => "values come from @file, - or a prompt",
     };
-    report.because(format!("it is not repeated here, since it may be a value; {advice}"))
+    report.because(format!("it is not shown because it may be a secret; {advice}"))
 }
 
 #[cfg(test)]

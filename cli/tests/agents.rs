@@ -94,7 +94,7 @@ impl AgentTests<'_> {
             let operator = self.world.cluster.paths().identity("op-1");
             self.world.program(&operator, "unshare", &args).output().unwrap()
         };
-        for (option, advice) in [(&[][..], "--no-hide"), (&["--lock"], "leave out --lock")] {
+        for (option, advice) in [(&[][..], "--no-hide"), (&["--lock"], "omit --lock")] {
             let output = start(option);
             assert_eq!((output.status.code(), text(&output.stdout).as_str()), (Some(1), ""));
             assert!(text(&output.stderr).contains(advice), "{}", text(&output.stderr));
@@ -196,11 +196,11 @@ impl AgentTests<'_> {
         let stdout = text(&output.stdout);
         let stderr = text(&output.stderr);
         assert!(
-            stdout.contains("openai is closed to this command") && stdout.contains("since"),
+            stdout.contains("the proxy blocks openai") && stdout.contains("since"),
             "{stdout}{stderr}"
         );
         assert!(
-            stderr.contains("symbolon opened openai to the command again"),
+            stderr.contains("symbolon restored access to openai"),
             "{stderr}"
         );
     }

@@ -48,7 +48,7 @@ async fn an_agent_waits_until_a_person_approves_or_refuses() {
         format!("{BOT} get prod/db/password"),
         code_block("sh", 1).strip_prefix(BOT).unwrap(),
     );
-    world.expect_output(5, &format!("{get} --wait 1s"), "the time to wait is over");
+    world.expect_output(5, &format!("{get} --wait 1s"), "the wait timed out");
     let mut agent = start_waiting_command(&world, request_args).await;
     world.cluster.kill(1).unwrap();
     world.expect_output(2, "symbolon approve report-bot prod/db/", "has no passphrase");
@@ -62,7 +62,7 @@ async fn an_agent_waits_until_a_person_approves_or_refuses() {
         world.expect_output(0, &format!("./typing {line}"), "INC-7 slow orders");
     }
     assert_eq!(agent.read_line(), "typed on a terminal");
-    world.expect_output(0, APPROVE, "nobody waits");
+    world.expect_output(0, APPROVE, "no requests are waiting");
     world.expect_output(0, &format!("{APPROVE} --given"), "read prod/db/password");
     world.expect_output(0, "symbolon audit tail --wide", "approved by spiffe://acme/person/lead");
     world.expect_exit(

@@ -116,7 +116,7 @@ fn without_a_cluster_the_error_says_how_to_get_one() {
     assert_eq!(output.status.code(), Some(1));
     assert!(output.stdout.is_empty());
     insta::assert_snapshot!(text(&output.stderr), @r"
-    error[SY0700]: no cluster is chosen
+    error[SY0700]: no cluster is configured
       because  neither --endpoint nor SYMBOLON_ENDPOINT nor a configuration file names one
       next     symbolon dev   (a cluster on this machine), or --endpoint symbolon://host:port?genesis=…
     ");

@@ -120,7 +120,7 @@ fn check_unreachable_local_service(world: &World) {
     let import = world.run(&["mcp", "import", file, "--to", "prod/other", "--yes"]);
     let stderr = text(&import.stderr);
     assert!(
-        !import.status.success() && stderr.contains("other tools then (count, query)"),
+        !import.status.success() && stderr.contains("different tools (count, query)"),
         "{stderr}"
     );
     assert_eq!(fs::read_to_string(settings).unwrap(), before);

@@ -42,7 +42,7 @@ fn free_mib(path: &Path) -> u64 {
 const TRANSIENT_MESSAGES: [&str; 7] = [
     "is booting",
     "is catching up",
-    "takes over the new ones",
+    "should get the new ones",
     "releases nothing",
     "entries behind",
     "nothing can be read or written",
@@ -227,7 +227,7 @@ impl Scenario {
             }
             let mut nodes = self.world.cluster.nodes().into_iter();
             if let Some(node) =
-                nodes.find(|node| status.contains(&format!("node {node} opens by its token alone, unlike")))
+                nodes.find(|node| status.contains(&format!("node {node} unseals with its token alone, unlike")))
             {
                 let path = self.world.cluster.paths().config(node);
                 let mut config: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
@@ -242,7 +242,7 @@ impl Scenario {
                 self.ceremony("rekey");
             } else if status.contains("symbolon ceremony unseal") {
                 self.unseal(status.contains("is sealed"));
-            } else if status.contains("make room there") {
+            } else if status.contains("once it has disk space") {
                 std::fs::remove_file(self.world.path("filler")).unwrap();
             } else if status.contains("set it (NTP)") {
                 self.clocks.values().for_each(|clock| clock.set_offset_ms(0).unwrap());

@@ -163,7 +163,7 @@ async fn another_cluster_s_secrets_keep_expiry_and_metadata() {
     world.put("prod/old/plain", b"w");
     let third = world.run(&import);
     assert!(
-        text(&third.stderr).contains("1 secret written, 1 as they were"),
+        text(&third.stderr).contains("1 secret written, 1 unchanged"),
         "{}",
         text(&third.stderr)
     );
@@ -192,7 +192,7 @@ async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_
     new.expect_output(
         0,
         "symbolon import --from old --access --yes",
-        "billing-bot is left out, because it is suspended",
+        "billing-bot is skipped because it is suspended",
     );
     new.expect_output(0, "symbolon issuer list", "ci.example.org");
 }

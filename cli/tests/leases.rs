@@ -209,7 +209,7 @@ async fn the_first_lease_works_as_the_page_says() {
     world.expect_exit(0, &format!("{add} @admin --field invitation >invitation"));
     let install = lines[1].replace("sudo", "PATH=$PWD/bin:$PATH");
     let install = format!("{install} --user --yes --listen 127.0.0.1:{} <invitation", free_port());
-    world.expect_output(6, &format!("touch broken; {install}"), "as it was before");
+    world.expect_output(6, &format!("touch broken; {install}"), "was restored");
     assert!(!world.path(".config/systemd/user/symbolon-gateway.service").exists());
     world.expect_output(
         0,
@@ -217,7 +217,7 @@ async fn the_first_lease_works_as_the_page_says() {
         "gw-1 serves main at https://127.0.0.1:",
     );
     world.expect_output(1, lines[2], "has no account orders");
-    world.expect_output(0, "symbolon lease roles", "no role yet");
+    world.expect_output(0, "symbolon lease roles", "no roles yet");
     world.expect_exit(0, &lines[2].replace("--like orders", "--like shop"));
     let run = format!("SYMBOLON_IDENTITY=bot {}", lines[4]);
     world.expect_output(4, &run, "symbolon allow WHO --read leases/main/orders");
@@ -306,7 +306,7 @@ async fn a_lease_ends_with_its_program_its_right_or_its_holder() {
     let (mut run, mut session, user) = world.start_lease_holder(&server, "main/short --restart 1h").await;
     world.expect_output(0, "symbolon lease list", "billing-bot");
     world.expect_exit(4, "symbolon --identity bot lease revoke main/orders");
-    world.expect_output(0, &format!("symbolon lease revoke {user}"), "has ended");
+    world.expect_output(0, &format!("symbolon lease revoke {user}"), "revoked lease");
     assert!(!session.works().await);
     let new_credentials = run.read_line();
     assert!(
@@ -433,13 +433,13 @@ async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other()
     eventually("a warning", async || {
         world
             .expect_exit(0, "symbolon status")
-            .contains("gw-1 cannot make or drop accounts of leases on other")
+            .contains("gw-1 cannot create or drop lease accounts on other")
     })
     .await;
     world.expect_output(
         1,
         "symbolon lease revoke other/orders",
-        "no lease of other can be ended now",
+        "cannot revoke leases of other right now",
     );
     world.expect_output(7, "symbolon lease revoke main/ordres", "there is no role main/ordres");
     let (mut run, mut session, _) = world.start_lease_holder(&server, "main/orders").await;
@@ -491,7 +491,7 @@ async fn several_operators_sign_for_a_new_gateway() {
     );
     let add = format!("symbolon database add main {} @admin --gateway gw-1", url(&server));
     world.expect_output(4, &add, "--save");
-    world.expect_output(0, "symbolon database list", "no database yet");
+    world.expect_output(0, "symbolon database list", "no databases yet");
     world.expect_exit(0, &format!("{add} --save gw --field invitation >invitation
         for file in gw gw.invitation; do
           symbolon --identity eve command sign $file --hash $(symbolon command show $file --field body_hash); symbolon command submit $file

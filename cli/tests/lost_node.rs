@@ -86,7 +86,7 @@ async fn nobody_waits_for_a_node_that_operators_declared_lost() {
     world.ok(&["policy", "apply", "policies"]);
     world.put("prod/key", b"value");
     let while_running = world.run(&["operator", "lost", "3"]);
-    assert!(text(&while_running.stderr).contains("node 3 answers, and is not lost"));
+    assert!(text(&while_running.stderr).contains("node 3 is responding, so it is not lost"));
 
     world.cluster.kill(3).unwrap();
     world.ok(&["operator", "lost", "3"]);

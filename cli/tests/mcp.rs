@@ -100,7 +100,7 @@ pub(crate) fn servers_hold_no_keys(world: &World, api: &MockApi, key: &str) {
     );
     let again = world.run(&import);
     assert!(
-        text(&again.stderr).contains("there is no key to take"),
+        text(&again.stderr).contains("found no key to import"),
         "{}",
         text(&again.stderr)
     );
@@ -121,7 +121,7 @@ pub(crate) fn servers_hold_no_keys(world: &World, api: &MockApi, key: &str) {
     assert_eq!(check.status.code(), Some(4), "{}", text(&check.stderr));
     let mut server = McpServer::start(world, "models");
     for (name, kind, reason) in [
-        ("delete", "chat", "allowed are list"),
+        ("delete", "chat", "allowed tools: list"),
         ("list", "audio", "only kind=chat"),
     ] {
         let result = &server.call(name, kind)["result"];
@@ -149,7 +149,7 @@ pub(crate) fn servers_hold_no_keys(world: &World, api: &MockApi, key: &str) {
     let results = world.ok(&["runs", "show", "--field", "result"]);
     let results: Vec<&str> = results.lines().collect();
     assert!(
-        results[0].contains("allowed are list") && results[1].contains("only kind=chat"),
+        results[0].contains("allowed tools: list") && results[1].contains("only kind=chat"),
         "{results:?}"
     );
     let (first_call, rest) = results[2..].split_at(2);

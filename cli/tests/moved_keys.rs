@@ -177,7 +177,7 @@ async fn a_key_that_git_has_had_counts_as_leaked_until_it_has_a_newer_version() 
     world.expect_output(
         0,
         "symbolon history prod/shop/stripe_api_key",
-        "version 1 counts as leaked",
+        "version 1 is marked as leaked",
     );
     world.put("prod/shop/stripe_api_key", b"new");
     assert!(
@@ -266,7 +266,7 @@ async fn lines_that_use_variables_of_another_file_keep_their_values_or_are_named
     world.expect_output(
         2,
         &format!("tr '\\n' '\\r' <.env >old; mv old .env; {run}"),
-        "carriage return alone",
+        "bare carriage return",
     );
 }
 

@@ -35,7 +35,7 @@ async fn nodes_move_one_after_another() {
     world.ok(&["policy", "apply", "policies"]);
     world.put("prod/key", b"value");
     let program = client(&world).await;
-    assert!(text(&world.run(&["node", "move"]).stderr).contains("every node is where the others look for it"));
+    assert!(text(&world.run(&["node", "move"]).stderr).contains("no node's address has changed"));
     for node in [1, 2, 3] {
         world.cluster.stop(node).await.unwrap();
         world.cluster.move_to_new_port(node).unwrap();
@@ -132,7 +132,7 @@ async fn an_address_at_which_a_node_is_not_found_changes_nothing() {
     world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     let output = world.run(&["node", "move", "--yes"]);
     assert_eq!(output.status.code(), Some(2), "{}", text(&output.stderr));
-    assert!(text(&output.stderr).contains("127.0.0.1:9, and is not found there"));
+    assert!(text(&output.stderr).contains("127.0.0.1:9, but is not reachable there"));
     assert!(!text(&world.run(&["status"]).stderr).contains("roster 1"));
 }
 

@@ -29,7 +29,7 @@ async fn each_error_names_the_step_that_helps() {
 
     let invite = "symbolon agent invite spiffe://acme/web --owner me --purpose shop --expires 1d --field invitation";
     world.expect_exit(0, &format!("{invite} >invitation; symbolon join <invitation"));
-    world.expect_output(0, "symbolon join <invitation", "has joined already");
+    world.expect_output(0, "symbolon join <invitation", "has already joined");
 
     let output = world.expect_exit(
         3,

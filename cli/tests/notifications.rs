@@ -49,5 +49,5 @@ async fn a_rejected_message_does_not_hold_up_later_ones_and_a_pause_is_kept() {
     world.wait_for_log("chat", "added policies/billing-bot").await;
 
     world.expect_exit(0, "touch busy; symbolon agent change billing-bot --purpose later");
-    world.wait_for_log("unit.log", "answers 429; again in 7 s").await;
+    world.wait_for_log("unit.log", "answers 429; retrying in 7 s").await;
 }

@@ -399,7 +399,7 @@ fn check_agent_rekey(world: &World) {
     let same_keys = world.run(&["agent", "rekey", name, "bot.pub"]);
     assert_eq!(same_keys.status.code(), Some(2), "{}", text(&same_keys.stderr));
     assert!(
-        text(&same_keys.stderr).contains("has these keys already"),
+        text(&same_keys.stderr).contains("already has these keys"),
         "{}",
         text(&same_keys.stderr)
     );
@@ -412,7 +412,7 @@ fn check_agent_rekey(world: &World) {
         text(&other_principal.stderr)
     );
     assert!(
-        text(&other_principal.stderr).contains("was made for principal"),
+        text(&other_principal.stderr).contains("was created for principal"),
         "{}",
         text(&other_principal.stderr)
     );

@@ -147,7 +147,7 @@ async fn a_server_that_refuses_our_own_account_is_asked_once_a_run() {
     let run = world.run(&["rotation", "run"]);
     let stderr = text(&run.stderr);
     assert_eq!(run.status.code(), Some(1), "{stderr}");
-    assert_eq!(stderr.matches("refuses the password").count(), 1, "{stderr}");
+    assert_eq!(stderr.matches("rejected the password").count(), 1, "{stderr}");
     let status = text(&world.run(&["status"]).stderr);
     assert!(status.contains("prod/web/db does not change: 127.0.0.1"), "{status}");
     world.ok(&["database", "add", "main", &address, "@admin"]);

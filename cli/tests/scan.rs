@@ -84,7 +84,7 @@ fn a_hook_may_change_its_folder_and_a_file_with_an_unusual_name_can_be_accepted(
         r#"git init -q; mkdir web; printf '#!/bin/sh\ncd web; symbolon scan --staged --check' >.git/hooks/pre-commit; chmod +x .git/hooks/pre-commit
            name=$(printf 'web/a"\t\\\001b'); echo $KEY >"$name"; git add web; git commit -qm a || echo blocked $?
            printf '%s:1\t# revoked\n' "$name" >.symbolonignore; git commit -qm a; echo accepted $?"#,
-        &["blocked 1", "accepted 0", "outside this folder are not read"],
+        &["blocked 1", "accepted 0", "outside this directory are not scanned"],
     );
 }
 
@@ -144,7 +144,7 @@ fn names_and_texts_need_not_be_utf8() {
 fn a_folder_without_access_is_named_and_the_others_are_read() {
     assert_prints(
         "mkdir -m 0 closed; echo $KEY >open; ((UID)) || as='setpriv --bounding-set -all --inh-caps -all'; ${as:-} symbolon scan; rmdir closed",
-        &["closed is not read: permission denied", "1 key"],
+        &["closed was not scanned: permission denied", "1 key"],
     );
 }
 
@@ -175,7 +175,7 @@ async fn scan_connects_to_nothing_writes_nothing_and_runs_no_program_of_a_reposi
     };
     let output = world.expect_exit(0, &format!("cd shop; touch ~/trace; {strace} symbolon scan"));
     assert!(
-        output.contains("in git since") && output.contains("is not read: after") && !world.path("ran").exists(),
+        output.contains("in git since") && output.contains("was not scanned: after") && !world.path("ran").exists(),
         "{output}"
     );
     let forbidden_calls = [

@@ -508,15 +508,15 @@ pub(crate) fn no_usable_node_error(mut errors: Vec<Error>) -> Error {
     }
     let (message, next) = match code {
         Code::NotTheNode => (
-            "the server at this address does not prove to be a node of this cluster",
+            "the server at this address could not prove that it is a node of this cluster",
             "stop here, and compare the genesis hash of the address with the one that your operators have",
         ),
         Code::Unreachable => (
-            "no node can be reached: the cluster does not run, or the network cannot reach it",
-            "start its nodes, or check address and network (QUIC is UDP): symbolon doctor",
+            "no node can be reached: the cluster is not running, or there is a network problem",
+            "start its nodes, or check the address and the network (QUIC is UDP): symbolon doctor",
         ),
         Code::ClockApart => (
-            "the clock of this machine and those of the nodes are far apart",
+            "this machine's clock and the nodes' clocks are far apart",
             "compare `date -u` with a clock that you trust, and set the one that is wrong",
         ),
         Code::Sealed => (
@@ -556,7 +556,7 @@ mod tests {
                 "b:1 does not answer within 2000 ms"
             ]
         );
-        assert!(error.message.contains("the cluster does not run"), "{error}");
+        assert!(error.message.contains("the cluster is not running"), "{error}");
     }
 
     #[test]
@@ -566,7 +566,7 @@ mod tests {
             Error::new(Code::NotTheNode, "b:1: another genesis"),
         ]);
         assert_eq!(error.code, Code::NotTheNode);
-        assert!(error.message.contains("does not prove"), "{error}");
+        assert!(error.message.contains("could not prove"), "{error}");
         assert!(
             error.next.as_deref().is_some_and(|next| next.contains("genesis")),
             "{error}"

@@ -33,7 +33,7 @@ pub fn sign_command(command: &mut v1::Command, identity: &Identity) -> Result<()
     if command.signatures.iter().any(|earlier| earlier.key == key.as_slice()) {
         return Err(Error::new(
             Code::Exists,
-            format!("{} has signed this command already", identity.name()),
+            format!("{} has already signed this command", identity.name()),
         )
         .next("ask another operator to sign it; symbolon command show FILE lists who has signed"));
     }

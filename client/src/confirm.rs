@@ -180,7 +180,7 @@ impl Inner {
             let inner = self.clone();
             tokio::spawn(async move { inner.send_queued_queries(node, pair).await });
         }
-        let aborted = |_| Failure::Unanswered(Error::new(Code::Internal, "asking for an outcome was aborted"));
+        let aborted = |_| Failure::Unanswered(Error::new(Code::Internal, "the query for the outcome was aborted"));
         reply_receiver.await.map_err(aborted)?
     }
 

@@ -46,7 +46,7 @@ pub(crate) enum DialError {
     #[error("{host}: TLS handshake failed: {reason}")]
     Handshake { host: String, reason: String },
     /// A certificate is out of date by the clock of this machine or of the node.
-    #[error("{host}: the clock of this machine and that of the node are far apart")]
+    #[error("{host}: this machine's clock and the node's clock are far apart")]
     ClockSkew { host: String },
     #[error("{host} supports no protocol version that this build supports")]
     Protocol { host: String },
@@ -283,7 +283,7 @@ fn leaf_key(connection: &quinn::Connection) -> Result<VerifyingKey, String> {
     let leaf = chain
         .as_ref()
         .and_then(|chain| chain.first())
-        .ok_or("no certificate was shown")?;
+        .ok_or("no certificate was presented")?;
     Leaf::parse(leaf)
         .map(|leaf| leaf.key)
         .map_err(|error| error.to_string())

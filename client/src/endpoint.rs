@@ -19,31 +19,31 @@ const HOST_BYTES_MAX: usize = 253;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadEndpoint {
     /// The scheme is not `symbolon://`.
-    #[error("an address begins with '{SCHEME}'")]
+    #[error("an address must begin with '{SCHEME}'")]
     Scheme,
     /// The genesis hash is missing.
-    #[error("the address has no '?genesis=<64 hex>': without the hash of its genesis no cluster is trusted")]
+    #[error("the address has no '?genesis=<64 hex>': the genesis hash is required to verify the cluster")]
     NoGenesis,
     /// The query contains more than the genesis hash.
-    #[error("the address has more than '?genesis=<64 hex>' after its hosts")]
+    #[error("the address may contain only '?genesis=<64 hex>' after its hosts")]
     Query,
     /// The genesis hash is not 32 bytes in lower-case hex.
     #[error("the genesis hash is not 64 lower-case hex digits")]
     Genesis,
     /// The address has no hosts, or too many.
-    #[error("the address has {found} hosts; 1 to {HOSTS_MAX} are possible")]
+    #[error("the address has {found} hosts; expected 1 to {HOSTS_MAX}")]
     Hosts {
         /// The number of hosts in the address.
         found: usize,
     },
     /// A host is neither a DNS name nor an IP address.
-    #[error("'{host}' is neither a name in lower case nor an IP address (IPv6 in brackets)")]
+    #[error("'{host}' is neither a lowercase host name nor an IP address (IPv6 in brackets)")]
     Host {
         /// The host as it was written.
         host: String,
     },
     /// A host has no port from 1 to 65535.
-    #[error("'{host}' has no port from 1 to 65535")]
+    #[error("'{host}' needs a port from 1 to 65535")]
     Port {
         /// The host as it was written.
         host: String,

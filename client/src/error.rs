@@ -43,19 +43,19 @@ pub enum Misdeed {
     #[error("sent a reply that it has not signed for this client and this request")]
     ReplySignature,
     /// The fragment is not the one whose hash the node signed.
-    #[error("sent another fragment than the one that it signed")]
+    #[error("sent a different fragment from the one that it signed")]
     FragmentHash,
     /// The fragment does not match its commitment.
     #[error("sent a wrong fragment")]
     WrongFragment,
     /// The reply's body does not match the record hash that the node signed.
-    #[error("sent another ciphertext, header or commitments than those of the record that it signed")]
+    #[error("sent a ciphertext, header or commitments that do not match the record that it signed")]
     WrongBody,
     /// The node answered from an older state than the request required.
     #[error("answered from an older state than it was asked for")]
     StaleReply,
     /// The node's history contradicts another node's.
-    #[error("shows another history than others")]
+    #[error("reports a different history from other nodes")]
     OtherHistory,
     /// The node confirmed a different write than the one that was sent.
     #[error("confirmed a different write than the one that was sent")]
@@ -64,10 +64,10 @@ pub enum Misdeed {
     #[error("keeps an audit log that does not verify")]
     BrokenAudit,
     /// The author's fragments match their commitments, but do not combine to the committed data key.
-    #[error("dealt fragments that do not give the committed key")]
+    #[error("dealt fragments that do not reconstruct the committed key")]
     BadDealing,
     /// The author's ciphertext does not decrypt with its committed data key.
-    #[error("encrypted a value that does not open under its committed key")]
+    #[error("encrypted a value that does not decrypt with its committed key")]
     BadCiphertext,
 }
 

@@ -22,13 +22,13 @@ pub enum BadHello {
         found: u32,
     },
     /// The message contains no roster.
-    #[error("it shows no roster")]
+    #[error("it presented no roster")]
     NoRoster,
     /// The roster does not verify.
     #[error(transparent)]
     Roster(#[from] RosterError),
     /// The roster is another cluster's, or an earlier one than the client knows.
-    #[error("it shows roster {found}, not the one of this cluster")]
+    #[error("it presented roster {found}, not the one of this cluster")]
     OtherRoster {
         /// The hash of the node's roster, in hex.
         found: String,
@@ -43,7 +43,7 @@ pub enum BadHello {
     #[error(transparent)]
     Boot(#[from] BadBoot),
     /// The statement's TLS key is not the connection's.
-    #[error("the TLS key of its boot statement is not that of the connection")]
+    #[error("the TLS key of its boot statement does not match the connection")]
     TlsKey,
     /// The node has shown a later boot before: the statement is a replay, or the node is an old copy.
     #[error("it shows boot {found}; boot {seen} was seen before")]
@@ -62,13 +62,13 @@ pub enum BadBoot {
     #[error("the boot statement is missing")]
     Missing,
     /// The statement belongs to another node.
-    #[error("the boot statement is that of node {found}")]
+    #[error("the boot statement belongs to node {found}")]
     OtherNode {
         /// The node that the statement names.
         found: u32,
     },
     /// The statement was made under another roster.
-    #[error("the boot statement is of another roster")]
+    #[error("the boot statement belongs to another roster")]
     OtherRoster,
     /// A field of the boot statement has the wrong length.
     #[error(transparent)]

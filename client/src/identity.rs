@@ -52,7 +52,7 @@ const JOB_NAME: &str = "spiffe://symbolon.invalid/job";
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The key is protected by a passphrase, and the passphrase is missing or wrong.
-    #[error("{} opens only with its passphrase", path.display())]
+    #[error("{} requires a passphrase", path.display())]
     Locked {
         /// The path of the identity file.
         path: PathBuf,
@@ -74,7 +74,7 @@ pub enum IdentityError {
         path: PathBuf,
     },
     /// Other users may read or write the file.
-    #[error("{} may be read or written by others (mode {mode:04o})", path.display())]
+    #[error("{} is readable or writable by others (mode {mode:04o})", path.display())]
     OpenToOthers {
         /// The path of the identity file.
         path: PathBuf,
@@ -96,13 +96,13 @@ pub enum IdentityError {
         path: PathBuf,
     },
     /// The file is not TOML, or has a missing or unknown key. The message shows nothing of the content.
-    #[error("{} is not an identity file: keys version, principal, name, client_secret and key are needed, no others", path.display())]
+    #[error("{} is not an identity file: expected exactly the keys version, principal, name, client_secret and key", path.display())]
     Form {
         /// The path of the identity file.
         path: PathBuf,
     },
     /// The file has a format version that this build does not know.
-    #[error("{} has version {found}; this build knows version {FILE_VERSION}", path.display())]
+    #[error("{} has version {found}; this build supports version {FILE_VERSION}", path.display())]
     Version {
         /// The path of the identity file.
         path: PathBuf,

@@ -170,7 +170,7 @@ impl Client {
         let operators = Operators::follow(genesis, &reply.changes, &AwsLc).map_err(|error| {
             Error::new(
                 Code::NotTheNode,
-                format!("the nodes show operators that were not agreed on: {error}"),
+                format!("the nodes report operators that were not agreed on: {error}"),
             )
         })?;
         Ok((reply.changes, operators))
@@ -594,7 +594,7 @@ impl Inner {
                     if now >= *catch_up_deadline.get_or_insert(now + FRESH_WITHIN) {
                         return Err(Error::new(
                             Code::NotFresh,
-                            format!("cannot {operation}: nodes do not agree in time"),
+                            format!("cannot {operation}: the nodes did not agree in time"),
                         )
                         .because(shown)
                         .next("symbolon status"));

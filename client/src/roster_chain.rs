@@ -30,7 +30,7 @@ pub(crate) async fn fetch_roster_chain(
         while rosters.all().all(|roster| Some(roster.hash) != newest_hash) {
             let steps = steps_after(connection, rosters.newest().version).await?;
             if steps.is_empty() {
-                return Err("it shows a later roster, but not the signed steps that lead to it".to_owned());
+                return Err("it presented a newer roster, but not the signed steps that lead to it".to_owned());
             }
             for step in &steps {
                 rosters.follow(step, &AwsLc).map_err(|error| error.to_string())?;
@@ -39,7 +39,7 @@ pub(crate) async fn fetch_roster_chain(
         Ok(())
     };
     let result = tokio::time::timeout(timeout, fetch_steps).await;
-    result.map_err(|_| format!("it does not show its rosters within {} ms", timeout.as_millis()))??;
+    result.map_err(|_| format!("it did not send its rosters within {} ms", timeout.as_millis()))??;
     Ok(rosters)
 }
 
@@ -51,6 +51,6 @@ async fn steps_after(connection: &UnverifiedLink, version: u64) -> Result<Vec<v1
     match response.result {
         Some(Answer::Rosters(reply)) => Ok(reply.steps),
         Some(Answer::Error(error)) => Err(error.message),
-        _ => Err("it does not answer with its rosters".to_owned()),
+        _ => Err("it did not answer with its rosters".to_owned()),
     }
 }

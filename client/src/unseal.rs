@@ -389,14 +389,14 @@ impl UnsealExchange<'_> {
             let message = key_state
                 .keys
                 .as_ref()
-                .ok_or_else(|| malformed("it shows no keys".to_owned()))?;
+                .ok_or_else(|| malformed("it returned no keys".to_owned()))?;
             let keys = Keys::parse(message, &AwsLc).map_err(|error| malformed(error.to_string()))?;
             let drawn = key_state.drawn.as_ref().filter(|_| !key_state.opens);
             let point = |drawn: &v1::UnsealDrawn| {
                 let point = drawn.point.as_ref().try_into().ok();
                 // Checked with the roster: parts for another node's point would open that node.
                 let point = point.and_then(|point| keys.point(self.node).drawn(point));
-                point.ok_or_else(|| malformed("the point that it drew has no proof".to_owned()))
+                point.ok_or_else(|| malformed("the point that it generated has no proof".to_owned()))
             };
             Ok(KeysSeen {
                 given: places(drawn.map_or(&key_state.given, |drawn| &drawn.given)),

@@ -202,7 +202,7 @@ impl Client {
     async fn fetch_entry(&self, receipt: &Receipt) -> Result<(SignedReply, Bytes), Error> {
         let (node, index) = (receipt.node, receipt.audit_index);
         let no_receipts_error =
-            || Error::new(Code::UnknownVersion, format!("node {node} gives no receipts")).next("upgrade it");
+            || Error::new(Code::UnknownVersion, format!("node {node} does not issue receipts")).next("upgrade it");
         let signed_reply = SignedReply::of(receipt).ok_or_else(no_receipts_error)?;
         let deadline = Instant::now() + DURABLE_WITHIN;
         while Instant::now() < deadline {
@@ -215,7 +215,7 @@ impl Client {
         }
         Err(Error::new(
             Code::Timeout,
-            format!("node {node} does not show entry {index} of its audit log"),
+            format!("node {node} did not return entry {index} of its audit log"),
         ))
     }
 }

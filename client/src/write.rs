@@ -105,7 +105,7 @@ impl Client {
     pub async fn put(&self, path: &str, value: &[u8], options: PutOptions) -> Result<Put, Error> {
         let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         check_size("value in bytes", value.len(), VALUE_BYTES_MAX)
-            .map_err(|error| error.next("keep large data elsewhere, encrypted, and its key here"))?;
+            .map_err(|error| error.next("encrypt large data, store it elsewhere, and keep only its key here"))?;
         check_size("content type", options.content_type.len(), CONTENT_TYPE_BYTES_MAX)?;
         let state = self.inner().paths.state(&path);
         let mut cached = state.lock().await;
@@ -456,6 +456,6 @@ fn open_session(session: &SealingSession) -> v1::OpenSession {
 fn conflict_error(path: &Path, cas: u64) -> Error {
     Error::new(
         Code::Conflict,
-        format!("{path} has no version yet; this write follows {cas}"),
+        format!("{path} has no version yet; this write expected version {cas}"),
     )
 }

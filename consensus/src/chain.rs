@@ -79,13 +79,13 @@ pub(crate) fn membership_bytes(membership: &Membership) -> Vec<u8> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipMalformed {
     /// A field is shorter than its declared length, or its length is not a multiple of 8.
-    #[error("a membership field is cut short")]
+    #[error("a membership field is truncated")]
     Truncated,
     /// The membership has more than two configurations, or more members than a roster can name.
     #[error("a membership has too many configurations or members")]
     TooLarge,
     /// Indices repeat or do not ascend, so that the same membership would have two encodings.
-    #[error("membership indices do not strictly ascend")]
+    #[error("membership indices are not strictly ascending")]
     NotAscending,
     /// A voter set is empty, or a learner is a voter too.
     #[error("a membership has an empty voter set, or a learner that is also a voter")]

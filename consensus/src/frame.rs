@@ -46,7 +46,7 @@ pub enum Malformed {
     #[error("the frame is too large")]
     TooLarge,
     /// The frame ends early.
-    #[error("the frame is cut short")]
+    #[error("the frame is truncated")]
     Truncated,
     /// There are bytes after the end of the frame.
     #[error("the frame has trailing bytes")]
@@ -55,10 +55,10 @@ pub enum Malformed {
     #[error("frame version {0} is not supported")]
     Version(u8),
     /// The frame's type is unknown, or it is a reply where a request is expected, or the reverse.
-    #[error("frame type {0} is not known here")]
+    #[error("frame type {0} is unknown")]
     Type(u8),
     /// The frame has a boolean flag that is neither 0 nor 1, or an unknown reply or refusal code.
-    #[error("the frame holds an unknown code")]
+    #[error("the frame contains an unknown code")]
     Code,
     /// A count or length in the frame exceeds its limit.
     #[error("a list or field of the frame exceeds its limit")]
@@ -67,7 +67,7 @@ pub enum Malformed {
     #[error(transparent)]
     Entry(#[from] EntryMalformed),
     /// The snapshot metadata in the frame cannot be decoded.
-    #[error("the snapshot's description does not decode")]
+    #[error("cannot decode the snapshot's description")]
     SnapshotMeta,
 }
 
@@ -139,19 +139,19 @@ pub enum Refusal {
     #[error("the frame contradicts itself or its sender")]
     Inconsistent = 2,
     /// This member's disk is full.
-    #[error("the member has no room to write")]
+    #[error("the member is out of disk space")]
     NoRoom = 3,
     /// This member refused the offered snapshot.
     #[error("the snapshot was refused")]
     Snapshot = 4,
     /// The snapshot transfer is unknown, or a chunk is out of order.
-    #[error("the snapshot transfer is not under way")]
+    #[error("the snapshot transfer is not in progress")]
     NoTransfer = 5,
     /// This member has stopped.
     #[error("the member has stopped")]
     Stopped = 6,
     /// This member has just booted and has not yet been admitted to take part in Raft.
-    #[error("the member does not take part yet: it has booted and waits to be admitted")]
+    #[error("the member is not participating yet: it has booted and is waiting to be admitted")]
     NotAdmitted = 7,
     /// The leader's entries differ from the entries that are committed here.
     #[error("the leader contradicts entries that are committed on the member")]

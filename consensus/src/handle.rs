@@ -137,13 +137,13 @@ pub struct AppliedProposal {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The entry was not proposed, because this node is not the leader.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// The leader, if known.
         leader: Option<u64>,
     },
     /// The entry was not proposed, because too many proposals are in flight. Try again after a pause.
-    #[error("too many proposals are under way")]
+    #[error("too many proposals are in progress")]
     Overloaded,
     /// The entry was not proposed, because its payload is too large or its kind is reserved for this crate.
     #[error("a payload of kind {kind} with {bytes} bytes cannot be proposed")]
@@ -600,7 +600,7 @@ impl Consensus {
     /// handle and of the store are dropped.
     pub async fn shutdown(&self) {
         if let Err(error) = self.inner.raft.shutdown().await {
-            tracing::error!(%error, "agreement ended by a panic");
+            tracing::error!(%error, "the consensus task panicked");
         }
         // openraft does not wait for its replication tasks, which hold the log and so the store open.
         let idle = async {

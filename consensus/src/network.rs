@@ -167,7 +167,7 @@ impl Peer {
     /// Sends a snapshot to the peer, chunk by chunk. Only one chunk is in memory at a time.
     async fn send_snapshot(&self, vote: Vote, data: &SnapshotData) -> Result<Vote, StreamingError<TypeConfig>> {
         let Source::Frozen(frozen) = &data.source else {
-            return Err(Unreachable::from_string("a received snapshot is not passed on before it is installed").into());
+            return Err(Unreachable::from_string("a received snapshot is not forwarded before it is installed").into());
         };
         let Some(evidence) = self.guard.evidence(&data.meta, self.target) else {
             return Err(Unreachable::from_string("too few members have signed this snapshot so far").into());

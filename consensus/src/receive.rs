@@ -335,7 +335,7 @@ impl Receiver {
         if !self.may_raise_term(from) {
             return Refusal::TooManyTerms;
         }
-        tracing::warn!(from, "a member claims a term that no elections lead to");
+        tracing::warn!(from, "a member claims a term that elections could not have reached");
         match enter_term(&self.raft, clamped.leader_id.term).await {
             Ok(_) => Refusal::Inconsistent,
             Err(stopped) => stopped,

@@ -16,7 +16,7 @@ pub enum TransportError {
         to: u64,
     },
     /// The connection broke while the call was under way.
-    #[error("the connection to node {to} broke")]
+    #[error("the connection to node {to} was lost")]
     Broken {
         /// The called member.
         to: u64,

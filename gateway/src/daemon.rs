@@ -241,7 +241,7 @@ impl Gateway {
                     .lock()
                     .extend(path.parse().ok().map(|role| (role, ttl_s))),
                 Ok(None) => {}
-                Err(error) => self.warn(&format!("programs do not find this gateway through {path}"), &error),
+                Err(error) => self.warn(&format!("programs cannot discover this gateway through {path}"), &error),
             }
         }
 
@@ -253,7 +253,7 @@ impl Gateway {
             .filter(|principal| principal.expires_ms != 0 && principal.expires_ms < self.now_ms() + EXPIRY_WARNING_MS);
         let warning = expiring.map(|principal| {
             format!(
-                "stops within 30 days, when its registration ends (symbolon agent change {} --expires 365d)",
+                "stops within 30 days, when its registration expires (symbolon agent change {} --expires 365d)",
                 principal.name
             )
         });

@@ -235,7 +235,7 @@ impl DatabaseReport {
         let list_error = self
             .list_error
             .as_ref()
-            .map(|reason| format!("cannot make or drop accounts of leases on {database}: {reason}"));
+            .map(|reason| format!("cannot create or drop lease accounts on {database}: {reason}"));
         let stuck = self.stuck_accounts.first_key_value().map(|(id, (_, reason))| {
             let others = if self.stuck_accounts.len() > 1 {
                 " and others"
@@ -247,7 +247,7 @@ impl DatabaseReport {
         let replicas = self
             .replica_error
             .as_ref()
-            .map(|reason| format!("cannot end leases on a replica of {database}: {reason}"));
+            .map(|reason| format!("cannot revoke leases on a replica of {database}: {reason}"));
         let mut role_problems = self.role_problems.values();
         let role = role_problems.find(|(recorded_at, _)| recorded_at.elapsed() < ROLE_WARNING_DURATION);
         list_error

@@ -38,7 +38,7 @@ impl Gateway {
         {
             return Err(Error::new(
                 Code::Malformed,
-                "a password has 32 to 128 letters, digits and hyphens",
+                "a password must have 32 to 128 letters, digits and hyphens",
             ));
         }
 
@@ -71,14 +71,14 @@ impl Gateway {
                 let count = missing.len();
                 let first_message = error_line(&from_account_error(first_error.clone()));
                 format!(
-                    "makes leases of {} without {count} of its privileges: {first_message}",
+                    "creates leases of {} without {count} of its privileges: {first_message}",
                     lease_id.role
                 )
             }),
             // Other errors are about this request or the whole database, and not about the role.
             Err(error) if error.code != Code::Local => return Err(error.clone()),
             Err(error) => Some(format!(
-                "cannot make leases of {}: {}",
+                "cannot create leases of {}: {}",
                 lease_id.role,
                 error_line(error)
             )),
@@ -233,7 +233,7 @@ pub(crate) fn short_fingerprint(fingerprint: &[u8]) -> String {
 fn voucher_rejected_error(reason: &str) -> Error {
     Error::new(
         Code::BadSignature,
-        "the gateway does not accept the proof of this permission",
+        "the gateway rejected the proof of this permission",
     )
     .because(reason)
     .next("run the command again; if it fails again: symbolon doctor")

@@ -67,7 +67,7 @@ pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: Tl
                 });
             }
             Err(error) => {
-                (gateway.log)(&format!("warning: a connection was not accepted: {error}"));
+                (gateway.log)(&format!("warning: cannot accept a connection: {error}"));
                 sleep(Duration::from_secs(1)).await;
             }
         }
@@ -110,7 +110,7 @@ async fn route(gateway: &Gateway, request: Request<Incoming>) -> Result<serde_js
         .and_then(|token| token.to_str().ok())
         .unwrap_or_default();
     let unknown_request_error = || {
-        Error::new(Code::Malformed, "the gateway does not know this request")
+        Error::new(Code::Malformed, "the gateway does not recognize this request")
             .next("use the same version of symbolon on both sides")
     };
     let body = Limited::new(body, BODY_BYTES_MAX)

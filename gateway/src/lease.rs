@@ -147,10 +147,10 @@ impl Lease {
             match &result {
                 Err(error) if error.code == Code::LeaseOver => return error.clone(),
                 Err(error) if !has_failed => log(&format!(
-                    "warning: the lease of {role} is not renewed yet: {}",
+                    "warning: cannot renew the lease of {role} yet: {}",
                     error_line(error)
                 )),
-                Ok(_) if has_failed => log(&format!("the lease of {role} is renewed")),
+                Ok(_) if has_failed => log(&format!("renewed the lease of {role}")),
                 _ => {}
             }
             has_failed = result.is_err();
@@ -224,10 +224,10 @@ async fn read_role_with_voucher(client: &Client, lease_id: &LeaseId, purpose: &s
             .await
             .map_err(|error| match error.code {
                 Code::NotFound => Error::new(Code::NotFound, format!("there is no role {role}")).next(format!(
-                    "symbolon lease roles; an operator makes one with: symbolon lease add {role} --like ACCOUNT"
+                    "symbolon lease roles; an operator can create one with: symbolon lease add {role} --like ACCOUNT"
                 )),
                 Code::Denied => error.next(format!(
-                    "an operator can permit it: symbolon allow WHO --read {path} --expires 90d"
+                    "an operator can grant access: symbolon allow WHO --read {path} --expires 90d"
                 )),
                 _ => error,
             })?;

@@ -54,7 +54,7 @@ impl TryFrom<String> for LeaseId {
 
     fn try_from(text: String) -> Result<Self, String> {
         let [database, "creds", role, id] = text.split('/').collect::<Vec<_>>()[..] else {
-            return Err("a lease is written DATABASE/creds/ROLE/NAME".to_owned());
+            return Err("expected a lease in the form DATABASE/creds/ROLE/NAME".to_owned());
         };
         Ok(Self {
             role: format!("{database}/{role}").parse()?,

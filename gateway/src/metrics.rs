@@ -48,19 +48,19 @@ pub fn format_rotation_metrics(rotations: &[(Path, Rotation)], now_ms: u64) -> S
     append_metric(
         &mut text,
         "rotation_last_run_timestamp_seconds",
-        "When the last run of rotations ended.",
+        "When the last rotation run finished.",
         [(String::new(), now_ms / 1000)],
     );
     append_metric(
         &mut text,
         "rotation_due_timestamp_seconds",
-        "When the password is to change.",
+        "When the password is due for rotation.",
         due,
     );
     append_metric(
         &mut text,
         "rotation_held_up",
-        "Why the password does not change.",
+        "Why the password is not being rotated.",
         blocked,
     );
     text
@@ -97,16 +97,16 @@ pub(crate) fn format_gateway_metrics(gateway: &Gateway) -> String {
     append_metric(
         &mut text,
         "database_up",
-        "Whether the gateway can work on the database.",
+        "Whether the gateway can manage the database.",
         up,
     );
     append_metric(
         &mut text,
         "leases_begun_total",
-        "Leases that this gateway has begun.",
+        "Leases that this gateway has issued.",
         created,
     );
-    append_metric(&mut text, "leases", "Accounts of leases on the database.", states);
+    append_metric(&mut text, "leases", "Lease accounts on the database.", states);
     append_metric(
         &mut text,
         "lease_not_dropped",

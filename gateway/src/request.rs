@@ -73,7 +73,7 @@ impl<B: Serialize> Request<'_, B> {
         let no_gateway = match gateways.is_empty() {
             true => Error::new(Code::NoGateway, "no gateway serves this database yet")
                 .next("symbolon database add … --gateway NAME, then on its machine: sudo symbolon gateway install"),
-            false => Error::new(Code::NoGateway, "no gateway answers")
+            false => Error::new(Code::NoGateway, "no gateway responded")
                 .next("on its machine: systemctl status symbolon-gateway; if the address is wrong: symbolon gateway install --address"),
         };
         Err(rejection.unwrap_or_else(|| failures.into_iter().fold(no_gateway, Error::because)))
@@ -160,7 +160,7 @@ impl GatewayContact {
             .and_then(|chain| Leaf::parse(chain.first()?).ok());
         match certificate.is_some_and(|leaf| hex::encode(leaf.key.spki()) == self.key) {
             true => Ok(tls_stream),
-            false => Err("the server there does not have this gateway's key".into()),
+            false => Err("the server at that address does not have this gateway's key".into()),
         }
     }
 }

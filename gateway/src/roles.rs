@@ -53,7 +53,7 @@ impl FromStr for RoleName {
                 database: database.to_owned(),
                 role: role.to_owned(),
             }),
-            _ => Err("a role is written DATABASE/ROLE, such as main/orders".to_owned()),
+            _ => Err("expected a role in the form DATABASE/ROLE, such as main/orders".to_owned()),
         }
     }
 }
@@ -159,7 +159,7 @@ pub(crate) async fn register_gateway(
                 "another process at {} has the identity of {}",
                 duplicate.url, own_contact.name
             );
-            return Err(Error::new(Code::Conflict, message).next("give each gateway a name of its own"));
+            return Err(Error::new(Code::Conflict, message).next("give each gateway a unique name"));
         }
 
         let mut after = before.clone();

@@ -140,7 +140,7 @@ async fn run_group(
     let mut group_failure: Option<(String, bool)> = None;
     for (path, rotation_record) in group {
         let on_progress = |progress: Result<String, Error>| {
-            on_progress(progress.map_err(|error| error.because(format!("this is {path}"))))
+            on_progress(progress.map_err(|error| error.because(format!("while rotating {path}"))))
         };
         let request = RotationRequest {
             force: times.is_stale(&rotation_record),
@@ -203,7 +203,7 @@ pub fn describe_outcome(path: &Path, outcome: &Outcome) -> Result<Option<String>
         Outcome::Postponed { account, sessions } => {
             let error = Error::new(
                 Code::Local,
-                format!("{path} waits: programs still use {account}, and would be cut off"),
+                format!("{path} is postponed: programs still use {account}, and would be cut off"),
             );
             let next = "restart them, so that they use the current credentials; or, after a leak: --leaked";
             Err(sessions.iter().fold(error, Error::because).next(next))

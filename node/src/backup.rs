@@ -52,7 +52,7 @@ pub(crate) enum BackupCommandError {
     },
     /// The node has data already.
     #[error(
-        "{} holds a node's data already, and a restore replaces none. Move it away first, and keep it until the node serves: \
+        "{} already holds a node's data, which a restore never overwrites. Move it away, and keep it until the node serves: \
          mv {0} {0}.before", data.display()
     )]
     HasData {
@@ -60,7 +60,7 @@ pub(crate) enum BackupCommandError {
         data: PathBuf,
     },
     /// The backup's destination already exists.
-    #[error("{} exists; give a path that does not", path.display())]
+    #[error("{} already exists; choose a new path", path.display())]
     Exists {
         /// The destination.
         path: PathBuf,
@@ -104,7 +104,7 @@ pub(crate) fn working_directory(data: &Path, name: &str) -> Result<PathBuf, Back
             && let Err(error) = remove_working_directory(&directory)
         {
             // The directory may belong to root, and it only wastes space.
-            eprintln!("warning: an interrupted command left files: {error}");
+            eprintln!("warning: an interrupted command left files behind: {error}");
         }
     }
     let directory = data.join(format!("{name}.{}", std::process::id()));
@@ -136,7 +136,7 @@ pub(crate) fn backup(config: &Config, to: &Path) -> Result<(), BackupCommandErro
         }
     };
     let summary = format!(
-        "copied node {} to {} at {}\nRead again, each block by its checksum: {} records, {} MB.\n\
+        "copied node {} to {} at {}\nVerified the checksum of every block: {} records, {} MB.\n\
          It opens only with this node's token. No backup survives the loss of more than n - t tokens.",
         config.node,
         to.display(),

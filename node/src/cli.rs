@@ -170,7 +170,7 @@ fn execute(command: Command) -> Result<(), Box<dyn std::error::Error>> {
                 if stop.is_requested() {
                     return Ok(());
                 }
-                tracing::warn!("the token answers again: this node restarts");
+                tracing::warn!("the token answers again: restarting this node");
                 // Returns only if it fails.
                 return Err(crate::token_probe::rerun_as("run")?.exec().into());
             }

@@ -24,7 +24,7 @@ pub(crate) enum ConfigError {
         reason: std::io::Error,
     },
     /// The file is too large to be a configuration.
-    #[error("{} has more than {FILE_BYTES_MAX} bytes", path.display())]
+    #[error("{} is larger than {FILE_BYTES_MAX} bytes", path.display())]
     TooLarge {
         /// The configuration file.
         path: PathBuf,
@@ -424,7 +424,7 @@ impl Config {
                 {
                     let mode = pin_metadata.mode() & 0o777;
                     warnings.push(format!(
-                        "token.pin_file = {}: others may read it (mode {mode:o}); chmod 600",
+                        "token.pin_file = {}: readable by other users (mode {mode:o}); chmod 600",
                         file.display()
                     ));
                 }
@@ -446,7 +446,7 @@ impl Config {
             parts.is_some_and(|(host, port)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok())
         };
         if self.address.as_ref().is_some_and(|address| !is_address(address)) {
-            return Some(("address", "where others reach this node: HOST:PORT"));
+            return Some(("address", "expected the HOST:PORT at which others reach this node"));
         }
         if self.region.is_empty() || self.region.len() > symbolon_wire::limits::TEXT_BYTES_MAX {
             return Some(("region", "set this node's region, in 1 to 256 bytes"));
@@ -458,31 +458,31 @@ impl Config {
             ));
         }
         if self.threads == 0 || self.threads > 256 {
-            return Some(("threads", "between 1 and 256"));
+            return Some(("threads", "must be between 1 and 256"));
         }
         if !(1..=1_000).contains(&self.round_trip_ms) {
             return Some((
                 "round_trip_ms",
-                "between 1 and 1000: what `ping` to the farthest node says, and a little more",
+                "must be between 1 and 1000: slightly more than the `ping` time to the farthest node",
             ));
         }
         let entries_min = if self.development { 50 } else { 1_000 };
         if !(entries_min..=MARK_ENTRIES_MAX).contains(&self.snapshot_entries) {
             return Some((
                 "snapshot_entries",
-                "between 1000 and 100000, or from 50 with `development = true`: each snapshot reads all records, \
-                 and beyond two of them others can no longer tell what a node's log was",
+                "must be between 1000 and 100000, or from 50 with `development = true`: each snapshot reads all \
+                 records, and beyond two snapshots other nodes can no longer tell what a node's log was",
             ));
         }
         let mib_min = if self.development { 1 } else { 16 };
         if !(mib_min..=16_384).contains(&self.snapshot_mib) {
             return Some((
                 "snapshot_mib",
-                "between 16 and 16384, or from 1 with `development = true`: each snapshot reads all records",
+                "must be between 16 and 16384, or from 1 with `development = true`: each snapshot reads all records",
             ));
         }
         if !(64..=64 << 20).contains(&self.reserve_mib) {
-            return Some(("reserve_mib", "between 64 and 67108864"));
+            return Some(("reserve_mib", "must be between 64 and 67108864"));
         }
         if self
             .archive
@@ -491,19 +491,19 @@ impl Config {
         {
             return Some((
                 "archive.folder",
-                "a folder outside `data`: nothing else may be kept there",
+                "must be a directory outside `data`: nothing else may be stored there",
             ));
         }
         match &self.token {
             TokenConfig::Pkcs11 { patience_ms, .. } if !(1_000..=60_000).contains(patience_ms) => {
-                Some(("token.patience_ms", "between 1000 and 60000"))
+                Some(("token.patience_ms", "must be between 1000 and 60000"))
             }
             TokenConfig::Software { .. } if !self.development => Some((
                 "token.kind",
                 "a software token is for development; set `development = true` or use pkcs11",
             )),
             TokenConfig::Pkcs11 { label, serial, .. } if label.is_some() == serial.is_some() => {
-                Some(("token", "set `label` or `serial`: which token of the module it is"))
+                Some(("token", "set `label` or `serial` to select one of the module's tokens"))
             }
             TokenConfig::Pkcs11 {
                 pin_file: None,

@@ -29,16 +29,16 @@ pub(crate) enum DrillError {
     #[error(transparent)]
     Restore(#[from] BackupCommandError),
     /// The restored data cannot be opened.
-    #[error("the backup does not open: {0}")]
+    #[error("cannot open the backup: {0}")]
     Open(#[from] RunError),
     /// The backup's keys can be unsealed only with the operators.
     #[error(
-        "each block of the backup is whole, but its keys open only together with the operators, who unseal a node that \
-         runs; so no fragment was tried"
+        "each block of the backup is intact, but its keys can only be unsealed by operators on a running \
+         node, so no fragment was tried"
     )]
     Sealed,
     /// Some fragments in the backup cannot be decrypted.
-    #[error("{count} of {total} fragments in the backup do not open; make a new one")]
+    #[error("{count} of {total} fragments in the backup cannot be decrypted; make a new backup")]
     Fragments {
         /// The number of fragments that cannot be decrypted.
         count: u64,

@@ -18,7 +18,9 @@ pub(crate) enum GenesisError {
     #[error(transparent)]
     Run(#[from] RunError),
     /// The roster is invalid, so the node does not sign it.
-    #[error("node {node} does not sign this roster: {reason}. All operators sign it first: symbolon init sign FILE")]
+    #[error(
+        "node {node} does not sign this roster: {reason}. All operators must sign it first: symbolon init sign FILE"
+    )]
     InvalidRoster {
         /// This node's index.
         node: u16,
@@ -138,7 +140,7 @@ mod tests {
             }
             epoch_keys(&config, &store, &token, 0).await.unwrap();
             let error = prepare(&config, false).unwrap_err();
-            assert!(error.to_string().contains("belongs to a cluster already"), "{error}");
+            assert!(error.to_string().contains("already belongs to a cluster"), "{error}");
         }
         std::fs::remove_file(keys).unwrap();
         let error = prepare(&config, false).unwrap_err();

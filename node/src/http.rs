@@ -64,7 +64,7 @@ pub(crate) fn waiting_routes(node: u16, state: &'static str, wait_reason: watch:
 pub(crate) async fn serve(routes: Router, listen: SocketAddr) {
     let listener = match TcpListener::bind(listen).await {
         Ok(listener) => listener,
-        Err(reason) => return tracing::error!(%reason, %listen, "health and metrics are not served"),
+        Err(reason) => return tracing::error!(%reason, %listen, "cannot serve health checks and metrics"),
     };
     let connections = SlotPool::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
     // The connection tasks are aborted together with this task.
@@ -78,7 +78,7 @@ pub(crate) async fn serve(routes: Router, listen: SocketAddr) {
                 tasks.spawn(serve_connection_until_evicted(stream, routes.clone(), slot, evicted));
             }
             Err(reason) => {
-                tracing::warn!(%reason, "a connection to the HTTP port was not accepted");
+                tracing::warn!(%reason, "failed to accept a connection on the HTTP port");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }

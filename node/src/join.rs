@@ -43,7 +43,7 @@ pub(crate) async fn join(config: &Config, stop: &Stop) -> Result<Option<Rosters>
     });
     // On the machine of the node that is being replaced, the port may still be in use.
     let probes = answer_probes(config, &token)
-        .inspect_err(|error| tracing::warn!(%error, "operators cannot try this node's address"))
+        .inspect_err(|error| tracing::warn!(%error, "operators cannot test this node's address"))
         .ok();
     let joined = loop {
         let connecting = Client::connect(cluster.clone(), None, Arc::clone(&identity), Options::default());

@@ -40,7 +40,7 @@ pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(reason) => {
-                tracing::warn!(%reason, "a request for a copy was not accepted");
+                tracing::warn!(%reason, "failed to accept a request for a database copy");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
@@ -107,7 +107,7 @@ pub(crate) fn request_copy(data: &Path) -> io::Result<Option<DatabaseCopy>> {
             store: data.join(COPY_DIR),
             _connection: connection,
         })),
-        "" => Err(io::Error::other("run it as the user of the node")),
+        "" => Err(io::Error::other("run it as the same user as the node")),
         reply => Err(io::Error::other(format!(
             "the node could not copy its database: {reply}"
         ))),

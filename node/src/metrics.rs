@@ -32,14 +32,14 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
     line(
         "purged_index",
         "gauge",
-        "Last log index that is purged",
+        "Last log index purged",
         member.consensus.status().purged.unwrap_or_default(),
     );
     line("raft_term", "gauge", "Raft term", status.term);
     line(
         "is_leader",
         "gauge",
-        "1 while this node leads",
+        "1 while this node is the leader",
         u64::from(status.leader == status.node),
     );
     line("log_time_ms", "gauge", "Log time, ms since 1970", status.log_time_ms);
@@ -66,13 +66,13 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
     line(
         "denials_total",
         "counter",
-        "Requests refused by policy or for want of a key",
+        "Requests denied by policy or because the key is unknown",
         status.denials,
     );
     line(
         "malformed_total",
         "counter",
-        "Messages that did not parse",
+        "Malformed messages received",
         load(&counters.malformed),
     );
     line(
@@ -84,19 +84,19 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
     line(
         "complaints_total",
         "counter",
-        "Fragments of this node's that did not check",
+        "Fragments of this node that failed verification",
         load(&counters.complaints),
     );
     line(
         "fragments_missing",
         "gauge",
-        "Versions that this node has lost its fragment of, as last counted",
+        "Versions whose fragment this node has lost, at the last count",
         status.fragments_missing,
     );
     line(
         "fragments_unproven",
         "gauge",
-        "Versions whose fragment came back from other nodes and cannot be proven, as last counted",
+        "Versions whose fragment was recovered from other nodes and cannot be proven, at the last count",
         status.fragments_unproven,
     );
     line(
@@ -132,13 +132,13 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
     line(
         "audit_contradicted",
         "gauge",
-        "1 if this node's audit log does not verify, or is not the one that others know",
+        "1 if this node's audit log does not verify, or differs from the one that other nodes know",
         u64::from(!status.audit_fault.is_empty()),
     );
     line(
         "old_client_keys",
         "gauge",
-        "Keys that came with a build that knows older formats than this node, within a week",
+        "Keys that connected in the last week with a build that supports older formats than this node",
         status.old_client_keys.into(),
     );
     line("syncs_total", "counter", "Syncs of the store", status.syncs);
@@ -150,13 +150,13 @@ pub(crate) async fn metrics(State(member): State<Arc<Member>>) -> impl IntoRespo
         line(
             "store_memtable_bytes",
             "gauge",
-            "Memory: what was written and not yet flushed to files",
+            "Memory: writes not yet flushed to files",
             memory.memtables,
         );
         line(
             "store_cache_bytes",
             "gauge",
-            "Memory: blocks of files that were read lately",
+            "Memory: cache of recently read file blocks",
             memory.cache,
         );
         line(

@@ -63,10 +63,10 @@ const EPOCH_SEED_PREFIX: u8 = 0x04;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
     /// The configuration names no roster.
-    #[error("`genesis` is not set: make a roster with `symbolon init`, then set its path")]
+    #[error("`genesis` is not set: create a roster with `symbolon init`, then set its path")]
     NoGenesis,
     /// The roster file cannot be read.
-    #[error("{}: {reason}. The finished roster of the cluster belongs there (symbolon init)", path.display())]
+    #[error("{}: {reason}. This file must contain the cluster's finished roster (symbolon init)", path.display())]
     RosterFile {
         /// The roster file.
         path: PathBuf,
@@ -83,7 +83,7 @@ pub(crate) enum RunError {
     #[error("node {0} has not joined the cluster yet: symbolon node replace")]
     NotJoined(u16),
     /// A roster describes this node wrongly.
-    #[error("node {node} does not sign this roster: it names another {field} for this node")]
+    #[error("node {node} does not sign this roster: it names a different {field} for this node")]
     EntryMismatch {
         /// This node's index.
         node: u16,
@@ -92,7 +92,7 @@ pub(crate) enum RunError {
     },
     /// The roster is invalid.
     #[error(
-        "the genesis roster is refused: {0}. Every operator and every node signs it first; symbolon init check FILE names who has not"
+        "invalid genesis roster: {0}. Every operator and node must sign it first; symbolon init check FILE shows who has not"
     )]
     Roster(#[from] RosterError),
     /// This node's token is not the one that the roster names.
@@ -108,13 +108,13 @@ pub(crate) enum RunError {
     #[error("the keys of epoch {0} are missing from the store; restore this node from a backup")]
     EpochKeysMissing(u64),
     /// The HSM token, or something impersonating it, unwrapped a key other than the stored epoch key E_e.
-    #[error("the token does not give back the key of this node's fragments of epoch {0}, but another")]
+    #[error("the HSM token returned the wrong key for this node's fragments of epoch {0}")]
     EpochKeyMismatch(u64),
     /// The member failed to start or to keep running.
     #[error(transparent)]
     Member(#[from] StartError),
     /// The node sealed itself, and its HSM token responds again. Only a restart opens its keys.
-    #[error("the token answers again: the node restarts")]
+    #[error("the token answers again: restarting the node")]
     TokenRecovered,
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -127,7 +127,7 @@ pub(crate) enum RunError {
         /// The underlying I/O error.
         reason: std::io::Error,
     },
-    #[error("the runtime does not start: {0}")]
+    #[error("failed to start the runtime: {0}")]
     Runtime(std::io::Error),
     #[error(transparent)]
     Lockdown(#[from] crate::hardening::HardeningError),
@@ -181,7 +181,7 @@ pub(crate) fn address_mismatch_warning(config: &Config, roster: &Roster) -> Opti
     let roster_address = &roster.node(config.node)?.address;
     let own_address = config.advertised_address();
     (*roster_address != own_address).then(|| {
-        format!("others look for this node at {roster_address}, as the roster says; `address` here is {own_address}")
+        format!("the roster lists this node at {roster_address}, but its `address` setting is {own_address}")
     })
 }
 
@@ -337,7 +337,7 @@ async fn listen(config: &Config) -> Result<std::net::UdpSocket, RunError> {
         match std::net::UdpSocket::bind(address) {
             Err(reason) if reason.kind() == ErrorKind::AddrInUse && started.elapsed() < BIND_TIMEOUT => {
                 if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(%address, "another process listens there; waiting for it to exit");
+                    tracing::warn!(%address, "another process is listening on this address; waiting for it to exit");
                 }
                 tokio::time::sleep(BIND_RETRY_DELAY).await;
             }

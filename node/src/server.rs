@@ -303,7 +303,7 @@ async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
     let member = &server.member;
     let is_issuer = |identity| leaf.issued_by(identity, member.provider.as_ref()).is_ok();
     let reject = || {
-        tracing::warn!(source = %connection.remote_address(), "a connection claims to be a node and is not");
+        tracing::warn!(source = %connection.remote_address(), "a connection falsely claims to be a node");
         connection.close(3_u32.into(), b"not a node");
     };
     let claimed_node = member.roster.nodes.iter().find(|node| is_issuer(&node.identity));

@@ -25,11 +25,11 @@ const RUNTIME_DIR: &str = "/run";
 pub(crate) enum ServiceError {
     /// The service's user does not exist.
     #[error(
-        "there is no user {USER}; the Debian package brings it, or: useradd --system --no-create-home --shell /usr/sbin/nologin {USER}"
+        "there is no user {USER}; install the Debian package, or run: useradd --system --no-create-home --shell /usr/sbin/nologin {USER}"
     )]
     NoUser,
     /// systemd failed to decrypt or encrypt the PIN.
-    #[error("systemd-creds {verb} does not work for {CREDENTIAL}: {reason}")]
+    #[error("systemd-creds {verb} failed for {CREDENTIAL}: {reason}")]
     Credential {
         /// The subcommand: `encrypt` or `decrypt`.
         verb: &'static str,
@@ -221,7 +221,7 @@ impl CredentialsDirectory {
 impl Drop for CredentialsDirectory {
     fn drop(&mut self) {
         if let Err(reason) = std::fs::remove_dir_all(&self.0) {
-            eprintln!("warning: {} is still there: {reason}", self.0.display());
+            eprintln!("warning: could not remove {}: {reason}", self.0.display());
         }
     }
 }

@@ -41,7 +41,7 @@ pub(crate) enum SetupError {
     #[error("setup writes to /etc and /var: run it as root")]
     NotRoot,
     /// The address has no port.
-    #[error("--address {0}: write it as HOST:PORT, such as node-1.example.org:7601")]
+    #[error("--address {0}: expected HOST:PORT, such as node-1.example.org:7601")]
     Address(String),
     /// The existing configuration belongs to another node.
     #[error("{} already belongs to node {existing_node}; remove it to set up another one", path.display())]
@@ -52,7 +52,7 @@ pub(crate) enum SetupError {
         existing_node: u16,
     },
     /// The existing configuration, from an earlier run, has a different region, address or cluster.
-    #[error("{} has another region, address or cluster; correct it there, or remove it, then run setup again", path.display())]
+    #[error("{} has a different region, address or cluster; correct it there, or remove it, then run setup again", path.display())]
     ConfigMismatch {
         /// The configuration file.
         path: PathBuf,
@@ -73,7 +73,7 @@ pub(crate) enum SetupError {
         reason: std::io::Error,
     },
     /// The operating system gave no randomness.
-    #[error("the operating system gives no randomness: {0}")]
+    #[error("cannot get random bytes from the operating system: {0}")]
     Randomness(#[from] getrandom::Error),
 }
 

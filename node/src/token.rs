@@ -44,8 +44,8 @@ pub(crate) enum TokenError {
     },
     /// The PIN is configured as a systemd credential, but systemd passed no credentials to this process.
     #[error(
-        "pin_credential is set, but systemd gave this process no credentials (LoadCredential= in the unit). By hand: set \
-         CREDENTIALS_DIRECTORY to a folder that holds the PIN in a file of that name"
+        "pin_credential is set, but systemd gave this process no credentials (LoadCredential= in the unit). Otherwise, set \
+         CREDENTIALS_DIRECTORY to a directory that holds the PIN in a file of that name"
     )]
     NoCredentials,
     /// The key file cannot be read or written.
@@ -63,14 +63,14 @@ pub(crate) enum TokenError {
         path: PathBuf,
     },
     /// The node has run before, so its sealing seed has moved from the key file into the encrypted store.
-    #[error("{} is from a node that has already run: it belongs to a cluster already, and its keys stay with it", path.display())]
+    #[error("{} is from a node that has already run: it already belongs to a cluster, and its keys stay with it", path.display())]
     HasRun {
         /// The key file.
         path: PathBuf,
     },
     /// The token holds a node's keys, but the key file is missing.
     #[error(
-        "the token holds keys of a node already, but {} is missing. Where that node has run, put its data back: symbolon-node restore. \
+        "the token already holds a node's keys, but {} is missing. If that node has run, restore its data: symbolon-node restore. \
          For another node, or to start over, use an empty token", path.display()
     )]
     TokenInUse {
@@ -87,10 +87,10 @@ pub(crate) enum TokenError {
         path: PathBuf,
     },
     /// A wrapped key cannot be unwrapped, because it belongs to another HSM token, cluster or node.
-    #[error("the state key does not open with this token: the data belongs to another token, cluster or node")]
+    #[error("this token cannot decrypt the state key: the data belongs to another token, cluster or node")]
     WrongToken,
     /// The operating system gave no randomness.
-    #[error("the operating system gives no randomness: {reason}")]
+    #[error("cannot get random bytes from the operating system: {reason}")]
     Randomness {
         /// The operating system's error.
         reason: getrandom::Error,

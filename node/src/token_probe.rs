@@ -179,14 +179,14 @@ async fn wait_for_recovery() {
             Ok(output) if output.status.success() => return,
             Ok(output) if output.status.code() == Some(EXIT_DO_NOT_RESTART.into()) => {
                 let stderr = String::from_utf8_lossy(&output.stderr);
-                tracing::error!(why = stderr.trim(), "the token refuses the PIN: this node stays sealed");
+                tracing::error!(why = stderr.trim(), "the token rejected the PIN: this node stays sealed");
                 return std::future::pending().await;
             }
             Ok(output) => {
                 let stderr = String::from_utf8_lossy(&output.stderr);
-                tracing::debug!(why = stderr.trim(), "the token is still gone");
+                tracing::debug!(why = stderr.trim(), "the token is still unavailable");
             }
-            Err(reason) => tracing::warn!(%reason, "another process cannot ask the token"),
+            Err(reason) => tracing::warn!(%reason, "failed to probe the token from a separate process"),
         }
     }
 }

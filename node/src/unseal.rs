@@ -655,7 +655,7 @@ impl Unsealing {
             if self.mode == Unseal::Token && !file.quorums.is_empty() {
                 file.state_key = Some(wrap(&self.kek(&k_token, None, 0))?);
                 file.quorums.clear();
-                tracing::warn!("this node opens by its token alone from now on, as it is configured");
+                tracing::warn!("this node now unseals with its HSM token alone, as configured");
             } else if let Some(newest) = file.quorums.iter().rposition(is_complete) {
                 file.quorums.drain(..newest);
                 file.state_key = None;

@@ -83,7 +83,7 @@ impl Event {
             resources: Vec::new(),
             purpose: String::new(),
             text: format!(
-                "This receiver has rejected a message of {}. To see what it was about: {command}",
+                "This receiver has rejected a message of {}. For details: {command}",
                 self.time
             ),
             ..self.clone()

@@ -65,7 +65,7 @@ impl Archives {
             if files.len() == count_before {
                 let message = format!("{} has no archived entries", folder.display());
                 return Err(
-                    usage(message).next("give the directory that the node's [archive] names, with its files entries-…")
+                    usage(message).next("pass the node's [archive] directory, which contains the entries-… files")
                 );
             }
         }

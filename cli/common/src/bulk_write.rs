@@ -87,11 +87,11 @@ pub fn check(items: &[ImportItem]) -> Result<(), Error> {
     let mut paths: Vec<&Path> = items.iter().map(|item| &item.path).collect();
     paths.sort_unstable();
     if let Some([path, _]) = paths.array_windows().find(|[path, other]| path == other) {
-        return Err(usage(format!("two values would both be {path}")).next("rename one of them in the source"));
+        return Err(usage(format!("two values have the path {path}")).next("rename one of them in the source"));
     }
     if let Some(item) = items.iter().find(|item| item.value.len() > VALUE_BYTES_MAX) {
         let message = format!(
-            "the value for {} has {} bytes, and a secret at most {VALUE_BYTES_MAX}",
+            "the value for {} is {} bytes, but the limit for a secret is {VALUE_BYTES_MAX}",
             item.path,
             item.value.len()
         );
@@ -99,7 +99,7 @@ pub fn check(items: &[ImportItem]) -> Result<(), Error> {
     }
     let bytes: usize = items.iter().map(|item| item.value.len()).sum();
     if bytes > IMPORT_BYTES_MAX {
-        let message = format!("these are {bytes} bytes, and one import takes {IMPORT_BYTES_MAX}");
+        let message = format!("the import is {bytes} bytes, but the limit is {IMPORT_BYTES_MAX}");
         return Err(Error::new(Code::TooLarge, message).next("import one folder at a time"));
     }
     match items.is_empty() {
@@ -193,13 +193,13 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
         if *metadata != MetadataChange::default()
             && let Err(error) = client.set_metadata(item.path.as_str(), metadata).await
         {
-            let error = error.because("its value is written, its metadata is not");
+            let error = error.because("its value was written, but its metadata was not");
             failures.push((item.path.as_str(), error));
         }
     }
     match combine_failures(failures, items.len()) {
         None => Ok(()),
-        Some(error) => Err(error.next("run it again: what is written stays, and the rest follows")),
+        Some(error) => Err(error.next("run it again to write the rest; completed writes are kept")),
     }
 }
 

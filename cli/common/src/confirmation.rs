@@ -42,7 +42,7 @@ pub fn confirm_signing(
     show()?;
     match read_answer("\nSign this? Type yes to agree:")?.as_str() {
         "yes" => Ok(()),
-        "y" => Err(usage("nothing was signed: the answer is the whole word yes").next(signing.show_command.clone())),
+        "y" => Err(usage("nothing was signed: type the full word yes").next(signing.show_command.clone())),
         _ => Err(usage("nothing was signed").next(signing.show_command.clone())),
     }
 }
@@ -67,6 +67,6 @@ pub fn read_answer(question: &str) -> Result<String, Error> {
     write!(output, "{question} ")
         .and_then(|()| output.flush())
         .and_then(|()| std::io::stdin().lock().read_line(&mut answer))
-        .map_err(|error| local(format!("the terminal cannot be read: {error}")))?;
+        .map_err(|error| local(format!("cannot read from the terminal: {error}")))?;
     Ok(answer.trim().to_ascii_lowercase())
 }

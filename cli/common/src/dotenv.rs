@@ -49,7 +49,7 @@ type ProxyLines<'a> = Vec<(usize, &'a str)>;
 pub fn parse(text: &str) -> Result<Vec<Variable>, Error> {
     let (variables, proxy_lines) = parse_with_preset(text, Vec::new())?;
     match proxy_lines.first() {
-        Some((line, _)) => Err(usage(format!("line {line} is no NAME=value"))),
+        Some((line, _)) => Err(usage(format!("line {line} is not NAME=value"))),
         None => Ok(variables),
     }
 }
@@ -123,7 +123,7 @@ fn parse_variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, u
         return Ok((None, end));
     }
     let assignment = assignment.strip_prefix("export ").unwrap_or(assignment);
-    let (name, _) = assignment.split_once('=').ok_or("is no NAME=value")?;
+    let (name, _) = assignment.split_once('=').ok_or("is not NAME=value")?;
     let name = name.trim();
     // Property names, such as Spring's, may also contain dots and dashes.
     let is_property = name.contains('.');
@@ -131,7 +131,7 @@ fn parse_variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, u
         character.is_ascii_alphanumeric() || character == '_' || is_property && ".-".contains(character)
     };
     if name.is_empty() || !name.chars().all(is_valid) || name.starts_with(|first: char| first.is_ascii_digit()) {
-        return Err("has no valid name: letters, digits and _");
+        return Err("has an invalid name: use letters, digits and _");
     }
 
     let build = |value: Zeroizing<String>, has_unquoted_hash, at, end| {
@@ -173,12 +173,12 @@ fn parse_variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, u
         );
     };
 
-    let (value, length) = parse_quoted(value, quote, above).ok_or("begins a quoted value that does not end")?;
+    let (value, length) = parse_quoted(value, quote, above).ok_or("has an unterminated quoted value")?;
     let after = text.get(begin + length..).unwrap_or_default();
     let end = after.find('\n').map_or(after.len(), |at| at + 1);
     let trailing = after.get(..end).unwrap_or_default().trim();
     if !trailing.is_empty() && !trailing.starts_with('#') {
-        return Err("has more after the quoted value");
+        return Err("has unexpected text after the closing quote");
     }
     build(value, false, begin..begin + length, begin + length + end)
 }

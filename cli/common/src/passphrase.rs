@@ -41,7 +41,7 @@ pub(crate) fn open(path: &Path, configure: impl FnOnce(Identity) -> Identity) ->
         let name = path.file_name()?.display();
         let input = HiddenPrompt::begin().ask(&format!("{prefix}Passphrase of {name} (not shown): "));
         if input.is_err() && attempts == 1 {
-            reason = "it is asked on a terminal, and there is none";
+            reason = "there is no terminal to prompt for the passphrase";
         }
         Some(SecretBytes::copy_from(input.ok()?.as_bytes()))
     });

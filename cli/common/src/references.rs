@@ -116,7 +116,7 @@ impl ConfirmedReferences {
             "{file_name} has references that you have not agreed to for this cluster; no secret was read"
         ));
         Err(unconfirmed.iter().fold(error, Error::because).next(format!(
-            "agree once on a terminal, or give symbolon run {option}{first}, or --env-from FOLDER"
+            "agree once on a terminal, or use symbolon run {option}{first}, or --env-from FOLDER"
         )))
     }
 }

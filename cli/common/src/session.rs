@@ -69,7 +69,7 @@ pub fn list_folder_hint(path: &Path) -> String {
     let (folder, _) = path.split();
     let command = format!("symbolon list {folder}");
     format!(
-        "{}   (what is beside it; a folder is listed by its own name)",
+        "{}   (lists its siblings; to list a folder, pass its name)",
         command.trim_end()
     )
 }

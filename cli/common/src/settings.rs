@@ -63,7 +63,7 @@ impl Global {
             return Ok(self.output);
         }
         let invalid =
-            |_| local("SYMBOLON_OUTPUT is not a valid output format").next("symbolon --help lists those of -o");
+            |_| local("SYMBOLON_OUTPUT is not a valid output format").next("symbolon --help lists the -o formats");
         let name = variables.text("SYMBOLON_OUTPUT")?;
         name.map(|name| Format::from_str(name, true).map_err(invalid))
             .transpose()
@@ -277,7 +277,7 @@ mod tests {
         let error = Settings::resolve(global, &Variables::default(), &fixture.places)
             .unwrap_err()
             .to_string();
-        assert!(error.contains("'prod'") && error.contains("defined are dev"), "{error}");
+        assert!(error.contains("'prod'") && error.contains("defined contexts: dev"), "{error}");
     }
 
     #[test]

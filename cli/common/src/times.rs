@@ -86,7 +86,7 @@ fn is_date(text: &str) -> bool {
 }
 
 fn invalid_date_message() -> String {
-    "no such moment; write it as 2027-01-15 or 2027-01-15T10:00+02:00 (UTC if no zone is given)".to_owned()
+    "invalid time; write it as 2027-01-15 or 2027-01-15T10:00+02:00 (UTC if no zone is given)".to_owned()
 }
 
 /// Parses a date with an optional time of day and an optional zone. The default zone is UTC.
@@ -125,7 +125,7 @@ fn parse_date_time(text: &str) -> Option<SystemTime> {
 pub fn now_ms() -> Result<u64, Error> {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
     let ms = since_epoch.ok().and_then(|since| u64::try_from(since.as_millis()).ok());
-    ms.ok_or_else(|| local("the clock of this machine is before 1970").next("set the clock"))
+    ms.ok_or_else(|| local("the system clock is set before 1970").next("set the clock"))
 }
 
 /// Converts a lifetime into a TTL in milliseconds, or 0 for no limit. It adds a margin, because nodes count from the
@@ -228,7 +228,7 @@ mod tests {
             "2127-01-15x",
         ] {
             assert!(
-                parse_lifetime(text).is_err_and(|message| message.contains("no such moment")),
+                parse_lifetime(text).is_err_and(|message| message.contains("invalid time")),
                 "{text}"
             );
         }

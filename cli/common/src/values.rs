@@ -35,11 +35,11 @@ impl Source {
             [word] if word == "-" => Ok(Some(Self::Stdin)),
             [word] => match word.strip_prefix('@') {
                 Some(path) if !path.is_empty() => Ok(Some(Self::File(expand_home(Path::new(path))))),
-                Some(_) => Err(usage("no file behind '@'")),
+                Some(_) => Err(usage("expected a file name after '@'")),
                 None if word.is_empty() => Err(usage("the value is empty").next("use @file, or - for stdin")),
                 // A file has this name. Its name is not the value, but its content may be.
                 None if Path::new(word).is_file() => Err(usage(
-                    "there is a file of that name; write @ before it to take the value from there",
+                    "a file with that name exists; prefix the name with @ to read the value from it",
                 )),
                 None => Err(command_line_value_error()),
             },
@@ -49,7 +49,7 @@ impl Source {
 }
 
 fn command_line_value_error() -> Error {
-    usage("a value on the command line is seen by others")
+    usage("a value on the command line is visible to others")
         .because("other users of this machine can list it, and the shell keeps it in its history")
         .next("use @file, - for stdin, or leave it out for a prompt; if it was the real one, change it")
 }
@@ -60,10 +60,10 @@ pub fn read(source: Option<&Source>) -> Result<SecretBytes, Error> {
         Some(Source::File(path)) => {
             // Do not quote the path: if the user took '@' for a part of the value, this is the value.
             let file = File::open(path).map_err(|error| {
-                local(format!("the file behind '@' cannot be read: {error}"))
-                    .because("it is not repeated here, since it may be a value")
+                local(format!("cannot read the file named after '@': {error}"))
+                    .because("the name is not shown, because it may be a secret value")
             })?;
-            read_limited(file, "the file behind '@'", VALUE_BYTES_MAX).map_err(explain_size_limit)
+            read_limited(file, "the file named after '@'", VALUE_BYTES_MAX).map_err(explain_size_limit)
         }
         Some(Source::Stdin) => read_limited(io::stdin().lock(), "stdin", VALUE_BYTES_MAX).map_err(explain_size_limit),
         None if io::stdin().is_terminal() => prompt(),
@@ -162,7 +162,7 @@ fn prompt() -> Result<SecretBytes, Error> {
     let has_more_lines = discard_pending_input();
     if has_more_lines {
         let next = "symbolon put PATH -, paste it, then Ctrl-D; or @file";
-        return Err(usage("several lines were pasted, and a prompt takes one; nothing was stored").next(next));
+        return Err(usage("several lines were pasted, but the prompt accepts only one; nothing was stored").next(next));
     }
     if *first != *repeated? {
         return Err(usage("the two values do not match; nothing was stored"));
@@ -219,7 +219,7 @@ mod tests {
         let error = read(parse(&["@dmin_hunter2"]).unwrap().as_ref())
             .unwrap_err()
             .to_string();
-        assert!(error.contains("behind '@'") && !error.contains("hunter2"), "{error}");
+        assert!(error.contains("after '@'") && !error.contains("hunter2"), "{error}");
     }
 
     #[test]

@@ -65,7 +65,7 @@ impl Waiting {
             };
             let Some(remaining) = wait.checked_sub(started.elapsed()) else {
                 return Err(error
-                    .because("the time to wait is over")
+                    .because("the wait timed out")
                     .next("ask an approver to look at symbolon approve, and run this again"));
             };
             if error.message != last_message {

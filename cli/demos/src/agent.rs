@@ -36,7 +36,7 @@ const TITLES: [&str; 6] = [
     "a search for the key in the agent",
     "the agent asks for the key",
     "the agent tries to bypass the proxy",
-    "access ends in the middle of a stream",
+    "access is revoked in the middle of a stream",
 ];
 
 struct DemoState {
@@ -51,7 +51,7 @@ struct DemoState {
 
 /// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub(super) async fn run_demo() -> Result<u8, Error> {
-    let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
+    let root = tempfile::tempdir().map_err(|error| local(format!("cannot create a temp directory: {error}")))?;
     let folder = root.path().join("project");
     fs::create_dir_all(folder.join("policies")).map_err(|error| file(&folder, &error))?;
     let config = root.path().join("config.toml");
@@ -101,7 +101,7 @@ async fn set_up(mut runner: DemoRunner, root: &Path, folder: &Path, config: &Pat
     cluster.start_all(READY_TIMEOUT).await?;
 
     let key = format!("sk-proj-{}", Alphanumeric.sample_string(&mut rand::rng(), 48));
-    let host = "api.openai.com".parse().map_err(|_| local("the API has no name"))?;
+    let host = "api.openai.com".parse().map_err(|_| local("invalid API host name"))?;
     let api = MockApi::start(&host, key.as_bytes())
         .await
         .map_err(|error| local(error.to_string()))?;
@@ -178,7 +178,7 @@ impl DemoState {
 /// Runs step 2: the agent calls the API through the proxy.
 async fn call_api(state: &DemoState) -> Result<String, Error> {
     state.runner.narrate(
-        "The agent is a Python script that reads OPENAI_API_KEY, as most do. It gets all other values of its folder.",
+        "The agent is a Python script that reads OPENAI_API_KEY, as most do. It gets all other values in its folder.",
     )?;
     let arguments = state.run_arguments(&["--env-from", FOLDER], &["python3", "agent.py", "chat"]);
     let output = state.runner.run_checked(&arguments, None).await?;
@@ -219,7 +219,7 @@ async fn search(state: &DemoState) -> Result<String, Error> {
     };
     let pid: u32 = timeout(DEMO_STEP_TIMEOUT, wait_for_pid)
         .await
-        .map_err(|_| local("the agent does not start"))?;
+        .map_err(|_| local("the agent failed to start"))?;
     state.runner.show_command(&format!("gcore -a {pid}"))?;
     let core = core_dump(pid, &state.folder.join("core"))
         .await
@@ -234,7 +234,7 @@ async fn search(state: &DemoState) -> Result<String, Error> {
     scan_process(pid, &needles, &mut environment);
     run.kill()
         .await
-        .map_err(|error| local(format!("the agent does not end: {error}")))?;
+        .map_err(|error| local(format!("failed to wait for the agent: {error}")))?;
     let memory = scan(&[core], &[], &needles);
     for (place, report) in [("environment", &environment), ("memory", &memory)] {
         ensure(
@@ -265,7 +265,7 @@ async fn try_reading_key(state: &DemoState) -> Result<String, Error> {
     state
         .runner
         .narrate("The agent runs as the developer, and the developer may read the key. It tries the same.")?;
-    let program = std::env::current_exe().map_err(|error| local(format!("symbolon's own path: {error}")))?;
+    let program = std::env::current_exe().map_err(|error| local(format!("cannot locate symbolon: {error}")))?;
     let program = program.display().to_string();
     let identity = state.folder.with_file_name("developer.identity").display().to_string();
     let get = [
@@ -303,11 +303,11 @@ async fn try_bypassing_proxy(state: &DemoState) -> Result<String, Error> {
         .await?;
     ensure(
         output.stdout.contains("no way to the API itself"),
-        "the agent reached the API past the proxy",
+        "the agent bypassed the proxy",
     )?;
     state
         .runner
-        .narrate("A client that ignores the proxy's variables arrives there all the same:")?;
+        .narrate("A client that ignores the proxy variables still reaches the proxy:")?;
     let before = state.requests_with_key();
     let without_proxy_variables = [
         "env",
@@ -323,8 +323,8 @@ async fn try_bypassing_proxy(state: &DemoState) -> Result<String, Error> {
         .runner
         .run_checked(&state.run_arguments(&["--lock"], &without_proxy_variables), None)
         .await?;
-    ensure(state.requests_with_key() > before, "the client did not arrive")?;
-    Ok("under --lock no address leads anywhere but to the proxy".to_owned())
+    ensure(state.requests_with_key() > before, "the request did not arrive")?;
+    Ok("under --lock every address leads to the proxy".to_owned())
 }
 
 /// Runs step 6: revokes access in the middle of a streamed response.
@@ -337,7 +337,7 @@ async fn revoke(state: &DemoState) -> Result<String, Error> {
     let pipes = run.stdout.take().zip(run.stderr.take());
     let (stdout, mut stderr) = pipes.ok_or_else(|| local("the agent has no output"))?;
     let mut stdout = BufReader::new(stdout);
-    let timed_out = |_| local("the stream does not begin");
+    let timed_out = |_| local("the stream did not start");
     let mut text = Vec::new();
     let read = timeout(DEMO_STEP_TIMEOUT, stdout.read_until(b'9', &mut text))
         .await
@@ -356,16 +356,16 @@ async fn revoke(state: &DemoState) -> Result<String, Error> {
     });
     read_remaining_output
         .await
-        .map_err(|_| local("the stream goes on"))?
+        .map_err(|_| local("the stream was not closed"))?
         .1
-        .map_err(|error| local(format!("the agent's errors: {error}")))?;
-    let closed_message = error_output.lines().find(|line| line.contains("closed"));
+        .map_err(|error| local(format!("cannot read the agent's stderr: {error}")))?;
+    let closed_message = error_output.lines().find(|line| line.contains("block"));
     state.runner.narrate(
-        closed_message.ok_or_else(|| local("nothing was said of the closed API").because(error_output.clone()))?,
+        closed_message.ok_or_else(|| local("the revocation was not reported").because(error_output.clone()))?,
     )?;
     ensure(
         !String::from_utf8_lossy(&text).contains("word999"),
-        "the stream came to its end",
+        "the stream ran to completion",
     )?;
     Ok(format!(
         "the stream was closed {:.1} s after the developer's access was revoked",

@@ -39,7 +39,7 @@ enum Step {
 
 const FIRST_STEP_TITLE: &str = "three nodes in three regions, three operators";
 const STEPS: &[(Step, &str)] = &[
-    (Step::MakeKeys, "the operators make unseal keys, 2 of 3"),
+    (Step::MakeKeys, "the operators generate unseal keys, 2 of 3"),
     (
         Step::OneOperator,
         "the power fails, and one operator alone cannot unseal a node",
@@ -48,9 +48,9 @@ const STEPS: &[(Step, &str)] = &[
     #[cfg(feature = "evidence")]
     (
         Step::InterceptedPart,
-        "a part that was caught at one node is given to another",
+        "a part intercepted at one node is replayed to another",
     ),
-    (Step::TwoOperators, "two operators open every node"),
+    (Step::TwoOperators, "two operators unseal every node"),
     (Step::ChangeOperators, "one operator is replaced, two join"),
     (Step::Rekey, "new keys, 3 of 5"),
     (Step::SecondPowerCut, "the power fails again"),
@@ -63,7 +63,7 @@ struct DemoState {
 
 /// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub async fn run_demo() -> Result<u8, Error> {
-    let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
+    let root = tempfile::tempdir().map_err(|error| local(format!("cannot create a temp directory: {error}")))?;
     let runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));
     let start = runner.begin_step(FIRST_STEP_TITLE)?;
     let mut state = set_up(runner, root.path()).await?;
@@ -159,7 +159,7 @@ impl DemoState {
     async fn verify_secrets(&self, count: usize) -> Result<(), Error> {
         for (path, value) in SECRETS.iter().take(count) {
             let output = self.runner.run_checked(&["get", path, "--reveal"], None).await?;
-            ensure(output.stdout.trim_end() == *value, format!("{path} has another value"))?;
+            ensure(output.stdout.trim_end() == *value, format!("{path} has the wrong value"))?;
         }
         Ok(())
     }
@@ -177,7 +177,7 @@ impl DemoState {
         for node in self.cluster.nodes() {
             self.cluster.kill(node)?;
         }
-        self.runner.narrate("All nodes are killed at once, and start again.")?;
+        self.runner.narrate("All nodes are killed simultaneously and restarted.")?;
         for node in self.cluster.nodes() {
             self.cluster.start(node)?;
         }
@@ -225,10 +225,10 @@ async fn make_keys(state: &DemoState) -> Result<String, Error> {
     }
     state
         .runner
-        .narrate("The last one gave the keys to the nodes. The others show that theirs work.")?;
+        .narrate("The last operator sent the keys to the nodes. The others prove that theirs work.")?;
     state.unseal(1).await?;
     state.unseal(2).await?;
-    Ok("no token opens its node alone any more, and nobody has ever had the whole key".to_owned())
+    Ok("a token alone no longer unseals its node, and nobody has ever had the whole key".to_owned())
 }
 
 async fn one_operator(state: &mut DemoState) -> Result<String, Error> {
@@ -237,7 +237,7 @@ async fn one_operator(state: &mut DemoState) -> Result<String, Error> {
     state.unseal(1).await?;
     state.unseal(1).await?;
     state.expect_sealed().await?;
-    Ok("one operator, twice, opened no node".to_owned())
+    Ok("one operator tried twice and unsealed no node".to_owned())
 }
 
 #[cfg(feature = "evidence")]
@@ -249,13 +249,13 @@ async fn intercepted_part(state: &DemoState) -> Result<String, Error> {
         .runner
         .narrate("The second operator's part for node 2 is given to node 1:")?;
     let rejection = unsealer.give_caught_part(1, 2).await;
-    let rejection = rejection.err().ok_or_else(|| local("node 1 took node 2's part"))?;
+    let rejection = rejection.err().ok_or_else(|| local("node 1 accepted node 2's part"))?;
     state.runner.narrate(&rejection.message)?;
     ensure(
         rejection.message.contains("operator/op-2 is wrong"),
         "the operator is not named",
     )?;
-    Ok("the node refused it and named its holder; it counts nothing".to_owned())
+    Ok("the node rejected the part, named its holder, and did not count it".to_owned())
 }
 
 async fn two_operators(state: &mut DemoState) -> Result<String, Error> {
@@ -266,7 +266,7 @@ async fn two_operators(state: &mut DemoState) -> Result<String, Error> {
     state.verify_secrets(1).await?;
     state.put(1).await?;
     Ok(format!(
-        "one command opened three regions; all served after {:.1} s",
+        "one command unsealed three regions; all were serving after {:.1} s",
         elapsed.as_secs_f64()
     ))
 }
@@ -304,20 +304,20 @@ async fn rekey(state: &DemoState) -> Result<String, Error> {
         state.unseal(number).await?;
     }
     state.put(2).await?;
-    Ok("the old keys opened the nodes until the fifth operator had confirmed".to_owned())
+    Ok("the old keys unsealed the nodes until the fifth operator had confirmed".to_owned())
 }
 
 async fn second_power_cut(state: &mut DemoState) -> Result<String, Error> {
     state.power_cut().await?;
-    state.runner.narrate("An operator who has left has nothing to give:")?;
+    state.runner.narrate("A former operator can no longer unseal:")?;
     let arguments = ["ceremony", "unseal", "--plain", "--identity", "op-3.identity"];
     let former_operator = state.runner.run_symbolon(&arguments, None).await?;
-    ensure(former_operator.code != Some(0), "an operator who left was served")?;
+    ensure(former_operator.code != Some(0), "a former operator was accepted")?;
     state.unseal(1).await?;
     state.unseal(5).await?;
     state.expect_sealed().await?;
     state.unseal(6).await?;
     state.wait_until_serving().await?;
     state.verify_secrets(SECRETS.len()).await?;
-    Ok("three of five opened all nodes, and every value that was ever written is there".to_owned())
+    Ok("three of five unsealed all nodes, and every value ever written is intact".to_owned())
 }

@@ -58,7 +58,7 @@ pub(crate) async fn run_step(world: &mut DemoState) -> Result<String, Error> {
     tokio::time::sleep(LOAD_BEFORE_KILL).await;
     let pid = world.cluster.pid(leader)?;
     world.stage.narrate(&format!(
-        "{WRITERS} writers and a reader are at work. Node {leader} leads."
+        "{WRITERS} writers and a reader are running. Node {leader} is the leader."
     ))?;
     world
         .stage
@@ -70,7 +70,7 @@ pub(crate) async fn run_step(world: &mut DemoState) -> Result<String, Error> {
     is_node_down.store(false, Ordering::SeqCst);
     world
         .stage
-        .narrate(&format!("Node {new_leader} leads now. Node {leader} is started again."))?;
+        .narrate(&format!("Node {new_leader} is the new leader. Restarting node {leader}."))?;
     world.cluster.start(leader)?;
     world.cluster.wait_ready(READY_TIMEOUT).await?;
 
@@ -87,7 +87,7 @@ pub(crate) async fn run_step(world: &mut DemoState) -> Result<String, Error> {
     world.stage.run_checked(&["status"], None).await?;
     let count = acknowledged.len();
     let lost = count_lost_writes(&agent, acknowledged).await?;
-    ensure(lost == 0, format!("{lost} of {count} acknowledged writes are lost"))?;
+    ensure(lost == 0, format!("{lost} of {count} acknowledged writes were lost"))?;
     let reads_while_down = reads.while_down.load(Ordering::SeqCst);
     let failed = reads.failed.load(Ordering::SeqCst);
     ensure(reads_while_down > 0, "no read succeeded while the node was down")?;

@@ -71,7 +71,7 @@ pub(crate) async fn dump(world: &mut DemoState) -> Result<String, Error> {
         let metrics = world.cluster.http(node, "/metrics").await?;
         ensure(
             metrics.status == 200,
-            format!("node {node} gives no metrics ({})", metrics.status),
+            format!("node {node} returned no metrics ({})", metrics.status),
         )?;
         world.evidence.metrics.insert(node, metrics.body);
     }
@@ -176,7 +176,7 @@ async fn plant_canary(world: &DemoState, canary: &str) -> Result<CanaryLocations
         .kill_on_drop(true)
         .spawn()
         .map_err(to_error)?;
-    let pid = holder.id().ok_or_else(|| local("the canary's holder has ended"))?;
+    let pid = holder.id().ok_or_else(|| local("the canary's holder has exited"))?;
     let pipes = holder.stdin.take().zip(holder.stdout.take());
     let (mut stdin, mut stdout) = pipes.ok_or_else(|| local("the canary's holder has no pipes"))?;
     stdin.write_all(canary.as_bytes()).await.map_err(to_error)?;
@@ -242,7 +242,7 @@ fn evaluate_report(
         return Err(local(format!("{place} could not be searched: {error}")));
     }
     if !unexpected.is_empty() {
-        let error = local(format!("{} hits where there must be none", unexpected.len()));
+        let error = local(format!("{} hits, but expected none", unexpected.len()));
         return Err(unexpected
             .iter()
             .fold(error, |error, hit| error.because(hit.to_string())));

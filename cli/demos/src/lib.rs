@@ -56,7 +56,7 @@ fn require_empty(folder: &Path) -> Result<(), Error> {
     match entries.next() {
         None => Ok(()),
         Some(_) => Err(usage(format!("{} is not empty", folder.display()))
-            .because("the demo begins with a cluster of its own, and keeps what an earlier one left")
+            .because("the demo creates its own cluster, and does not overwrite an earlier one")
             .next("symbolon demo --keep NEW-FOLDER")),
     }
 }
@@ -93,7 +93,7 @@ async fn main_demo(demo: &Demo) -> Result<u8, Error> {
         .map(|folder| format!(" --keep {}", folder.display()))
         .unwrap_or_default();
     Err(symbolon_cli_common::failure::local("this build cannot show the evidence")
-        .because("the demo searches for data keys and fragments, which only a client built with the feature 'evidence' tells")
+        .because("the demo searches for data keys and fragments, which only a build with the 'evidence' feature exposes")
         .next(format!("make demo, or cargo run -p symbolon-cli --features evidence -- demo{keep_option}")))
 }
 

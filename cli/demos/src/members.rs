@@ -49,7 +49,7 @@ const SCENARIOS: [Scenario; 2] = [
         titles: [
             "three nodes, a token each",
             "node 3 is destroyed; node 4 replaces it",
-            "each two nodes open every value",
+            "any two nodes can decrypt every value",
         ],
     },
     Scenario {
@@ -59,14 +59,14 @@ const SCENARIOS: [Scenario; 2] = [
         titles: [
             "five nodes, a token each",
             "nodes 4 and 5 are destroyed; nodes 6 and 7 replace them",
-            "each three nodes open every value",
+            "any three nodes can decrypt every value",
         ],
     },
 ];
 
 /// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub(super) async fn run_demo() -> Result<u8, Error> {
-    let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
+    let root = tempfile::tempdir().map_err(|error| local(format!("cannot create a temp directory: {error}")))?;
     let mut runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));
     for scenario in &SCENARIOS {
         if !scenario.run(&mut runner, root.path()).await? {
@@ -153,7 +153,7 @@ impl Scenario {
         let mut arguments = vec!["--context".to_owned(), context, "node".into(), "replace".into()];
         for node in self.lost {
             cluster.destroy_node(*node)?;
-            runner.narrate(&format!("node {node} was killed; its disk and its token are deleted"))?;
+            runner.narrate(&format!("node {node} was killed; its disk and its token were deleted"))?;
             arguments.push(node.to_string());
         }
         for (node, lost) in self.new.iter().zip(self.lost) {
@@ -203,7 +203,7 @@ impl Scenario {
                 let read = client.get(&path, None, "").await?;
                 ensure(
                     read.value.expose() == value.as_bytes(),
-                    format!("{path} has another value"),
+                    format!("{path} has the wrong value"),
                 )
             })
             .await?;
@@ -218,7 +218,7 @@ impl Scenario {
             self.nodes
         ))?;
         Ok(format!(
-            "all {} values were opened each time",
+            "all {} values were decrypted each time",
             with_thousands_separators((SECRET_COUNT + PROGRAM_COUNT) as u64)
         ))
     }
@@ -297,7 +297,7 @@ async fn run_worker(client: Client, program: usize, stop: Arc<AtomicBool>) -> Re
         stats.longest = stats.longest.max(write_time).max(start.elapsed());
         ensure(
             read.value.expose() == value.as_bytes(),
-            format!("{path} has another value than the one written"),
+            format!("{path} differs from the value that was written"),
         )?;
         stats.operations += 2;
     }

@@ -33,9 +33,9 @@ const WORKERS: usize = 8;
 
 const TITLES: [&str; 4] = [
     "five nodes in three regions",
-    "what distance costs",
+    "cross-region latency",
     "a region is lost under load",
-    "what distance costs without it",
+    "latency without that region",
 ];
 
 /// Returns the one-way delay between the public clouds' regions of these names: half of the published round-trip time.
@@ -58,7 +58,7 @@ struct DemoState {
 
 /// Runs the demo, and returns exit code 0 only if every step succeeded.
 pub(super) async fn run_demo() -> Result<u8, Error> {
-    let root = tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?;
+    let root = tempfile::tempdir().map_err(|error| local(format!("cannot create a temp directory: {error}")))?;
     let runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));
     let [first, ..] = TITLES;
     let start = runner.begin_step(first)?;
@@ -176,7 +176,7 @@ async fn measure(state: &mut DemoState) -> Result<String, Error> {
         }
     }
     let network = network_latency(&nodes, leader, usize::from(client.roster().threshold));
-    let (network_read, network_write) = network.ok_or_else(|| local("too few nodes run"))?;
+    let (network_read, network_write) = network.ok_or_else(|| local("too few nodes are running"))?;
     let read = median_latency(async || client.get(SECRET, None, "").await.map(|_| ())).await?;
     let put = async || client.put(SECRET, b"hunter2", PutOptions::default()).await.map(|_| ());
     let write = median_latency(put).await?;
@@ -200,7 +200,7 @@ async fn measure(state: &mut DemoState) -> Result<String, Error> {
             network_write,
             write,
             format!(
-                "to the leader in {}, from there to a quorum, and the word of three nodes",
+                "to the leader in {}, from there to a quorum, and confirmation from three nodes",
                 region(leader)
             ),
         ),
@@ -277,7 +277,7 @@ async fn lose_region(state: &mut DemoState) -> Result<String, Error> {
         state.cluster.kill(*node)?;
     }
     state.runner.narrate(&format!(
-        "{LOST_REGION} is gone: nodes {lost:?} were killed while {WORKERS} readers and {WORKERS} writers worked"
+        "{LOST_REGION} is gone: nodes {lost:?} were killed while {WORKERS} readers and {WORKERS} writers were running"
     ))?;
     sleep(LOAD_DURATION).await;
     stop.store(true, Ordering::Relaxed);

@@ -231,7 +231,7 @@ pub(crate) fn expect_code(output: &CommandOutput, expected: i32, arguments: &[&s
         .code
         .map_or_else(|| "a signal".to_owned(), |code| code.to_string());
     let mut error = local(format!(
-        "symbolon {} ended with {status} instead of {expected}",
+        "symbolon {} exited with {status} instead of {expected}",
         arguments.join(" ")
     ));
     for line in output.stderr.lines() {

@@ -69,7 +69,7 @@ pub(crate) struct DemoState {
 pub(crate) async fn run_demo(keep: Option<&Path>) -> Result<u8, Error> {
     let temporary = match keep {
         Some(_) => None,
-        None => Some(tempfile::tempdir().map_err(|error| local(format!("a temporary folder: {error}")))?),
+        None => Some(tempfile::tempdir().map_err(|error| local(format!("cannot create a directory: {error}")))?),
     };
     let kept_directory = keep
         .map(|folder| std::path::absolute(folder).map_err(|error| file(folder, &error)))
@@ -77,7 +77,7 @@ pub(crate) async fn run_demo(keep: Option<&Path>) -> Result<u8, Error> {
     let root = match (&kept_directory, &temporary) {
         (Some(kept_directory), _) => kept_directory.clone(),
         (None, Some(temporary)) => temporary.path().to_path_buf(),
-        (None, None) => return Err(local("no folder to work in")),
+        (None, None) => return Err(local("no working directory")),
     };
     let user = root.join("user");
     fs::create_dir_all(user.join("policies")).map_err(|error| file(&user, &error))?;
@@ -159,7 +159,7 @@ async fn start_cluster(stage: &DemoRunner, folder: &Path, user: &Path) -> Result
     let distinct = tokens.iter().collect::<std::collections::BTreeSet<_>>().len();
     ensure(
         distinct == 3,
-        format!("the nodes name {distinct} tokens instead of three"),
+        format!("the nodes report {distinct} tokens instead of three"),
     )?;
     let pids = cluster
         .nodes()
@@ -169,7 +169,7 @@ async fn start_cluster(stage: &DemoRunner, folder: &Path, user: &Path) -> Result
     Ok((
         cluster,
         format!(
-            "processes {pids}; three different tokens; every connection {}",
+            "processes {pids}; three different tokens; every connection uses {}",
             tls::GROUP
         ),
     ))
@@ -215,7 +215,7 @@ async fn put(world: &DemoState) -> Result<String, Error> {
         .stage
         .run_checked(&["put", SECRET, "-", "--wait", "full"], Some(world.value.as_bytes()))
         .await?;
-    Ok("committed by a quorum; all three nodes have opened and checked their fragment".to_owned())
+    Ok("committed by a quorum; all three nodes have decrypted and verified their fragment".to_owned())
 }
 
 /// Runs step 4: the allowed agent reads the secret.

@@ -20,10 +20,10 @@ pub enum AgentError {
     #[error(transparent)]
     Client(#[from] symbolon_client::Error),
     /// The agent's name is not a valid SPIFFE ID.
-    #[error("the agent's name: {0}")]
+    #[error("invalid agent name: {0}")]
     Name(#[from] BadPath),
     /// The clock of this machine is before 1970.
-    #[error("the clock of this machine is before 1970")]
+    #[error("the system clock is set before 1970")]
     Clock,
 }
 

@@ -10,7 +10,7 @@ pub const FOLDER_VARIABLE: &str = "SYMBOLON_BIN";
 /// The error for an executable that is in none of the searched directories.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "no program {name} in {}; build it (`make build`; for the sabotaged node: `make sabotaged`) or name its folder in {FOLDER_VARIABLE}",
+    "no program {name} in {}; build it (`make build`; for the sabotaged node: `make sabotaged`) or set its directory in {FOLDER_VARIABLE}",
     looked_in.iter().map(|folder| folder.display().to_string()).collect::<Vec<_>>().join(", ")
 )]
 pub struct NotFound {

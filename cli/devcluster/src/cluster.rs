@@ -40,7 +40,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// The cluster's description is invalid.
-    #[error("{} is not the description of a cluster: {source}", path.display())]
+    #[error("{} is not a valid cluster description: {source}", path.display())]
     Description {
         /// The file.
         path: PathBuf,
@@ -82,7 +82,7 @@ pub enum ClusterError {
     #[error(transparent)]
     Dump(#[from] DumpError),
     /// A node exited before it was ready.
-    #[error("node {node} ended ({status}); the end of its log:\n{log}")]
+    #[error("node {node} exited ({status}); the end of its log:\n{log}")]
     Exited {
         /// The node.
         node: u16,
@@ -115,10 +115,10 @@ pub enum ClusterError {
     #[error(transparent)]
     Client(#[from] symbolon_client::Error),
     /// A relay in front of a node failed.
-    #[error("the relays between the regions: {0}")]
+    #[error("cross-region relay error: {0}")]
     Relay(io::Error),
     /// No node reports a leader.
-    #[error("no node names a leader")]
+    #[error("no node reports a leader")]
     NoLeader,
 }
 

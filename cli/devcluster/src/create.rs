@@ -81,7 +81,7 @@ impl Default for Spec {
 #[derive(Debug, thiserror::Error)]
 pub enum CreateError {
     /// The directory already holds a cluster.
-    #[error("{} holds a cluster already", .0.display())]
+    #[error("{} already contains a cluster", .0.display())]
     Exists(PathBuf),
     /// A program is missing.
     #[error(transparent)]
@@ -101,7 +101,7 @@ pub enum CreateError {
     #[error(transparent)]
     Step(#[from] CommandError),
     /// A configuration could not be written as TOML.
-    #[error("the configuration of a node: {0}")]
+    #[error("node configuration error: {0}")]
     Config(#[from] toml::ser::Error),
 }
 

@@ -20,7 +20,7 @@ pub enum DumpError {
         source: io::Error,
     },
     /// gcore did not finish in time.
-    #[error("gcore did not finish process {pid} within {} s", STEP_TIMEOUT.as_secs())]
+    #[error("gcore did not finish dumping process {pid} within {} s", STEP_TIMEOUT.as_secs())]
     TimedOut {
         /// The process.
         pid: u32,

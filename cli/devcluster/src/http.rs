@@ -32,7 +32,7 @@ pub enum HttpError {
         path: String,
     },
     /// The response is not HTTP.
-    #[error("http://{address}{path}: the answer is not HTTP")]
+    #[error("http://{address}{path}: the response is not valid HTTP")]
     NotHttp {
         /// The address.
         address: SocketAddr,

@@ -28,7 +28,7 @@ impl AccessImport {
         {
             return Err(
                 usage("this cluster has policies of its own, which differ from the other cluster's")
-                    .next("leave out --access, and merge them: symbolon --context OLD policy show --text"),
+                    .next("omit --access, and merge them: symbolon --context OLD policy show --text"),
             );
         }
         let (new_principals, old_principals) = while_waiting("comparing the agents", async {
@@ -45,7 +45,7 @@ impl AccessImport {
             let reason = reason_to_skip(principal, now_ms);
             if let Some(reason) = reason {
                 say(&format!(
-                    "note: {} is left out, because it {reason}",
+                    "note: {} is skipped because it {reason}",
                     printable(&principal.name)
                 ));
             }
@@ -115,9 +115,9 @@ impl AccessImport {
         for issuer in self.issuers {
             let name = printable(&issuer.name);
             let result = while_waiting("adding issuers", client.set_issuer(issuer)).await;
-            result.map_err(|error| with_signature_advice(error).because(format!("the issuer {name} is not added")))?;
+            result.map_err(|error| with_signature_advice(error).because(format!("the issuer {name} was not added")))?;
             say(&format!(
-                "added the issuer {name}; where its jobs name the cluster in their tokens' audience, name this one"
+                "added the issuer {name}; if its jobs use the cluster as their token audience, change it to this one"
             ));
         }
         if !self.policies.is_empty() {
@@ -128,7 +128,7 @@ impl AccessImport {
         for agent in self.agents {
             let name = agent.name.clone();
             let result = while_waiting("registering agents", client.register(agent)).await;
-            result.map_err(|error| with_signature_advice(error).because(format!("{name} is not registered")))?;
+            result.map_err(|error| with_signature_advice(error).because(format!("{name} was not registered")))?;
         }
         if agent_count > 0 {
             say(&format!(
@@ -178,7 +178,7 @@ async fn missing_issuers(old: &Client, new: &Client) -> Result<Vec<v1::SetIssuer
                     "both clusters have an issuer {}, with different URLs",
                     printable(&issuer.name)
                 );
-                return Err(usage(message).next("leave out --access, and merge the policies: symbolon issuer list"));
+                return Err(usage(message).next("omit --access, and merge the policies: symbolon issuer list"));
             }
         }
     }

@@ -71,7 +71,7 @@ pub async fn put(from: &FilePath, folder: Option<&str>, level: Level, settings: 
     };
     let mut writes = Vec::with_capacity(items.len());
     for (index, item) in items.into_iter().enumerate() {
-        let with_position = |error: Error| error.because(format!("of object {}", index + 1));
+        let with_position = |error: Error| error.because(format!("in object {}", index + 1));
         writes.push(prepare_write(&item, level).map_err(with_position)?);
     }
     write_all(&writes, settings).await
@@ -82,7 +82,7 @@ async fn put_in_folder(text: &str, folder: &Path, level: Level, settings: &Setti
     let items = items_from_text(text, folder, NameCase::Lower)?;
     let is_path_field = |item: &ImportItem| item.path.split().1 == "path";
     if text.trim_start().starts_with(['{', '[']) && items.iter().any(is_path_field) {
-        return Err(usage("each object of a batch has its own path").next("leave out the first one"));
+        return Err(usage("each object of a batch has its own path").next("omit the path argument"));
     }
     bulk_write::check(&items)?;
     let now = now_ms()?;
@@ -150,7 +150,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<Entry>, Error> {
             error.line(),
             error.column()
         ))
-        .because("one has path, and value or value_base64; it may have content_type, ttl and cas")
+        .because("each object needs path, and value or value_base64; content_type, ttl and cas are optional")
         .next("symbolon get PATH PATH -o json   (prints such objects)")
     })?;
     if items.is_empty() {

@@ -58,7 +58,7 @@ pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Res
     if skipped > 0 {
         let secrets = format_count(skipped, "secret", "secrets");
         say(&format!(
-            "note: {secrets} left out, whose latest version is deleted or expired"
+            "note: skipped {secrets} whose latest version is deleted or expired"
         ));
     }
     Ok(items)

@@ -24,7 +24,7 @@ pub(super) struct EnvText {
 impl EnvText {
     pub(super) fn read(input_path: &Path) -> Result<Self, Error> {
         let advice =
-            "--move and --undo take a file of lines NAME=value; without them, import copies from other sources";
+            "--move and --undo need a file of NAME=value lines; without them, import copies from other sources";
         let path = input_path
             .canonicalize()
             .map_err(|error| file(input_path, &error).next(advice))?;
@@ -92,7 +92,7 @@ impl EnvText {
         )?;
         std::fs::set_permissions(&self.path, old_metadata.permissions()).map_err(file_error)?;
         if let Err(error) = chown(&self.path, Some(old_metadata.uid()), Some(old_metadata.gid())) {
-            symbolon_cli_common::output::say(&format!("warning: {} belongs to you now: {error}", self.path.display()));
+            symbolon_cli_common::output::say(&format!("warning: {} is now owned by you: {error}", self.path.display()));
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl EnvText {
                 .count();
             return Err(
                 usage(format!("line {line} looks like the rest of a key; nothing was changed"))
-                    .next("put a value of several lines in quotes"),
+                    .next("put a multi-line value in quotes"),
             );
         }
         let (quote, raw_value) = variable.raw_value(&self.text);
@@ -144,7 +144,7 @@ impl EnvText {
         let (problem, advice) = match quote {
             "'" if raw_value.contains("\\\\") || raw_value.ends_with('\\') => (
                 "backslashes in single quotes",
-                "write the value as it is meant, without quotes",
+                "write the literal value, without quotes",
             ),
             "'" | "`" => return Ok(()),
             "" if variable.has_unquoted_hash => (
@@ -158,12 +158,12 @@ impl EnvText {
             {
                 (
                     "a backslash in double quotes",
-                    "write the value as it is meant, in single quotes",
+                    "write the literal value in single quotes",
                 )
             }
             "" if raw_value.contains("\\$") => (
                 "a backslash before $",
-                "write the value as it is meant, in single quotes",
+                "write the literal value in single quotes",
             ),
             _ if after_dollars().map(leading_name).any(is_defined) || raw_value.contains("$(") => (
                 "a $ without braces",
@@ -196,9 +196,9 @@ impl EnvText {
             (_, false) => None,
             ("'", true) => Some("keeps ${…} as it is under symbolon run, as with Node and unlike python-dotenv"),
             (_, true) if is_moved => {
-                Some("is stored with today's value of ${…}; to keep that, give the key a line of its own")
+                Some("is stored with the current value of ${…}; to keep that, give the key a line of its own")
             }
-            (_, true) => Some("has ${…} filled in under symbolon run, which Node does only with dotenv-expand"),
+            (_, true) => Some("has ${…} expanded under symbolon run, which Node does only with dotenv-expand"),
         }
     }
 

@@ -52,7 +52,7 @@ pub(crate) fn read(text: &str) -> Result<Object, Error> {
     let (null_fields, fields): (Vec<_>, Vec<_>) = fields.0.into_iter().partition(|(_, value)| value.get() == "null");
     for (name, _) in null_fields {
         symbolon_cli_common::output::say(&format!(
-            "warning: {} is null, and is left out",
+            "warning: {} is null and is skipped",
             symbolon_cli_common::output::printable(&name)
         ));
     }

@@ -126,7 +126,7 @@ pub async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
     }
     write(&client, &items, &changes).await?;
     say(&format!(
-        "{} written, {} as they were",
+        "{} written, {} unchanged",
         format_count(write_count, "secret", "secrets"),
         items.len() - write_count
     ));

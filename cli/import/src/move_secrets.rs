@@ -65,7 +65,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
         keys_to_move(&file, &import.keep, &forms, settings)?
     };
     if keys.is_empty() {
-        say(&format!("{file_name} has no key to move, and stays as it is"));
+        say(&format!("{file_name} has no key to move and was not changed"));
         warn_of_remaining_keys(&file.text, &forms);
         return Ok(());
     }
@@ -93,7 +93,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
                 ),
             )
             .next(format!(
-                "take another folder, add --keep {}, or replace it first: symbolon put {}",
+                "choose another folder, add --keep {}, or replace it first: symbolon put {}",
                 variable.name, item.path
             )));
         }
@@ -111,7 +111,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
         ));
     }
     if settings.identity.as_deref().and_then(dev_folder).is_some() {
-        say("warning: this is the cluster of symbolon dev: use --undo before you delete it, or the keys are gone");
+        say("warning: this is the cluster of symbolon dev: use --undo before you delete it, or the keys will be lost");
     }
     let project = Project::read(
         env_path
@@ -184,7 +184,7 @@ pub(super) async fn move_keys(import: &Import, env_path: &FilePath, settings: &S
     file.write(&text)?;
 
     say(&format!(
-        "moved {}: the program now needs symbolon run. To go back: symbolon import {file_name} --undo",
+        "moved {}: the program now needs symbolon run. To revert: symbolon import {file_name} --undo",
         format_count(keys.len(), "key", "keys")
     ));
     warn_of_remaining_keys(&text, &forms);
@@ -237,7 +237,7 @@ fn keys_to_move<'a>(
             .any(|prefix| variable.value.starts_with(prefix))
         {
             say(&format!(
-                "note: {} refers to another store, and stays; start that store's tool within symbolon run",
+                "note: {} refers to another store, and is not moved; start that store's tool within symbolon run",
                 variable.name
             ));
             continue;
@@ -262,14 +262,14 @@ fn keys_to_move<'a>(
         {
             say(&format!(
                 "warning: while {unset} is not set, {} keeps ${{{unset}}} under symbolon run. python-dotenv, Compose and \
-                 shells put nothing there: for that, write ${{{unset}:-}}",
+                 shells expand it to an empty string; to do the same, write ${{{unset}:-}}",
                 variable.name
             ));
         }
         if is_moved && count(&variable.name) > 1 {
             return Err(
                 usage(format!("{} appears several times; nothing was changed", variable.name))
-                    .next("keep one of its lines; most libraries take the last"),
+                    .next("keep one of its lines; most libraries use the last one"),
             );
         }
         keys.extend(is_moved.then(|| (variable, key_match.cloned().unwrap_or_default())));
@@ -335,9 +335,9 @@ fn check_same_variables(with_values: &str, with_references: &str, secrets: Vec<V
         .find(|name| expected.get(*name) != actual.get(*name))
     {
         Some(name) => Err(local(format!(
-            "{name} would differ for the program, so the file stays as it was"
+            "{name} would differ for the program, so the file was not changed"
         ))
-        .next("see whether its line uses a variable below it, or its secret has just changed")),
+        .next("check whether its line uses a variable below it, or its secret has just changed")),
         None => Ok(()),
     }
 }
@@ -353,7 +353,7 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
         Vec::new()
     };
     if references.is_empty() {
-        say(&format!("{file_name} has no references, and stays as it is"));
+        say(&format!("{file_name} has no references and was not changed"));
         return Ok(());
     }
     ConfirmedReferences::load(env_path, settings)?.confirm(references.iter().map(Binding::to_argument))?;
@@ -366,7 +366,7 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
             .filter(|text| !text.contains('\0'));
         secrets.push(Variable::new(
             &reference.name,
-            text.ok_or_else(|| local(format!("{} is not text, so {file_name} stays as it is", reference.path)))?,
+            text.ok_or_else(|| local(format!("{} is not text, so {file_name} was not changed", reference.path)))?,
         ));
     }
     let changes: Vec<(&Variable, Zeroizing<String>)> = file

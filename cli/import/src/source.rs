@@ -54,11 +54,11 @@ pub(crate) fn items_from_text(text: &str, folder: &Path, case: NameCase) -> Resu
             let name = &variable.name;
             if last_index_of(name) != Some(index) {
                 say(&format!(
-                    "warning: {name} appears several times, and the last one counts"
+                    "warning: {name} appears several times, so the last value is used"
                 ));
             } else if variable.has_unquoted_hash {
                 say(&format!(
-                    "warning: {name} holds a # without quotes. The whole value is imported, but some libraries end it at the #"
+                    "warning: {name} contains an unquoted #. The whole value is imported, but some libraries end it at the #"
                 ));
             }
         }
@@ -88,7 +88,7 @@ pub(crate) fn items_from_text(text: &str, folder: &Path, case: NameCase) -> Resu
         .map(|at| parse_expiry(&at).and_then(|at| at.ms().map_err(|error| error.to_string())));
     let expires_ms = expires
         .transpose()
-        .map_err(|reason| usage(format!("the time at which Vault deletes it: {reason}")))?;
+        .map_err(|reason| usage(format!("invalid Vault deletion time: {reason}")))?;
     let items = object.fields.iter().map(|(name, value)| {
         let secret = secret_name(name)?;
         let mut item = ImportItem::new(secret_path(&format!("{folder}/{secret}"))?, value.as_bytes());
@@ -113,7 +113,7 @@ fn secret_name(name: &str) -> Result<String, Error> {
     match Path::parse(&secret) {
         Ok(_) if !secret.contains('/') => Ok(secret),
         Ok(_) => Err(usage(format!(
-            "'{}' holds a '/'",
+            "'{}' contains a '/'",
             symbolon_cli_common::output::printable(name)
         ))),
         Err(error) => Err(usage(format!(

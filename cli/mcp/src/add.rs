@@ -106,7 +106,7 @@ fn warn_of_keys(server: &Server, settings: &Settings) {
     let mut keys = keys.flat_map(|[previous, word]| keys::find_in_argument(previous, word, &settings.apis));
     if let Some(key) = keys.next() {
         say(&format!(
-            "warning: the command holds a key, {variable}, which every program of yours can read in mcp.toml. Store it with \
+            "warning: the command contains a key, {variable}, which all your programs can read in mcp.toml. Store it with \
              symbolon put PATH, then: --env {variable}=PATH -- sh -c 'exec … \"${variable}\"'",
             variable = key.variable
         ));

@@ -62,7 +62,7 @@ pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
         }
         match rules.0.is_empty() {
             true => {
-                format!("removed the last rule: no tool of {name} is open. To open all, delete its 'tools' in mcp.toml")
+                format!("removed the last rule: no tool of {name} is allowed. To allow all, delete 'tools' in mcp.toml")
             }
             false => format!("removed the rule '{tool}' of {name}"),
         }

@@ -179,7 +179,7 @@ pub(super) fn is_shared(path: &Path) -> bool {
 pub(super) fn serve_command(settings_file: &Path, server: &str, settings: &Settings) -> Result<Vec<String>, Error> {
     let mut command = vec!["symbolon".to_owned()];
     if !is_shared(settings_file) {
-        let program = std::env::current_exe().map_err(|error| local(format!("this program's own path: {error}")))?;
+        let program = std::env::current_exe().map_err(|error| local(format!("cannot locate symbolon: {error}")))?;
         command = vec![program.display().to_string()];
         let default_config = home().map(|home| home.join(".config/symbolon/config.toml"));
         if default_config.as_ref() != Some(&settings.user_file) {

@@ -122,7 +122,7 @@ pub(crate) fn connect(connect: &Connect, settings: &Settings) -> Result<(), Erro
                     false => "symbolon mcp import takes its keys; or remove it there first",
                 };
                 say(&format!(
-                    "warning: {} has another server '{name}', which stays as it is. {advice}",
+                    "warning: {} has a different server '{name}', which was not changed. {advice}",
                     path.display()
                 ));
             }

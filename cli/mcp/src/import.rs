@@ -59,12 +59,12 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     };
     if files.is_empty() {
         return Err(
-            usage("no client's settings were found").next("name the file: symbolon mcp import FILE --to FOLDER")
+            usage("no client settings were found").next("name the file: symbolon mcp import FILE --to FOLDER")
         );
     }
     let (files_read, mut to_import) = find_servers_with_keys(import, &files, &folder, settings)?;
     if to_import.is_empty() {
-        say(&format!("there is no key to take in {}", files_read.join(", ")));
+        say(&format!("found no key to import in {}", files_read.join(", ")));
         report_remaining_keys(&files, settings);
         return Ok(DONE);
     }
@@ -151,7 +151,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
         .filter(has_placeholder)
     {
         say(&format!(
-            "  the cluster has the key, too. To give the server its value from there: {}",
+            "  the key is also in the cluster. To give the server its value from there: {}",
             imported.add_command_with_values()
         ));
     }
@@ -179,7 +179,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     }
     let summary = match broken_servers.is_empty() {
         true => summary,
-        false => "the keys of the others".to_owned(),
+        false => "the other servers' keys".to_owned(),
     };
 
     let isolated = servers.iter().filter(|(name, server)| {
@@ -189,8 +189,8 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     let isolated: Vec<&str> = isolated.map(|(name, _)| name.as_str()).collect();
     if !isolated.is_empty() {
         say(&format!(
-            "note: {} now in a network of its own, so that no other program can use its key. To a service of this machine, such as \
-             a database, it needs --reach localhost:PORT in {}",
+            "note: {} now in a network of its own, so that no other program can use its key. To connect to a local \
+             service, such as a database, it needs --reach localhost:PORT in {}",
             match isolated.as_slice() {
                 [name] => format!("{name} runs"),
                 names => format!("each of {} runs", names.join(", ")),
@@ -199,7 +199,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
         ));
     }
     say(&format!(
-        "took {summary}. Restart your clients: they start these servers through symbolon now.\n\
+        "moved {summary}. Restart your clients: they now start these servers through symbolon.\n\
          If others could read the files, or a copy of them, replace the keys where they were issued, then symbolon put"
     ));
     if has_unpinned {
@@ -271,7 +271,7 @@ fn report_broken_servers(
             (Some(Ok(before)), Ok(after)) if before == after => continue,
             (Some(Ok(before)), Ok(after)) => {
                 let different: Vec<&str> = before.symmetric_difference(after).map(String::as_str).collect();
-                format!("it has other tools then ({})", different.join(", "))
+                format!("it lists different tools ({})", different.join(", "))
             }
             (Some(Ok(_)), Err(failure)) => failure.summary(),
             (_, Err(failure)) if failure.is_interrupted() => failure.summary(),
@@ -338,7 +338,7 @@ fn find_servers_with_keys(
                 .filter(|(name, value)| keys::delivery(name, value, &settings.apis).is_some())
             {
                 say(&format!(
-                    "warning: {file_name}: {} has its key from the cluster, and another one in {variable}, which is not used. To \
+                    "warning: {file_name}: {} gets its key from the cluster, so the one in {variable} is not used. To \
                      replace the key: symbolon put PATH (symbolon mcp list {} names it); then remove {variable}",
                     entry.name, entry.name
                 ));
@@ -381,7 +381,7 @@ fn find_servers_with_keys(
     }
     match import.keep.iter().find(|name| !names.contains(name)) {
         Some(unknown) => Err(usage(format!(
-            "--keep: no server and no variable is called '{unknown}'"
+            "--keep: no server and no variable is named '{unknown}'"
         ))),
         None => Ok((files_read, to_import)),
     }
@@ -444,7 +444,7 @@ fn rewrite_settings<'a>(
     for server in servers {
         let Some(index) = document.entries().iter().position(|entry| *entry == server.entry) else {
             let message = format!(
-                "{} has changed meanwhile, and {} keeps its key there",
+                "{} changed during the import, so {} keeps its key there",
                 path.display(),
                 server.entry.name
             );

@@ -155,7 +155,7 @@ pub(super) async fn choose_free_folders(
             }
             if let (1, Some(key)) = (number, imported.keys.first()) {
                 say(&format!(
-                    "{} holds another key, perhaps a colleague's: it stays",
+                    "{} holds another key, perhaps a colleague's, and is not overwritten",
                     key.path
                 ));
             }

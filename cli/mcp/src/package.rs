@@ -73,7 +73,7 @@ impl Package {
             ),
         };
         let failure =
-            |reason: &dyn std::fmt::Display| format!("the newest version of {name} is unknown: {program}: {reason}");
+            |reason: &dyn std::fmt::Display| format!("cannot find the newest version of {name}: {program}: {reason}");
         let query = async {
             let mut command = Command::new(program);
             command.args(words).kill_on_drop(true);

@@ -59,9 +59,9 @@ impl PinnedTools {
     fn blocked_reason(&self, tool: &str, is_known: bool) -> String {
         let server = &self.server;
         let reason = match (tool, is_known) {
-            (INSTRUCTIONS, _) => "the server has changed its instructions, which are hidden until the user has looked",
-            (_, true) => "the server has changed this tool, and it is closed until the user has looked at it",
-            (_, false) => "this tool of the server is new, and it is closed until the user has looked at it",
+            (INSTRUCTIONS, _) => "the server has changed its instructions, which are hidden pending the user's review",
+            (_, true) => "the server has changed this tool, and it is blocked until the user reviews it",
+            (_, false) => "this tool is new, and it is blocked until the user reviews it",
         };
         format!("{reason}: symbolon mcp review {server}")
     }

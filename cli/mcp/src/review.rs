@@ -35,7 +35,7 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
     if let Some(unknown) = review.tools.iter().find(|tool| !tools.waiting.contains_key(*tool)) {
         return Err(Error::new(
             Code::NotFound,
-            format!("no tool '{}' of {server} waits for a review", printable(unknown)),
+            format!("no tool '{}' of {server} is pending review", printable(unknown)),
         )
         .next(format!("symbolon mcp list {server}")));
     }
@@ -73,7 +73,7 @@ pub(super) fn review(review: &Review, settings: &Settings) -> Result<(), Error> 
                 .next("run this on a terminal"),
         );
     }
-    confirmation::confirm(&format!("Open {tool_count} of {server} to agents?"))?;
+    confirmation::confirm(&format!("Unblock {tool_count} of {server} for agents?"))?;
     let rules = servers::load(&settings.user_file, server)?.tools;
     let without_rule = |tool: &&String| rules.as_ref().is_some_and(|rules| rules.rule(tool).is_none());
     let without_rule: Vec<&str> = selected_tools.keys().filter(without_rule).map(String::as_str).collect();

@@ -57,7 +57,7 @@ impl Rules {
     pub(crate) fn check(&self, tool: &str, arguments: &Map<String, Value>) -> Result<(), String> {
         let Some((name, restrictions)) = self.rule(tool) else {
             let names: Vec<&str> = self.0.keys().map(String::as_str).collect();
-            return Err(format!("no rule allows this tool; allowed are {}", names.join(", ")));
+            return Err(format!("no rule allows this tool; allowed tools: {}", names.join(", ")));
         };
         let mut restrictions = restrictions.iter();
         let violation = restrictions.find_map(|(argument, patterns)| violation(argument, patterns, arguments));
@@ -97,8 +97,8 @@ fn violation<'a>(name: &str, patterns: &Patterns, arguments: &'a Map<String, Val
     };
     let text = value.and_then(Value::as_str).unwrap_or_default();
     let note = match patterns.0.iter().find(|pattern| matches_pattern(pattern, text)) {
-        Some(_) if !is_safe_for_wildcard(text) => ", where * takes no '..' and no '-' at the start",
-        Some(_) => ", where * takes no second statement or command",
+        Some(_) if !is_safe_for_wildcard(text) => ", where * does not match '..' or a leading '-'",
+        Some(_) => ", where * does not match a second statement or command",
         None => "",
     };
     (!allowed).then(|| format!("{}{note}", format_restriction(name, patterns)))
@@ -225,7 +225,7 @@ mod tests {
             (
                 "delete",
                 "{}",
-                "allowed are any, c*, close, create, get_*, get_secret*, name, query, read, run",
+                "allowed tools: any, c*, close, create, get_*, get_secret*, name, query, read, run",
             ),
             ("get_secrets", r#"{"n": 8}"#, "'get_secret*' allows only n=7"),
             (
@@ -251,15 +251,15 @@ mod tests {
             (
                 "read",
                 r#"{"path": "/notes/../etc/passwd"}"#,
-                "path=/notes/*, where * takes no '..'",
+                "path=/notes/*, where * does not match '..'",
             ),
             ("close", r#"{"ids": [1, 3]}"#, "ids=1 or 2"),
             ("close", r#"{"ids": []}"#, "ids=1 or 2"),
-            ("query", r#"{"sql": "SELECT 1; DROP TABLE b"}"#, "no second statement"),
+            ("query", r#"{"sql": "SELECT 1; DROP TABLE b"}"#, "not match a second statement"),
             (
                 "run",
                 r#"{"command": "git log; rm -rf ."}"#,
-                "no second statement or command",
+                "not match a second statement or command",
             ),
             ("run", r#"{"command": "git log $(id)"}"#, "command=git log*"),
         ] {

@@ -64,7 +64,7 @@ fn reexec_with_path(folder: &str) -> Result<(), Error> {
     let path = std::env::join_paths(folders).map_err(|error| local(format!("PATH: {error}")))?;
     let mut command = std::process::Command::new(SELF_EXE);
     let error = command.args(std::env::args_os().skip(1)).env("PATH", path).exec();
-    Err(local(format!("the server does not start: {error}")))
+    Err(local(format!("the server failed to start: {error}")))
 }
 
 /// Parses a server's arguments for `symbolon run`. A server with proxied keys gets its own network namespace.

@@ -35,7 +35,7 @@ pub(super) fn parse_tools_or_instructions(line: &[u8]) -> Result<Option<Value>, 
     match (part("tools"), part("instructions")) {
         (Some(Value::Array(_)), None | Some(Value::String(_))) | (None, Some(Value::String(_))) => Ok(Some(message)),
         _ => Err(serde_json::Error::custom(
-            "'tools' is a list, and 'instructions' a text",
+            "'tools' must be a list, and 'instructions' a string",
         )),
     }
 }

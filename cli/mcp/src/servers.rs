@@ -102,8 +102,8 @@ pub(super) fn load(user_file: &Path, name: &str) -> Result<Server, Error> {
     servers.remove(name).ok_or_else(|| {
         let names: Vec<&str> = servers.keys().map(String::as_str).collect();
         let reason = match names.is_empty() {
-            true => "there is none yet".to_owned(),
-            false => format!("there are {}", names.join(", ")),
+            true => "no servers are configured".to_owned(),
+            false => format!("configured servers: {}", names.join(", ")),
         };
         Error::new(Code::NotFound, format!("there is no MCP server '{name}'"))
             .because(reason)
@@ -231,7 +231,7 @@ mod tests {
         update(&user_file, &BTreeMap::from([("github".to_owned(), None)])).unwrap();
         assert_eq!(std::fs::read_to_string(folder.path().join(MCP_SERVERS)).unwrap(), text);
         let error = load(&user_file, "github").unwrap_err();
-        assert!(error.to_string().contains("there are git"), "{error}");
+        assert!(error.to_string().contains("configured servers: git"), "{error}");
     }
 
     #[test]

@@ -185,7 +185,7 @@ pub(super) async fn list_tools_directly(entry: &Entry, time_limit: Duration) -> 
 
 async fn start_and_list_tools(mut command: Command, time_limit: Duration) -> Result<Tools, TrialFailure> {
     let start_failure = |error: std::io::Error| TrialFailure {
-        reason: format!("it does not start: {error}"),
+        reason: format!("it failed to start: {error}"),
         stderr_text: String::new(),
     };
     command
@@ -196,7 +196,7 @@ async fn start_and_list_tools(mut command: Command, time_limit: Duration) -> Res
     let mut child = command.spawn().map_err(start_failure)?;
     let streams = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let (Some(input), Some(output), Some(mut errors)) = streams else {
-        return Err(start_failure(std::io::Error::other("it has no streams")));
+        return Err(start_failure(std::io::Error::other("its stdin or stdout is unavailable")));
     };
     let stderr_text = tokio::spawn(async move {
         let mut stderr_text = Vec::new();
@@ -209,7 +209,7 @@ async fn start_and_list_tools(mut command: Command, time_limit: Duration) -> Res
     };
     let result = tokio::select! {
         result = client.list() => result,
-        () = tokio::time::sleep(time_limit) => Err(format!("no list within {} s", time_limit.as_secs())),
+        () = tokio::time::sleep(time_limit) => Err(format!("no response within {} s", time_limit.as_secs())),
         // The caller has something to undo.
         _ = tokio::signal::ctrl_c() => Err(INTERRUPTED.to_owned()),
     };

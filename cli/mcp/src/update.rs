@@ -41,7 +41,7 @@ pub(super) async fn update(update: &Update, settings: &Settings) -> Result<(), E
         let version = match package.pin_newest(&mut server).await {
             Ok(version) => version,
             Err(reason) => {
-                say(&format!("warning: {name} stays as it is: {reason}"));
+                say(&format!("warning: {name} was not updated: {reason}"));
                 continue;
             }
         };
@@ -50,7 +50,7 @@ pub(super) async fn update(update: &Update, settings: &Settings) -> Result<(), E
         {
             let reason = &error.message;
             say(&format!(
-                "warning: {name} stays as it is, because {version} does not work: {reason}"
+                "warning: {name} was not updated, because {version} does not work: {reason}"
             ));
             continue;
         }
@@ -69,5 +69,5 @@ pub(super) async fn update(update: &Update, settings: &Settings) -> Result<(), E
     }
     settings
         .output
-        .list(&records, "no server has a package of npm or PyPI that could be updated")
+        .list(&records, "no server has an npm or PyPI package to update")
 }

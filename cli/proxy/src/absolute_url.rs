@@ -30,7 +30,7 @@ pub(crate) async fn handle_absolute_url(
         Some("https" | "wss") => handle_tunneled(shared, target(HTTPS_PORT)?, request).await,
         Some("http" | "ws") => forward_plain(shared, target(HTTP_PORT)?, request).await,
         _ => Err(Refusal::Ambiguous(
-            "its address begins with neither http:// nor https://",
+            "its URL does not start with http:// or https://",
         )),
     }
 }
@@ -70,7 +70,7 @@ async fn forward_plain(
         let rest = parts.uri.path_and_query().map_or("/", |path| path.as_str());
         parts.uri = rest
             .parse::<Uri>()
-            .map_err(|_| Refusal::Ambiguous("its path cannot be passed on"))?;
+            .map_err(|_| Refusal::Ambiguous("its path cannot be forwarded"))?;
     }
     parts.version = Version::HTTP_11;
 

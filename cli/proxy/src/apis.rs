@@ -148,7 +148,7 @@ pub enum BadService {
     #[error("write it as SERVICE=path/of/secret, or NAME=path/of/secret@host")]
     NoPath,
     /// An invalid service name.
-    #[error("a service's name has small letters, digits and '-'")]
+    #[error("a service name may contain only lowercase letters, digits and '-'")]
     Name,
     /// An unknown service without a host.
     #[error("'{0}' is not one of {1}; for another API write {0}=path/of/secret@host")]
@@ -169,7 +169,7 @@ pub enum BadService {
     #[error("'{0}' has no hosts")]
     NoHosts(String),
     /// The argument names no host, but each customer of this API has a separate one.
-    #[error("{0} has a host for each customer; write {0}=path/of/secret@{1}")]
+    #[error("{0} has a separate host for each customer; write {0}=path/of/secret@{1}")]
     CustomerHostRequired(String, String),
 }
 
@@ -431,7 +431,7 @@ mod tests {
     fn invalid_services_get_a_helpful_error() {
         for (text, part) in [
             ("openai", "SERVICE=path"),
-            ("OpenAI=prod/key", "small letters"),
+            ("OpenAI=prod/key", "lowercase letters"),
             ("acme=prod/key", "acme=path/of/secret@host"),
             ("azure-openai=prod/key", "@RESOURCE.openai.azure.com"),
             ("acme=prod/key@a b", "write a host"),

@@ -26,10 +26,10 @@ const DAY: i64 = 24 * 60 * 60;
 #[derive(Debug, Error)]
 pub enum CertificateError {
     /// The certificate cannot be generated.
-    #[error("a certificate cannot be generated: {0}")]
+    #[error("cannot generate a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     /// The TLS library cannot use the certificate.
-    #[error("a certificate cannot be used: {0}")]
+    #[error("cannot use a certificate: {0}")]
     Tls(#[from] rustls::Error),
 }
 

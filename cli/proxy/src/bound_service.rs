@@ -29,10 +29,10 @@ pub enum BadKey {
     #[error("it is empty")]
     Empty,
     /// The key has several lines or control characters.
-    #[error("it has several lines or control characters, which no header field can carry")]
+    #[error("it contains line breaks or control characters, which are not allowed in a header")]
     NotOneLine,
     /// The key is not a pair of AWS credentials.
-    #[error("AWS takes an access key with its id: store ID:SECRET, or what `aws sts get-session-token` prints")]
+    #[error("AWS needs an access key and its ID: store ID:SECRET, or the output of `aws sts get-session-token`")]
     NotAwsCredentials,
 }
 
@@ -252,7 +252,7 @@ impl BoundService {
 /// Returns the error for a request that was aborted because the key of one of `services` was withdrawn.
 pub(crate) fn abort_refusal(services: &[Arc<BoundService>]) -> Refusal {
     let blocked = services.iter().find(|bound| !bound.is_open());
-    blocked.map_or(Refusal::Ambiguous("its key was withdrawn meanwhile"), |bound| {
+    blocked.map_or(Refusal::Ambiguous("its key was withdrawn in the meantime"), |bound| {
         bound.refusal()
     })
 }

@@ -188,7 +188,7 @@ async fn handle_base_url(
     let path = format!("/{}", parts.next().unwrap_or_default());
     *request.uri_mut() = path
         .parse()
-        .map_err(|_| Refusal::Ambiguous("its path cannot be passed on"))?;
+        .map_err(|_| Refusal::Ambiguous("its path cannot be forwarded"))?;
     let forward_request = ForwardRequest {
         candidates: shared.candidates(&target),
         target,
@@ -208,7 +208,7 @@ async fn handle_connect(
         .map(|host| host.as_str().to_owned())
         .unwrap_or_default();
     let target =
-        Target::parse(&authority, HTTPS_PORT).map_err(|_| Refusal::Ambiguous("its tunnel leads to no host"))?;
+        Target::parse(&authority, HTTPS_PORT).map_err(|_| Refusal::Ambiguous("its tunnel has no valid host"))?;
     let end = TunnelEnd::open(shared, &target).await?;
     let shared = Arc::clone(shared);
     let upgrade = hyper::upgrade::on(request);

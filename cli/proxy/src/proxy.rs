@@ -45,7 +45,7 @@ pub enum StartError {
     #[error(transparent)]
     Certificate(#[from] CertificateError),
     /// TLS to the APIs cannot be set up.
-    #[error("TLS cannot be set up: {0}")]
+    #[error("cannot set up TLS: {0}")]
     Tls(#[from] rustls::Error),
     /// The proxy cannot listen on loopback.
     #[error("the proxy cannot listen on loopback: {0}")]

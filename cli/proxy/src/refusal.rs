@@ -21,7 +21,7 @@ pub enum Refusal {
     #[error("the request is ambiguous: {0}")]
     Ambiguous(&'static str),
     /// The tunnel leads to one host, the request names another.
-    #[error("the connection leads to {tunnel}, but the request names {named}")]
+    #[error("the connection is to {tunnel}, but the request is for {named}")]
     HostMismatch {
         /// The host and port to which the tunnel leads.
         tunnel: Target,
@@ -61,7 +61,7 @@ pub enum Refusal {
         limit: u64,
     },
     /// The service has no key at the moment.
-    #[error("{service} is closed to this command: {reason}")]
+    #[error("the proxy blocks {service}: {reason}")]
     Withdrawn {
         /// The name of the service.
         service: String,
@@ -69,7 +69,7 @@ pub enum Refusal {
         reason: String,
     },
     /// No node can confirm that the program may still use the key.
-    #[error("{service} is closed to this command: {reason}")]
+    #[error("the proxy blocks {service}: {reason}")]
     Offline {
         /// The name of the service.
         service: String,
@@ -88,10 +88,10 @@ pub enum Refusal {
     #[error("the request cannot be signed: {0}")]
     NotSigned(&'static str),
     /// The program may not reach this host.
-    #[error("{0} is closed to this command")]
+    #[error("the proxy blocks {0}")]
     HostNotAllowed(Target),
     /// The name resolves to this machine, a private network or a metadata service.
-    #[error("{target} leads to {address}, which is {}", .inner.description())]
+    #[error("{target} resolves to {address}, which is {}", .inner.description())]
     InternalAddress {
         /// The host that the program wanted.
         target: Target,
@@ -109,7 +109,7 @@ pub enum Refusal {
         error: Arc<io::Error>,
     },
     /// The API's response was cut off or was invalid.
-    #[error("{target} gave no answer: {error}")]
+    #[error("{target} did not respond: {error}")]
     NoResponse {
         /// The host and port to which the request was sent.
         target: Target,
@@ -119,7 +119,7 @@ pub enum Refusal {
     /// The program does not trust the run's certificates, or does not use TLS.
     #[error(
         "the program did not accept the certificate of this run for {target} ({error}); \
-         let its client read the file that SSL_CERT_FILE names (PHP: curl.cainfo)"
+         configure its client to trust the file in SSL_CERT_FILE (PHP: curl.cainfo)"
     )]
     NotTrusted {
         /// The host that the program requested.
@@ -128,10 +128,10 @@ pub enum Refusal {
         error: Arc<io::Error>,
     },
     /// The response uses an unsupported compression method, so the proxy cannot search it for the key.
-    #[error("the answer is compressed by '{0}', and could hide the key")]
+    #[error("the response is compressed with '{0}' and could hide the key")]
     UnsupportedCompression(String),
     /// A compressed response contains the key, which the proxy cannot mask there.
-    #[error("the answer is compressed, and holds the key")]
+    #[error("the response is compressed and contains the key")]
     KeyInCompressedResponse,
     /// The request cannot be logged, so it is not sent.
     #[error("the request cannot be recorded: {0}")]

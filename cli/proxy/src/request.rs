@@ -108,7 +108,7 @@ pub(crate) fn upstream_uri(uri: &Uri, target: &Target, is_removed: impl Fn(&str)
         .authority(target.to_string())
         .path_and_query(path_and_query)
         .build();
-    result.map_err(|_| Refusal::Ambiguous("its path cannot be passed on"))
+    result.map_err(|_| Refusal::Ambiguous("its path cannot be forwarded"))
 }
 
 /// Removes the hop-by-hop header fields, except those that ask for WebSocket.

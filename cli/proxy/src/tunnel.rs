@@ -51,7 +51,7 @@ impl TunnelEnd {
         if aws::is_eks_cluster(&target.host) && shared.bound.iter().any(is_aws) {
             shared.journal.note(
                 "an EKS cluster rejects the tokens of 'aws eks get-token', which hold a placeholder here; \
-                 give kubectl keys of its own: symbolon run --env",
+                 give kubectl its own keys: symbolon run --env",
             );
         }
         let stream = match shared.upstream.check_allowed(target) {

@@ -195,7 +195,7 @@ impl Upstream {
 
 /// Connects to the first address that answers. While one is slow, the next is tried in parallel.
 async fn connect_to_first(network: &dyn Network, addresses: &[SocketAddr]) -> io::Result<TcpStream> {
-    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last_error = io::Error::new(io::ErrorKind::NotFound, "the name does not resolve to any address");
     let mut addresses = addresses.iter();
     let mut attempts = FuturesUnordered::new();
     loop {
@@ -335,7 +335,7 @@ impl Connector {
             let tls_error = error.get_ref().and_then(|inner| inner.downcast_ref());
             unreachable(match tls_error {
                 Some(rustls::Error::InvalidCertificate(_)) => io::Error::other(format!(
-                    "{error}; to trust it, name its authority's file in SSL_CERT_FILE"
+                    "{error}; to trust it, set SSL_CERT_FILE to its CA certificate"
                 )),
                 _ => error,
             })

@@ -90,7 +90,7 @@ async fn inner_addresses_are_refused_and_the_checked_one_is_dialled() {
         world.set_addresses("rebound.test", &[address]);
         let error = world.tunnel("rebound.test:443").await.unwrap_err();
         assert!(
-            error.contains("403") && error.contains("rebound.test leads to"),
+            error.contains("403") && error.contains("rebound.test resolves to"),
             "{error}"
         );
         // A host with a key is no exception.
@@ -328,7 +328,7 @@ async fn an_empty_list_of_hosts_closes_all_but_those_with_a_key() {
     let world = World::locked(&[]).await;
     let error = world.tunnel("other.test:443").await.unwrap_err();
     assert!(
-        error.contains("403") && error.contains("other.test is closed to this command"),
+        error.contains("403") && error.contains("the proxy blocks other.test"),
         "{error}"
     );
     assert_eq!(world.dialled(), []);

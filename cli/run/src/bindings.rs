@@ -122,7 +122,7 @@ pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
         }
         // Do not quote the line: it may hold a value, as most such files do.
         let line_error = |reason: String, hint: &str| {
-            local(format!("line {number} of {} names no secret: {reason}", path.display())).next(hint)
+            local(format!("line {number} of {} does not name a secret: {reason}", path.display())).next(hint)
         };
         match line.strip_prefix("proxy ") {
             Some(api) => {
@@ -175,7 +175,7 @@ pub fn from_dotenv_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, 
         }
         match target(variable, text).map(|path| format!("_={path}").parse()) {
             Some(Ok(binding)) => bindings.variables.push(Binding { name, ..binding }),
-            Some(Err(_)) => return Err(file_error(format!("{name} refers to no valid path"))),
+            Some(Err(_)) => return Err(file_error(format!("{name} does not refer to a valid path"))),
             None => bindings.literal_names.push(name),
         }
     }
@@ -184,7 +184,7 @@ pub fn from_dotenv_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, 
 
 fn parse_line(line: &str) -> Result<Binding, String> {
     let line = line.strip_prefix("export ").unwrap_or(line).trim_start();
-    let (name, path) = line.split_once('=').ok_or("there is no '='")?;
+    let (name, path) = line.split_once('=').ok_or("missing '='")?;
     let path = path.trim();
     let strip_quotes = |quote| path.strip_prefix(quote).and_then(|path| path.strip_suffix(quote));
     let path = strip_quotes('"').or_else(|| strip_quotes('\'')).unwrap_or(path);
@@ -219,7 +219,7 @@ pub async fn from_folder(client: &Client, folder: &str) -> Result<BTreeMap<Strin
             let name = variable(&entry.name);
             let path = secret_path(&format!("{folder}/{}", entry.name))?;
             if let Some(other) = secrets.insert(name.clone(), path.clone()) {
-                return Err(usage(format!("{other} and {path} would both be {name}"))
+                return Err(usage(format!("{other} and {path} would both set {name}"))
                     .next("name the secrets individually instead of the folder"));
             }
         }

@@ -116,7 +116,7 @@ const CLIENTS: &[Client] = &[
             "URL",
         ],
         variables: &[],
-        advice: "let the program keep trust_env on",
+        advice: "leave trust_env enabled in the program",
     },
     Client {
         name: "python httpx",
@@ -128,7 +128,7 @@ const CLIENTS: &[Client] = &[
             "URL",
         ],
         variables: &[],
-        advice: "let the program keep trust_env on",
+        advice: "leave trust_env enabled in the program",
     },
     Client {
         name: "pip",
@@ -157,14 +157,14 @@ const CLIENTS: &[Client] = &[
             "URL",
         ],
         variables: &[],
-        advice: "let the program keep the global agent, or use Node 24.5, which reads HTTPS_PROXY",
+        advice: "use the global agent in the program, or use Node 24.5, which reads HTTPS_PROXY",
     },
     Client {
         name: "ruby",
         probe_command: &["ruby", "--version"],
         command_line: &["ruby", "-ropen-uri", "-e", "URI.open(ARGV[0]).read", "URL"],
         variables: &[],
-        advice: "let the program keep the proxy of its environment",
+        advice: "make the program use the proxy settings from its environment",
     },
     Client {
         name: "npm",
@@ -192,7 +192,7 @@ const CLIENTS: &[Client] = &[
         probe_command: &["java", "--version"],
         command_line: &["java", JAVA_PROGRAM.0, "URL"],
         variables: &[],
-        advice: "let the program keep the default trust store and ProxySelector",
+        advice: "use the default trust store and ProxySelector in the program",
     },
     Client {
         name: "aws",

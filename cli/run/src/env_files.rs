@@ -186,7 +186,7 @@ fn has_no_reference(value: &OsString) -> bool {
 fn keeps_inherited_value(name: &str) -> bool {
     let is_set = std::env::var_os(name).as_ref().is_some_and(has_no_reference);
     if is_set {
-        say(&format!("warning: {name} is already set, and keeps its value"));
+        say(&format!("warning: {name} is already set and keeps its value"));
     }
     is_set
 }

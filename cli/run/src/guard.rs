@@ -36,7 +36,7 @@ impl KeyGuard {
             local(format!(
                 "{label} holds the key of {api} in another form, which the command must not get"
             ))
-            .next("leave it out: the proxy adds the key to requests")
+            .next("omit it: the proxy adds the key to requests")
         })?;
         Ok(replaced.map_or(value, |replaced| SecretBytes::copy_from(&replaced)))
     }
@@ -54,7 +54,7 @@ impl KeyGuard {
                 "the command's arguments contain the key{api_suffix}, which other programs can read"
             ))
             .next(
-                "leave it out, as the proxy adds it; or let the command read its variable: sh -c '… $OPENAI_API_KEY'",
+                "omit it, since the proxy adds it, or have the command read its variable: sh -c '… $OPENAI_API_KEY'",
             )),
             None => Ok(()),
         }

@@ -42,7 +42,7 @@ pub(super) async fn confirm(client: &Client, api: &Api, settings: &Settings) -> 
     }
 
     let question = format!(
-        "A file of this project sends {} to {hosts}. Allow that? [y/N]",
+        "A file in this project sends {} to {hosts}. Allow that? [y/N]",
         api.path
     );
     let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
@@ -50,7 +50,7 @@ pub(super) async fn confirm(client: &Client, api: &Api, settings: &Settings) -> 
         return consents.add([subject]);
     }
     Err(usage(format!(
-        "{} does not go to {hosts}: only a file names that host",
+        "{} will not be sent to {hosts}: that host is named only in a file",
         api.path
     ))
     .next(format!(

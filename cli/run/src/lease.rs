@@ -117,7 +117,7 @@ impl Leases {
                 "two leases would both set {}USER",
                 variable_prefix(&duplicate.name)
             ))
-            .next("give each a name of its own"));
+            .next("give each lease a different name"));
         }
         let mut leases = Self(Vec::new());
         for request in requests {
@@ -136,7 +136,7 @@ impl Leases {
         purpose: &str,
         files: &mut TempFiles,
     ) -> Result<(), Error> {
-        let lease = while_waiting("asking for an account", Lease::acquire(client, &request.role, purpose)).await?;
+        let lease = while_waiting("requesting an account", Lease::acquire(client, &request.role, purpose)).await?;
         let tls_warning = unverified_warning(&request.role, lease.record());
         for warning in lease.warnings().iter().chain(&tls_warning) {
             say(&format!("warning: {}", printable(warning)));

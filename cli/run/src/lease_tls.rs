@@ -7,7 +7,7 @@ use symbolon_gateway::roles::{Role, RoleName, Verification};
 pub fn to_pem<'a>(certificates: impl Iterator<Item = &'a [u8]>) -> Result<String, Error> {
     let encode = |der| pem_rfc7468::encode_string("CERTIFICATE", pem_rfc7468::LineEnding::LF, der);
     let pem: Result<String, _> = certificates.map(encode).collect();
-    pem.map_err(|error| local(format!("a CA's certificate cannot be written: {error}")))
+    pem.map_err(|error| local(format!("cannot write a CA certificate: {error}")))
 }
 
 /// Returns the certificates that a program on this machine should trust, as PEM.
@@ -19,7 +19,7 @@ pub fn certificates_for(verification: &Verification) -> Result<String, Error> {
     if pem.is_empty() {
         return Err(
             local("this machine trusts no CA, so the database's certificate cannot be verified")
-                .next("install the package ca-certificates, or name the CA's file in SSL_CERT_FILE"),
+                .next("install the ca-certificates package, or set SSL_CERT_FILE to the CA's file"),
         );
     }
     Ok(pem)
@@ -30,7 +30,7 @@ pub fn unverified_warning(name: &RoleName, role: &Role) -> Option<String> {
     (role.address.tls && role.verification.is_none()).then(|| {
         format!(
             "programs do not verify the certificate of the database of {name}, because an earlier version added that role. \
-             An operator fixes it with: symbolon lease add {name} --like {} --for {}s --set-role always",
+             An operator can fix it with: symbolon lease add {name} --like {} --for {}s --set-role always",
             role.like, role.for_s
         )
     })

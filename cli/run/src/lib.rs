@@ -176,7 +176,7 @@ impl Run {
 pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
     if !run.check && !run.needs_cluster() && run.given.env_file.is_empty() {
         let message =
-            "the command would get nothing: name a key for --proxy <API=PATH>, or a value for --env <NAME=PATH>";
+            "no secrets specified: pass a key with --proxy <API=PATH>, or a value with --env <NAME=PATH>";
         return Err(usage(message).next("symbolon run --help"));
     }
     let outcome = run_with(run, None::<fn(Arc<RunLog>) -> Arc<dyn LineFilter>>, settings).await?;
@@ -283,7 +283,7 @@ pub async fn run_with(
         (name, (path, part))
     }));
     if variables.len() + run.given.files.len() > RUN_VALUES_MAX {
-        return Err(usage(format!("at most {RUN_VALUES_MAX} values")));
+        return Err(usage(format!("at most {RUN_VALUES_MAX} values are allowed")));
     }
     // The command gets placeholders in these variables.
     variables.retain(|name, _| !guard.controls_variable(name));
@@ -342,7 +342,7 @@ pub async fn run_with(
         unreachable_processes::warn_about_containers(&run.command);
         // The command must not read this process's memory, which holds the login and the keys.
         let result = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-        result.map_err(|error| local(format!("other programs could read this one's memory: {error}")))?;
+        result.map_err(|error| local(format!("cannot protect process memory from other programs: {error}")))?;
         let running_proxy = run
             .proxied
             .start(keys, &run.command, &guard, &mut files, settings)
@@ -527,7 +527,7 @@ fn isolation_for(run: &Run, must_hide: bool, settings: &Settings) -> Result<Opti
     if let Some(missing) = run.hide.iter().find(|path| !path.exists()) {
         return Err(usage(format!("--hide: {} does not exist", missing.display())).next("check its spelling"));
     }
-    let current_dir = std::env::current_dir().map_err(|error| local(format!("the current directory: {error}")))?;
+    let current_dir = std::env::current_dir().map_err(|error| local(format!("no current directory: {error}")))?;
     match hidden.iter().find(|path| current_dir.starts_with(path)) {
         Some(path) => Err(usage(format!(
             "{} is hidden from the command, which would start in it",
@@ -579,13 +579,13 @@ async fn read_secret(client: &Client, path: &Path, purpose: &str) -> Result<Secr
 fn check_fits_variable(name: &str, path: &Path, value: &[u8]) -> Result<(), Error> {
     let hint = format!("--file {name}={path}   (the variable names a file with the value)");
     if value.contains(&0) {
-        return Err(local(format!("{path} contains a zero byte, which a variable cannot hold")).next(hint));
+        return Err(local(format!("{path} contains a NUL byte, which a variable cannot hold")).next(hint));
     }
     // The equals sign and the final zero byte count, too.
     let max_bytes = VARIABLE_BYTES_MAX.saturating_sub(name.len() + 2);
     if value.len() > max_bytes {
         let message = format!(
-            "{path} has {} bytes; a variable {name} holds at most {max_bytes}",
+            "{path} is {} bytes long, but the variable {name} can hold at most {max_bytes}",
             value.len()
         );
         return Err(local(message).next(hint));

@@ -62,7 +62,7 @@ impl RunningProxy {
         let handover_socket = files.private_dir()?.join("doors");
         let launcher = UnixListener::bind(&handover_socket).map_err(|error| file(&handover_socket, &error))?;
         let bind_port = |port: &u16| {
-            let bind_error = |error| local(format!("port {port} cannot be served: {error}"));
+            let bind_error = |error| local(format!("cannot listen on port {port}: {error}"));
             let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).map_err(bind_error)?;
             Ok((*port, listener))
         };
@@ -96,7 +96,7 @@ impl RunningProxy {
 
 /// Returns the directories in which a command may write under `--lock`.
 fn writable_dirs(options: &Options, command_line: &[OsString], files: &mut TempFiles) -> Result<Vec<PathBuf>, Error> {
-    let current_dir = std::env::current_dir().map_err(|error| local(format!("the current directory: {error}")))?;
+    let current_dir = std::env::current_dir().map_err(|error| local(format!("no current directory: {error}")))?;
     let writable = options.write.iter().map(|directory| match directory.canonicalize() {
         Ok(directory) if directory.is_dir() => Ok(directory),
         _ => Err(usage(format!("--write: {} is not a directory", directory.display()))

@@ -46,7 +46,7 @@ pub fn secrets_in<'a>(name: &str, path: &Path, value: &'a [u8]) -> Vec<&'a [u8]>
     }
     if looks_secret {
         say(&format!(
-            "warning: the value of {name} is an everyday word, and is not masked in the output"
+            "warning: the value of {name} is a common word, so it is not masked in the output"
         ));
     }
     Vec::new()

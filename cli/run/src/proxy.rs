@@ -94,7 +94,7 @@ impl<T: FromStr<Err: ToString>> FromStr for PerApi<T> {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (api, value) = text.split_once('=').ok_or("write the API's name and '=' before it")?;
+        let (api, value) = text.split_once('=').ok_or("prefix it with the API name and '='")?;
         let value = value.parse().map_err(|error: T::Err| error.to_string())?;
         Ok(Self {
             api: api.to_owned(),
@@ -107,7 +107,7 @@ fn parse_port(text: &str) -> Result<u16, &'static str> {
     text.parse()
         .ok()
         .filter(|port| *port > 0)
-        .ok_or("write a port, such as 3000")
+        .ok_or("expected a port, such as 3000")
 }
 
 /// The value of `--requests`: the maximum number of requests to an API.
@@ -118,7 +118,7 @@ impl FromStr for RequestLimit {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().map(Self).map_err(|_| "write a whole number, such as 1000")
+        text.parse().map(Self).map_err(|_| "expected an integer, such as 1000")
     }
 }
 
@@ -139,7 +139,7 @@ impl FromStr for ByteLimit {
         let bytes = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit));
         bytes
             .map(Self)
-            .ok_or_else(|| "write a number of bytes, such as 500000 or 500M".to_owned())
+            .ok_or_else(|| "expected a number of bytes, such as 500000 or 500M".to_owned())
     }
 }
 
@@ -224,7 +224,7 @@ impl ProxyRuntime {
         let runtime = runtime.thread_name("proxy").enable_all().build();
         runtime
             .map(|runtime| Self(Some(runtime)))
-            .map_err(|error| local(format!("the proxy's threads: {error}")))
+            .map_err(|error| local(format!("cannot start the proxy's threads: {error}")))
     }
 
     pub(super) fn spawn<T: Send + 'static>(
@@ -266,14 +266,14 @@ impl RunningProxy {
         for service in &local_apis {
             let variable = service.name.to_ascii_uppercase().replace('-', "_");
             say(&format!(
-                "note: the command has not called {} through symbolon's proxy. Let it call $SYMBOLON_URL_{variable}",
+                "note: the command has not called {} through symbolon's proxy. Point it at $SYMBOLON_URL_{variable}",
                 service.name
             ));
         }
         if options.has_own_network() {
             if options.lock && local_apis.is_empty() && !options.reach.iter().any(ReachRule::is_loopback) {
                 say(
-                    "note: with --lock the command reaches no server of this machine. If it needs one: --reach localhost:PORT",
+                    "note: with --lock the command cannot reach servers on this machine. If it needs one: --reach localhost:PORT",
                 );
             }
         } else if !remote_apis.is_empty() {
@@ -332,7 +332,7 @@ impl Options {
         let runtime = ProxyRuntime::start()?;
         let bound = keys.iter().map(|key| Arc::clone(&key.bound)).collect();
         let journal: Arc<dyn Journal> = Arc::clone(&log) as _;
-        let start_error = |error: &dyn std::fmt::Display| local(format!("the proxy does not start: {error}"));
+        let start_error = |error: &dyn std::fmt::Display| local(format!("cannot start the proxy: {error}"));
         let start_task = runtime.spawn(Proxy::start(bound, upstream, journal));
         let start_task = start_task.ok_or_else(|| start_error(&"its runtime has stopped"))?;
         let server = while_waiting("starting the proxy", start_task)

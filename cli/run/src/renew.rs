@@ -67,7 +67,7 @@ async fn renew_key(
         if !key.bound.is_closed_for_same_reason(&block_reason) {
             let (BlockReason::Denied(reason) | BlockReason::Offline(reason)) = &block_reason;
             print_or_defer(&format!(
-                "symbolon closed {} to the command: {reason}. It asks again every {} s",
+                "symbolon blocked access to {}: {reason}. Retrying every {} s",
                 key.bound.service.name,
                 interval.as_secs().max(1)
             ));
@@ -87,7 +87,7 @@ fn apply_new_value(key: &ProxiedKey, value: &SecretBytes) -> Option<BlockReason>
     }
     if !was_open {
         let name = &key.bound.service.name;
-        print_or_defer(&format!("symbolon opened {name} to the command again"));
+        print_or_defer(&format!("symbolon restored access to {name}"));
     }
     None
 }

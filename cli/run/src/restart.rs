@@ -103,7 +103,7 @@ pub(super) async fn report_changes(client: &Client, paths: Vec<String>) -> Infal
         while let Ok(change) = watch.next().await {
             if change.kind == ChangeKind::Put {
                 say(&format!(
-                    "{path} has a new value, and this server still has the old one: restart it in your client"
+                    "{path} has a new value, but this server still has the old one: restart it in your client"
                 ));
             }
         }
@@ -119,7 +119,7 @@ async fn wait_until_readable(client: &Client, path: &str, purpose: &str) {
         && error.code != Code::NotFound
     {
         say(&format!(
-            "warning: {path} has changed, and cannot be read yet: {}",
+            "warning: {path} has changed, but cannot be read yet: {}",
             error.message
         ));
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -162,7 +162,7 @@ async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut wa
             }
             Err(error) => {
                 say(&format!(
-                    "warning: the command does not restart for {path} any more: {}",
+                    "warning: the command will no longer restart when {path} changes: {}",
                     error.message
                 ));
                 return pending().await;
@@ -182,7 +182,7 @@ pub(super) async fn run_until_change(
     let Some(mut watches) = watches else {
         return Ok(outcome(command.await?, false));
     };
-    let signals = signals::watch(&[]).map_err(|error| local(format!("signals cannot be watched: {error}")))?;
+    let signals = signals::watch(&[]).map_err(|error| local(format!("cannot install signal handlers: {error}")))?;
     let client = watches.client.clone();
     let max_delay = watches.max_delay;
     let purpose = watches.purpose.clone();
@@ -208,11 +208,11 @@ pub(super) async fn run_until_change(
                 say(&format!("{path} has changed: restarting the command"));
                 // The signal is forwarded to the command, as if it came from outside.
                 let descendants = Descendants::of_this_process();
-                kill(getpid(), Signal::SIGTERM).map_err(|error| local(format!("the command cannot be stopped: {error}")))?;
+                kill(getpid(), Signal::SIGTERM).map_err(|error| local(format!("cannot stop the command: {error}")))?;
                 let code = match timeout(STOP_TIMEOUT, &mut command).await {
                     Ok(code) => code?,
                     Err(_) => {
-                        say(&format!("the command did not exit within {} s, and is killed", STOP_TIMEOUT.as_secs()));
+                        say(&format!("the command did not exit within {} s; killing it", STOP_TIMEOUT.as_secs()));
                         descendants.terminate(Duration::ZERO).await;
                         command.await?
                     }

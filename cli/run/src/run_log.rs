@@ -150,7 +150,7 @@ impl RunLog {
             exit_code,
         };
         self.write(&line)
-            .map_err(|error| local(format!("the log of this run: {error}")))
+            .map_err(|error| local(format!("cannot write the run log: {error}")))
     }
 
     /// Returns whether the command has called an API.
@@ -274,7 +274,7 @@ pub(crate) fn read_log(user_file: &Path, name: Option<&str>) -> Result<Vec<Line>
         Some(name) => names.iter().find(|candidate| *candidate == name),
         None => names.last(),
     };
-    let run_name = run_name.ok_or_else(|| usage("there is no such run").next("symbolon runs"))?;
+    let run_name = run_name.ok_or_else(|| usage("no such run").next("symbolon runs"))?;
     read_lines(&directory.join(run_name))
 }
 

@@ -162,5 +162,5 @@ fn show(run: Option<&str>, settings: &Settings) -> Result<(), Error> {
     let records: Vec<Record> = lines.iter().filter_map(to_record).collect();
     settings
         .output
-        .list(&records, "this run made no request, and no client called a tool of it")
+        .list(&records, "this run made no requests and received no tool calls")
 }

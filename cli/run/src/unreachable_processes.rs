@@ -19,7 +19,7 @@ pub(super) fn warn_about_containers(command_line: &[OsString]) {
         .any(|arg| arg == "run" || arg == "up" || arg == "compose");
     if starts_container && matches!(program, Some("docker" | "podman" | "nerdctl" | "docker-compose")) {
         say(
-            "note: a container reaches this proxy only on the network of this machine, and needs its certificates: \
+            "note: a container can reach this proxy only on the host network, and needs its certificates: \
              docs/proxy.md, Containers",
         );
     }
@@ -54,8 +54,8 @@ pub(super) fn warn_about_leftover_processes(proxy: &RunningProxy) {
         .collect();
     let Some(first) = leftovers.first() else { return };
     say(&format!(
-        "warning: the command has ended, and left {} in the background, such as {first}, without its keys and without \
-         the proxy for other hosts. Keep such a program in the foreground, and put symbolon run itself into the background",
+        "warning: the command has exited and left {} in the background, such as {first}, without its keys and without \
+         the proxy for other hosts. Keep such a program in the foreground, and put symbolon run itself in the background",
         format_count(leftovers.len(), "process", "processes"),
     ));
 }

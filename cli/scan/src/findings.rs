@@ -200,7 +200,7 @@ impl Findings {
         let mut state = self.state();
         state.unreadable_count += 1;
         if state.unreadable_count <= PRINTED_MAX {
-            self.print_line(&format!("warning: {} is not read: {reason}", self.display_path(path)));
+            self.print_line(&format!("warning: {} was not scanned: {reason}", self.display_path(path)));
         }
     }
 
@@ -212,7 +212,7 @@ impl Findings {
         let hint = match &outcome.failure {
             Some(reason) => return self.report_unreadable(&git, &format!("after {commits}, {reason}")),
             None if outcome.commits == max_commits => "--commits reads more",
-            None if git.join("shallow").exists() => "git fetch --unshallow gets the others",
+            None if git.join("shallow").exists() => "git fetch --unshallow fetches the rest",
             None => return,
         };
         self.print_line(&format!(
@@ -253,7 +253,7 @@ impl Findings {
             () if is_one_of(&MCP_CONFIGS_IN_HOME) || is_one_of(&MCP_CONFIGS_IN_PROJECT) => {
                 "symbolon mcp import --to FOLDER".to_owned()
             }
-            () if is_one_of(&CREDENTIAL_HELPER_FILES) => "let the tool ask symbolon for it: docs/tools.md".to_owned(),
+            () if is_one_of(&CREDENTIAL_HELPER_FILES) => "have the tool fetch it from symbolon: docs/tools.md".to_owned(),
             () if location.path.parent()?.ends_with(".ssh") => {
                 format!("give it a passphrase: ssh-keygen -p -f {argument}")
             }
@@ -372,7 +372,7 @@ impl Findings {
         );
         for (count, description) in [
             (accepted.len(), "accepted"),
-            (state.binary_file_count, "left out as binary"),
+            (state.binary_file_count, "skipped as binary"),
             (state.unreadable_count, "not read"),
         ] {
             summary.extend((count > 0).then(|| format!("; {count} {description}")));
@@ -390,7 +390,7 @@ impl Findings {
             );
         }
         say(&format!(
-            "{summary}\nnot looked for: passwords in source code (Gitleaks guesses at those), hashes, browsers' stores"
+            "{summary}\nnot checked: passwords in source code (Gitleaks guesses at those), hashes, browser stores"
         ));
         Ok(reported.is_empty() && state.unreadable_count == 0 && state.keys.len() < KEYS_MAX)
     }

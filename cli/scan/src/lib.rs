@@ -71,11 +71,11 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
     roots.iter().for_each(|root| findings.load_accepted(root));
     if scan.staged {
         if !history::is_in_repository(&current_dir) {
-            return Err(local("this directory is not in a git repository").next("leave out --staged"));
+            return Err(local("this directory is not in a git repository").next("omit --staged"));
         }
         if !current_dir.join(".git").exists() {
             symbolon_cli_common::output::say(
-                "warning: staged files outside this folder are not read; run it in the repository's top folder",
+                "warning: staged files outside this directory are not scanned; run it in the repository root",
             );
         }
         // Leave a relative path unchanged: git resolves it from the repository root, whatever the hook's working

@@ -62,12 +62,12 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
     }
 
     let client = connect(settings).await?;
-    let policies = while_waiting("asking for the policies", client.policies()).await?;
+    let policies = while_waiting("fetching policies", client.policies()).await?;
     let set = compile_active(&policies)?;
     let principals = match &access.agent {
         Some(agent) => vec![find_principal(&client, agent).await?],
         None => {
-            while_waiting("asking for principals", client.principals())
+            while_waiting("fetching principals", client.principals())
                 .await?
                 .principals
         }
@@ -114,7 +114,7 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
         .is_ok_and(|page| !page.entries.is_empty())
     {
         say(&format!(
-            "note: {path} is a folder; for its secrets name one of them: symbolon list {path}"
+            "note: {path} is a folder; specify one of its secrets instead: symbolon list {path}"
         ));
     }
     let empty_message = format!("no policy lets anybody {} {path}", access.action.name());
@@ -146,8 +146,8 @@ fn map_allowed<T>(
 /// Returns everyone who may read a secret: the kind of principal (`None` for jobs), and the name with the locations of
 /// the permitting policies.
 pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<Wire>, String)>, Error> {
-    let set = compile_active(&while_waiting("asking for the policies", client.policies()).await?)?;
-    let principals = while_waiting("asking for principals", client.principals())
+    let set = compile_active(&while_waiting("fetching policies", client.policies()).await?)?;
+    let principals = while_waiting("fetching principals", client.principals())
         .await?
         .principals;
     map_allowed(&set, &principals, (Action::Read, path), |name, principal, verdict| {

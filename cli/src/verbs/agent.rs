@@ -192,7 +192,7 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
             .await;
             result.map_err(|error| match error.code {
                 Code::Exists => error.next(format!(
-                    "symbolon agent change {name} --expires 90d, where it is registered already; else symbolon identity new"
+                    "symbolon agent change {name} --expires 90d if it is already registered; otherwise symbolon identity new"
                 )),
                 _ => error,
             })
@@ -200,21 +200,21 @@ pub(crate) async fn agent(verb: &Agent, settings: &Settings) -> Result<u8, Error
         Agent::Invite(verb) => invite(&connect(settings).await?, verb, settings).await,
         Agent::List => {
             let client = connect(settings).await?;
-            let response = while_waiting("asking for principals", client.principals()).await?;
+            let response = while_waiting("fetching principals", client.principals()).await?;
             let now_ms = now_ms()?;
             let records: Vec<Record> = response
                 .principals
                 .iter()
                 .map(|principal| principal_record(principal, now_ms))
                 .collect();
-            settings.output.list(&records, "nobody is registered")?;
+            settings.output.list(&records, "no principals are registered")?;
             Ok(DONE)
         }
         Agent::Remove { agent, saving } => {
             let client = connect(settings).await?;
             let principal = find_agent(&client, agent).await?;
             let report = (
-                format!("{} is removed: new requests get nothing", principal.name),
+                format!("removed {}; its requests are now denied", principal.name),
                 Record::new()
                     .with("name", principal.name.as_str())
                     .with("principal", hex::encode(&principal.id)),
@@ -254,7 +254,7 @@ pub(super) async fn submit(
     saving: &SaveOptions,
     settings: &Settings,
 ) -> Result<u8, Error> {
-    let operators = while_waiting("asking for the operators", client.operators()).await?;
+    let operators = while_waiting("fetching operators", client.operators()).await?;
     let change = command::SignedChange {
         signatures_needed: match payload {
             Payload::Suspend(_) | Payload::Limit(_) => 1,
@@ -286,7 +286,7 @@ pub(super) async fn note_unused_groups(client: &Client, groups: &[String]) -> Re
     if groups.is_empty() {
         return Ok(());
     }
-    let policies = while_waiting("asking for the policies", client.policies()).await?;
+    let policies = while_waiting("fetching policies", client.policies()).await?;
     // A later build may have applied policies that this build cannot compile, and this is only a note.
     let Ok(set) = compile_active(&policies) else {
         return Ok(());
@@ -314,7 +314,7 @@ pub(super) async fn find_agent(client: &Client, agent: &str) -> Result<v1::Princ
 /// Returns the registered principal with this full name, short name or id. Fails if there is none, or if the short name
 /// is ambiguous.
 pub(super) async fn find_principal(client: &Client, agent: &str) -> Result<v1::Principal, Error> {
-    let response = while_waiting("asking for principals", client.principals()).await?;
+    let response = while_waiting("fetching principals", client.principals()).await?;
     let principals = response.principals;
     let matches_exactly = |principal: &&v1::Principal| principal.name == agent || hex::encode(&principal.id) == agent;
     let matches_short_name = |principal: &&v1::Principal| principal.name.rsplit('/').next() == Some(agent);
@@ -334,7 +334,7 @@ pub(super) async fn find_principal(client: &Client, agent: &str) -> Result<v1::P
         [principal] => Ok((*principal).clone()),
         candidates => {
             let names: Vec<&str> = candidates.iter().map(|principal| principal.name.as_str()).collect();
-            Err(usage(format!("{printable_name} may be {}", names.join(" or "))).next("write the whole name"))
+            Err(usage(format!("{printable_name} could be {}", names.join(" or "))).next("use the full name"))
         }
     }
 }

@@ -76,9 +76,9 @@ pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<
     }
 
     if changes.is_empty() {
-        return Err(usage("nothing to change").next("give --expires, --join, --leave, --owner or --purpose"));
+        return Err(usage("nothing to change").next("pass --expires, --join, --leave, --owner or --purpose"));
     }
-    let report = change_report(&principal, &format!("is registered {} now", changes.join(", ")));
+    let report = change_report(&principal, &format!("is now registered {}", changes.join(", ")));
     submit(&client, Payload::Change(request), report, &change.saving, settings).await
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn suspend(
     let (payload, summary) = if path.is_none() && duration.is_none() {
         (
             Payload::Suspend(v1::SuspendPrincipal { id }),
-            "is suspended: nodes refuse its requests".to_owned(),
+            "is suspended: nodes deny its requests".to_owned(),
         )
     } else {
         let path = path
@@ -111,7 +111,7 @@ pub(super) async fn suspend(
             if symbolon_cli_common::times::parse_duration(path).is_ok() {
                 return Err(
                     usage(format!("{path} is not a secret or folder; nothing was suspended"))
-                        .next(format!("for a time, write --for {path}")),
+                        .next(format!("for a duration, use --for {path}")),
                 );
             }
             symbolon_cli_common::output::say(&format!(
@@ -141,7 +141,7 @@ pub(super) async fn suspend(
         )
     };
     let (success_message, record, _) = change_report(&principal, &summary);
-    let next = format!("symbolon agent resume {}   (ends all its suspensions)", principal.name);
+    let next = format!("symbolon agent resume {}   (lifts all its suspensions)", principal.name);
     submit(&client, payload, (success_message, record, next), saving, settings).await
 }
 
@@ -188,7 +188,7 @@ pub(super) async fn rekey(
     let report = change_report(
         &principal,
         &format!(
-            "has {} now; {revoked_count} of its {} before are refused",
+            "now has {}; {revoked_count} of its previous {} are rejected",
             format_count(keys.len(), "key", "keys"),
             principal.keys.len()
         ),
@@ -209,7 +209,7 @@ async fn find_changeable_agent(client: &Client, agent: &str) -> Result<v1::Princ
     let principal = find_agent(client, agent).await?;
     if principal.revision == 0 {
         let message = "the cluster cannot change agents yet: a node runs an earlier version";
-        return Err(Error::new(Code::UnknownVersion, message).next("upgrade all nodes: symbolon status names versions"));
+        return Err(Error::new(Code::UnknownVersion, message).next("upgrade all nodes: symbolon status shows versions"));
     }
     Ok(principal)
 }
@@ -269,13 +269,13 @@ fn replacement_keys(
         ))
     };
     if is_expired(principal, now_ms) {
-        let message = format!("{name} has expired; nodes would refuse its new keys as well");
+        let message = format!("{name} has expired; nodes would reject its new keys as well");
         return Err(usage(message).next(format!("symbolon agent change {name} --expires 90d")));
     }
     let is_for_other_principal = |public: &&PublicIdentity| public.principal.bytes().as_slice() != principal.id;
     if let Some(other) = public_identities.iter().find(is_for_other_principal) {
         return Err(rejection(format!(
-            "this key was made for principal {}; {name} is registered as {id}",
+            "this key was created for principal {}; {name} is registered as {id}",
             other.principal
         )));
     }
@@ -283,7 +283,7 @@ fn replacement_keys(
     let keys: Vec<Bytes> = public_identities.iter().map(spki).collect();
     if keys.iter().all(|key| principal.keys.contains(key)) && principal.keys.iter().all(|key| keys.contains(key)) {
         return Err(rejection(format!(
-            "{name} has these keys already; nothing would be refused"
+            "{name} already has these keys; nothing would be revoked"
         )));
     }
     Ok(keys)

@@ -108,7 +108,7 @@ impl Verify {
             Some(hash) => Ok(hash),
             None => endpoint(settings)
                 .map(|endpoint| *endpoint.genesis())
-                .map_err(|error| error.next("--genesis HASH, which `symbolon init check` prints; no cluster is asked")),
+                .map_err(|error| error.next("--genesis HASH, which `symbolon init check` prints; no cluster is contacted")),
         }
     }
 }
@@ -146,19 +146,19 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
                 return export_jsonl(export, settings).await;
             }
             let (Some(node), Some(to)) = (export.node, &export.to) else {
-                let message = "a log is exported whole, from one node into a new folder";
+                let message = "a log is exported in full, from one node into a new directory";
                 return Err(usage(message).next("symbolon audit export --node 1 --to FOLDER, or --format jsonl"));
             };
             if export.when.is_given() {
-                let message = "--since, --until and --archive are for --format jsonl: a log is exported whole";
+                let message = "--since, --until and --archive are for --format jsonl: a log is exported in full";
                 return Err(usage(message));
             }
             let client = connect_without_deadline(settings).await?;
             if audit_saved_logs::replaced_nodes(&client)?.contains(&node) {
                 let saved_directory = audit_saved_logs::log_directory(&client, node, settings);
                 return Err(
-                    usage(format!("node {node} was replaced, and cannot be asked any more")).next(format!(
-                        "the operator who signed last has its log in {}, if the node still answered then",
+                    usage(format!("node {node} was replaced and can no longer be queried")).next(format!(
+                        "the operator who signed last has its log in {}, if the node was still reachable",
                         saved_directory.display()
                     )),
                 );
@@ -181,7 +181,7 @@ async fn export_jsonl(export: &Export, settings: &Settings) -> Result<u8, Error>
     let mut out: Box<dyn Write> = match &export.to {
         Some(path) => {
             let next = format!(
-                "another name, or: symbolon audit export --format jsonl >> {}",
+                "choose another name, or: symbolon audit export --format jsonl >> {}",
                 path.display()
             );
             let new_file = File::create_new(path).map_err(|error| file(path, &error).next(next))?;
@@ -323,7 +323,7 @@ pub(super) async fn selected_nodes(client: &Client, node: Option<u16>) -> Result
     let mut nodes = client.roster().indices();
     match node {
         None => {
-            let lost_nodes = lost_nodes(&while_waiting("asking every node", client.status()).await);
+            let lost_nodes = lost_nodes(&while_waiting("querying all nodes", client.status()).await);
             nodes.retain(|node| !lost_nodes.contains(node));
             Ok(nodes)
         }
@@ -342,7 +342,7 @@ async fn tail(tail: &Tail, settings: &Settings) -> Result<u8, Error> {
     let mut follower = Follower::new(client.clone(), Cursor::new(), tail.limit);
     let mut timeout = 2 * settings.timeout;
     loop {
-        let batch = while_waiting("asking for entries", follower.poll(&nodes, timeout)).await?;
+        let batch = while_waiting("fetching entries", follower.poll(&nodes, timeout)).await?;
         for (node, error) in &batch.failed {
             say(&format!("warning: node {node}: {}", error.message));
         }

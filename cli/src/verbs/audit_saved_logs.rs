@@ -91,8 +91,9 @@ pub(super) fn scan(
     let directory = log_directory(client, node, settings);
     if !directory.exists() {
         say(&format!(
-            "warning: the log of node {node} is missing, because that node was replaced. What only it recorded is not \
-             shown, such as requests that it refused. If you have its exported log, copy that to {}",
+                "warning: the log of node {node} is missing, because that node was replaced. Entries that only it \
+                 recorded are not shown, such as requests that it refused. If you have its exported log, copy that \
+                 to {}",
             directory.display()
         ));
         return Ok(None);

@@ -179,7 +179,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
     if let Some(unknown) = search.action.iter().find(|action| !is_known(action)) {
         let names = Action::ALL.map(Action::name).into_iter().chain(OTHER_ACTIONS);
         let names = names.collect::<Vec<_>>().join(", ");
-        return Err(usage(format!("no action is called {}", printable(unknown))).because(format!("they are {names}")));
+        return Err(usage(format!("unknown action {}", printable(unknown))).because(format!("valid actions: {names}")));
     }
 
     let archives = Arc::new(search.when.archives()?);
@@ -230,7 +230,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         if searched_count == 0 {
             return Err(error);
         }
-        say("warning: what only one node has recorded may be missing here, such as a refused write");
+        say("warning: entries recorded by only one node, such as a denied write, may be missing");
     }
 
     let roster = client.roster();

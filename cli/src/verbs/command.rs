@@ -118,7 +118,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
                 _ => error,
             })?;
             let outcome = if submission.repeated {
-                "was done before, and counts once"
+                "was already applied, and was not repeated"
             } else {
                 "is done"
             };
@@ -187,7 +187,7 @@ async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Resul
     };
     match connect(settings).await {
         Ok(client) => {
-            super::operators::check_unreachable(&nodes, &while_waiting("asking every node", client.status()).await)
+            super::operators::check_unreachable(&nodes, &while_waiting("querying every node", client.status()).await)
         }
         Err(_) => Ok(()),
     }
@@ -195,7 +195,7 @@ async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Resul
 
 async fn current_operators(settings: &Settings) -> Result<Operators, Error> {
     let request = async { connect(settings).await?.operators().await };
-    while_waiting("asking for the operators", request).await
+    while_waiting("fetching operators", request).await
 }
 
 /// Prints how a command changes the operators. Only the cluster knows the current operators.
@@ -206,10 +206,10 @@ async fn print_operator_changes(command: &ParsedCommand, settings: &Settings) {
     match current_operators(settings).await {
         Ok(current) => match current.after(set, command.body_hash()) {
             Ok(next) => say(&differences(&current, &next).join("\n")),
-            Err(reason) => say(&format!("warning: nodes will refuse it: {reason}")),
+            Err(reason) => say(&format!("warning: nodes will reject it: {reason}")),
         },
         Err(error) => say(&format!(
-            "warning: compare the fingerprints yourself; the cluster does not say what this changes: {}",
+            "warning: compare the fingerprints yourself; the cluster did not report what this changes: {}",
             error.message
         )),
     }
@@ -370,7 +370,7 @@ fn check_may_sign(
         | Payload::SetIssuer(_)
         | Payload::RemoveIssuer(_) => {
             let error = rejection(format!(
-                "{} is no operator of this cluster: its signature would not count",
+                "{} is not an operator of this cluster, so its signature would not count",
                 identity.name()
             ));
             Err(error.next("choose an operator's identity with --identity FILE"))
@@ -411,7 +411,7 @@ pub(crate) fn save_if_outcome_unknown(error: Error, settings: &Settings) -> Erro
     let path = directory.join(format!("{name}.command"));
     match replace_file(&path, &bytes, Readers::Owner) {
         Ok(()) => error.next(format!(
-            "symbolon command submit {}   (sends the same bytes, which count once)",
+            "symbolon command submit {}   (safe to retry: it is applied only once)",
             path.display()
         )),
         Err(cause) => error.because(format!("the command could not be saved: {}", cause.message)),
@@ -438,7 +438,7 @@ fn invalid_command_file(reason: &str) -> Error {
 /// Validates a command, and decodes it into its protobuf message.
 fn decode(bytes: &Bytes) -> Result<v1::Command, Error> {
     parse(bytes)?;
-    v1::Command::decode(bytes.clone()).map_err(|_| invalid_command_file("it does not decode"))
+    v1::Command::decode(bytes.clone()).map_err(|_| invalid_command_file("it cannot be decoded"))
 }
 
 /// Parses and validates an encoded command.
@@ -549,20 +549,20 @@ fn describe_command(command: &ParsedCommand) -> (&'static str, String) {
                 .map(|boot| format!("node {} (start {})", boot.node, boot.boot_counter));
             let boots = boots.collect::<Vec<_>>().join(", ");
             let lost: Vec<String> = go_on.without.iter().map(|node| format!("node {node}")).collect();
-            ("override", format!("let {boots} go on without {}", lost.join(", ")))
+            ("override", format!("let {boots} continue without {}", lost.join(", ")))
         }
         Payload::SetIssuer(set) => {
             let keys = match (set.fetched, set.keys.len()) {
                 (true, 0) => "the nodes fetch its keys".to_owned(),
-                (true, count) => format!("the nodes fetch its keys, and {count} come with this"),
-                (false, count) => format!("{count} keys come with this"),
+                (true, count) => format!("the nodes fetch its keys, and this command includes {count}"),
+                (false, count) => format!("this command includes {count} keys"),
             };
             ("issuer add", format!("{} as '{}'; {keys}", set.url, set.name))
         }
         Payload::RemoveIssuer(remove) => ("issuer remove", hex::encode(&remove.id)),
         Payload::LoseNode(lose) => (
             "lost",
-            format!("node {} is lost for good and never takes part again", lose.node),
+            format!("node {} is permanently lost and can never rejoin", lose.node),
         ),
         Payload::SetOperators(set) => {
             let names: Vec<&str> = set.operators.iter().map(|operator| operator.name.as_str()).collect();

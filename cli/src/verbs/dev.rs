@@ -50,7 +50,7 @@ pub(crate) struct Dev {
 /// Runs `dev`.
 pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     if !matches!(dev.nodes, 3 | 5 | 7) {
-        return Err(usage(format!("{} nodes; 3, 5 or 7 are possible", dev.nodes)));
+        return Err(usage(format!("a cluster must have 3, 5 or 7 nodes, not {}", dev.nodes)));
     }
     let folder = match &dev.dir {
         Some(folder) => std::path::absolute(folder).map_err(|error| file(folder, &error))?,
@@ -135,12 +135,13 @@ fn confirm_deletion(folder: &Path) -> Result<(), Error> {
         return Ok(());
     }
     say(&format!(
-        "--fresh deletes all secrets in {}. Keys that import --move or mcp import have taken out of files have no other copy",
+        "--fresh deletes all secrets in {}. Keys that import --move or mcp import removed from files \
+         have no other copy",
         folder.display()
     ));
     match symbolon_cli_common::confirmation::read_answer("Delete them? [y/N]")?.as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(usage("nothing was deleted").next("leave out --fresh; symbolon import FILE --undo puts keys back")),
+        _ => Err(usage("nothing was deleted").next("omit --fresh; symbolon import FILE --undo puts keys back")),
     }
 }
 
@@ -162,7 +163,7 @@ async fn open_or_create(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
             let message = format!("{} is not empty and holds no cluster", folder.display());
             return Err(usage(message).next(match dev.dir {
                 None => "symbolon dev --fresh",
-                Some(_) => "give an empty or new folder with --dir",
+                Some(_) => "choose an empty or new directory with --dir",
             }));
         }
     }
@@ -185,7 +186,7 @@ async fn open_or_create(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
     };
 
     let existed = folder.exists();
-    let result = while_waiting("making tokens and a genesis roster", Cluster::create(folder, spec)).await;
+    let result = while_waiting("creating HSM tokens and a genesis roster", Cluster::create(folder, spec)).await;
     if result.is_err() {
         // An incomplete cluster is useless, and the folder was empty before. The next start reports what cannot be
         // removed.

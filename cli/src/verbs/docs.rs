@@ -91,7 +91,7 @@ pub(crate) fn man(man: &Man, command: clap::Command) -> Result<u8, Error> {
     let write_error = |error: std::io::Error| file(&man.folder, &error);
     std::fs::create_dir_all(&man.folder).map_err(write_error)?;
     clap_mangen::generate_to(command, &man.folder).map_err(write_error)?;
-    say(&format!("the pages are in {}", man.folder.display()));
+    say(&format!("wrote the man pages to {}", man.folder.display()));
     Ok(DONE)
 }
 

@@ -133,7 +133,7 @@ fn check_configuration(settings: &Settings, results: &mut CheckResults) {
         None => results.add(
             Verdict::Warn,
             "context",
-            "none is chosen",
+            "none selected",
             Some("--context NAME, or `context = …` in the file"),
         ),
     }
@@ -170,11 +170,11 @@ fn check_identity(settings: &Settings, results: &mut CheckResults) -> bool {
                 results.add(
                     Verdict::Warn,
                     "folder",
-                    format!("{} can be changed by others", folder.display()),
+                    format!("{} is writable by other users", folder.display()),
                     Some(&next),
                 );
             }
-            Ok(_) => results.ok("folder", format!("{} belongs to you alone", folder.display())),
+            Ok(_) => results.ok("folder", format!("{} is writable only by you", folder.display())),
             Err(error) => results.add(Verdict::Warn, "folder", format!("{}: {error}", folder.display()), None),
         }
     }
@@ -302,8 +302,8 @@ async fn check_nodes(client: &Client, settings: &Settings, results: &mut CheckRe
         } else if skew_ms > ms(CLOCK_SKEW_FAIL) {
             // The majority of the nodes decides whose clock is wrong.
             let next = match skewed_nodes.contains_key(&node) {
-                true => format!("set the clock of node {node} (NTP)"),
-                false => "set this machine's clock (NTP)".to_owned(),
+                true => format!("synchronize the clock of node {node} (NTP)"),
+                false => "synchronize this machine's clock (NTP)".to_owned(),
             };
             results.add(Verdict::Fail, "node", finding, Some(&next));
         } else if status.state != "serving" {
@@ -333,12 +333,12 @@ async fn check_nodes(client: &Client, settings: &Settings, results: &mut CheckRe
     match serving_count >= needed {
         true => results.ok(
             "quorum",
-            format!("{serving_count} of {n} nodes serve, {needed} are needed"),
+            format!("{serving_count} of {n} nodes are serving, {needed} are needed"),
         ),
         false => results.add(
             Verdict::Fail,
             "quorum",
-            format!("{serving_count} of {n} nodes serve, {needed} are needed"),
+            format!("{serving_count} of {n} nodes are serving, {needed} are needed"),
             Some("symbolon status"),
         ),
     }

@@ -76,7 +76,7 @@ pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> 
     if *edited == *original {
         say("nothing was changed");
         if opened_at.elapsed() < std::time::Duration::from_secs(2) {
-            say("  next     if your editor opens a window, make it wait until you close that: EDITOR='code --wait'");
+            say("  next     if your editor opens a window, make it wait until you close it: EDITOR='code --wait'");
         }
         return Ok(DONE);
     }
@@ -128,7 +128,7 @@ impl EditorFile {
         ];
         let mut directories = candidates.into_iter().flatten().filter(|folder| folder.is_dir());
         let memory_directory = directories.next().ok_or_else(|| {
-            local("there is no in-memory directory, and a value must not reach a disk").next("mount /dev/shm")
+            local("no in-memory directory is available, and secrets must not be written to disk").next("mount /dev/shm")
         })?;
         let folder = memory_directory.join(format!(
             "symbolon-edit.{}.{:08x}",
@@ -179,13 +179,13 @@ impl EditorFile {
                 _ = interrupt.recv() => {}
                 _ = quit.recv() => {}
                 _ = terminate.recv() => return Err(local("interrupted by a signal; nothing was stored")),
-                _ = hangup.recv() => return Err(local("the terminal is gone; nothing was stored")),
+                _ = hangup.recv() => return Err(local("the terminal was closed; nothing was stored")),
             }
         };
         match status.success() {
             true => Ok(()),
             false => Err(
-                local(format!("{editor_command} ended with {status}; nothing was stored"))
+                local(format!("{editor_command} failed with {status}; nothing was stored"))
                     .next("set EDITOR to your editor"),
             ),
         }

@@ -24,12 +24,12 @@ pub(crate) fn check_excludes_forks(issuer: &v1::SetIssuer, claims: &[String]) ->
         )
         .because("a project may pass secrets to builds of forks")
         .next(format!(
-            "name the repository, too: --claim {origin}=github.com/acme/shop; --also-by-outsiders lets forks in"
+            "name the repository, too: --claim {origin}=github.com/acme/shop; --also-by-outsiders allows forks"
         ))),
         ForkIdentity::Indistinguishable => {
             say(&format!(
-                "warning: tokens of {} do not distinguish builds of forks from others: in the pipeline's settings, switch builds of \
-                 third-party forks off",
+                "warning: tokens of {} do not distinguish builds of forks from others: in the pipeline's settings, disable builds of \
+                 third-party forks",
                 issuer.name
             ));
             Ok(())

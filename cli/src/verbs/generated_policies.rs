@@ -135,7 +135,7 @@ fn source_name(folder: &Path, name: &str) -> Result<String, Error> {
     let absolute = std::path::absolute(folder).map_err(|error| file(folder, &error))?;
     let directory_name = absolute.file_name().and_then(std::ffi::OsStr::to_str);
     let directory_name =
-        directory_name.ok_or_else(|| usage("--policies names a folder").next("--policies policies"))?;
+        directory_name.ok_or_else(|| usage("--policies must name a directory").next("--policies policies"))?;
     Ok(format!("{directory_name}/{name}"))
 }
 
@@ -162,7 +162,7 @@ fn create_if_missing(folder: &Path, active_sources: &[v1::PolicySource]) -> Resu
             new_file(&target, source.text.as_bytes(), Readers::All)?;
         }
         std::fs::rename(temporary.path(), folder).map_err(|error| file(folder, &error))?;
-        say(&format!("{} is new, and holds all active policies", folder.display()));
+        say(&format!("created {} with all active policies", folder.display()));
     }
     Ok(())
 }

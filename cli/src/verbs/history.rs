@@ -48,7 +48,7 @@ pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8
         .any(|entry| entry.key == symbolon_import::LEAKED && entry.text.parse() == Ok(metadata.latest))
     {
         symbolon_cli_common::output::say(&format!(
-            "warning: version {} counts as leaked. Get a new key, then symbolon put {path}",
+            "warning: version {} is marked as leaked. Get a new key, then symbolon put {path}",
             metadata.latest
         ));
     }

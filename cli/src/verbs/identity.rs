@@ -134,12 +134,12 @@ fn set_passphrase(settings: &Settings) -> Result<u8, Error> {
         .is_some_and(|folder| path.starts_with(folder))
     {
         return Err(
-            usage("symbolon dev needs this identity as it is").next("make one for approvals: docs/approvals.md")
+            usage("symbolon dev needs this identity unchanged").next("make one for approvals: docs/approvals.md")
         );
     }
     key.save_with(&path, Overwrite::Replace, Some(&passphrase::choose()?))?;
     say(&format!(
-        "{} opens only with this passphrase now; earlier copies of the file stay as they are",
+        "{} now requires this passphrase; existing copies of the file are not affected",
         path.display()
     ));
     Ok(DONE)

@@ -114,7 +114,7 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
         .as_deref()
         .ok_or_else(|| usage("--out is missing").next("symbolon init --help"))?;
     if out.exists() {
-        let message = format!("{} exists; a genesis roster is never replaced", out.display());
+        let message = format!("{} already exists; a genesis roster is never replaced", out.display());
         return Err(local(message).next("choose another file, or remove it if no node has started from it"));
     }
     if propose.operators.is_empty() || propose.nodes.is_empty() {
@@ -136,7 +136,7 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
         .windows(2)
         .find(|pair| matches!(pair, [first, second] if first.index == second.index))
     {
-        return Err(usage(format!("two entries are for node {}", node.index)).next("give each node's file once"));
+        return Err(usage(format!("duplicate entry for node {}", node.index)).next("give each node's file once"));
     }
     check_region_spellings(&nodes)?;
     // Nobody should sign a roster whose address clients would refuse.
@@ -169,7 +169,7 @@ fn propose(propose: &Propose, settings: &Settings) -> Result<u8, Error> {
 
     if operator_count == 1 {
         say(
-            "warning: if the only operator loses the key, nobody can change policies or identities. That is enough to try it; \
+            "warning: if the only operator loses the key, nobody can change policies or identities. This is fine for a trial; \
              otherwise name one more --operator, and --signatures 1",
         );
     } else if needed == operator_count {
@@ -267,7 +267,7 @@ fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings
             &format_address(hosts, draft.hash()),
             &identity,
         )?;
-        say(&format!("the context {name} is in {}", settings.user_file.display()));
+        say(&format!("saved context {name} in {}", settings.user_file.display()));
     }
     settings.output.one(&draft_record(&draft)?)?;
     Ok(DONE)

@@ -83,18 +83,18 @@ pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Err
         Issuer::Add(add) => self::add(add, settings).await,
         Issuer::List => {
             let client = connect(settings).await?;
-            let issuers = while_waiting("asking for the platforms", client.issuers())
+            let issuers = while_waiting("fetching issuers", client.issuers())
                 .await?
                 .issuers;
             let records: Vec<Record> = issuers.iter().map(|issuer| issuer_record(&client, issuer)).collect();
-            settings.output.list(&records, "no platform is accepted")?;
+            settings.output.list(&records, "no issuers are configured")?;
             Ok(DONE)
         }
         Issuer::Remove { name, saving } => {
             let client = connect(settings).await?;
             let issuer = find(&client, name).await?;
             let report = (
-                format!("{name} is removed: its tokens are refused"),
+                format!("removed issuer {name}; its tokens are now rejected"),
                 Record::new().with("name", name.as_str()),
                 "symbolon issuer list".to_owned(),
             );
@@ -125,7 +125,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     if add.kubectl {
         let discovery = kubectl(&["get", "--raw", "/.well-known/openid-configuration"]).await?;
         let discovery: Discovery = serde_json::from_str(&discovery).map_err(|_| {
-            local("kubectl shows no discovery document").next("symbolon issuer add kubernetes --url --keys")
+            local("kubectl returned no discovery document").next("symbolon issuer add kubernetes --url --keys")
         })?;
         issuer_settings.url = discovery.issuer;
         issuer_settings.keys = read_keys(kubectl(&["get", "--raw", "/openid/v1/jwks"]).await?.as_bytes())?;
@@ -142,7 +142,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     }
 
     let client = connect_without_deadline(settings).await?;
-    let issuers = while_waiting("asking for the platforms", client.issuers())
+    let issuers = while_waiting("fetching issuers", client.issuers())
         .await?
         .issuers;
     let existing = issuers.into_iter().find(|issuer| {
@@ -160,13 +160,13 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let nodes_fetch_keys = issuer_settings.fetched;
     let is_saved = add.saving.is_saved();
     let group_prefix = format!("Group::\"{name}:");
-    let policies = while_waiting("asking for the policies", client.policies()).await?;
+    let policies = while_waiting("fetching policies", client.policies()).await?;
     let access_note = match policies
         .sources
         .iter()
         .any(|source| source.text.contains(&group_prefix))
     {
-        true => "policies say what they may read",
+        true => "policies determine what they may read",
         false => "no policy gives them rights yet",
     };
     let report = (
@@ -222,11 +222,11 @@ async fn report_key_fetch(client: &Client, name: &str) -> Result<(), Error> {
             faults.sort_unstable();
             faults.dedup();
             let next = match faults.iter().any(|fault| fault.contains(" leads to ")) {
-                true => "if that is right: the same command with --inner",
-                false => "the same command with --keys FILE brings the keys, where the nodes cannot fetch them",
+                true => "if that is intended, run the command again with --inner",
+                false => "if the nodes cannot fetch the keys, run the command again with --keys FILE",
             };
             let reason = match faults.is_empty() {
-                true => "their logs say why".to_owned(),
+                true => "see the nodes' logs".to_owned(),
                 false => faults.join("; "),
             };
             say(&format!(
@@ -256,12 +256,12 @@ fn audiences(client: &Client, set: &v1::SetIssuer) -> Vec<String> {
 /// Parses an issuer's signing keys from a JWKS document.
 fn read_keys(json: &[u8]) -> Result<Vec<v1::IssuerKey>, Error> {
     keys::parse_key_set(json)
-        .map_err(|error| local(error.to_string()).next("it is what the issuer publishes as jwks_uri"))
+        .map_err(|error| local(error.to_string()).next("use the document at the issuer's jwks_uri"))
 }
 
 /// Returns the issuer with this name.
 pub(super) async fn find(client: &Client, name: &str) -> Result<v1::Issuer, Error> {
-    let issuers = while_waiting("asking for the platforms", client.issuers())
+    let issuers = while_waiting("fetching issuers", client.issuers())
         .await?
         .issuers;
     let names: Vec<String> = issuers
@@ -271,7 +271,7 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<v1::Issuer, Erro
     let has_name = |issuer: &v1::Issuer| issuer.set.as_ref().is_some_and(|set| set.name == name);
     issuers.into_iter().find(has_name).ok_or_else(|| {
         let printable_name = symbolon_cli_common::output::printable(name);
-        let error = usage(format!("no tokens of a platform '{printable_name}' are accepted"));
+        let error = usage(format!("unknown issuer '{printable_name}'"));
         match names.is_empty() {
             true => error.next(format!("symbolon issuer add {printable_name}")),
             false => error

@@ -142,12 +142,12 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
     // A machine may run this command at each boot.
     let is_invited_identity = Identity::load(&out).is_ok_and(|identity| identity.principal() == invitation.principal());
     if is_invited_identity && has_joined(invitation, &out, settings).await? {
-        say("this machine has joined already");
+        say("this machine has already joined");
         return save_context(invitation, out, settings);
     }
     if out.exists() {
         return Err(local(format!("{} exists already", out.display()))
-            .next("remove it if its identity is not needed any more; an invitation works once"));
+            .next("remove it if its identity is no longer needed; an invitation works only once"));
     }
     if let Some(parent) = out.parent() {
         std::fs::create_dir_all(parent).map_err(|error| symbolon_cli_common::failure::file(parent, &error))?;
@@ -180,7 +180,7 @@ async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -
         let client = Client::connect(invitation.endpoint().clone(), None, identity, options).await?;
         client.list("", "", 1).await
     };
-    match while_waiting("asking the cluster", request).await {
+    match while_waiting("contacting the cluster", request).await {
         Err(error) if error.code == Code::UnknownKey => Ok(false),
         Err(error) if !matches!(error.code, Code::Denied | Code::NotFound) => Err(error),
         _ => Ok(true),
@@ -224,7 +224,7 @@ pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> 
 /// users can see arguments.
 pub(super) fn read_invitation() -> Result<Zeroizing<String>, Error> {
     use std::io::IsTerminal as _;
-    let read_error = |error: std::io::Error| local(format!("the invitation cannot be read: {error}"));
+    let read_error = |error: std::io::Error| local(format!("cannot read the invitation: {error}"));
     if std::io::stdin().is_terminal() {
         let text = rpassword::prompt_password("Invitation: ").map_err(read_error)?;
         return Ok(Zeroizing::new(text));
@@ -235,7 +235,7 @@ pub(super) fn read_invitation() -> Result<Zeroizing<String>, Error> {
         .read_to_string(&mut text)
         .map_err(read_error)?;
     match text.trim().is_empty() {
-        true => Err(usage("standard input contains no invitation").next("symbolon agent invite makes one")),
+        true => Err(usage("standard input contains no invitation").next("symbolon agent invite creates one")),
         false => Ok(text),
     }
 }

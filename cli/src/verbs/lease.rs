@@ -136,7 +136,7 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
                 say(&format!("warning: {}", printable(&warning)));
             }
             let records: Vec<Record> = roles.into_iter().map(to_record).collect();
-            settings.output.list(&records, "no role yet: symbolon lease add")
+            settings.output.list(&records, "no roles yet: symbolon lease add")
         }
         Leases::Remove { role } => remove(&cluster, role).await,
         Leases::List { database, all } => list(&cluster.client, database.as_deref(), *all, settings).await,
@@ -151,7 +151,7 @@ async fn add(cluster: &ClusterRecords, args: &Add) -> Result<(), Error> {
     let path = args.role.path();
     let ttl_s = args.term.as_secs();
     if !(TTL_S_MIN..=TTL_S_MAX).contains(&ttl_s) {
-        return Err(usage("--for is between 30s and 24h").because("a program renews its lease for as long as it runs"));
+        return Err(usage("--for must be between 30s and 24h").because("a program renews its lease for as long as it runs"));
     }
 
     let record = read_database(cluster, &name.database).await.map_err(failed)?;
@@ -163,7 +163,7 @@ async fn add(cluster: &ClusterRecords, args: &Add) -> Result<(), Error> {
         Some(text) => record.address.with_host_and_port(text),
         None => Some(record.address.clone()),
     };
-    let address = address.ok_or_else(|| usage("--address is written HOST or HOST:PORT"))?;
+    let address = address.ok_or_else(|| usage("--address must be HOST or HOST:PORT"))?;
     let role = Role {
         like: args.like.clone(),
         for_s: ttl_s,
@@ -176,7 +176,7 @@ async fn add(cluster: &ClusterRecords, args: &Add) -> Result<(), Error> {
             SetRoleChoice::Never => SetRole::Never,
         },
     };
-    for warning in while_waiting("trying an account", test_role(&cluster.client, name, &role, &record)).await? {
+    for warning in while_waiting("testing an account", test_role(&cluster.client, name, &role, &record)).await? {
         say(&format!("warning: {}", printable(&warning)));
     }
 
@@ -195,7 +195,7 @@ async fn add(cluster: &ClusterRecords, args: &Add) -> Result<(), Error> {
             String::new()
         };
         say(&format!(
-            "these can use it immediately:\n  {}{more_hint}",
+            "these principals can use it immediately:\n  {}{more_hint}",
             names.join("\n  ")
         ));
     }
@@ -320,7 +320,7 @@ pub(super) async fn drop_remaining_accounts(
     match while_waiting("dropping the last accounts", dropping).await {
         Err(error) if error.is_unreachable() || error.is_manager_login_rejected() => {
             say(&format!(
-                "warning: accounts whose names begin with {}_ may stay: {}",
+                "warning: accounts whose names begin with {}_ may remain: {}",
                 record.user,
                 printable(&error.summary())
             ));
@@ -351,7 +351,7 @@ async fn fetch_leases(
         }
     };
     let answers = while_waiting(
-        "asking the gateways",
+        "querying the gateways",
         join_all(names.iter().map(|name| lease_admin::list(client, name))),
     )
     .await;
@@ -360,14 +360,14 @@ async fn fetch_leases(
     for (name, answer) in names.into_iter().zip(answers) {
         match answer {
             Ok(lease_admin::LeaseListing { trouble: Some(reason), .. }) if !allow_stale => failures.push(
-                Error::new(Code::Local, format!("no lease of {name} can be ended now"))
+                Error::new(Code::Local, format!("cannot revoke leases of {name} right now"))
                     .because(reason)
                     .next("run this again once the database answers. Until then, symbolon agent suspend and symbolon lease remove prevent renewals"),
             ),
             Ok(listing) => {
                 if let Some(reason) = listing.trouble {
                     say(&format!(
-                        "warning: leases of {name} are shown as last seen: {}",
+                        "warning: showing the last known leases of {name}: {}",
                         printable(&reason)
                     ));
                 }
@@ -375,7 +375,7 @@ async fn fetch_leases(
             }
             // Removed records are still listed in their folder.
             Err(error) if error.code == Code::NotFound => failures.extend(database.map(no_gateway_error)),
-            Err(error) => failures.push(error.because(format!("this is the database {name}"))),
+            Err(error) => failures.push(error.because(format!("the error is from database {name}"))),
         }
     }
     let last_failure = failures.pop().map_or(Ok(()), Err);
@@ -448,14 +448,14 @@ async fn revoke(client: &Client, selector: &str) -> Result<(), Error> {
     }
     outcome = Ok(());
     for (database, lease) in leases {
-        match while_waiting("ending its sessions", lease_admin::revoke(client, &database, &lease)).await {
+        match while_waiting("closing its sessions", lease_admin::revoke(client, &database, &lease)).await {
             Ok(()) => say(&printable(&format!(
-                "lease {} of {} has ended, with its sessions",
+                "revoked lease {} of {} and closed its sessions",
                 lease.id, lease.holder
             ))),
             // The other leases may still be revoked.
             Err(error) if error.code == Code::Local => {
-                outcome = Err(error.because(format!("this is lease {}", lease.id)))
+                outcome = Err(error.because(format!("failed to revoke lease {}", lease.id)))
             }
             Err(error) => return Err(error),
         }

@@ -63,7 +63,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
             Some(since_ms) => {
                 // After an outage, log time lags behind for up to a minute.
                 let since_ms = since_ms.saturating_sub(ms(CLOCK_SKEW_FAIL));
-                let records = while_waiting("looking at each secret", written_since(&client, paths, since_ms));
+                let records = while_waiting("checking each secret", written_since(&client, paths, since_ms));
                 (records.await?, "nothing was written since then")
             }
             None => {
@@ -103,7 +103,7 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
         .collect();
     settings.output.list(&records, EMPTY_MESSAGE)?;
     if has_more {
-        say(&format!("there are more: --after {after}"));
+        say(&format!("more results: --after {after}"));
     }
     Ok(DONE)
 }
@@ -122,7 +122,7 @@ async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Resu
     let denied_count = lookups.iter().filter(|lookup| lookup.is_none()).count();
     if denied_count > 0 {
         let secrets = format_count(denied_count, "secret", "secrets");
-        say(&format!("warning: {secrets} left out: you may not read their metadata"));
+        say(&format!("warning: {secrets} omitted: you may not read their metadata"));
     }
     let records_for_secret = |(metadata, path): &(symbolon_client::v1::MetadataReply, Path)| {
         let recent_versions = metadata
@@ -150,7 +150,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
             false => client.lost_fragments().await,
         }
     };
-    let answers = while_waiting("asking every node", request).await;
+    let answers = while_waiting("querying every node", request).await;
     let mut versions: BTreeMap<(String, u64), Vec<u16>> = BTreeMap::new();
     let (mut last_error, mut any_answered) = (None, false);
     for (node, answer) in answers {
@@ -160,7 +160,8 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
                 let listed_count = answer.versions.len() as u64;
                 if listed_count < answer.count {
                     say(&format!(
-                        "note: node {node} names the first {listed_count} of {}; it names the others once these are destroyed",
+                        "note: node {node} lists only the first {listed_count} of {}; \
+                         it lists the rest once these are destroyed",
                         answer.count
                     ));
                 }
@@ -172,7 +173,7 @@ async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u
                 }
             }
             Err(error) => {
-                say(&format!("warning: node {node} was not asked: {}", error.message));
+                say(&format!("warning: could not query node {node}: {}", error.message));
                 last_error = Some(error);
             }
         }

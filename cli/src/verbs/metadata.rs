@@ -106,13 +106,13 @@ async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
 fn summary(reply: &v1::MetadataReply) -> String {
     let settings = reply.settings.unwrap_or_default();
     let retention = match settings.max_versions {
-        0 => format!("the latest {VERSIONS_MAX} versions are kept, the most there can be"),
+        0 => format!("the latest {VERSIONS_MAX} versions are kept (the maximum)"),
         1 => "the latest version is kept".to_owned(),
         count => format!("the latest {count} versions are kept"),
     };
     let cas = match settings.cas_required {
-        true => "writes must say which version they follow (put --cas)",
-        false => "writes need not say which version they follow",
+        true => "writes must specify the current version (put --cas)",
+        false => "writes do not need to specify the current version",
     };
     format!("metadata version {}; {retention}; {cas}", reply.metadata_version)
 }
@@ -158,7 +158,7 @@ fn build_change(set: &Set) -> Result<MetadataChange, Error> {
     let mut entries = BTreeMap::new();
     for entry in &set.entries {
         let Some((key, text)) = entry.split_once('=') else {
-            return Err(usage("an entry is written KEY=TEXT").next("--remove KEY takes one away"));
+            return Err(usage("expected KEY=TEXT").next("--remove KEY removes an entry"));
         };
         if entries.insert(key.to_owned(), text.to_owned()).is_some() {
             return Err(usage(format!("'{key}' is set twice")));
@@ -166,7 +166,7 @@ fn build_change(set: &Set) -> Result<MetadataChange, Error> {
     }
     let remove: BTreeSet<String> = set.remove.iter().cloned().collect();
     if let Some(key) = remove.iter().find(|key| entries.contains_key(*key)) {
-        return Err(usage(format!("'{key}' is set and removed at once")));
+        return Err(usage(format!("'{key}' cannot be both set and removed")));
     }
     Ok(MetadataChange {
         set: entries,
@@ -215,7 +215,7 @@ mod tests {
     fn contradictory_metadata_is_refused_before_sending() {
         assert!(change_from(&["key"], &[]).unwrap_err().message.contains("KEY=TEXT"));
         assert!(change_from(&["a=1", "a=2"], &[]).unwrap_err().message.contains("twice"));
-        assert!(change_from(&["a=1"], &["a"]).unwrap_err().message.contains("at once"));
+        assert!(change_from(&["a=1"], &["a"]).unwrap_err().message.contains("both set"));
     }
 
     #[test]

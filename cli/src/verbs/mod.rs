@@ -134,7 +134,7 @@ async fn dispatch(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Doctor(_) => doctor::doctor(settings).await,
         Verb::Command(command) => command::command(&command, settings).await,
         Verb::Explain(_) | Verb::Completions(_) | Verb::Man(_) => {
-            Err(local("this verb needs no cluster and was not run"))
+            Err(local("this command does not use a cluster and was not run"))
         }
     }
 }

@@ -96,7 +96,7 @@ pub(crate) async fn node(verb: &Node, settings: &Settings) -> Result<u8, Error> 
 async fn replace(args: &Replace, settings: &Settings) -> Result<u8, Error> {
     let (leaving, entries) = parse_replace_arguments(&args.what)?;
     let client = connect_without_deadline(settings).await?;
-    let answers = while_waiting("asking every node", client.status()).await;
+    let answers = while_waiting("querying every node", client.status()).await;
     let roster = client.roster().clone();
     if let Some(node) = leaving.iter().find(|node| roster.node(**node).is_none()) {
         let existing_entry = entries.iter().find(|entry| {
@@ -124,7 +124,7 @@ async fn replace(args: &Replace, settings: &Settings) -> Result<u8, Error> {
     }
 
     check_feature_level(&answers, &leaving)?;
-    let pending_roster = while_waiting("asking for the next roster", client.successor()).await?;
+    let pending_roster = while_waiting("fetching the next roster", client.successor()).await?;
     let staying = roster.nodes.iter().filter(|node| !leaving.contains(&node.index));
     let nodes: Vec<v1::RosterNode> = staying.map(Member::to_message).chain(entries).collect();
     if let Some(next) = pending_roster.filter(|next| has_same_nodes(next, &nodes)) {
@@ -143,7 +143,7 @@ async fn propose(
     settings: &Settings,
 ) -> Result<u8, Error> {
     let warnings = node_checks::check(client, answers, &nodes).await?;
-    let step = while_waiting("asking for the operators", client.draft_successor(nodes)).await?;
+    let step = while_waiting("fetching operators", client.draft_successor(nodes)).await?;
     let mut change = RosterChange::from_message(step)?;
     let identity = identity(settings)?;
     change.draft.check_operator(&identity)?;
@@ -155,7 +155,7 @@ async fn propose(
     if needed > 1 && args.save.is_none() {
         let message = format!("this change needs {needed} operators' signatures");
         return Err(Error::new(Code::TooFewSignatures, message)
-            .next("give --save FILE, then the others run symbolon node sign FILE"));
+            .next("pass --save FILE, then the others run symbolon node sign FILE"));
     }
     if !args.yes {
         confirmation::confirm(&format!("Reads and writes pause for about 2 s. {question}"))?;
@@ -170,7 +170,7 @@ async fn propose(
 /// Updates the roster with the addresses in the nodes' own configurations.
 async fn move_nodes(args: &SigningOptions, settings: &Settings) -> Result<u8, Error> {
     let client = connect_without_deadline(settings).await?;
-    let answers = while_waiting("asking every node", client.status()).await;
+    let answers = while_waiting("querying every node", client.status()).await;
     let roster = client.roster().clone();
     check_feature_level(&answers, &BTreeSet::new())?;
     let mut nodes: Vec<v1::RosterNode> = roster.nodes.iter().map(Member::to_message).collect();
@@ -179,10 +179,10 @@ async fn move_nodes(args: &SigningOptions, settings: &Settings) -> Result<u8, Er
         let answer = answers.iter().find(|(node, _)| u32::from(*node) == entry.index);
         if answer.is_some_and(|(_, answer)| answer.as_ref().is_err_and(|error| error.code == Code::Sealed)) {
             let message = format!("node {} is sealed, and every node must sign", entry.index);
-            return Err(usage(message).next("symbolon ceremony unseal, then this command again"));
+            return Err(usage(message).next("symbolon ceremony unseal, then run this command again"));
         }
         let Some((_, Ok(status))) = answer else {
-            let message = format!("node {} gives no answer, and every node must sign", entry.index);
+            let message = format!("node {} is not responding, and every node must sign", entry.index);
             return Err(usage(message).next(
                 "start it; if it runs at a new address, add that to --endpoint; if it is lost: symbolon node replace NODE",
             ));
@@ -200,15 +200,15 @@ async fn move_nodes(args: &SigningOptions, settings: &Settings) -> Result<u8, Er
         .map(|moved_node| moved_node.node)
         .collect();
     if let Some(node) = moved_nodes.first().filter(|_| moved_count == 0) {
-        let message = format!("node {node} has moved, and its configuration still names its old address");
+        let message = format!("node {node} has moved, but its configuration still has its old address");
         return Err(usage(message).next(CORRECT_ADDRESS_HINT));
     }
     if moved_count == 0 {
-        say("every node is where the others look for it");
+        say("no node's address has changed");
         return Ok(DONE);
     }
 
-    let pending_roster = while_waiting("asking for the next roster", client.successor()).await?;
+    let pending_roster = while_waiting("fetching the next roster", client.successor()).await?;
     let is_same = |next: &Roster| next.nodes.iter().map(Member::to_message).eq(nodes.iter().cloned());
     match pending_roster.filter(is_same) {
         Some(next) => wait_for_roster(&client, next.version, settings).await,
@@ -312,7 +312,7 @@ impl RosterChange {
         let leaving = current.nodes.iter().filter(|node| !stays(node));
         let leaving = leaving.map(|node| {
             format!(
-                "  out  node {}  {}  never counts again, even if it returns",
+                "  out  node {}  {}  is permanently excluded, even if it returns",
                 node.index,
                 printable(&node.region)
             )
@@ -353,7 +353,7 @@ impl RosterChange {
         replace_file(path, &self.to_message()?.encode_to_vec(), Readers::All)?;
         let missing = self.missing_signatures();
         say(&format!(
-            "saved, nothing is changed yet; {missing} more must sign: symbolon node sign {}",
+            "saved, but not applied yet; {missing} more must sign: symbolon node sign {}",
             path.display()
         ));
         Ok(DONE)
@@ -395,7 +395,7 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
         );
     }
 
-    let answers = while_waiting("asking every node", client.status()).await;
+    let answers = while_waiting("querying every node", client.status()).await;
     let warnings = node_checks::check(&client, &answers, &next.nodes).await?;
     let signing = SigningPrompt {
         hash: hex::encode(change.hash()),
@@ -424,7 +424,7 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
 async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> Result<u8, Error> {
     let leaving = node_checks::leaving_nodes(client, &change.draft.body().nodes);
     if !leaving.is_empty() {
-        let answers = while_waiting("asking every node", client.status()).await;
+        let answers = while_waiting("querying every node", client.status()).await;
         for (node, answer) in answers.iter().filter(|(node, _)| leaving.contains(node)) {
             match answer {
                 Ok(_) => audit_saved_logs::save(client, *node, settings).await?,
@@ -457,7 +457,8 @@ async fn wait_for_roster(client: &Client, version: u64, settings: &Settings) -> 
     let backup_advice = match token_only_nodes.is_empty() {
         true => "Back up all nodes".to_owned(),
         false => format!(
-            "Node {} opens by its HSM token alone until every operator has run symbolon ceremony unseal. Back up all nodes after that",
+            "Node {} unseals with its HSM token alone until every operator has run symbolon ceremony unseal. \
+             Back up all nodes after that",
             token_only_nodes.join(" and ")
         ),
     };
@@ -492,7 +493,7 @@ fn describe_progress(answers: &[Answer], version: u64) -> Option<String> {
         return Some(match unsigned.is_empty() {
             true => format!("roster {version} is becoming active"),
             false => format!(
-                "roster {version} waits for the signature of node {}",
+                "roster {version} is waiting for the signature of node {}",
                 unsigned.join(" and ")
             ),
         });
@@ -500,7 +501,7 @@ fn describe_progress(answers: &[Answer], version: u64) -> Option<String> {
 
     let total = statuses.iter().map(|(_, status)| status.fragments).max().unwrap_or(0);
     let pending = answers.iter().filter_map(|(node, answer)| match answer {
-        Ok(status) if status.state == "serving" && status.counting => Some(format!("node {node} counts its fragments")),
+        Ok(status) if status.state == "serving" && status.counting => Some(format!("node {node} is counting its fragments")),
         // Values may be written in the meantime. A node that has just started has not counted its fragments yet.
         Ok(status)
             if status.state == "serving" && status.fragments_missing == 0 && (status.fragments > 0 || total == 0) =>
@@ -516,8 +517,8 @@ fn describe_progress(answers: &[Answer], version: u64) -> Option<String> {
             ))
         }
         Ok(status) => Some(format!("node {node} is {}", status.state)),
-        Err(_) => Some(format!("node {node} gives no answer yet")),
+        Err(_) => Some(format!("node {node} is not responding yet")),
     });
     let pending: Vec<String> = pending.collect();
-    (!pending.is_empty()).then(|| format!("roster {version} is in force; {}", pending.join(", ")))
+    (!pending.is_empty()).then(|| format!("roster {version} is active; {}", pending.join(", ")))
 }

@@ -55,7 +55,7 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
         let working_count = staying.len() - unreachable.len();
         let unreachable_names = unreachable.join(" and ");
         let message = format!(
-            "node {working_node} works and would leave, while node {unreachable_names} does not answer and would stay"
+            "node {working_node} is working but would leave, while node {unreachable_names} does not answer but would stay"
         );
         return Err(usage(message)
             .because(format!(
@@ -74,7 +74,7 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
     {
         None => Ok(()),
         Some(node) => Err(usage(format!(
-            "node {node} lacks fragments that it may only get back with the help of node {working_node}"
+            "node {node} is missing fragments that may only be repairable with node {working_node}"
         ))
         .next(format!(
             "wait until symbolon status shows no missing fragments; to give up these values, stop node {working_node} first"
@@ -84,10 +84,10 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
 
 /// Fails unless a node that moves answers at its new address, where programs will look for it.
 async fn check_new_address(client: &Client, node: u16, address: &str) -> Result<(), Error> {
-    let result = while_waiting("trying the new addresses", client.reaches(node, address)).await;
+    let result = while_waiting("checking the new addresses", client.reaches(node, address)).await;
     result.map_err(|error| {
         let message = format!(
-            "node {node} says that it is at {}, and is not found there",
+            "node {node} reports the address {}, but is not reachable there",
             printable(address)
         );
         usage(message).because(error.in_one_line()).next(CORRECT_ADDRESS_HINT)
@@ -105,7 +105,7 @@ async fn try_new_node(
     entry: &v1::RosterNode,
     leaving: &BTreeSet<u16>,
 ) -> Result<Option<String>, Error> {
-    let Err(error) = while_waiting("trying the new node", client.reaches_new_node(entry)).await else {
+    let Err(error) = while_waiting("checking the new node", client.reaches_new_node(entry)).await else {
         return Ok(None);
     };
     let node = entry.index;
@@ -120,7 +120,8 @@ async fn try_new_node(
             )));
     }
     Ok(Some(format!(
-        "node {node} does not answer at {address}. If it runs, check that address and the firewall (UDP) before you agree"
+        "node {node} does not answer at {address}. If it is running, check the address and firewall (UDP) \
+         before you confirm"
     )))
 }
 
@@ -143,7 +144,7 @@ pub(super) fn check_feature_level(answers: &[Answer], leaving: &BTreeSet<u16>) -
         .collect();
     let error = Error::new(
         Code::UnknownVersion,
-        format!("feature level {level} is in force, and nodes can be replaced from {NODE_REPLACEMENT_LEVEL} on"),
+        format!("the feature level is {level}, but replacing nodes requires level {NODE_REPLACEMENT_LEVEL}"),
     );
     if !outdated_nodes.is_empty() {
         return Err(error
@@ -174,7 +175,7 @@ fn risk_warnings(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
     for (node, answer) in answers {
         let Ok(status) = answer else { continue };
         if leaving.contains(node) {
-            risks.push(format!("node {node} still answers. It never counts again after this"));
+            risks.push(format!("node {node} is still responding. This change excludes it permanently"));
         } else if status.fragments_missing + status.fragments_unproven > 0 {
             risks.push(format!(
                 "node {node} lacks {} fragments and cannot prove {}: their values may depend on the nodes that leave",
@@ -231,7 +232,7 @@ mod tests {
         );
         let fragments_error = replace_2(&[Some(7), Some(0), Some(0)]).unwrap_err();
         assert!(
-            fragments_error.message.contains("node 1 lacks fragments"),
+            fragments_error.message.contains("node 1 is missing fragments"),
             "{fragments_error}"
         );
     }

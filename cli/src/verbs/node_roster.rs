@@ -12,12 +12,12 @@ use symbolon_wire::roster::Roster;
 pub(super) async fn accept(yes: bool, settings: &Settings) -> Result<u8, Error> {
     let endpoint = endpoint(settings)?;
     let Some((known_rosters, cluster_rosters)) = detect_roster_rollback(settings, &endpoint).await? else {
-        say("the cluster shows no earlier roster than this machine knows: nothing to accept");
+        say("the cluster's roster is not older than the one that this machine knows: nothing to accept");
         return Ok(DONE);
     };
     say(&format!(
         "this machine knows {}\nthe cluster shows  {}\n\
-         warning: replaced nodes count again under that roster. Accept it only if operators have restored the cluster",
+         warning: replaced nodes are trusted again under that roster. Accept it only if operators have restored the cluster",
         describe(known_rosters.newest()),
         describe(cluster_rosters.newest())
     ));

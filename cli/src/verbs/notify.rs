@@ -121,7 +121,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
         .clone();
     if receiver.to.as_ref().is_some_and(|to| to.contains("://")) {
         return Err(
-            usage("--to names a secret: anybody who has the address can write into your chat")
+            usage("--to must name a secret, because anyone with the URL can post to your chat")
                 .next("symbolon put ops/webhook, then --to ops/webhook"),
         );
     }
@@ -190,7 +190,7 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
                     .clamp(Duration::from_secs(1), RETRY_PAUSE_MAX)
                     .max(retry_after);
                 say(&format!(
-                    "warning: {}; again in {} s",
+                    "warning: {}; retrying in {} s",
                     printable(&error.in_one_line()),
                     pause.as_secs()
                 ));
@@ -317,16 +317,16 @@ async fn install(
     let systemd = Systemd::new(user)?;
     let unit = format!("symbolon-{name}.service");
     if !systemd.is_running() {
-        return Err(local("systemd does not run here").next("run the same command without install"));
+        return Err(local("systemd is not running").next("run the same command without install"));
     }
     if settings.identity.as_deref().is_some_and(passphrase::is_protected) {
         return Err(
-            usage("a service cannot type a passphrase").next("give it an identity of its own: docs/approvals.md")
+            usage("a service cannot enter a passphrase").next("give it an identity of its own: docs/approvals.md")
         );
     }
     if !yes {
         confirmation::confirm(&format!(
-            "Send a first message, write {}, and start it?",
+            "Send a test message, write {}, and start it?",
             systemd.path(&unit).display()
         ))?;
     }
@@ -349,7 +349,7 @@ async fn install(
         action: "notify".to_owned(),
         resources: Vec::new(),
         purpose: String::new(),
-        text: "Symbolon will tell here of missing approvals, alerts and operators' changes".to_owned(),
+        text: "Symbolon will tell you here about pending approvals, alerts and operators' changes".to_owned(),
     };
     receiver
         .send(client, &test_event)

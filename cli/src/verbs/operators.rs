@@ -152,7 +152,7 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
         _ => {}
     }
 
-    let current = while_waiting("asking for the operators", client.operators()).await?;
+    let current = while_waiting("fetching operators", client.operators()).await?;
     let mut next = current.clone();
     let (success_message, saving) = match &verb {
         Operator::New(_) | Operator::Override(_) | Operator::Lost { .. } | Operator::List => {
@@ -166,7 +166,7 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
         Operator::Add { public, counts, saving } => {
             let new_operator = roster_entry(&PublicIdentity::load(public)?);
             check_new_operator(&current, &new_operator, None)?;
-            let success_message = format!("{} is an operator", new_operator.name);
+            let success_message = format!("{} is now an operator", new_operator.name);
             next.list.push(new_operator);
             counts.apply(&mut next);
             (success_message, saving)
@@ -188,7 +188,7 @@ pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, 
             let position = position_of(&current, operator)?;
             let new_operator = roster_entry(&PublicIdentity::load(public)?);
             check_new_operator(&current, &new_operator, current.list.get(position))?;
-            let success_message = format!("{} takes the place of {operator}", new_operator.name);
+            let success_message = format!("{} replaces {operator}", new_operator.name);
             if let Some(old) = next.list.get_mut(position) {
                 *old = new_operator;
             }
@@ -211,12 +211,12 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
         };
         match answer {
             Ok(_) if lost_nodes(answers).contains(node) => {
-                let message = format!("node {node} was declared lost before, and never takes part again");
-                return Err(usage(message).because("it still runs").next("stop it"));
+                let message = format!("node {node} was already declared lost and can never rejoin");
+                return Err(usage(message).because("it is still running").next("stop it"));
             }
-            Ok(_) => return Err(usage(format!("node {node} answers, and is not lost")).next("symbolon status")),
+            Ok(_) => return Err(usage(format!("node {node} is responding, so it is not lost")).next("symbolon status")),
             Err(error) if error.code == Code::Sealed => {
-                return Err(usage(format!("node {node} is sealed, and not lost")).next("symbolon ceremony unseal"));
+                return Err(usage(format!("node {node} is sealed, not lost")).next("symbolon ceremony unseal"));
             }
             Err(_) => {}
         }
@@ -226,12 +226,12 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
 
 /// Runs `operator lost`.
 async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
-    let mut answers = while_waiting("asking every node", client.status()).await;
+    let mut answers = while_waiting("querying every node", client.status()).await;
     check_unreachable(&[node], &answers)?;
     if !saving.is_saved() && std::io::stdin().is_terminal() {
         confirmation::confirm(&format!(
-            "Node {node} can never come back after this. If it may return: symbolon operator override {node}. If another one takes its \
-             place: symbolon node replace {node}. Give it up?"
+            "Node {node} can never come back after this. If it may return: symbolon operator override {node}. \
+             To replace it: symbolon node replace {node}. Declare it lost?"
         ))?;
     }
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
@@ -241,7 +241,7 @@ async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings
         // if more operators must sign.
         true => client.roster().operators_needed,
         false => {
-            while_waiting("asking for the operators", client.operators())
+            while_waiting("fetching operators", client.operators())
                 .await?
                 .needed
         }
@@ -263,7 +263,7 @@ async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings
             return result;
         }
         // The last reading of a node that has just gone down may have reached the log since we asked.
-        answers = while_waiting("asking every node", client.status()).await;
+        answers = while_waiting("querying every node", client.status()).await;
         check_unreachable(&[node], &answers)?;
         if last_reading(&answers, node) == reading {
             return result;
@@ -285,7 +285,7 @@ fn last_reading(answers: &[Answer], node: u16) -> Option<v1::ClockReading> {
 
 /// Runs `operator override`, which lets waiting nodes start without the unreachable ones.
 async fn override_unreachable(client: &Client, args: &OverrideArgs, settings: &Settings) -> Result<u8, Error> {
-    let answers = while_waiting("asking every node", client.status()).await;
+    let answers = while_waiting("querying every node", client.status()).await;
     check_unreachable(&args.nodes, &answers)?;
     let statuses = answers
         .iter()
@@ -298,7 +298,7 @@ async fn override_unreachable(client: &Client, args: &OverrideArgs, settings: &S
         })
         .collect();
     if boots.is_empty() {
-        return Err(usage("no node waits for others").next("symbolon status"));
+        return Err(usage("no node is waiting for other nodes").next("symbolon status"));
     }
     let waiting: Vec<String> = boots.iter().map(|boot| boot.node.to_string()).collect();
     let without = args.nodes.iter().map(|node| u32::from(*node)).collect();
@@ -396,14 +396,14 @@ fn check_new_operator(
 ) -> Result<(), Error> {
     let name = &new.name;
     if let Some(replaced) = replaced.filter(|replaced| replaced.name == *name && replaced.id != new.id) {
-        let message = format!("this key was made for another operator who is called {name}, too");
+        let message = format!("this key was made for a different operator who is also named {name}");
         let id = replaced.id.to_string();
         return Err(usage(message).next(format!(
             "symbolon identity new {name} --principal {id} --out new.identity"
         )));
     }
     if replaced.is_some_and(|replaced| replaced.key == new.key) {
-        let message = format!("{name} has this key already, so nothing would change");
+        let message = format!("{name} already has this key, so nothing would change");
         return Err(usage(message).next(format!(
             "symbolon identity new {name} --principal {} --out new.identity",
             new.id
@@ -412,7 +412,7 @@ fn check_new_operator(
     let others = current.list.iter().filter(|other| Some(*other) != replaced);
     let is_duplicate = |other: &&roster::Operator| other.name == *name || other.id == new.id || other.key == new.key;
     match others.into_iter().any(|other| is_duplicate(&other)) {
-        true => Err(usage(format!("{name} is an operator already")).next("symbolon operator list")),
+        true => Err(usage(format!("{name} is already an operator")).next("symbolon operator list")),
         false => Ok(()),
     }
 }
@@ -432,7 +432,7 @@ fn check_signature_counts(operators: &Operators) -> Result<(), Error> {
             Err(usage("this is the only operator").next("add another one first: symbolon operator add"))
         }
         false => Err(usage(format!(
-            "{max_required} operators would have to sign, and there would be {operator_count}"
+            "{max_required} operators would have to sign, but there would be only {operator_count}"
         ))
         .next(format!("--signatures M, from 1 to {operator_count}"))),
     }
@@ -443,7 +443,7 @@ pub(super) fn no_spare_warning(operators: &Operators) -> Option<String> {
     let all_must_sign = usize::try_from(operators.needed).is_ok_and(|needed| needed >= operators.list.len());
     all_must_sign.then(|| {
         "every operator must sign: if one of them loses the key, nobody can change operators, policies or identities; \
-         symbolon operator add makes a spare one"
+         symbolon operator add adds a spare"
             .to_owned()
     })
 }
@@ -562,9 +562,9 @@ mod tests {
             "another person"
         );
         for (new, expected) in [
-            (bob.clone(), "has this key already"),
-            (operator("bob", 4), "made for another operator"),
-            (ada, "is an operator already"),
+            (bob.clone(), "already has this key"),
+            (operator("bob", 4), "made for a different operator"),
+            (ada, "is already an operator"),
         ] {
             let error = check_new_operator(&current, &new, Some(&bob)).unwrap_err();
             assert!(error.message.contains(expected), "{}", error.message);

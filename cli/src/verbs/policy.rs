@@ -78,10 +78,10 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             let set = compile(&sources)?;
             check_names_can_match(&set)?;
             if set.is_empty() {
-                say("warning: this set has no policy, so that everything will be denied");
+                say("warning: this set has no policy, so everything will be denied");
             }
             let client = connect(settings).await?;
-            let current = while_waiting("asking for the current policies", client.policies()).await?;
+            let current = while_waiting("fetching the current policies", client.policies()).await?;
             say(&differences(&current.sources, &sources));
             warn_if_rotations_need_approval(&client, &set).await?;
             if let Some(warning) = lockout_warning(&set)? {
@@ -96,11 +96,11 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
             }
             let files: Vec<String> = sources.iter().map(|source| source.name.clone()).collect();
             let version = current.version.saturating_add(1);
-            let operators = while_waiting("asking for the operators", client.operators()).await?;
+            let operators = while_waiting("fetching operators", client.operators()).await?;
             let change = SignedChange {
                 signatures_needed: operators.policy_signatures,
                 success_message: format!(
-                    "policy set {version} is in force: {} in {}",
+                    "policy set {version} is active: {} in {}",
                     format_count(set.len(), "policy", "policies"),
                     format_count(files.len(), "file", "files")
                 ),
@@ -119,7 +119,7 @@ pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Err
         }
         Policy::Show { text } => {
             let client = connect(settings).await?;
-            let current = while_waiting("asking for the policies", client.policies()).await?;
+            let current = while_waiting("fetching policies", client.policies()).await?;
             if *text {
                 for source in &current.sources {
                     write_all(&format!("// {}\n{}\n", source.name, source.text.trim_end()))?;
@@ -150,7 +150,7 @@ async fn warn_if_rotations_need_approval(client: &symbolon_client::Client, set: 
     if forbids.is_empty() {
         return Ok(());
     }
-    let principals = while_waiting("asking for principals", client.principals())
+    let principals = while_waiting("fetching principals", client.principals())
         .await?
         .principals;
     let gateway = symbolon_wire::ids::PrincipalKind::Gateway as u32;
@@ -166,7 +166,7 @@ async fn warn_if_rotations_need_approval(client: &symbolon_client::Client, set: 
             .find(|rule| forbids.contains(&&rule.policy))
         {
             say(&format!(
-                "warning: {} may cover {}, which waits for no approval: its rotations and leases would fail for {}",
+                "warning: {} may cover {}, which cannot wait for approval: its rotations and leases would fail for {}",
                 rule.policy, principal.name, rule.resource
             ));
         }
@@ -195,7 +195,7 @@ pub(super) fn compile(sources: &[Source]) -> Result<PolicySet, Error> {
             .any(|source| source.text.contains(['“', '”', '„', '‘', '’']))
         {
             true => {
-                error.because("there are typographic quotes, as word processors write them: names need plain ones, \"")
+                error.because("the text contains typographic (curly) quotes; names need straight quotes (\")")
             }
             false => error,
         }
@@ -275,7 +275,8 @@ fn lockout_warning(set: &PolicySet) -> Result<Option<String>, Error> {
             let suggested_policy = r#"permit(principal in Group::"operators", action, resource);"#;
             let action_name = action.name();
             return Ok(Some(format!(
-                "warning: no policy lets operators {action_name} secrets; to let them do all, add: {suggested_policy}"
+                "warning: no policy lets operators {action_name} secrets; \
+                 to give them full access, add: {suggested_policy}"
             )));
         }
     }
@@ -300,7 +301,7 @@ fn check_names_can_match(set: &PolicySet) -> Result<(), Error> {
         };
         let hint = suggestion.map_or_else(String::new, |suggestion| format!("; {}::{suggestion:?} can", name.kind));
         Some(format!(
-            "{}: {}::{:?} can never be: {reason}{hint}",
+            "{}: {}::{:?} can never match: {reason}{hint}",
             name.place, name.kind, name.id
         ))
     });

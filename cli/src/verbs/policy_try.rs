@@ -83,7 +83,7 @@ fn parse_time(text: &str) -> Result<u64, String> {
     candidates
         .iter()
         .find_map(parse)
-        .ok_or_else(|| "write 03:00 or 2027-01-15T03:00, in UTC".to_owned())
+        .ok_or_else(|| "expected 03:00 or 2027-01-15T03:00, in UTC".to_owned())
 }
 
 /// Runs `policy try`.
@@ -172,7 +172,7 @@ pub(super) fn try_policy(args: &Try, settings: &Settings) -> Result<u8, Error> {
         write_all(&format!("{verdict}{flagged}{risk}\n{lines}"))?;
         if exit == Exit::Denied && args.id.is_none() && set.names().any(|name| name.id == args.name) {
             symbolon_cli_common::output::say(
-                "note: policies of symbolon allow also ask for the agent's id: add --id, from symbolon agent list",
+                "note: policies of symbolon allow also check the agent's id: add --id, from symbolon agent list",
             );
         }
     } else {

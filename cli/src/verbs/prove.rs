@@ -63,7 +63,7 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
         }
     }
     if let Some(to) = prove.to.as_ref().filter(|to| to.exists()) {
-        return Err(usage(format!("{} exists already", to.display())).next("give a new file's name to --to"));
+        return Err(usage(format!("{} already exists", to.display())).next("pass a new file name to --to"));
     }
     let client = connect_without_deadline(settings).await?;
     let (mut proofs, mut records): (Vec<Proof>, Vec<Record>) = (Vec::new(), Vec::new());
@@ -99,7 +99,7 @@ pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Erro
         Some(error) => Err(error),
         None => {
             if prove.to.is_none() {
-                say("--to FILE keeps the proof; to verify it, the genesis hash is enough");
+                say("--to FILE saves the proof; verifying it requires only the genesis hash");
             }
             Ok(DONE)
         }
@@ -165,7 +165,7 @@ fn read_limited(path: &Path) -> Result<String, Error> {
 fn parse_json<T: serde::de::DeserializeOwned>(path: &Path, text: &str, next: &str) -> Result<T, Error> {
     serde_json::from_str(text).map_err(|error| {
         let message = format!(
-            "{} does not have the form of a file of proofs or receipts",
+            "{} is not a valid proof or receipt file",
             path.display()
         );
         Error::new(Code::AuditBroken, message)
@@ -185,13 +185,13 @@ pub(crate) fn save_receipt(
     for receipt in &opened.receipts {
         if receipt.audit_leaf.is_none() {
             say(&format!(
-                "warning: node {} gave no receipt; its build may be older",
+                "warning: node {} returned no receipt; its build may be older",
                 receipt.node
             ));
         }
     }
     if receipts.is_empty() {
-        return Err(local("no node gave a receipt").next("update the nodes, and read again"));
+        return Err(local("no node returned a receipt").next("update the nodes, and read again"));
     }
     let receipt_file = ReceiptFile {
         format: RECEIPT_FORMAT.to_owned(),
@@ -207,7 +207,7 @@ pub(crate) fn save_receipt(
 
 /// Reads a receipt file, and returns its receipts. Fails if it belongs to another cluster.
 fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error> {
-    let next = "symbolon get PATH --receipt FILE, or NODE:ENTRY as errors and symbolon audit tail name it";
+    let next = "symbolon get PATH --receipt FILE, or NODE:ENTRY as shown in errors and by symbolon audit tail";
     let receipt_file: ReceiptFile = parse_json(path, &read_limited(path)?, next)?;
     if receipt_file.format != RECEIPT_FORMAT {
         return Err(local(format!("{} is not a receipt file", path.display())).next(next));

@@ -46,7 +46,7 @@ impl SaveOptions {
         if self.sign_within.is_some_and(|within| ms(within) > limit_ms) {
             let needed = format_signature_count(signatures_needed);
             return Err(usage(format!(
-                "a command that needs {needed} expires after {limit_text} at the latest"
+                "a command that needs {needed} must expire within {limit_text}"
             ))
             .next(format!("--sign-within {limit_text}, or less")));
         }
@@ -67,7 +67,7 @@ impl SaveOptions {
     pub(super) fn check(&self, signatures_needed: u32) -> Result<(), Error> {
         match &self.save {
             Some(path) if path.exists() && !self.force => Err(local(format!("{} exists already", path.display()))
-                .because("it may hold signatures of others")
+                .because("it may contain other operators' signatures")
                 .next(format!("symbolon command show {}; --force replaces it", path.display()))),
             Some(_) => self.validity(signatures_needed).map(drop),
             None if signatures_needed > 1 => {
@@ -123,7 +123,7 @@ pub(super) async fn deliver(
             ),
             _ => format!(
                 "saved, nothing is changed yet; {needed} are needed, and you have signed\n  \
-                 next     the others look at it (symbolon command show {file}) and sign it: symbolon command sign {file}\n  \
+                 next     the others review it (symbolon command show {file}) and sign it: symbolon command sign {file}\n  \
                  then     symbolon command submit {file}"
             ),
         });
@@ -180,7 +180,7 @@ mod tests {
         .unwrap_err()
         .to_string();
         assert!(
-            error.contains("signatures of others") && error.contains("--force"),
+            error.contains("other operators' signatures") && error.contains("--force"),
             "{error}"
         );
         assert_eq!(std::fs::read(&path).unwrap(), b"one");

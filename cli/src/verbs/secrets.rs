@@ -103,7 +103,7 @@ impl Wait {
             "full" => Self::Level(Level::Full),
             time => Self::Approval(
                 symbolon_cli_common::times::parse_duration(time)
-                    .map_err(|_| "write committed, verified, full, or a time such as 10m")?,
+                    .map_err(|_| "expected committed, verified, full, or a duration such as 10m")?,
             ),
         })
     }
@@ -117,7 +117,7 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
         match *wait {
             Wait::Level(requested) => level = requested,
             Wait::Approval(_) if put.batch.is_some() => {
-                return Err(usage("a batch waits for no approval")
+                return Err(usage("a batch cannot wait for approval")
                     .next("have its folder approved first: symbolon approve WHO FOLDER/ --action write"));
             }
             Wait::Approval(time) => waiting.wait = Some(time),
@@ -188,8 +188,8 @@ fn parse_write_path(text: &str) -> Result<Path, Error> {
                 Code::BadPath,
                 format!("'{valid_prefix}…': character {position} is not allowed"),
             )
-            .because("allowed are a-z 0-9 - _ . and / between segments")
-            .because("what follows is not repeated here, since it may be a value");
+            .because("allowed characters are a-z 0-9 - _ . and / between segments")
+            .because("the rest is not shown, because it may be a secret value");
             let is_uppercase = text
                 .get(index..)
                 .is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_uppercase()));
@@ -205,7 +205,7 @@ fn parse_write_path(text: &str) -> Result<Path, Error> {
 
 /// Converts UTF-8 or UTF-16 text to UTF-8 without a byte-order mark.
 fn to_plain_utf8(value: &SecretBytes) -> Result<SecretBytes, Error> {
-    let text = text::decode(value.expose()).ok_or_else(|| usage("the value is not text in UTF-8 or UTF-16"))?;
+    let text = text::decode(value.expose()).ok_or_else(|| usage("the value is not UTF-8 or UTF-16 text"))?;
     Ok(SecretBytes::copy_from(text.as_bytes()))
 }
 
@@ -300,7 +300,7 @@ pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     // Likewise, a value that cannot be saved need not be released.
     for output_path in [&get.out, &get.receipt].into_iter().flatten() {
         if output_path.symlink_metadata().is_ok() {
-            return Err(local(format!("{} exists already", output_path.display())).next("give a new file's name"));
+            return Err(local(format!("{} already exists", output_path.display())).next("choose another file name"));
         }
     }
     let client = get.waiting.connect(settings).await?;
@@ -358,7 +358,7 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
     let mut names = BTreeMap::new();
     for (name, path) in &secrets {
         if let Some(other) = names.insert(name, path).filter(|other| *other != path) {
-            return Err(usage(format!("{other} and {path} would both be {name}")));
+            return Err(usage(format!("{other} and {path} would both be named {name}")));
         }
     }
 
@@ -393,7 +393,8 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
                     let error = usage(format!(
                         "{path} has several lines, and Docker's --env-file takes one line per variable"
                     ));
-                    let next = "name the other paths; symbolon run --env gives it to a program; Docker Compose reads --format env";
+                    let next = "list only the other paths; symbolon run --env passes it to a program; \
+                                Docker Compose reads --format env";
                     failures.push((path, error.next(next)));
                     continue;
                 }
@@ -408,8 +409,8 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
             _ => {
                 if text.contains('\'') && text.contains(['$', '`', '"', '\\']) {
                     say(&format!(
-                        "note: {name} needs escapes, which a shell reads, and some libraries for .env files keep: symbolon run \
-                         gives it to any program as it is"
+                        "note: {name} needs escapes, which a shell interprets but some .env libraries do not: symbolon run \
+                         passes it to any program unchanged"
                     ));
                 }
                 dotenv::format_line(name, text)
@@ -452,7 +453,7 @@ async fn get_several(get: &Get, settings: &Settings) -> Result<u8, Error> {
         ("--reveal", get.reveal),
     ];
     if let Some((option, _)) = single_path_options.iter().find(|(_, is_set)| *is_set) {
-        return Err(usage(format!("{option} is for one path; here are {}", get.paths.len())));
+        return Err(usage(format!("{option} takes one path, but got {}", get.paths.len())));
     }
     if settings.output.is_human_readable() {
         return Err(usage("several values need a format that separates them").next("add -o json, jsonl or yaml"));
@@ -517,7 +518,7 @@ fn write_value(opened: &Opened, path: &str, settings: &Settings) -> Result<(), E
         }
         if !is_unchanged {
             say(
-                "note: what would control the terminal is shown as \\u{..} or \\x..; a pipe or --out FILE gets the bytes as they are",
+                "note: control characters are shown as \\u{..} or \\x..; a pipe or --out FILE gets the raw bytes",
             );
         }
         return Ok(());
@@ -565,7 +566,7 @@ fn record(opened: &Opened, path: &str, settings: &Settings) -> Result<Record, Er
             return Err(usage("the value is not text, so it cannot be a field")
                 .because("its bytes are not UTF-8")
                 .next(format!(
-                    "symbolon get {path}   (the bytes as they are), or --field value_base64"
+                    "symbolon get {path}   (the raw bytes), or --field value_base64"
                 )));
         }
         Err(_) => record.with("value_base64", Zeroizing::new(STANDARD.encode(bytes)).as_str()),

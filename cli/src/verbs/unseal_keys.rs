@@ -33,7 +33,10 @@ pub(crate) async fn check(client: &Client, answers: &[Answer]) -> Result<Vec<Str
         .iter()
         .filter(|(_, answer)| answer.as_ref().is_ok_and(needs_no_operator));
     messages.extend(nodes_without_keys.map(|(node, _)| {
-        format!("node {node} opens by its token alone, unlike others: set unseal = \"quorum\" in its node.toml, and restart it")
+        format!(
+            "node {node} unseals with its token alone, unlike the others: set unseal = \"quorum\" in its node.toml, \
+             and restart it"
+        )
     }));
     Ok(messages)
 }
@@ -79,7 +82,7 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
     let newest = nodes.values().max_by_key(|keys| keys.generation);
     let Some(newest) = newest.filter(|newest| !newest.holders.is_empty()) else {
         let warning =
-            "operators are to open the nodes, and have no unseal keys yet: each runs symbolon ceremony init FILE";
+            "operators must unseal the nodes, but have no unseal keys yet: each runs symbolon ceremony init FILE";
         return vec![warning.to_owned()];
     };
     let is_conflicting =
@@ -102,7 +105,7 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
     for (node, keys) in new_nodes.iter().filter(|_| !settled_nodes.is_empty()) {
         let names = unconfirmed_holders(std::iter::once(*keys));
         warnings.push(format!(
-            "node {node} opens by its HSM token alone, and so do backups made of it now, until these operators have run \
+            "node {node} and its new backups can be unsealed with its HSM token alone until these operators have run \
              symbolon ceremony unseal: {}",
             if names.is_empty() { "all" } else { &names }
         ));
@@ -114,7 +117,7 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
         .collect();
     if !outdated_nodes.is_empty() {
         warnings.push(format!(
-            "node {} has earlier unseal keys, and takes over the new ones within seconds; if not, its log says why",
+            "node {} has old unseal keys and should get the new ones within seconds; if not, check its log",
             outdated_nodes.join(" and ")
         ));
     }
@@ -129,8 +132,8 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
         warnings.push(format!(
             "{} until these operators have run symbolon ceremony unseal: {}",
             match is_first_generation {
-                true => "the nodes still open by their tokens alone,",
-                false => "the earlier unseal keys open the nodes, too,",
+                true => "the nodes can still be unsealed with their tokens alone",
+                false => "the old unseal keys can still unseal the nodes",
             },
             unconfirmed
         ));
@@ -158,7 +161,8 @@ fn holder_mismatch(newest: &UnsealStatus, operators: &Operators) -> Option<Strin
     let current_holders = newest.holders.len() - former.len();
     if current_holders < usize::try_from(newest.needed).unwrap_or(usize::MAX) {
         return Some(format!(
-            "today's operators could not open the nodes after a power cut: {} of the {} needed have a share. Do not restart any node; {REKEY_HINT}",
+            "the current operators could not unseal the nodes after a power cut: {} of the {} needed have a share. \
+             Do not restart any node; {REKEY_HINT}",
             current_holders, newest.needed
         ));
     }
@@ -167,16 +171,16 @@ fn holder_mismatch(newest: &UnsealStatus, operators: &Operators) -> Option<Strin
     let removed = Vec::from_iter(removed).join(" and ");
     let mut reasons = Vec::new();
     if !added.is_empty() {
-        reasons.push(format!("{} cannot help to open the nodes yet", added.join(" and ")));
+        reasons.push(format!("{} cannot help unseal the nodes yet", added.join(" and ")));
     }
     if !rekeyed.is_empty() {
         reasons.push(format!(
-            "the nodes know the earlier identity of {} alone",
+            "the nodes know only the previous identity of {}",
             rekeyed.join(" and ")
         ));
     }
     if !removed.is_empty() {
-        reasons.push(format!("{removed} still can open them"));
+        reasons.push(format!("{removed} can still unseal them"));
     }
     Some(format!("{}: {REKEY_HINT}", reasons.join("; ")))
 }
@@ -243,7 +247,7 @@ mod tests {
             token_alone: true,
             ..keys(2, &all, &["ada", "bob"])
         };
-        let warning = "node 2 opens by its HSM token alone, and so do backups made of it now, until these operators have run \
+        let warning = "node 2 and its new backups can be unsealed with its HSM token alone until these operators have run \
                        symbolon ceremony unseal: cyd";
         expect(&[keys(2, &all, &all), new], &all, &[warning]);
     }
@@ -270,14 +274,14 @@ mod tests {
         expect(
             &old,
             &["ada", "bob", "eve"],
-            &["eve cannot help to open the nodes yet; cyd still can open them: make new"],
+            &["eve cannot help unseal the nodes yet; cyd can still unseal them: make new"],
         );
         expect(&old, &["ada", "dan", "eve"], &["1 of the 2 needed have a share"]);
-        expect(&old, &["ada", "bob"], &["cyd still can open them: make new"]);
+        expect(&old, &["ada", "bob"], &["cyd can still unseal them: make new"]);
         expect(
             &old,
             &["ada", "bob", "cyd", "eve"],
-            &["eve cannot help to open the nodes yet: make new"],
+            &["eve cannot help unseal the nodes yet: make new"],
         );
     }
 
@@ -289,7 +293,7 @@ mod tests {
         expect(
             &[old],
             &all,
-            &["the nodes know the earlier identity of bob alone: make new"],
+            &["the nodes know only the previous identity of bob: make new"],
         );
     }
 
@@ -304,7 +308,7 @@ mod tests {
         expect(
             &nodes,
             &all,
-            &["node 1 has earlier unseal keys", "symbolon ceremony unseal: bob, cyd"],
+            &["node 1 has old unseal keys", "symbolon ceremony unseal: bob, cyd"],
         );
     }
 

@@ -158,13 +158,13 @@ fn confirm_destroy(path: &Path, selection: &VersionSelection) -> Result<(), Erro
     let mut answer = String::new();
     write!(
         output,
-        "Destroy {description} of {path} permanently? Type the path to agree: "
+        "Destroy {description} of {path} permanently? Type the path to confirm: "
     )
     .and_then(|()| output.flush())
     .and_then(|()| input.lock().read_line(&mut answer))
-    .map_err(|error| local(format!("the terminal cannot be read: {error}")))?;
+    .map_err(|error| local(format!("cannot read from the terminal: {error}")))?;
     if answer.trim() == path.as_str() {
         return Ok(());
     }
-    Err(to_error("nothing was destroyed: that was not the path"))
+    Err(to_error("nothing was destroyed: the path did not match"))
 }

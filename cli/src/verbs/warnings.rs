@@ -44,16 +44,16 @@ fn unreachable_warnings(answers: &[Answer]) -> Vec<String> {
     unreachable
         .map(|(node, error)| match (error.code, error.because.first()) {
             (Code::Sealed, Some(cause)) if cause.starts_with(NO_ROOM) => {
-                format!("node {node} is sealed and cannot start: {cause}; make room there, then operators unseal it")
+                format!("node {node} is sealed and cannot start: {cause}; unseal it once it has disk space")
             }
             (Code::Sealed, _) => format!("node {node} is sealed and waits for operators: symbolon ceremony unseal"),
             (Code::UnknownKey, _) => {
                 format!(
-                    "node {node} does not know this identity yet: it is catching up; if that lasts, look at its log"
+                    "node {node} does not know this identity yet: it is catching up; if this persists, check its log"
                 )
             }
             _ => format!(
-                "node {node} gives no answer: look on its machine whether symbolon-node runs, and start it. If its disk is lost, \
+                "node {node} gives no answer: start symbolon-node on its machine if it is not running. If its disk is lost, \
                  restore it with its token and any backup (symbolon-node restore); without these: symbolon node replace {node}"
             ),
         })
@@ -110,7 +110,7 @@ fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     match reachable.is_empty() {
         true => String::new(),
         false => format!(
-            ", which answers here: if this lasts, look at the network (UDP) between them, and at the log of node {}",
+            ", which answers here: if this persists, check the network (UDP) between them and the log of node {}",
             reachable.join(" and ")
         ),
     }
@@ -146,8 +146,8 @@ fn clock_warnings(statuses: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
     });
     if let Some((_, status)) = ahead {
         warnings.push(format!(
-            "log time is ahead, because clocks were wrong: until the clocks reach it ({}), `--ttl` is refused, and what has a lifetime \
-             expires early",
+            "log time is ahead, because clocks were wrong: until the clocks reach it ({}), `--ttl` is refused, and \
+             anything with a TTL expires early",
             format_short_time(status.log_time_ms, status.clocks_ms)
         ));
     }
@@ -272,19 +272,19 @@ fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
         let held = with_thousands_separators(total.saturating_sub(missing));
         let total = with_thousands_separators(total);
         warnings.push(format!(
-            "node {node} has {held} of {total} fragments; the others give it the rest. Keep them running meanwhile. If the number stays: \
+            "node {node} has {held} of {total} fragments; the others are restoring the rest, so keep them running. If this stalls: \
              symbolon list --lost-fragments"
         ));
     } else if missing > 0 {
         let lost = with_thousands_separators(missing);
         warnings.push(format!(
-            "node {node} has lost {lost} fragments, and its build cannot get them back from the others: upgrade it"
+            "node {node} has lost {lost} fragments, and its build cannot recover them from the others: upgrade it"
         ));
     }
     if status.fragments_unproven > 0 {
         let unproven = with_thousands_separators(status.fragments_unproven);
         warnings.push(format!(
-            "{unproven} fragments of node {node} came back from the others and cannot be proven: an older client stored these \
+            "{unproven} fragments of node {node} were recovered from peers and cannot be proven: an older client stored these \
              values, or a node sent wrong parts. Store them again: symbolon list --unproven"
         ));
     }
@@ -292,7 +292,7 @@ fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
         warnings.push(match faulty_node {
             0 => format!("one of the other nodes gave node {node} wrong parts of fragments; which one is not known"),
             faulty_node => format!(
-                "node {faulty_node} gave node {node} wrong parts of fragments: its memory is faulty, or somebody else controls it"
+                "node {faulty_node} gave node {node} wrong parts of fragments: its memory is faulty, or it is compromised"
             ),
         });
     }
@@ -308,7 +308,7 @@ pub(super) fn audit_faults(node: u16, status: &StatusReply) -> Vec<String> {
     }
     for forked in &status.audit_forks {
         faults.push(format!(
-            "node {node} keeps the proof that node {forked} signed two histories of its audit log"
+            "node {node} has proof that node {forked} signed two histories of its audit log"
         ));
     }
     faults
@@ -333,7 +333,7 @@ fn next_roster_warning(statuses: &[NodeStatus<'_>]) -> Option<String> {
     let (_, status) = waiting.max_by_key(|(_, status)| (status.successor, status.applied))?;
     let unsigned: Vec<String> = status.unsigned.iter().map(u32::to_string).collect();
     Some(format!(
-        "roster {} waits for the signature of node {}: start it, or put another one in its place (symbolon node replace)",
+        "roster {} waits for the signature of node {}: start it or replace it (symbolon node replace)",
         status.successor,
         unsigned.join(" and ")
     ))
@@ -368,8 +368,8 @@ fn divergence_warnings(statuses: &[NodeStatus<'_>]) -> Vec<String> {
             }
             if status.mark != 0 && status.mark == other_status.mark && status.state_root != other_status.state_root {
                 warnings.push(format!(
-                    "nodes {node} and {other} came to different states at entry {}: one of their builds is not fit for this \
-                     cluster",
+                    "nodes {node} and {other} reached different states at entry {}: one of their builds is \
+                     incompatible with this cluster",
                     status.mark
                 ));
             }
@@ -465,7 +465,7 @@ mod tests {
             "{text:?}"
         );
         assert!(
-            text[1].contains("nodes 1 and 2 came to different states at entry 8"),
+            text[1].contains("nodes 1 and 2 reached different states at entry 8"),
             "{text:?}"
         );
         let marked = |mark, root| (1, Ok(node(2, mark, root)));
@@ -507,7 +507,7 @@ mod tests {
         let full = Error::new(Code::Sealed, "node 1 is sealed").because(format!("{NO_ROOM}: 3 MiB are free"));
         let text = warning_text(&[(1, Err(full))]);
         assert!(
-            text.contains("make room there") && !text.contains("ceremony unseal"),
+            text.contains("once it has disk space") && !text.contains("ceremony unseal"),
             "{text}"
         );
     }
@@ -583,7 +583,7 @@ mod tests {
         assert_eq!(warnings_for(0, 0, &[]), "");
         assert!(
             warnings_for(5_900, 0, &[])
-                .starts_with("node 3 has 6,100 of 12,000 fragments; the others give it the rest")
+                .starts_with("node 3 has 6,100 of 12,000 fragments; the others are restoring the rest")
         );
         assert!(warnings_for(0, 812, &[]).contains("symbolon list --unproven"));
         assert!(warnings_for(0, 0, &[2]).starts_with("node 2 gave node 3 wrong parts"));

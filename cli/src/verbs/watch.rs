@@ -44,7 +44,7 @@ pub(crate) struct Watch {
 pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Error> {
     if settings.output.format == Format::Yaml {
         return Err(
-            symbolon_cli_common::failure::usage("a watch has no end, so it cannot be a YAML document").next("-o json"),
+            symbolon_cli_common::failure::usage("a watch is a stream and cannot be a YAML document").next("-o json"),
         );
     }
     let mut path = parse_watch_path(&watch.path)?;
@@ -81,8 +81,8 @@ async fn check_position_reached(client: &Client, after: u64) -> Result<(), Error
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     match statuses.map(|status| status.accepted).max() {
         Some(end) if after > end => Err(usage(format!("the log ends at {end}, before position {after}"))
-            .because("the position is misspelt, or of another cluster, or the cluster was restored from a backup")
-            .next("leave out --after: the watch then begins now")),
+            .because("the position is mistyped or from another cluster, or the cluster was restored from a backup")
+            .next("omit --after to watch from the current position")),
         _ => Ok(()),
     }
 }
@@ -177,7 +177,7 @@ struct Interrupts([tokio::signal::unix::Signal; 2]);
 /// Installs the handlers for SIGINT and SIGTERM.
 fn install_signal_handlers() -> Result<Interrupts, Error> {
     use tokio::signal::unix::{SignalKind, signal};
-    let listen = |kind| signal(kind).map_err(|error| local(format!("signals cannot be received: {error}")));
+    let listen = |kind| signal(kind).map_err(|error| local(format!("cannot install a signal handler: {error}")));
     Ok(Interrupts([
         listen(SignalKind::interrupt())?,
         listen(SignalKind::terminate())?,

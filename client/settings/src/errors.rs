@@ -23,7 +23,7 @@ pub fn file(path: &std::path::Path, error: &io::Error) -> Error {
 /// Returns an error if the content of a file is empty, as after a full disk or an interrupted transfer.
 pub fn ensure_not_empty(path: &std::path::Path, bytes: &[u8]) -> Result<(), Error> {
     match bytes.is_empty() {
-        true => Err(usage(format!("{} is empty", path.display())).next("have it sent again, as a file")),
+        true => Err(usage(format!("{} is empty", path.display())).next("ask for it to be sent again as a file")),
         false => Ok(()),
     }
 }

@@ -25,7 +25,7 @@ pub fn ensure_outside_run(variables: &Variables) -> Result<(), Error> {
     if !variables.is_set(INSIDE_RUN) {
         return Ok(());
     }
-    let error = local("symbolon has no login here: this command runs within symbolon run --proxy, which hides it");
+    let error = local("symbolon has no credentials: this command runs inside symbolon run --proxy, which hides them");
     Err(error.next("call symbolon outside of that run, or give the value to the command: symbolon run --env NAME=PATH"))
 }
 
@@ -35,7 +35,7 @@ pub fn endpoint(settings: &Settings) -> Result<Endpoint, Error> {
         if let Err(error) = ensure_outside_run(&settings.variables) {
             return error;
         }
-        local("no cluster is chosen")
+        local("no cluster is configured")
             .because("neither --endpoint nor SYMBOLON_ENDPOINT nor a configuration file names one")
             .next(match settings.variables.is_set("CI") {
                 true => "set SYMBOLON_ENDPOINT in the job's environment, to the address that symbolon doctor shows operators",
@@ -59,9 +59,9 @@ pub fn identity(
         return Ok(Arc::new(Identity::of_job(tokens, &mut rand::rng())?));
     }
     let path = settings.identity.as_deref().ok_or_else(|| {
-        let error = local("no identity is chosen").because("neither --identity nor the context names a file");
+        let error = local("no identity is configured").because("neither --identity nor the context names a file");
         match symbolon_client::tokens::missing() {
-            Some(advice) => error.because("the platform gave this job no token").next(advice),
+            Some(advice) => error.because("this job has no OIDC token").next(advice),
             None => error.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
         }
     })?;
@@ -154,7 +154,7 @@ async fn explain_roster_rollback(error: Error, settings: &Settings, endpoint: &E
     };
     Error::new(
         error.code,
-        "the cluster shows an earlier roster than this machine has seen",
+        "the cluster reports an older roster than this machine has seen",
     )
     .because(format!(
         "it shows roster {} without the change that made roster {}, which is kept in {}",
@@ -162,7 +162,7 @@ async fn explain_roster_rollback(error: Error, settings: &Settings, endpoint: &E
         cached_rosters.newest().version,
         roster_file(settings, endpoint).display()
     ))
-    .next("if operators have restored it from backups from before that change: symbolon node accept-roster")
+    .next("if operators have restored it from backups that predate that change: symbolon node accept-roster")
 }
 
 fn client_options(settings: &Settings, deadline: Option<Instant>) -> Options {

@@ -364,7 +364,7 @@ pub fn read<T: Default + DeserializeOwned>(
             Some(line) => local(message).because(format!("line {line} of {}", path.display())),
             None => local(message),
         };
-        invalid.next("correct it; docs/cli.md (Settings) shows such a file")
+        invalid.next("correct it; docs/cli.md (Settings) has an example")
     })
 }
 
@@ -395,7 +395,7 @@ fn find_context<Format, Api>(
         let names = if names.is_empty() {
             "none is defined".to_owned()
         } else {
-            format!("defined are {}", names.join(", "))
+            format!("defined contexts: {}", names.join(", "))
         };
         return Err(local(format!("there is no context '{name}'"))
             .because(names)

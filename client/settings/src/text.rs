@@ -23,8 +23,8 @@ pub fn read(path: &Path) -> Result<String, Error> {
 pub fn check_line_ends(text: &str, path: &Path) -> Result<(), Error> {
     if text.matches('\r').count() > text.matches("\r\n").count() {
         return Err(
-            usage(format!("lines of {} end with a carriage return alone", path.display()))
-                .next("save it with the line ends of Unix or Windows"),
+            usage(format!("lines of {} end with a bare carriage return", path.display()))
+                .next("save it with Unix or Windows line endings"),
         );
     }
     Ok(())
@@ -32,7 +32,7 @@ pub fn check_line_ends(text: &str, path: &Path) -> Result<(), Error> {
 
 /// Returns the error for a file that is not text.
 pub fn not_text_error(path: &Path) -> Error {
-    local(format!("{} is not text in UTF-8 or UTF-16", path.display())).next("save it as UTF-8")
+    local(format!("{} is not UTF-8 or UTF-16 text", path.display())).next("save it as UTF-8")
 }
 
 /// Returns whether the bytes begin with a byte-order mark, as Windows editors write it.

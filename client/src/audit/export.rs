@@ -51,7 +51,7 @@ fn io_error(path: &Path, error: &io::Error) -> Error {
 fn damaged_export_error(path: &Path, error: &io::Error) -> Error {
     let problem = match error.kind() {
         ErrorKind::NotFound => "is missing",
-        ErrorKind::UnexpectedEof => "is cut short",
+        ErrorKind::UnexpectedEof => "is truncated",
         ErrorKind::InvalidData => "is damaged",
         _ => return io_error(path, error),
     };
@@ -231,7 +231,7 @@ fn read_boots(path: &Path, rosters: &Rosters) -> Result<(u16, Vec<Boot>), Error>
     while let Some(bytes) =
         read_framed(&mut file, BOOT_BYTES_MAX).map_err(|error| damaged_export_error(path, &error))?
     {
-        let statement = v1::BootKeys::decode(bytes).map_err(|_| invalid("a statement does not parse".to_owned()))?;
+        let statement = v1::BootKeys::decode(bytes).map_err(|_| invalid("cannot parse a statement".to_owned()))?;
         let index =
             u16::try_from(statement.node).map_err(|_| invalid(format!("there is no node {}", statement.node)))?;
         let log_node = *node.get_or_insert(index);
@@ -249,7 +249,7 @@ fn open(path: &Path) -> Result<BufReader<File>, Error> {
     let bytes = file.metadata().map_err(|error| io_error(path, &error))?.len();
     if bytes > EXPORT_BYTES_MAX {
         let message = format!(
-            "{} has {bytes} bytes; at most {EXPORT_BYTES_MAX} are read",
+            "{} has {bytes} bytes; the limit is {EXPORT_BYTES_MAX}",
             path.display()
         );
         return Err(Error::new(Code::TooLarge, message));

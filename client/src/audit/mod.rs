@@ -46,7 +46,7 @@ pub enum Defect {
         found: u32,
     },
     /// A leaf from a boot for which there is no boot statement.
-    #[error("entry {index} belongs to boot {found}, for which the node's identity key does not vouch")]
+    #[error("entry {index} belongs to boot {found}, which the node's identity key has not certified")]
     UnknownBoot {
         /// The index of the leaf.
         index: u64,
@@ -74,7 +74,8 @@ pub enum Defect {
     Checkpoint(BadCheckpoint),
     /// The log does not begin with the tree that the anchor in the replicated log covers.
     #[error(
-        "the log does not begin with the {size} entries that are anchored: at least one was changed, or it was cut"
+        "the log does not begin with the {size} entries that are anchored: at least one was changed, or the log was \
+         truncated"
     )]
     Anchor {
         /// The number of leaves that the anchor covers.
@@ -90,7 +91,7 @@ pub enum Defect {
     },
     /// The leaves hash to a different root than the checkpoint's. The leaves alone do not show which of them was
     /// changed.
-    #[error("the {size} entries do not lead to the root of the checkpoint: at least one was changed")]
+    #[error("the {size} entries do not hash to the root of the checkpoint: at least one was changed")]
     Root {
         /// The number of leaves that the checkpoint covers.
         size: u64,

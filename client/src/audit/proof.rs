@@ -196,7 +196,7 @@ pub enum BadProof {
         found: String,
     },
     /// The file has no proofs, or too many.
-    #[error("the file holds {found} proofs; 1 to {PROOFS_MAX} are possible")]
+    #[error("the file contains {found} proofs; expected 1 to {PROOFS_MAX}")]
     Count {
         /// The number of proofs in the file.
         found: usize,
@@ -208,13 +208,13 @@ pub enum BadProof {
         field: &'static str,
     },
     /// The roster does not verify against the known hash.
-    #[error("the roster is refused: {0}")]
+    #[error("the roster is invalid: {0}")]
     Roster(RosterError),
     /// The roster has no such node.
     #[error("the roster has no node {0}")]
     NoNode(u16),
     /// A boot statement does not verify.
-    #[error("a boot statement is refused: {0}")]
+    #[error("a boot statement is invalid: {0}")]
     Boot(BadBoot),
     /// The leaf is malformed, belongs to another node, or belongs to a boot without a valid statement.
     #[error("the entry does not belong to node {node}: {why}")]

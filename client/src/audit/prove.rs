@@ -107,11 +107,11 @@ impl ProofFetcher<'_> {
                     );
                     (
                         missing,
-                        "symbolon status   (shows who is down; ask again once they are back)".to_owned(),
+                        "symbolon status   (shows which nodes are down; retry once they are back)".to_owned(),
                     )
                 }
                 _ => (
-                    "the replicated log holds no anchor over this entry yet".to_owned(),
+                    "the replicated log has no anchor that covers this entry yet".to_owned(),
                     retry_advice,
                 ),
             };
@@ -139,7 +139,7 @@ impl ProofFetcher<'_> {
             Some(Ok(_)) | None => {}
         }
         let message = format!(
-            "entry {} of node {} is archived, and the archive is not there",
+            "entry {} of node {} is archived, but the archive is missing",
             self.entry, self.node
         );
         Error::new(Code::NotFound, message)
@@ -182,7 +182,7 @@ impl ProofFetcher<'_> {
         };
         match verify_under(&proof, &self.client.inner().net.rosters) {
             Ok(proven) => Ok((proof, proven)),
-            Err(error) => Err(self.blame_node(format!("what it sent does not prove the entry: {error}"))),
+            Err(error) => Err(self.blame_node(format!("its response does not prove the entry: {error}"))),
         }
     }
 
@@ -196,7 +196,7 @@ impl ProofFetcher<'_> {
         };
         match self.receipt.filter(is_own_receipt) {
             Some(receipt) if error.code == Code::Denied => self.blame_node(format!(
-                "it signed that entry {} is about a read of {}, and says now that it is not",
+                "it signed that entry {} is about a read of {}, but now says that it is not",
                 receipt.entry,
                 self.client.identity().name()
             )),

@@ -78,7 +78,7 @@ impl ReadOperation<'_> {
             let liars = members.iter().filter_map(|position| collected.replies.get(*position));
             let mut error = Error::new(
                 Code::NodeAtFault,
-                format!("cannot {}: t nodes answer with another version", self.operation_name),
+                format!("cannot {}: t nodes returned a different version", self.operation_name),
             );
             error.culprits = liars.map(|reply| reply.blame(Misdeed::NotAnAnswer)).collect();
             return Err(error);

@@ -31,7 +31,7 @@ impl Client {
     ) -> Result<(Opened, KeyMaterial), Error> {
         let mut operation = ReadOperation::new(self.inner(), path, version, purpose)?;
         let opened = operation.run().await?;
-        let missing_key_error = || Error::new(Code::Internal, "a value was opened without a key");
+        let missing_key_error = || Error::new(Code::Internal, "a value was decrypted without a key");
         let data_key = operation.data_key.take().ok_or_else(missing_key_error)?;
         operation.request.version = opened.version;
         let requests = operation.encode_requests(0);

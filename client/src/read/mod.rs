@@ -173,7 +173,7 @@ impl<'a> ReadOperation<'a> {
         let path = Path::parse(path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         if purpose.len() > TEXT_BYTES_MAX {
             let message = format!(
-                "a purpose of {} bytes; at most {TEXT_BYTES_MAX} are allowed",
+                "the purpose has {} bytes; at most {TEXT_BYTES_MAX} are allowed",
                 purpose.len()
             );
             return Err(Error::new(Code::TooLarge, message));
@@ -246,7 +246,7 @@ impl<'a> ReadOperation<'a> {
                     if now >= *catch_up_deadline.get_or_insert(now + FRESH_WITHIN) {
                         let mut error = Error::new(
                             Code::NotFresh,
-                            format!("cannot {}: nodes do not agree in time", self.operation_name),
+                            format!("cannot {}: the nodes did not agree in time", self.operation_name),
                         )
                         .because(shown);
                         error.culprits = std::mem::take(&mut self.culprits);

@@ -274,7 +274,7 @@ impl ReadOperation<'_> {
                 .iter()
                 .map(|node| {
                     format!(
-                        "node {node} did not reach log index {}, which another shows",
+                        "node {node} did not reach log index {}, which another node reports",
                         requests.min_index
                     )
                 })
@@ -378,7 +378,7 @@ impl ReadOperation<'_> {
             Code::Diverged,
             format!("cannot {}: two nodes show different histories", self.operation_name),
         )
-        .next("symbolon status; do not restart any node before an operator has looked");
+        .next("symbolon status; do not restart any node until an operator has investigated");
         error.culprits = std::mem::take(&mut self.culprits);
         let Some((index, first, second)) = find_divergence(&collected.replies) else {
             return error;

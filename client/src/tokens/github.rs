@@ -73,7 +73,7 @@ impl Github {
         });
         let body = request.await.map_err(|error| to_error(error.to_string()))?;
         let mut answer: TokenResponse =
-            serde_json::from_slice(&body).map_err(|_| to_error("its answer contains no token".to_owned()))?;
+            serde_json::from_slice(&body).map_err(|_| to_error("its response contains no token".to_owned()))?;
         let token = PlatformToken::new(&answer.value);
         answer.value.zeroize();
         Ok(token)

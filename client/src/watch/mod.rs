@@ -240,7 +240,7 @@ impl Watch {
                 .map(|(node, failure)| format!("node {node}: {}", failure.error().in_one_line()));
             return Err(reasons
                 .fold(overload_error, Error::because)
-                .next("end other watches, then watch again"));
+                .next("stop other watches, then try again"));
         }
 
         let refusal_count = failures
@@ -393,7 +393,7 @@ impl Watch {
 fn too_far_behind_error(operation: &str, position: u64, current_position: u64) -> Error {
     Error::new(
         Code::TooFarBehind,
-        format!("cannot {operation} from position {position} on: the nodes' history does not reach back that far"),
+        format!("cannot {operation} from position {position}: the nodes' history does not reach back that far"),
     )
     .next(format!(
         "read everything again, then watch from position {current_position}"

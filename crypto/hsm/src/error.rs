@@ -44,8 +44,8 @@ impl fmt::Display for Operation {
         f.write_str(match self {
             Self::Open => "opening the token",
             Self::InitToken => "initialising a token",
-            Self::Info => "asking for the token's description",
-            Self::Generate => "making a key",
+            Self::Info => "reading the token's description",
+            Self::Generate => "generating a key",
             Self::PublicKey => "reading a public key",
             Self::Sign => "signing",
             Self::Wrap => "wrapping a secret",
@@ -85,13 +85,13 @@ pub enum RootError {
         serials: Vec<String>,
     },
     /// An HSM token with the requested label already exists.
-    #[error("a token labelled {label:?} exists already")]
+    #[error("a token labelled {label:?} already exists")]
     TokenExists {
         /// The token's label.
         label: String,
     },
     /// PKCS#11 cannot store this token label, or tokens may encode it differently.
-    #[error("a token label has 1 to {TOKEN_LABEL_BYTES_MAX} printable ASCII characters and no space at its ends")]
+    #[error("a token label needs 1 to {TOKEN_LABEL_BYTES_MAX} printable ASCII characters and no outer spaces")]
     BadTokenLabel,
     /// No slot is free for a new token.
     #[error("the PKCS#11 module has no free slot for a new token")]
@@ -207,7 +207,7 @@ pub enum RootError {
         found: usize,
     },
     /// The key cannot unwrap the secret: it is damaged, or another key wrapped it.
-    #[error("the key {label} does not open this wrapped secret: it is damaged or was wrapped by another key")]
+    #[error("the key {label} cannot unwrap this secret: it is damaged or was wrapped by another key")]
     WrappedRefused {
         /// The label of the wrapping key.
         label: KeyLabel,
@@ -256,7 +256,7 @@ pub enum RootError {
         path: PathBuf,
     },
     /// The operating system returned no random bytes.
-    #[error("the operating system gives no random bytes: {0}")]
+    #[error("cannot get random bytes from the operating system: {0}")]
     Randomness(#[from] getrandom::Error),
 }
 

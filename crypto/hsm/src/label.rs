@@ -31,7 +31,7 @@ pub enum BadLabel {
         found: usize,
     },
     /// The label has a character that is not allowed, or starts with a punctuation mark.
-    #[error("a key label may not hold {character:?} at position {position}")]
+    #[error("a key label must not contain {character:?} at position {position}")]
     Character {
         /// The character that is not allowed.
         character: char,

@@ -137,10 +137,10 @@ impl Address {
         let kind = Kind::ALL
             .into_iter()
             .find(|kind| kind.scheme_names().iter().any(|name| url.scheme().starts_with(name)));
-        let kind = kind.ok_or_else(|| invalid("passwords rotate on PostgreSQL, MySQL, MariaDB, Redis and Valkey"))?;
+        let kind = kind.ok_or_else(|| invalid("supported servers are PostgreSQL, MySQL, MariaDB, Redis and Valkey"))?;
         if url.password().is_some() {
             return Err(
-                invalid("the address holds a password, which others on this machine can see")
+                invalid("the address contains a password, which others on this machine can see")
                     .because("the command asks for it, or reads it from @file or - for stdin"),
             );
         }
@@ -150,7 +150,7 @@ impl Address {
         let host = host.filter(|host| !host.is_empty() && !host.contains(','));
         let host = host.ok_or_else(|| invalid("the address must name exactly one host"))?;
         let user = Some(decode(url.username())).filter(|user| !user.is_empty());
-        let user = user.ok_or_else(|| invalid("the address names no user"))?;
+        let user = user.ok_or_else(|| invalid("the address has no user name"))?;
         let name = decode(url.path().trim_matches('/'));
 
         let is_local = host == "localhost" || host.parse().is_ok_and(|host: std::net::IpAddr| host.is_loopback());
@@ -167,7 +167,7 @@ impl Address {
                 }
                 _ => {
                     return Err(invalid(
-                        "sslmode is the only setting that is understood here, with the values of the server's own tools",
+                        "sslmode is the only supported parameter; it takes the same values as in the server's own tools",
                     ));
                 }
             };

@@ -70,10 +70,10 @@ impl AccountError {
     }
 
     pub(crate) fn login_rejected(address: &address::Address, user: &str) -> Self {
-        let message = format!("{address} refuses the password of {user}");
+        let message = format!("{address} rejected the password of {user}");
         Self {
             category: ErrorCategory::Login,
-            ..Self::new(message, "check user and password")
+            ..Self::new(message, "check the user name and password")
         }
     }
 
@@ -82,7 +82,7 @@ impl AccountError {
             category: ErrorCategory::Locked,
             ..Self::new(
                 format!("{address} has locked {user}"),
-                format!("if it may log in again: {unlock_statement}"),
+                format!("to unlock it: {unlock_statement}"),
             )
         }
     }
@@ -117,7 +117,7 @@ impl AccountError {
     pub(crate) fn untrusted_certificate(address: &address::Address, reason: &str) -> Self {
         let (message, next) = match reason.contains("not valid for") {
             true => (
-                format!("the certificate of {address} is for another name"),
+                format!("the certificate of {address} is for a different host name"),
                 "give the server one with this name (openssl req -addext subjectAltName=DNS:HOST), or use its own name in the address",
             ),
             false => (

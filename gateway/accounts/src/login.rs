@@ -95,8 +95,8 @@ impl Login {
         }
         let users: Vec<&str> = logins.iter().map(|login| login.user.as_str()).collect();
         if users.len() > 1 {
-            let message = format!("the value holds several logins: {}", users.join(", "));
-            return Err(AccountError::new(message, "keep each in a secret of its own"));
+            let message = format!("the value contains credentials for several users: {}", users.join(", "));
+            return Err(AccountError::new(message, "store each in a separate secret"));
         }
         if let Some(login) = logins.first_mut() {
             let user_occurrences = users_without_password(value, kind, &login.user);
@@ -104,14 +104,14 @@ impl Login {
         }
         logins.pop().ok_or_else(|| {
             AccountError::new(
-                "the value holds no user together with a password",
+                "the value does not contain both a user and a password",
                 format!(
                     "store both as the program reads them, and have it take the user from there too: {}, \
                      {{\"username\": …, \"password\": …}}, or lines such as DB_USER=… and DB_PASSWORD=…",
                     kind.example_url()
                 ),
             )
-            .because("two accounts take turns, so the user changes with the password")
+            .because("rotation alternates between two accounts, so the user changes with the password")
         })
     }
 
@@ -172,8 +172,8 @@ impl Login {
         match has_new_login && !old_remains {
             true => Ok(text),
             false => Err(AccountError::new(
-                "the value holds the login in a place where it cannot be changed",
-                "keep it there once, as a URL or with names, and let programs put it together",
+                "the value contains the credentials in a place where they cannot be updated",
+                "store them only once, as a URL or as named fields, and have programs assemble the rest",
             )),
         }
     }
@@ -669,7 +669,7 @@ mod tests {
         ] {
             let error = error_for(value);
             assert_eq!(
-                error.message, "the value holds no user together with a password",
+                error.message, "the value does not contain both a user and a password",
                 "{value}"
             );
         }
@@ -691,6 +691,6 @@ mod tests {
             );
         }
         let ambiguity_error = error_for("postgres://a:1@db/shop postgres://b:2@db/shop");
-        assert_eq!(ambiguity_error.message, "the value holds several logins: a, b");
+        assert_eq!(ambiguity_error.message, "the value contains credentials for several users: a, b");
     }
 }

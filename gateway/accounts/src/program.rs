@@ -65,8 +65,8 @@ impl Programs {
         let candidates = self.directories.iter().map(|directory| directory.join(name));
         let candidates = candidates.filter_map(|path| Some((std::fs::metadata(&path).ok()?, path)));
         let Some((file, path)) = candidates.into_iter().find(|(file, _)| is_valid_name && file.is_file()) else {
-            let message = format!("the machine that changes it has no program {name} for rotations");
-            return Err(AccountError::new(message, format!("put it here: {}", searched_paths())));
+            let message = format!("the machine that rotates it has no rotation program {name}");
+            return Err(AccountError::new(message, format!("install it in: {}", searched_paths())));
         };
         let display_path = path.display();
         if file.permissions().mode() & 0o111 == 0 {
@@ -76,10 +76,10 @@ impl Programs {
             ));
         }
         if file.permissions().mode() & 0o022 != 0 || ![0, geteuid().as_raw()].contains(&file.uid()) {
-            let message = format!("others can change {display_path}, which gets passwords");
+            let message = format!("other users can modify {display_path}, which receives passwords");
             return Err(AccountError::new(
                 message,
-                format!("chmod go-w {display_path}, and let it belong to you or root"),
+                format!("chmod go-w {display_path}, and make sure that you or root own it"),
             ));
         }
         Ok(path)
@@ -261,7 +261,7 @@ async fn run(
     let io_error = |error: io::Error| {
         AccountError::new(
             format!("{display_path}: {error}"),
-            "a script begins with the program that reads it: #!/bin/sh",
+            "a script must start with a shebang line, such as #!/bin/sh",
         )
     };
     let mut command = Command::new(program);
@@ -296,7 +296,7 @@ async fn run(
         let _ = kill_process_group(group, Signal::KILL);
     }
     let Ok(output) = result else {
-        let message = format!("{display_path} takes longer than {} s", time_limit.as_secs());
+        let message = format!("{display_path} timed out after {} s", time_limit.as_secs());
         return Err(AccountError::new(
             message,
             "make it finish sooner; it will be called again with the same new value",
@@ -317,7 +317,7 @@ async fn run(
     let stdout = stdout.ok_or_else(|| {
         AccountError::new(
             format!("{display_path} printed no text, or more than 64 KiB"),
-            "print the new value alone",
+            "print only the new value",
         )
     })?;
     // Some programs need the final newline of a multi-line key. Whitespace around a short key belongs to the program's
@@ -329,7 +329,7 @@ async fn run(
     };
     if prints_value && let Some(problem) = diagnose_bad_output(new_value, current) {
         return Err(AccountError::new(
-            format!("{display_path} printed {problem}, which is no new value"),
+            format!("{display_path} printed {problem}, instead of a new value"),
             format!(
                 "make it exit with 1 when something fails, and write messages to its standard error; or, if that is a value: symbolon put {path} -"
             ),
@@ -391,28 +391,28 @@ fn diagnose_bad_output(new_value: &str, current: &str) -> Option<&'static str> {
         return Some("nothing");
     }
     if PLACEHOLDER_WORDS.contains(&text.trim_matches(['"', '\'']).to_lowercase().as_str()) {
-        return Some("what programs write for a missing value");
+        return Some("a null-like value");
     }
     if HTTP_ERROR_PHRASES.contains(&text.to_lowercase().as_str()) {
-        return Some("an error answer");
+        return Some("an error response");
     }
     if let Some(new_value) = json(text).filter(|new_value| new_value.is_object() || new_value.is_array()) {
         let has_content = |name: &str| new_value.get(name).is_some_and(|member| !is_empty(member));
         let mut names = new_value.as_object().into_iter().flat_map(|new_value| new_value.keys());
         let is_error_response =
             new_value.is_object() && names.all(|name| ERROR_RESPONSE_KEYS.contains(&name.to_lowercase().as_str()));
-        return (has_content("error") || has_content("errors") || is_error_response).then_some("an error answer");
+        return (has_content("error") || has_content("errors") || is_error_response).then_some("an error response");
     }
     if text.starts_with("-----BEGIN ") {
         let last = text.lines().next_back().unwrap_or_default();
-        return (!last.starts_with("-----END ")).then_some("a part of a key, or words behind it");
+        return (!last.starts_with("-----END ")).then_some("a truncated key, or a key followed by text");
     }
     // A new value must have the same form as the previous one.
     let has_other_form = json(current).is_some_and(|current| current.is_object())
         || has_pem(text) && !has_pem(current)
         || current.trim_start().starts_with("-----BEGIN ")
         || text.contains(char::is_whitespace) && !current.trim().contains(char::is_whitespace);
-    has_other_form.then_some("words beside a value, or another kind of value than before")
+    has_other_form.then_some("extra text or a different kind of value")
 }
 
 #[cfg(test)]

@@ -287,14 +287,14 @@ pub fn rotation_path(path: &str) -> String {
 pub async fn read_rotation<R: Records>(records: &R, path: &str) -> Result<(u64, Rotation), OperationError<R::Error>> {
     let record = find(records, &rotation_path(path)).await?;
     let next = || format!("symbolon rotation add {path} --database NAME --every 30d");
-    Ok(record.ok_or_else(|| AccountError::new(format!("nothing rotates {path}"), next()))?)
+    Ok(record.ok_or_else(|| AccountError::new(format!("{path} has no rotation"), next()))?)
 }
 
 /// Reads the record of the database with this name.
 pub async fn read_database<R: Records>(records: &R, name: &str) -> Result<Database, OperationError<R::Error>> {
     let record: Option<(u64, Database)> = find(records, &format!("{DATABASES_FOLDER}/{name}")).await?;
     let next = || format!("symbolon database add {name} postgres://ADMIN@HOST/DATABASE");
-    let (_, database) = record.ok_or_else(|| AccountError::new(format!("no database is called {name}"), next()))?;
+    let (_, database) = record.ok_or_else(|| AccountError::new(format!("database {name} not found"), next()))?;
     Ok(database)
 }
 
@@ -305,7 +305,7 @@ pub(crate) async fn read_secret<R: Records>(
 ) -> Result<SecretVersion, OperationError<R::Error>> {
     let stored = records.read(path).await.map_err(OperationError::Records)?;
     let next = || format!("symbolon put {path}");
-    Ok(stored.ok_or_else(|| AccountError::new(format!("there is nothing at {path}"), next()))?)
+    Ok(stored.ok_or_else(|| AccountError::new(format!("there is no secret at {path}"), next()))?)
 }
 
 pub(crate) fn value_as_text(stored: &SecretVersion) -> Result<&str, AccountError> {

@@ -127,7 +127,7 @@ pub async fn add<R: Records>(
     };
     server.ensure_can_change(owner).await?;
     let login_result = verify_password(&database.address, &login.user, &login.password).await;
-    let login_result = login_result.map_err(|cause| cause.because(format!("this is the login at {path}")));
+    let login_result = login_result.map_err(|cause| cause.because(format!("using the credentials at {path}")));
     let login_error = match login_result {
         Err(cause) if was_alternate && cause.is_login_failure() => Some(cause),
         result => result.map(|()| None)?,
@@ -135,8 +135,8 @@ pub async fn add<R: Records>(
     if let Some((other_path, _, _)) = others.iter().find(|(other_path, address, account)| {
         other_path != path && address.is_same_server(&database.address) && account == owner
     }) {
-        let message = format!("{other_path} holds the same login, and would not learn of the new password");
-        let next = format!("let all programs read {other_path}, or give this one an account of its own");
+        let message = format!("{other_path} contains the same credentials, and would not get the new password");
+        let next = format!("have all programs read {other_path}, or give this one its own account");
         return Err(AccountError::new(message, next).into());
     }
 
@@ -155,11 +155,11 @@ pub async fn add<R: Records>(
         && cause.category == ErrorCategory::Login
     {
         let message = format!(
-            "programs with the login at {path} go to {program_address}, which does not know the accounts of {}",
+            "programs that use {path} connect to {program_address}, which does not have the accounts of {}",
             database.address
         );
         let next =
-            "name the database of that server; if it is a pooler, let it ask the server for passwords (auth_query)";
+            "name the database of that server; if it is a pooler, have it query the server for passwords (auth_query)";
         return Err(AccountError::new(message, next).into());
     }
 
@@ -207,8 +207,8 @@ async fn reject_second_rotation<R: Records>(
         && other.address.kind != database.address.kind
         && Login::find(value, other.address.kind).is_ok_and(|login| accounts.contains(&login.user))
     {
-        let message = format!("another login at {path} rotates already, on {name}");
-        return Err(AccountError::new(message, "keep each login in a secret of its own").into());
+        let message = format!("other credentials at {path} are already being rotated on {name}");
+        return Err(AccountError::new(message, "store each account in a separate secret").into());
     }
     Ok(())
 }
@@ -229,9 +229,9 @@ pub async fn add_program<R: Records>(
     let stored = read_secret(records, path).await?;
     if !prints_value && is_structured(value_as_text(&stored)?) {
         let message =
-            format!("{path} holds more than a password, and one new random value would take the place of all of it");
+            format!("{path} contains more than a password, and a new random value would replace all of it");
         let next =
-            "keep the password in a secret of its own; or let the program print the whole new value: --prints-value";
+            "store the password in a separate secret; or have the program print the whole new value: --prints-value";
         return Err(AccountError::new(message, next).into());
     }
     let by = RotationMethod::Program {
@@ -272,7 +272,7 @@ async fn save_rotation<R: Records>(
         .as_ref()
         .filter(|(_, existing)| existing.is_in_progress() && !is_same_method(&existing.by))
     {
-        let message = format!("a change of {path} by {} is under way", existing.by);
+        let message = format!("a change of {path} by {} is in progress", existing.by);
         return Err(AccountError::new(message, format!("let it finish: symbolon rotation run {path}")).into());
     }
     if existing.is_some_and(|(_, existing)| is_same_method(&existing.by)) {
@@ -360,7 +360,7 @@ async fn rotate_database<R: Records>(
         user if user == owner => alternate.clone(),
         user if user == alternate => owner.clone(),
         user => {
-            let message = format!("{path} holds the login of {user}, which is neither {owner} nor {alternate}");
+            let message = format!("{path} has the credentials of {user}, which is neither {owner} nor {alternate}");
             let next = format!("symbolon rotation add {path} --database {name} --every …");
             return Err(AccountError::new(message, next).into());
         }
@@ -404,7 +404,7 @@ async fn rotate_database<R: Records>(
                     })
                     .await?;
                 }
-                let login_error = AccountError::new(format!("the login at {path} does not work"), next);
+                let login_error = AccountError::new(format!("the credentials at {path} do not work"), next);
                 return Err(login_error.because(cause.summary()).into());
             }
             let first_session = managed.sessions(&idle_account).await?.into_iter().next();
@@ -562,7 +562,7 @@ async fn publish<R: Records>(
     for _ in 0..10 {
         let login = Login::find(value_as_text(&stored)?, database.address.kind)?;
         if login.user != old.user || login.password.expose() != old.password.expose() {
-            let message = format!("somebody else has just changed the login at {path}");
+            let message = format!("the credentials at {path} were modified concurrently");
             return Err(AccountError::new(message, format!("symbolon history {path}")).into());
         }
         let value = login.replace_in(value_as_text(&stored)?, &pending.account, &pending.password)?;

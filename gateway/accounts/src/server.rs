@@ -150,14 +150,14 @@ pub(crate) fn summarize_sessions(sessions: impl IntoIterator<Item = (String, Str
 /// `marker_statement` is the statement with which the user can add the marker.
 pub(crate) fn name_taken_error(address: &Address, alternate: &str, marker_statement: &str) -> AccountError {
     AccountError::new(
-        format!("{address} has an account {alternate} already, which others may use"),
+        format!("{address} already has an account {alternate}, which may be in use"),
         format!("rename it; or, if nobody else changes its password: {marker_statement}"),
     )
 }
 
 pub(crate) fn timeout_error(address: &Address) -> AccountError {
     let next = match address.tls {
-        true => "check the server, and whether it encrypts on this port",
+        true => "check the server, and whether it accepts TLS on this port",
         false => "check the server, and whether it accepts unencrypted connections on this port",
     };
     AccountError::unreachable(
@@ -168,6 +168,6 @@ pub(crate) fn timeout_error(address: &Address) -> AccountError {
 }
 
 pub(crate) fn lock_timeout_error(owner: &str) -> AccountError {
-    let message = format!("another process changes {owner}, and does not finish");
+    let message = format!("another process is changing {owner} and has not finished");
     AccountError::new(message, "see: symbolon rotation list")
 }

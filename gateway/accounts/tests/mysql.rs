@@ -25,7 +25,7 @@ async fn a_changed_password_is_not_tried_until_the_server_locks_the_account() {
         let Err(OperationError::Account(error)) = fixture.run_rotation(WHEN_DUE).await else {
             panic!("nobody notices");
         };
-        assert!(error.summary().contains("refuses the password of shop"), "{error:?}");
+        assert!(error.summary().contains("rejected the password of shop"), "{error:?}");
     }
     fixture.server.client("shop", "other").await.unwrap();
     fixture.records.put(PATH, "mysql://shop:other@db/shop");
@@ -99,11 +99,11 @@ async fn an_account_with_several_passwords_is_refused() {
     for (statement, expected_message) in [
         (
             "ALTER USER shop@'10.0.0.%' IDENTIFIED BY 'other'",
-            "another password for each host",
+            "a different password per host",
         ),
         (
             "ALTER USER shop@'10.0.0.%' IDENTIFIED BY 's3cret', shop@'%' IDENTIFIED VIA mysql_native_password USING PASSWORD('s3cret') OR unix_socket",
-            "without its password, too",
+            "also log in without its password",
         ),
     ] {
         server.run(statement).await;
@@ -153,7 +153,7 @@ async fn the_published_login_works_on_when_somebody_drops_the_account_that_rests
         let Err(OperationError::Account(error)) = fixture.run_rotation(request).await else {
             panic!("nobody notices");
         };
-        assert!(error.message.ends_with("lacks the account shop"), "{error:?}");
+        assert!(error.message.ends_with("is missing the account shop"), "{error:?}");
         assert_eq!(fixture.assert_login_works().await, "shop_2");
     }
 }

@@ -296,7 +296,7 @@ async fn a_login_for_another_server_is_refused() {
     let Err(OperationError::Account(error)) = add(&*fixture.records, "other", ("main", MONTH_S), &[], 0).await else {
         panic!("programs would be locked out");
     };
-    assert!(error.message.contains("does not know the accounts of"), "{error:?}");
+    assert!(error.message.contains("does not have the accounts of"), "{error:?}");
 }
 
 /// After a server is restored, programs may have credentials for an account that no longer exists.
@@ -319,13 +319,13 @@ async fn what_cannot_work_is_told_before_anything_is_changed() {
     };
     records.put("other", "postgres://shop:wrong@db/shop");
     let (message, because, _) = error_parts(add(&*records, "other", ("main", 1), &[], 0).await.unwrap_err());
-    assert!(message.ends_with("refuses the password of shop"), "{message}");
-    assert!(because.ends_with("this is the login at other"), "{because}");
+    assert!(message.ends_with("rejected the password of shop"), "{message}");
+    assert!(because.ends_with("using the credentials at other"), "{because}");
     records.put("alone", "s3cret");
     let (message, ..) = error_parts(add(&*records, "alone", ("main", 1), &[], 0).await.unwrap_err());
-    assert_eq!(message, "the value holds no user together with a password");
+    assert_eq!(message, "the value does not contain both a user and a password");
     let (message, _, next) = error_parts(add(&*records, PATH, ("mian", 1), &[], 0).await.unwrap_err());
-    assert_eq!(message, "no database is called mian");
+    assert_eq!(message, "database mian not found");
     assert!(next.starts_with("symbolon database add mian"), "{next}");
 
     records.put("super", "postgres://admin:admin@db/shop");
@@ -334,14 +334,14 @@ async fn what_cannot_work_is_told_before_anything_is_changed() {
     records.put("twice", records.history(PATH).last().unwrap());
     let taken = (PATH.to_owned(), server.address.clone(), "shop".to_owned());
     let (message, ..) = error_parts(add(&*records, "twice", ("main", 1), &[taken], 0).await.unwrap_err());
-    assert!(message.starts_with("prod/shop/db holds the same login"), "{message}");
+    assert!(message.starts_with("prod/shop/db contains the same credentials"), "{message}");
 
     let shop = Password::new("s3cret");
     let login_error =
         |address: Address| async move { log_in(&address, "shop", &Password::new("s3cret")).await.err().unwrap() };
     let address = || server.address.clone();
     let tls = login_error(Address { tls: true, ..address() }).await;
-    assert!(tls.next_step.contains("switch on `ssl`"), "{tls:?}");
+    assert!(tls.next_step.contains("enable `ssl`"), "{tls:?}");
     let name = "nothing".to_owned();
     assert!(
         login_error(Address { name, ..address() })

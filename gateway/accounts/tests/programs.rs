@@ -127,7 +127,7 @@ async fn a_program_that_hangs_is_ended_with_all_that_it_started() {
     let Err(OperationError::Account(error)) = fixture.rotate(NOW).await else {
         panic!("it waits");
     };
-    assert!(error.message.ends_with("takes longer than 4 s"), "{error:?}");
+    assert!(error.message.ends_with("timed out after 4 s"), "{error:?}");
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(fixture.state("mail.now"), "first\n");
 }
@@ -136,14 +136,14 @@ async fn a_program_that_hangs_is_ended_with_all_that_it_started() {
 async fn only_programs_of_this_machine_that_nobody_else_can_change_are_called() {
     let fixture = ProgramFixture::new("true").await;
     let path = fixture.folder.path().join("mail");
-    for (mode, expected_message) in [(0o777, "others can change"), (0o644, "cannot be run")] {
+    for (mode, expected_message) in [(0o777, "other users can modify"), (0o644, "cannot be run")] {
         fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
         let error = fixture.programs.find("mail").unwrap_err();
         assert!(error.message.contains(expected_message), "{error:?}");
     }
     for name in ["", "..", "../mail", "/bin/true", "other"] {
         let error = fixture.programs.find(name).unwrap_err();
-        assert!(error.message.contains("has no program"), "{error:?}");
+        assert!(error.message.contains("has no rotation program"), "{error:?}");
     }
 }
 

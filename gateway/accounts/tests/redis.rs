@@ -82,7 +82,7 @@ async fn a_server_that_would_forget_accounts_is_refused() {
     assert!(
         error
             .message
-            .ends_with("would have the old passwords again after a restart"),
+            .ends_with("would revert to the old passwords after a restart"),
         "{error:?}"
     );
 }

@@ -258,7 +258,7 @@ async fn an_account_of_somebody_else_is_not_taken_for_a_twin(fixture: RotationFi
     let Err(OperationError::Account(error)) = add(&*fixture.records, "web", ("main", MONTH_S), &[], 0).await else {
         panic!("it is taken");
     };
-    let expected_message = "has an account web_2 already, which others may use";
+    let expected_message = "already has an account web_2, which may be in use";
     assert!(error.message.ends_with(expected_message), "{error:?}");
     let login_result = log_in(fixture.server.address(), "web_2", &Password::new("w2")).await;
     assert!(login_result.is_ok() || fixture.server.session("web_2", "w2").await.is_some());
@@ -273,13 +273,13 @@ async fn what_somebody_changed_by_hand_is_told_and_mended(fixture: RotationFixtu
     let Err(OperationError::Account(error)) = fixture.run_rotation(WHEN_DUE).await else {
         panic!("nobody notices");
     };
-    assert_eq!(error.message, "the login at prod/shop/db does not work");
+    assert_eq!(error.message, "the credentials at prod/shop/db do not work");
     let record = fixture
         .records
         .history(&format!("rotation/secrets/{PATH}"))
         .pop()
         .unwrap();
-    assert!(record.contains("refuses the password of shop"), "{record}");
+    assert!(record.contains("rejected the password of shop"), "{record}");
     fixture.run_rotation(NOW).await.unwrap();
     assert_eq!(fixture.assert_login_works().await, "shop_2");
 }
@@ -323,7 +323,7 @@ async fn two_clusters_share_a_server(fixture: RotationFixture<impl Live>) {
     let Err(OperationError::Account(error)) = add(&other, "shop", ("main", MONTH_S), &[], 0).await else {
         panic!("two change one login");
     };
-    assert!(error.message.contains("has an account shop_2 already"), "{error:?}");
+    assert!(error.message.contains("already has an account shop_2"), "{error:?}");
     add(&other, "web", ("main", MONTH_S), &[], 0).await.unwrap();
     run(&other, &Programs::default(), "web", NOW, &|_| {}).await.unwrap();
     fixture.run_rotation(NOW).await.unwrap();

@@ -154,7 +154,7 @@ impl Archive {
         let (leaves, begin) = match contents {
             Ok(contents) => contents,
             Err(reason) => {
-                tracing::debug!(%reason, first, "an archived entry cannot be had");
+                tracing::debug!(%reason, first, "cannot read an archived entry");
                 return Vec::new();
             }
         };
@@ -204,7 +204,7 @@ pub(crate) async fn work(member: Arc<Member>) {
                 .await
         };
         match archiving.await {
-            Ok(kept_from) => tracing::debug!(kept_from, "old audit entries are in the archive"),
+            Ok(kept_from) => tracing::debug!(kept_from, "archived old audit entries"),
             Err(why) => tracing::error!(%why, "audit entries were not archived; they stay in the database"),
         }
         tokio::time::sleep(pause).await;

@@ -229,7 +229,7 @@ impl NodeAudit {
             // Clear the flag before the sync, because records written from here on need another sync.
             scheduled.store(false, Ordering::Release);
             if let Err(fault) = log.sync().await {
-                tracing::error!(%fault, "the audit log takes no more records");
+                tracing::error!(%fault, "the audit log no longer accepts records");
             }
         });
     }

@@ -76,10 +76,10 @@ fn verify_entry(
         return Err("is another node's");
     }
     if !boots.contains(&leaf.boot_counter) {
-        return Err("is of a boot that left no statement");
+        return Err("is from a boot that left no statement");
     }
     if leaf.boot_counter < last_boot {
-        return Err("is of an earlier boot than the entry before it");
+        return Err("is from an earlier boot than the entry before it");
     }
     Ok(leaf.boot_counter)
 }

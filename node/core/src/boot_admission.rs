@@ -85,7 +85,7 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
         let term_max = member.consensus.max_plausible_term().await?;
         let result = admission.record_answer(node, &answer, term_max, &member.roster, member.provider.as_ref());
         if let Err(refused) = result {
-            tracing::warn!(node, %refused, "an answer to this boot does not count");
+            tracing::warn!(node, %refused, "rejected a response to this boot");
             let retry = poll_log_position(Arc::clone(member), node, answers.clone());
             queries.spawn(async {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -127,7 +127,7 @@ pub(crate) async fn continue_without_nodes(
     // of clients rely on it.
     if command.expires_ms <= member.published.load().log_time_ms {
         let message = "the command has expired";
-        return Err(error(Code::Expired, message, "make it again"));
+        return Err(error(Code::Expired, message, "create it again"));
     }
 
     let own_boot = v1::BootRef {
@@ -137,14 +137,14 @@ pub(crate) async fn continue_without_nodes(
     let (names_this_boot, skipped_nodes) = match &command.payload {
         Payload::GoOn(go_on) => (go_on.boots.contains(&own_boot), go_on.without.as_slice()),
         Payload::LoseNode(lose) => (true, std::slice::from_ref(&lose.node)),
-        _ => return Err(malformed("the command does not let nodes go on".to_owned())),
+        _ => return Err(malformed("the command is not an override".to_owned())),
     };
     if !names_this_boot || !matches!(member.serving_state(), ServingState::Booting(_)) {
-        let message = format!("node {} does not wait, or has booted since", member.node);
+        let message = format!("node {} is not waiting, or has restarted since", member.node);
         return Err(error(
             Code::Conflict,
             message,
-            "symbolon status, then make the command again",
+            "symbolon status, then create the command again",
         ));
     }
 
@@ -156,11 +156,11 @@ pub(crate) async fn continue_without_nodes(
     for node in &lost {
         let question = peer_request::Kind::Admission(admission_question(member).await);
         if let Ok(peer_response::Result::Admission(_)) = member.peers.ask(*node, question, ANSWER_TIMEOUT).await {
-            let message = format!("node {node} answers node {}, and is not lost", member.node);
+            let message = format!("node {node} responds to node {}, so it is not lost", member.node);
             return Err(error(Code::Conflict, message, "symbolon status"));
         }
     }
-    tracing::warn!(?lost, "operators let this node take part without these");
+    tracing::warn!(?lost, "operators allowed this node to participate without the lost nodes");
     member.lost.send_replace(lost);
     Ok(response::Result::Reported(v1::Reported {}))
 }
@@ -233,7 +233,7 @@ pub(crate) async fn answer(
             "the process of node {node} that started first answers node {}",
             member.node
         );
-        return peer_response::Result::Error(error(Code::Conflict, message, "end one of the two"));
+        return peer_response::Result::Error(error(Code::Conflict, message, "stop one of the two"));
     }
     match member.fences.raise(node, requester).await {
         Ok(None) => {}
@@ -258,7 +258,7 @@ pub(crate) async fn answer(
         admission::answer(&boot.signer, &boot.statement, requester, &position, |message| {
             signing_key.sign(message)
         })
-        .map_err(|_| "an answer to a booted node cannot be signed".to_owned())
+        .map_err(|_| "cannot sign the response to a booted node".to_owned())
     };
     match signed_answer.await {
         Ok(answer) => {
@@ -314,7 +314,7 @@ pub(crate) fn retire_if_superseded(member: &Member) {
 fn supersede(member: &Member, counter: u64) {
     tracing::error!(
         counter,
-        "a newer boot of this node counts; this process takes no part any more"
+        "a newer boot of this node has taken over; this process no longer participates"
     );
     member.consensus.retire();
     member.set_serving_state(ServingState::Superseded(counter));

@@ -39,7 +39,7 @@ pub(crate) async fn work(member: Arc<Member>) {
         }
         let sequence = member.reading_sequence.fetch_add(1, Ordering::Relaxed) + 1;
         let Ok(signature) = member.boot.signing.sign(&signer.tick(sequence, time_ms)) else {
-            tracing::error!("a clock reading cannot be signed");
+            tracing::error!("cannot sign a clock reading");
             continue;
         };
         let tick = v1::Tick {

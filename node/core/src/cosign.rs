@@ -169,7 +169,7 @@ impl AuditWitnessState {
         if contradiction.is_none() {
             tracing::error!(
                 what,
-                "this node's audit log is contradicted; nothing of it is signed any more"
+                "this node's audit log is contradicted; it will no longer be signed"
             );
             *contradiction = Some(what);
         }
@@ -404,7 +404,7 @@ async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<()
             }
         };
         if let Err(bad) = collector.add(node, &key, &line, member.provider.as_ref()) {
-            tracing::warn!(node, %bad, "a cosignature does not hold");
+            tracing::warn!(node, %bad, "invalid cosignature");
         }
     }
     if collector.count() >= usize::from(member.roster.threshold) {
@@ -412,7 +412,7 @@ async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<()
         member.audit.save_cosigned(head, note.into()).await?;
         member.audit_witness.cosigned.store(head.size, Ordering::Relaxed);
     } else {
-        tracing::debug!(size = head.size, by = collector.count(), "too few have cosigned");
+        tracing::debug!(size = head.size, by = collector.count(), "too few nodes have cosigned");
     }
     Ok(())
 }
@@ -487,7 +487,7 @@ async fn send_cosign_request(member: &Member, node: u16, offer: v1::Cosign) -> O
     match response {
         Ok(peer_response::Result::Cosigned(cosigned)) => Some(cosigned),
         Ok(peer_response::Result::Error(rejection)) => {
-            tracing::warn!(node, why = rejection.message, "a node does not cosign");
+            tracing::warn!(node, why = rejection.message, "a node did not cosign");
             None
         }
         // The node is down, or its build cannot cosign yet: the next round asks again.

@@ -43,7 +43,7 @@ pub(crate) async fn is_duplicate(member: &Member, node: u16, requester: &v1::Boo
         member.duplicates.0.lock().insert(node, member.host.boot_ms());
         tracing::error!(
             node,
-            "a second process with a node's keys is refused, because the first one answers: find out who copied them"
+            "rejected a second process with a node's keys, because the first still responds: find out who copied them"
         );
     }
     original_answers

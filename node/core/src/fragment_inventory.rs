@@ -175,13 +175,13 @@ pub(crate) async fn check_and_repair(member: Arc<Member>, events: mpsc::Unbounde
     let mut missing_before = u64::MAX;
     loop {
         if let Err(fault) = erase_orphans(&member.store, &member.local).await {
-            tracing::error!(%fault, "own fragments of versions that are gone cannot be erased");
+            tracing::error!(%fault, "failed to erase local fragments of removed versions");
         }
         let requested = member.inventory.recounts_requested.load(Ordering::SeqCst);
         let to_repair = count_fragments(&member, &events, retry_unproven)
             .await
             .unwrap_or_else(|fault| {
-                tracing::error!(%fault, "own fragments cannot be compared with the versions that there are");
+                tracing::error!(%fault, "failed to compare local fragments with the existing versions");
                 Vec::new()
             });
         member.inventory.counts_completed.store(requested + 1, Ordering::SeqCst);
@@ -198,7 +198,7 @@ pub(crate) async fn check_and_repair(member: Arc<Member>, events: mpsc::Unbounde
             retry_unproven &= !repair_run.any_set_answered;
             if regained > 0 {
                 (pause, missing_before) = (REPAIR_RETRY_MIN, missing);
-                tracing::info!(regained, "the other nodes gave fragments back");
+                tracing::info!(regained, "recovered fragments from the other nodes");
                 // Wait until they are on disk, so that the next count is correct.
                 tokio::time::sleep(BATCH_PAUSE * 4).await;
                 continue;

@@ -164,7 +164,7 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
             }
             Some(progress) = proposals.join_next() => match progress {
                 Ok(progress) => work.record_progress(progress),
-                Err(fault) => tracing::error!(%fault, "fragments are not confirmed; they will be"),
+                Err(fault) => tracing::error!(%fault, "failed to confirm fragments; will retry"),
             },
             _ = sweep.tick() => work.sweep(&member).await,
             received = events.recv() => match received {
@@ -220,7 +220,7 @@ impl PendingWork {
             (Ok(Some((record, _))), Ok(chain)) if record.log_index == index => (record, chain),
             (Ok(_), Ok(_)) => return,
             (Err(fault), _) | (_, Err(fault)) => {
-                return tracing::error!(%fault, index, "a dealing cannot be read");
+                return tracing::error!(%fault, index, "failed to read a dealing");
             }
         };
         if chain.is_some_and(|chain| self.complained.contains(&(index, chain))) {
@@ -240,14 +240,14 @@ impl PendingWork {
                 let Some(chain) = chain else { return };
                 self.complained.insert((index, chain));
                 count(&member.counters.complaints);
-                tracing::warn!(index, "the own fragment of a dealing does not check; complaining");
+                tracing::warn!(index, "this node's fragment of a dealing is invalid; filing a complaint");
                 self.complaints.push((index, chain, *fragment_key.expose()));
             }
             Ok(None) => {
                 tracing::debug!(index, "the sealing session of a dealing is gone");
                 member.inventory.request_recount();
             }
-            Err(fault) => tracing::error!(%fault, index, "a dealing cannot be checked"),
+            Err(fault) => tracing::error!(%fault, index, "failed to verify a dealing"),
         }
     }
 
@@ -261,7 +261,7 @@ impl PendingWork {
             (Ok(Some((record, _))), Ok(chain)) if record.log_index == missing.index => (record, chain),
             (Ok(_), Ok(_)) => return,
             (Err(fault), _) | (_, Err(fault)) => {
-                return tracing::error!(%fault, "a dealing cannot be read");
+                return tracing::error!(%fault, "failed to read a dealing");
             }
         };
         let proven = matches!(repaired, RepairedFragment::Proven(_));
@@ -289,7 +289,7 @@ impl PendingWork {
             match keys_with_prefix(&member.local, &prefix) {
                 Ok(stored_keys) => self.writes.extend(stored_keys.into_iter().map(|key| (key, None))),
                 Err(fault) => {
-                    tracing::error!(%fault, version, "an own fragment cannot be erased; it will be at the next start")
+                    tracing::error!(%fault, version, "failed to erase a local fragment; will retry at the next start")
                 }
             }
         }
@@ -306,7 +306,7 @@ impl PendingWork {
         };
         let writes = self.writes.iter().map(write).collect();
         if let Err(fault) = member.local.write(writes, Durability::Synced).await {
-            tracing::error!(%fault, "own fragments cannot be kept");
+            tracing::error!(%fault, "failed to store local fragments");
             return false;
         }
         self.writes.clear();
@@ -365,7 +365,7 @@ impl PendingWork {
             };
             let (unconfirmed, next) = match page {
                 Ok(page) => page,
-                Err(fault) => return tracing::error!(%fault, "pending dealings cannot be read"),
+                Err(fault) => return tracing::error!(%fault, "failed to read pending dealings"),
             };
             for dealing in unconfirmed {
                 if !self.to_confirm.contains_key(&dealing.index) {
@@ -384,7 +384,7 @@ impl PendingWork {
 /// Signs and proposes a confirmation that this node holds valid fragments of `dealings`. Returns `None` if that fails.
 async fn confirm(member: &Arc<Member>, dealings: &[(u64, Hash)]) -> Option<()> {
     let Ok(signature) = member.boot.signing.sign(&member.boot.signer.fragment_ok(dealings)) else {
-        tracing::error!("a confirmation cannot be signed");
+        tracing::error!("failed to sign a confirmation");
         return None;
     };
     let chains = dealings.iter().map(|(_, chain)| Bytes::copy_from_slice(chain));
@@ -403,7 +403,7 @@ async fn confirm(member: &Arc<Member>, dealings: &[(u64, Hash)]) -> Option<()> {
 async fn complain(member: &Arc<Member>, (index, chain): (u64, Hash), fragment_key: &[u8; 32]) -> Option<()> {
     let statement = member.boot.signer.complaint(index, &chain, fragment_key);
     let Ok(signature) = member.boot.signing.sign(&statement) else {
-        tracing::error!("a complaint cannot be signed");
+        tracing::error!("failed to sign a complaint");
         return None;
     };
     let message = v1::Complaint {

@@ -25,7 +25,7 @@ pub(crate) async fn watch(member: Arc<Member>) {
         if !is_leader || member.serving_state() != ServingState::Serving {
             continue;
         }
-        tracing::warn!(%full, "this node leads and takes no writes: it gives way to one that can");
+        tracing::warn!(%full, "this node is the leader but cannot accept writes; stepping down");
         member.silent.set(true);
         tokio::time::sleep(SILENCE_DURATION).await;
         // A node that froze meanwhile stays silent.

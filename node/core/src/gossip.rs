@@ -97,7 +97,7 @@ fn sign_head(member: &Member, index: u64) -> Option<v1::Head> {
     let chain = match member.consensus.chain_at(index) {
         Ok(chain) => chain?,
         Err(fault) => {
-            tracing::error!(%fault, "the chain cannot be read");
+            tracing::error!(%fault, "failed to read the hash chain");
             return None;
         }
     };
@@ -105,7 +105,7 @@ fn sign_head(member: &Member, index: u64) -> Option<v1::Head> {
     let chain = crate::sabotage::head(chain);
     let signer = &member.boot.signer;
     let Ok(signature) = member.boot.signing.sign(&signer.head(index, &chain)) else {
-        tracing::error!("a head cannot be signed");
+        tracing::error!("failed to sign a log head");
         return None;
     };
     Some(v1::Head {
@@ -326,7 +326,7 @@ fn handle_finding(member: &Arc<Member>, finding: Finding) {
     let can_thaw =
         matches!(member.serving_state(), ServingState::Frozen(_)) && member.heads.lock().contested().next().is_none();
     if can_thaw {
-        tracing::warn!("this node's log is no longer contradicted; it goes on");
+        tracing::warn!("this node's log is no longer contradicted; resuming");
         member.thaw();
     }
 }

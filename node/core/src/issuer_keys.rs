@@ -137,7 +137,7 @@ pub(crate) async fn work(member: Arc<Member>) {
         let all_issuers = match all_issuers {
             Ok(all_issuers) => all_issuers,
             Err(fault) => {
-                tracing::error!(%fault, "the platforms cannot be read");
+                tracing::error!(%fault, "failed to read the OIDC issuers");
                 continue;
             }
         };
@@ -210,7 +210,7 @@ async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
                 tracing::warn!(
                     platform = issuer.config.name,
                     why,
-                    "its keys cannot be fetched; those that are known count on"
+                    "its keys cannot be fetched; the known keys remain valid"
                 );
                 return;
             }
@@ -236,7 +236,7 @@ async fn report_keys(member: &Arc<Member>, issuer: &Issuer, keys: Vec<v1::Issuer
         .signing
         .sign(&signer.issuer_keys(&issuer.config.id, issuer.revision, &keys))
     else {
-        return tracing::error!("a platform's keys cannot be signed");
+        return tracing::error!("failed to sign an issuer's keys");
     };
     let message = v1::IssuerKeys {
         node: member.node.into(),
@@ -250,7 +250,7 @@ async fn report_keys(member: &Arc<Member>, issuer: &Issuer, keys: Vec<v1::Issuer
         tracing::warn!(
             platform = issuer.config.name,
             why = rejection.message,
-            "its keys were not reported"
+            "failed to report the issuer's keys"
         );
         // The next fetch reports them.
         if let Some(state) = member.key_fetcher.issuers.lock().get_mut(&issuer.config.id) {

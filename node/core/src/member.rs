@@ -394,7 +394,7 @@ impl Member {
     pub(crate) fn logged_boot(&self, node: u16) -> Option<v1::BootKeys> {
         let reader = self.store.reader();
         query::newest_boot(&ViewAdapter::new(&reader), node).unwrap_or_else(|fault| {
-            tracing::error!(%fault, node, "the boots of a node cannot be read");
+            tracing::error!(%fault, node, "failed to read a node's boots");
             None
         })
     }

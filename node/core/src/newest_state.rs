@@ -22,7 +22,7 @@ pub(crate) fn newest<'a>(
     loop {
         let (published, reader) = (handle.load(), store.reader());
         let applied = reader.applied_index().map_err(|fault| {
-            tracing::error!(%fault, "state cannot be read");
+            tracing::error!(%fault, "failed to read the state");
             error(Code::Internal, "the node cannot read its state", "ask another node")
         })?;
         if applied == published.applied {

@@ -83,7 +83,7 @@ async fn append_with_retry(member: &Member, batch: &[v1::AuditLeaf], urgency: Ur
     let mut is_reported = false;
     while let Err(reason) = append(member, batch, urgency).await {
         if !std::mem::replace(&mut is_reported, true) {
-            tracing::error!(reason, "changes wait for the audit log");
+            tracing::error!(reason, "changes are waiting for the audit log");
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }

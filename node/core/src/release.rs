@@ -281,7 +281,7 @@ fn stopping_error() -> v1::Error {
 /// Returns the error for unreadable state. The details go to the node's log, and the client learns only that the node
 /// is at fault.
 pub(crate) fn unreadable_state_error(fault: Fault) -> v1::Error {
-    tracing::error!(%fault, "state cannot be read");
+    tracing::error!(%fault, "failed to read the state");
     error(Code::Internal, "the node cannot read its state", "ask another node")
 }
 
@@ -457,7 +457,7 @@ fn release(
     let holder = member.holder.load_full();
     let holder = holder.ok_or_else(|| error(Code::Sealed, format!("node {} is sealed", member.node), ""))?;
     let unreadable = |fault: CheckFault| {
-        tracing::error!(%fault, "an own fragment cannot be read");
+        tracing::error!(%fault, "failed to read a local fragment");
         error(Code::Internal, "the node cannot read its fragment", "ask another node")
     };
     let record = grant.record().clone();
@@ -519,7 +519,7 @@ fn build_reply(
     // The view may be a batch ahead of the published state.
     let state_index = applied.max(record.log_index);
     let (anchor_index, anchor_chain) = member.anchor(state_index).map_err(|fault| {
-        tracing::error!(%fault, "the chain cannot be read");
+        tracing::error!(%fault, "failed to read the hash chain");
         error(Code::Internal, "the node cannot read its log", "ask another node")
     })?;
     Ok(v1::ReadReply {

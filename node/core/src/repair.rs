@@ -221,7 +221,7 @@ impl RepairRun {
                     tracing::debug!(
                         node,
                         why = rejection.message,
-                        "a node does not help to repair fragments"
+                        "a node did not help to repair fragments"
                     );
                 }
                 Ok(_) => {}
@@ -256,7 +256,7 @@ impl RepairRun {
                         proven,
                     });
                 }
-                Err(fault) => tracing::error!(%fault, "a repaired fragment cannot be checked"),
+                Err(fault) => tracing::error!(%fault, "failed to verify a repaired fragment"),
             }
             tokio::task::yield_now().await;
         }
@@ -298,8 +298,8 @@ impl RepairRun {
                     .all(|(set, is_correct)| set.contains(node) != *is_correct)
         });
         match faulty_helper {
-            Some(node) => tracing::error!(node, "a node gives wrong parts of fragments"),
-            None => tracing::error!("one of the other nodes gave a wrong part of a fragment"),
+            Some(node) => tracing::error!(node, "a node sent invalid parts of fragments"),
+            None => tracing::error!("one of the other nodes sent an invalid part of a fragment"),
         }
         member.inventory.record_faulty_helper(faulty_helper.copied());
     }

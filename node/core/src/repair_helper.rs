@@ -103,7 +103,7 @@ pub(crate) async fn repair(
             Ok(Some(part)) => parts.push(part),
             Ok(None) => refused_positions.push(position),
             Err(fault) => {
-                tracing::error!(%fault, "an own fragment cannot be read");
+                tracing::error!(%fault, "failed to read a local fragment");
                 refused_positions.push(position);
             }
         }

@@ -160,7 +160,7 @@ fn sign_mark(member: &Arc<Member>, meta: &SnapshotMeta) -> bool {
     let (signer, claimed) = (&member.boot.signer, claim(meta));
     let statement = snapshots::statement(signer, &member.roster, &claimed);
     let Ok(signature) = member.boot.signing.sign(&statement) else {
-        tracing::error!("a snapshot cannot be signed");
+        tracing::error!("failed to sign a snapshot");
         return false;
     };
     let signed = v1::SnapshotSignature {

@@ -65,7 +65,7 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Consensus panicked.
-    #[error("agreement ended by a panic; the log says where. The node must be started again")]
+    #[error("agreement ended by a panic; see the log for the location. The node must be started again")]
     ConsensusPanicked,
     /// The roster is invalid.
     #[error(transparent)]
@@ -74,13 +74,13 @@ pub enum StartError {
     #[error(transparent)]
     Sharing(#[from] BadSharing),
     /// The store failed.
-    #[error("the store does not open: {0}")]
+    #[error("cannot open the store: {0}")]
     Store(#[from] StoreFault),
     /// The state in the store cannot be read.
     #[error("the state cannot be read: {0}")]
     State(#[from] symbolon_state::Fault),
     /// The audit log cannot be opened.
-    #[error("the audit log does not open: {0}")]
+    #[error("cannot open the audit log: {0}")]
     Audit(#[from] AuditFault),
     /// The archive directory for old audit entries cannot be opened.
     #[error("archive.folder: {0}")]
@@ -119,10 +119,10 @@ pub enum StartError {
     #[error("operators have replaced this node: disable its service, and destroy its disk and its HSM token")]
     Replaced,
     /// The HSM token failed to sign the boot statement.
-    #[error("the token does not sign the statement of this boot")]
+    #[error("the HSM token failed to sign the boot statement")]
     Sign,
     /// The operating system provides no randomness.
-    #[error("the operating system gives no randomness: {0}")]
+    #[error("cannot get random bytes from the operating system: {0}")]
     Randomness(String),
     /// The cluster could not be initialized at its first start.
     #[error("the cluster cannot be initialised: {0}")]
@@ -515,17 +515,17 @@ async fn handle_effects(
                 // The receiver lives as long as the node.
                 let _ = fragment_events.send(FragmentEvent::Dealt(AppliedDealing { index, secret, version }));
             }
-            Effect::Operators => tracing::info!("other operators are in force"),
+            Effect::Operators => tracing::info!("the set of operators has changed"),
             Effect::Confirmed => member.confirmed.notify_waiters(),
             Effect::FalseComplaint { node, index } => {
-                tracing::error!(node, index, "a node complained about a good fragment");
+                tracing::error!(node, index, "a node complained about a valid fragment");
             }
             Effect::Complained { version, .. } => {
-                tracing::warn!(version, "a dealing was complained about");
+                tracing::warn!(version, "a node complained about a dealing");
                 // If the invalid fragment is this node's, the other nodes can repair it.
                 member.inventory.request_recount();
             }
-            Effect::FeatureLevel { level } => tracing::info!(level, "the feature level rose"),
+            Effect::FeatureLevel { level } => tracing::info!(level, "the feature level was raised"),
             Effect::Booted { node, counter } => {
                 tracing::info!(node, counter, "a node booted");
                 member.cache_logged_boot(node);

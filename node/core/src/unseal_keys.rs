@@ -85,14 +85,14 @@ pub(crate) async fn catch_up(member: &Arc<Member>) {
         return;
     };
     let Ok(keys) = v1::UnsealKeys::decode(keys.clone()) else {
-        return tracing::warn!("another node sent unseal keys that do not parse");
+        return tracing::warn!("another node sent malformed unseal keys");
     };
     let agreed = count >= usize::from(member.roster.threshold);
     let operators = member.published.load().operators(&member.roster);
     let unseal = Arc::clone(&member.unseal);
     let adoption = tokio::task::spawn_blocking(move || unseal.adopt(&keys, &operators, agreed));
     match adoption.await {
-        Ok(Ok(())) => tracing::warn!("took over newer unseal keys from the other nodes"),
+        Ok(Ok(())) => tracing::warn!("adopted newer unseal keys from the other nodes"),
         Ok(Err(refusal)) => tracing::warn!(why = refusal.message, "the other nodes have newer unseal keys"),
         // The panic has been reported.
         Err(_) => {}

@@ -36,13 +36,13 @@ pub enum AuditFault {
     #[error(transparent)]
     Store(#[from] StoreFault),
     /// A leaf or a tile is missing.
-    #[error("the audit log has a gap at leaf {index}; its history was cut")]
+    #[error("the audit log has a gap at leaf {index}; its history was truncated")]
     Gap {
         /// The first leaf that is missing, or the first under a missing tile.
         index: u64,
     },
     /// The saved checkpoint belongs to a different history: an old disk was restored, or leaves were changed.
-    #[error("the audit log ends at {size}, but its last checkpoint covers {checkpoint} leaves with another root")]
+    #[error("the audit log ends at {size}, but its last checkpoint covers {checkpoint} leaves with a different root")]
     CheckpointContradicts {
         /// The number of leaves in the log.
         size: u64,

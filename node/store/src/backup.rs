@@ -33,7 +33,7 @@ pub enum BackupError {
         path: PathBuf,
     },
     /// The target exists. Nothing is ever overwritten.
-    #[error("{path} exists; give a path that does not")]
+    #[error("{path} already exists; choose a new path")]
     TargetExists {
         /// The path of the target.
         path: PathBuf,

@@ -246,7 +246,7 @@ fn aad(space: Space, key: &[u8], segment: u32) -> Vec<u8> {
 fn crypto_error() -> StoreFault {
     StoreFault::Io {
         operation: "sealing",
-        detail: "the cryptographic library refused".into(),
+        detail: "the cryptographic library returned an error".into(),
     }
 }
 

@@ -18,7 +18,7 @@ pub enum ExchangeError {
     #[error(transparent)]
     ReceiveFailed(ReadError),
     /// The response has more than this many bytes.
-    #[error("an answer of more than {0} bytes")]
+    #[error("the response is larger than {0} bytes")]
     TooLong(usize),
 }
 

@@ -314,6 +314,6 @@ async fn a_node_whose_agreement_ends_by_a_panic_ends_itself_and_the_others_serve
     };
     assert_eq!(status.code(), Some(1), "{}", run.logs());
     let log = log(&run, LIAR);
-    assert!(log.contains("agreement ended by a panic"), "{log}");
+    assert!(log.contains("the consensus task panicked"), "{log}");
     assert_eq!(run.read("prod/key", None).await.unwrap().value.expose(), b"x");
 }

@@ -55,12 +55,12 @@ async fn check_config_warns_if_the_address_differs_from_the_roster() {
         String::from_utf8(output.stderr).unwrap()
     };
     let before = check();
-    assert!(!before.contains("others look for"), "{before}");
+    assert!(!before.contains("the roster lists this node"), "{before}");
     let mut config: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
     let address = config.insert("address".to_owned(), "192.0.2.1:7600".into()).unwrap();
     std::fs::write(&path, config.to_string()).unwrap();
     let warnings = check();
-    let expected_warning = format!("others look for this node at {}", address.as_str().unwrap());
+    let expected_warning = format!("the roster lists this node at {}", address.as_str().unwrap());
     assert!(
         warnings.contains(&expected_warning) && warnings.contains("192.0.2.1:7600"),
         "{warnings}"

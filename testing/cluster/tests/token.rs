@@ -188,12 +188,12 @@ async fn a_token_that_signs_wrongly_seals_its_node_and_its_wrong_keys_are_refuse
     run.writer.put("prod/key", b"z", PutOptions::default()).await.unwrap();
     run.cluster.stop(node).await.unwrap();
     // The lying token wraps a key once more instead of unwrapping it, and the result does not open.
-    assert_start_fails(&mut run, node, "does not open with this token").await;
+    assert_start_fails(&mut run, node, "cannot decrypt the state key").await;
     // The token returns another key in place of K_token, E_0, E_0 when it is wrapped again, or the sealing seed.
     for (key_number, expected_reason) in [
-        (0, "does not open with this token"),
-        (1, "but another"),
-        (2, "does not open this wrapped secret"),
+        (0, "cannot decrypt the state key"),
+        (1, "returned the wrong key"),
+        (2, "cannot unwrap this secret"),
         (3, "not the one in the roster"),
     ] {
         shim.set(Some(TokenFault::Swaps(key_number))).unwrap();

@@ -155,7 +155,7 @@ impl Systemd {
             Err(error) => Err(error),
         };
         if result.is_ok() && self.is_user_instance {
-            say("note: a user's service runs only while that user is logged in, until: loginctl enable-linger");
+            say("note: a user service runs only while that user is logged in, unless you run: loginctl enable-linger");
         }
 
         // On failure, roll back to the previous files.
@@ -177,7 +177,7 @@ impl Systemd {
             error
                 .because(rollback.map_or_else(
                     |error| error.in_one_line(),
-                    |()| format!("{} is as it was before", path.display()),
+                    |()| format!("{} was restored", path.display()),
                 ))
                 .next(format!("see why: {journalctl} -u {unit}; then run this command again"))
         })
@@ -185,7 +185,7 @@ impl Systemd {
 }
 
 fn this_program() -> Result<PathBuf, Error> {
-    std::env::current_exe().map_err(|error| local(format!("this program's path: {error}")))
+    std::env::current_exe().map_err(|error| local(format!("cannot locate this executable: {error}")))
 }
 
 /// Returns the text of a service unit that runs this program with these arguments. `settings` are the first lines of

@@ -53,7 +53,7 @@ pub enum BadNeedle {
         bytes: usize,
     },
     /// The needle is all zeros, which occur everywhere.
-    #[error("the needle {name:?} is all zeros, which every file holds")]
+    #[error("the needle {name:?} is all zeros, which would match every file")]
     Zeros {
         /// The needle's name.
         name: String,

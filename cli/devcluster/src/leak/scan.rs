@@ -121,7 +121,7 @@ fn walk(path: &Path, except: &[PathBuf], needles: &Needles, depth: usize, report
     if depth > FOLDER_DEPTH_MAX {
         report.add_unreadable(
             location(),
-            io::Error::other(format!("more than {FOLDER_DEPTH_MAX} folders deep")),
+            io::Error::other(format!("more than {FOLDER_DEPTH_MAX} directories deep")),
         );
         return;
     }

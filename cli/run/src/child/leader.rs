@@ -23,7 +23,7 @@ pub(super) const SUBCOMMAND: &str = "__lead";
 
 /// Runs the command in a new session, whose terminal is standard output. Returns the command's exit code.
 pub(super) fn run_session_leader(command_line: &[OsString]) -> Result<u8, Error> {
-    supervise(command_line).map_err(|error| local(format!("the command's terminal: {error}")))
+    supervise(command_line).map_err(|error| local(format!("error on the command's terminal: {error}")))
 }
 
 fn supervise(command_line: &[OsString]) -> io::Result<u8> {

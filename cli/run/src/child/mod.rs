@@ -100,7 +100,7 @@ pub(crate) async fn run(
     filter: Option<Arc<dyn LineFilter>>,
     prepare: impl FnOnce(&mut Command),
 ) -> Result<u8, Error> {
-    let stream_error = |error: io::Error| local(format!("the command's streams: {error}"));
+    let stream_error = |error: io::Error| local(format!("cannot set up the command's streams: {error}"));
     // Begin before the command starts, so that no signal is lost.
     let received_signals = signals::watch(&[Signal::SIGWINCH, Signal::SIGCONT]).map_err(stream_error)?;
     // The filter applies even if there are no values to mask.
@@ -265,7 +265,7 @@ impl Streams {
             let result = result.map_err(|error| local(error.to_string()))?;
             let outcome = result
                 .map_err(|_| local("a thread that copied the command's output panicked"))?
-                .map_err(|error| local(format!("the command's output: {error}")))?;
+                .map_err(|error| local(format!("cannot copy the command's output: {error}")))?;
             has_masked |= outcome.has_masked;
             is_still_open |= outcome.is_still_open;
         }
@@ -273,7 +273,7 @@ impl Streams {
         if is_still_open {
             say(
                 "warning: the command has left processes running, whose output is lost; some exit at their next write. \
-                 With --no-mask they keep it",
+                 Use --no-mask to keep their output",
             );
         }
         if has_masked {

@@ -68,7 +68,7 @@ pub(crate) fn write_id_maps(args: &[OsString]) -> Result<u8, Error> {
         fs::write(proc_dir.join("uid_map"), users.as_encoded_bytes())?;
         fs::write(proc_dir.join("gid_map"), groups.as_encoded_bytes())
     };
-    write().map_err(|error: io::Error| local(format!("the ids of a new user namespace: {error}")))?;
+    write().map_err(|error: io::Error| local(format!("cannot map IDs in the new user namespace: {error}")))?;
     Ok(DONE)
 }
 

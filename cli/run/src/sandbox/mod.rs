@@ -59,7 +59,7 @@ pub(crate) struct Network {
 impl Isolation {
     /// Returns the arguments that start a command in this sandbox.
     pub(crate) fn launcher_args(&self) -> Result<[OsString; 3], Error> {
-        let text = serde_json::to_string(self).map_err(|error| local(format!("the paths to hide: {error}")))?;
+        let text = serde_json::to_string(self).map_err(|error| local(format!("invalid paths to hide: {error}")))?;
         Ok([SELF_EXE.into(), LAUNCH_SUBCOMMAND.into(), text.into()])
     }
 
@@ -113,11 +113,11 @@ pub(crate) fn launch(args: &[OsString]) -> Result<u8, Error> {
         let (cause, hint) = match (&isolation.writable, &isolation.network) {
             (Some(_), _) => (
                 "it cannot be sandboxed",
-                "leave out --lock; the command can then reach all hosts, sockets and files that you can",
+                "omit --lock; the command can then reach all hosts, sockets and files that you can",
             ),
             (None, Some(_)) => (
-                "it cannot get a network of its own",
-                "leave out --own-network; your other programs can then use the command's keys too",
+                "it cannot get its own network",
+                "omit --own-network; your other programs can then use the command's keys too",
             ),
             (None, None) => (
                 "symbolon's credentials cannot be hidden from it",

@@ -56,7 +56,7 @@ impl SocketFactory {
         let socket = sockets::receive(&self.0)?.pop();
         socket
             .map(TcpStream::from)
-            .ok_or_else(|| io::Error::other("the command's network is gone"))
+            .ok_or_else(|| io::Error::other("the command's network no longer exists"))
     }
 }
 
@@ -114,7 +114,7 @@ pub(super) fn set_up(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
 /// Creates a socket for each request on standard input. The process is detached from its parent, because the command
 /// must not find a child that it did not start.
 pub(crate) fn make_sockets(args: &[OsString]) -> Result<u8, Error> {
-    let socket_error = |error: io::Error| local(format!("sockets of the command's network: {error}"));
+    let socket_error = |error: io::Error| local(format!("cannot open sockets in the command's network: {error}"));
     if !args.is_empty() {
         let mut helper = Command::new(SELF_EXE);
         helper
@@ -148,7 +148,7 @@ fn send_netlink(netlink: &OwnedFd, message: &[u8]) -> io::Result<()> {
     match error.map(i32::from_ne_bytes) {
         Some(0) => Ok(()),
         Some(error) => Err(io::Error::from_raw_os_error(-error)),
-        None => Err(io::Error::other("the kernel did not answer about the network")),
+        None => Err(io::Error::other("the kernel did not respond to the network setup request")),
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) fn send(to: &UnixStream, sockets: &[BorrowedFd<'_>]) -> io::Result<()
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !control.push(SendAncillaryMessage::ScmRights(sockets)) {
-        return Err(io::Error::other(format!("at most {SOCKETS_MAX} sockets")));
+        return Err(io::Error::other(format!("at most {SOCKETS_MAX} sockets are allowed")));
     }
     sendmsg(to, &[IoSlice::new(b".")], &mut control, SendFlags::empty())?;
     Ok(())

@@ -71,7 +71,7 @@ impl ApprovalReview<'_> {
         let mut warnings = BTreeSet::new();
         if members.is_empty() {
             warnings.insert(format!(
-                "{group} has no person yet, beside this agent's owner: symbolon agent register FILE.pub --kind person --group {group}"
+                "{group} has no person other than this agent's owner yet: symbolon agent register FILE.pub --kind person --group {group}"
             ));
         }
         for path in self.scopes.iter().map(Scope::sample_path) {

@@ -111,7 +111,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
         None => agent_subject(allow, &client).await?,
     };
     let name = allow.file_name(&subject);
-    let current = while_waiting("asking for the current policies", client.policies()).await?;
+    let current = while_waiting("fetching the current policies", client.policies()).await?;
     let previous = current.sources.iter().find(|source| source.name.ends_with(&name));
     let previous = previous.map_or("", |source| source.text.as_str());
     let mut scopes = Vec::new();
@@ -126,7 +126,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     let mut warnings = approval_warnings(allow, &client, &subject, (&current, &name), &scopes).await?;
     if allow.if_approved_by.is_none() && previous.contains("context.approvals") {
         warnings.insert(
-            "so far this needed an approval, and now it needs none; add --if-approved-by to keep the requirement"
+            "this previously required an approval and no longer does; add --if-approved-by to keep the requirement"
                 .to_owned(),
         );
     }
@@ -143,7 +143,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     }
     policy_change.check_overwritable(GENERATED_HEADER)?;
 
-    let operators = while_waiting("asking for the operators", client.operators()).await?;
+    let operators = while_waiting("fetching operators", client.operators()).await?;
     let record = Record::new()
         .with("who", subject.identity.name)
         .with("policy", policy_change.paths())
@@ -175,7 +175,7 @@ async fn approval_warnings(
     (current, file): (&v1::PoliciesReply, &str),
     scopes: &[Scope],
 ) -> Result<BTreeSet<String>, Error> {
-    let principals = while_waiting("asking for principals", client.principals()).await?;
+    let principals = while_waiting("fetching principals", client.principals()).await?;
     let principals = principals.principals;
     // Jobs are not registered principals, and get no approvals.
     let Some(holder) = principals
@@ -313,7 +313,7 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, job_name: &
     let in_group = |(claim, value): &(String, String)| {
         cedar_string(&group_name(&issuer.name, claim, value, allow.also_by_outsiders))
     };
-    let (first, others) = identity.claims.split_first().ok_or_else(|| usage("no job is named"))?;
+    let (first, others) = identity.claims.split_first().ok_or_else(|| usage("no job specified"))?;
     let mut conditions = Vec::new();
     for other in others {
         conditions.push(format!("principal in Group::{}", in_group(other)?));
@@ -345,7 +345,7 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, job_name: &
     for claim in &allow.claims {
         let (claim, value) = claim
             .split_once('=')
-            .ok_or_else(|| usage("--claim is given as CLAIM=VALUE").next("--claim actor=octocat"))?;
+            .ok_or_else(|| usage("--claim expects CLAIM=VALUE").next("--claim actor=octocat"))?;
         let member = cedar_string(&format!("{claim}[{value}]"))?;
         let claim = cedar_string(claim)?;
         let value = cedar_string(value)?;

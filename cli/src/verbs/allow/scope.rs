@@ -45,8 +45,8 @@ impl Scope {
             return Ok(secret);
         }
 
-        let is_secret = lookup_outcome(while_waiting("looking at the path", client.metadata(path.as_str())).await)?;
-        let entries = lookup_outcome(while_waiting("looking at the folder", client.list(path.as_str(), "", 1)).await)?;
+        let is_secret = lookup_outcome(while_waiting("checking the path", client.metadata(path.as_str())).await)?;
+        let entries = lookup_outcome(while_waiting("checking the folder", client.list(path.as_str(), "", 1)).await)?;
         let is_secret = is_secret.map(|metadata| metadata.is_some());
         let is_folder = entries.map(|page| page.is_some_and(|page| !page.entries.is_empty()));
         match (is_secret, is_folder) {
@@ -74,7 +74,7 @@ impl Scope {
                 ));
                 Ok(folder)
             }
-            _ => Err(ambiguous_path_error(&path).because("you may not look at that path")),
+            _ => Err(ambiguous_path_error(&path).because("you are not allowed to inspect that path")),
         }
     }
 

@@ -68,7 +68,7 @@ pub(crate) async fn approve(args: &Approve, settings: &Settings) -> Result<u8, E
         .term
         .is_some_and(|term| !(5..=MINUTES_MAX * 60).contains(&term.as_secs()))
     {
-        return Err(usage("--for is between 5s and 24h").next("for longer, write a policy: symbolon allow"));
+        return Err(usage("--for must be between 5s and 24h").next("for longer, write a policy: symbolon allow"));
     }
     let mut permissions = Vec::new();
     for (action, path) in args
@@ -136,7 +136,7 @@ async fn decide(
     if is_approval && !settings.identity.as_deref().is_some_and(passphrase::is_protected) {
         return Err(
             usage("this identity has no passphrase, so every program on this machine could approve with it")
-                .next("give it one: symbolon identity passphrase. For daily work, keep a second identity"),
+                .next("set one: symbolon identity passphrase. For daily work, keep a second identity"),
         );
     }
     let own_id = client.identity().principal();
@@ -162,7 +162,7 @@ async fn decide(
             let question = format!("Approve this for {}?", humantime::format_duration(duration));
             confirmation::confirm(&question).map_err(|error| {
                 error.next(
-                    "the answer is the whole word yes; to approve without a question, name the agent and the paths",
+                    "type the full word yes; to approve without a prompt, name the agent and the paths",
                 )
             })?;
         }
@@ -214,7 +214,7 @@ async fn decide(
             })
             .collect();
         let summary = match withdrawn.is_empty() {
-            true => "there was nothing of yours to withdraw".to_owned(),
+            true => "you had nothing to withdraw".to_owned(),
             false => format!("withdrawn: {}", v1::Approved::in_words(&withdrawn)),
         };
         let remaining_note = if remaining.is_empty() {
@@ -230,7 +230,7 @@ async fn decide(
             ("refused", "may not")
         };
         say(&printable(&format!(
-            "{verdict}: {name} {may} {permissions} until {until} UTC, as far as policies ask for your approval"
+            "{verdict}: {name} {may} {permissions} until {until} UTC, where policies require your approval"
         )));
         let overlaps = |permission: &v1::Approved| {
             decision.what.iter().any(|decided_permission| {
@@ -271,7 +271,7 @@ async fn find_holder(client: &Client, name: &str) -> Result<v1::Holder, Error> {
                 .map(|holder| holder.name)
                 .collect::<Vec<_>>()
                 .join(" or ");
-            Err(usage(format!("{printable_name} may be {names}")).next("write the whole name"))
+            Err(usage(format!("{printable_name} could be {names}")).next("use the full name"))
         }
         _ => Err(
             Error::new(Code::NotFound, format!("nobody is registered as {printable_name}"))

@@ -24,7 +24,7 @@ const POLL_INTERVAL_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::fr
 /// next to the prompt.
 async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attempt>)>, Error> {
     let mut requests = BTreeMap::<_, Vec<_>>::new();
-    for attempt in while_waiting("asking for pending requests", client.attempts()).await? {
+    for attempt in while_waiting("fetching pending requests", client.attempts()).await? {
         requests
             .entry((
                 request_name(&attempt.holder, &attempt.action),
@@ -68,10 +68,10 @@ pub(super) async fn find_attempts(client: &Client, who: &str) -> Result<Vec<v1::
     attempts.truncate(APPROVED_MAX);
     match holder_count {
         1 => Ok(attempts),
-        0 => Err(Error::new(Code::NotFound, format!("no request {who} waits for you"))
+        0 => Err(Error::new(Code::NotFound, format!("no request {who} is waiting for you"))
             .because("somebody may have decided it already, and you do not see requests by your own agents or outside your folders")
             .next("symbolon approve; or name what it may do: symbolon approve AGENT PATH")),
-        _ => Err(usage(format!("{who} may mean several requests")).next("symbolon approve; then write the whole name")),
+        _ => Err(usage(format!("{who} matches several requests")).next("symbolon approve; then use the full name")),
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn find_attempts(client: &Client, who: &str) -> Result<Vec<v1::
 /// that the requester wrote.
 pub(super) fn describe_request(holder: &v1::Holder, attempts: &[v1::Attempt], now_ms: u64) -> String {
     let heading = format!(
-        "{}, of {}, asks since {} UTC to",
+        "{}, owned by {}, has been asking since {} UTC to",
         holder.name,
         holder.owner,
         format_short_time(first_attempt_ms(attempts), now_ms)
@@ -126,7 +126,7 @@ fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &
     let more_suffix = match attempts.len() {
         ..=1 => String::new(),
         count @ ..APPROVED_MAX => format!(" and {} more", count - 1),
-        _ => " and very many more".to_owned(),
+        _ => " and many more".to_owned(),
     };
     let ellipsis = if latest.purpose.chars().count() > PURPOSE_CHARS_MAX {
         "…"
@@ -148,10 +148,10 @@ pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Err
         .iter()
         .map(|(name, attempts)| request_record(name, attempts, client.now_ms(), settings))
         .collect();
-    settings.output.list(&records, "nobody waits for your approval")?;
+    settings.output.list(&records, "no requests are waiting for your approval")?;
     if let Some(last) = records.last().filter(|_| settings.output.is_human_readable()) {
         say(&format!(
-            "  next     symbolon approve {}   (shows all of it, and asks)",
+            "  next     symbolon approve {}   (shows the details and asks for confirmation)",
             last.text("request")
         ));
     }
@@ -194,7 +194,7 @@ pub(super) async fn follow(client: &Client, settings: &Settings) -> Result<(), E
 
 /// Prints the active approvals and refusals.
 pub(super) async fn list_active(client: &Client, settings: &Settings) -> Result<(), Error> {
-    let holders = while_waiting("asking for approvals", client.holders("")).await?;
+    let holders = while_waiting("fetching approvals", client.holders("")).await?;
     let approvals = holders
         .iter()
         .flat_map(|holder| holder.approvals.iter().map(move |approval| (holder, approval)));

@@ -110,7 +110,7 @@ pub(crate) async fn ceremony(verb: Ceremony, settings: &Settings) -> Result<u8, 
 /// Runs `ceremony init` or `ceremony rekey`: starts or joins the ceremony in a file.
 async fn make(create_keys: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
-    let operators = while_waiting("asking for the operators", client.operators()).await?;
+    let operators = while_waiting("fetching operators", client.operators()).await?;
     let lost_nodes = super::status::lost_nodes(&client.status().await);
     let unsealer = unsealer(settings).await?.without(&lost_nodes);
     let command = if is_rekey { "rekey" } else { "init" };
@@ -131,12 +131,12 @@ async fn make(create_keys: &CreateKeys, is_rekey: bool, settings: &Settings) -> 
             .is_some_and(|needed| needed != u32::from(keys.needed))
         {
             let message = format!("this ceremony is for {} of {}", keys.needed, keys.holders.len());
-            return Err(usage(message).next("leave out --needed, or begin another with another file"));
+            return Err(usage(message).next("omit --needed, or start a new ceremony with a different file"));
         }
         keys
     } else {
         check_new_file_name(&create_keys.file, &operators, &next)?;
-        let nodes = while_waiting("asking every node", unsealer.visit_all(None)).await;
+        let nodes = while_waiting("querying all nodes", unsealer.visit_all(None)).await;
         check_enough_unsealed(&nodes, usize::from(unsealer.roster().threshold))?;
         let generation = next_generation(&nodes, is_rekey, &create_keys.file)?;
         unsealer.propose(&operators, generation, create_keys.needed.unwrap_or(operators.needed))?
@@ -146,7 +146,7 @@ async fn make(create_keys: &CreateKeys, is_rekey: bool, settings: &Settings) -> 
     if is_interactive && has_yet_to_take_part(&keys, settings)? {
         show_holders(&keys, settings)?;
         let question = format!(
-            "\nWith these keys, any {} of these {} open every node of the cluster. Take part? Type yes to agree:",
+            "\nWith these keys, any {} of these {} can unseal every node of the cluster. Take part? Type yes to agree:",
             keys.needed,
             keys.holders.len()
         );
@@ -181,7 +181,7 @@ async fn make(create_keys: &CreateKeys, is_rekey: bool, settings: &Settings) -> 
         return Ok(DONE);
     }
 
-    let nodes = while_waiting("giving the keys to every node", unsealer.visit_all(Some(&keys))).await;
+    let nodes = while_waiting("sending the keys to all nodes", unsealer.visit_all(Some(&keys))).await;
     let exit_code = print_node_states(&unsealer, &nodes, settings)?;
     say(&describe_pending_tasks(&nodes));
     Ok(exit_code)
@@ -242,7 +242,7 @@ fn outdated_reason(keys: &Keys, operators: &Operators) -> Option<String> {
     let non_operator = keys.holders.iter().find(|holder| !operators.has(&holder.key));
     if let Some(holder) = non_operator {
         return Some(format!(
-            "{} is no operator of this cluster, or has another key there",
+            "{} is not an operator of this cluster, or has a different key there",
             holder.name
         ));
     }
@@ -274,13 +274,14 @@ fn check_enough_unsealed(nodes: &[NodeUnsealState], threshold: usize) -> Result<
         let cause = nodes.iter().find_map(|(_, result)| result.as_ref().err());
         let cause = cause.cloned().unwrap_or_else(|| usage("the nodes are sealed"));
         return Err(cause
-            .because(format!("{threshold} nodes must be open when keys are made"))
+            .because(format!("{threshold} nodes must be unsealed when keys are generated"))
             .next("start the others, and unseal them: symbolon ceremony unseal"));
     }
     if !unavailable.is_empty() {
         say(&format!(
-            "warning: node {} is not open: it takes over the new keys once it serves, and until then opens with the earlier ones alone. \
-             Operators who leave keep their identity files until `symbolon status` names no keys any more",
+            "warning: node {} is not unsealed: it adopts the new keys once it is serving, and until then only the \
+             earlier keys unseal it. Departing operators must keep their identity files until `symbolon status` no \
+             longer mentions any keys",
             unavailable.join(" and ")
         ));
     }
@@ -300,15 +301,15 @@ fn next_generation(nodes: &[NodeUnsealState], is_rekey: bool, path: &Path) -> Re
         .collect();
     if !token_only_nodes.is_empty() {
         return Err(usage(format!(
-            "opened by the token alone: node {}",
+            "unsealed by the HSM token alone: node {}",
             token_only_nodes.join(" and ")
         ))
-        .next("set unseal = \"quorum\" in its configuration and start it again, one node after the other"));
+        .next("set unseal = \"quorum\" in its configuration and restart it, one node at a time"));
     }
     let keys = || reachable().flat_map(|(_, node)| &node.keys);
     let path = path.display();
     match (keys().any(|node_keys| node_keys.opens), is_rekey) {
-        (true, false) => Err(usage("the nodes have unseal keys").next(format!("symbolon ceremony rekey {path}"))),
+        (true, false) => Err(usage("the nodes already have unseal keys").next(format!("symbolon ceremony rekey {path}"))),
         (false, true) => Err(usage("the nodes have no unseal keys yet").next(format!("symbolon ceremony init {path}"))),
         _ => Ok(keys()
             .map(|node_keys| node_keys.keys.generation)
@@ -366,7 +367,7 @@ async fn unseal(plain: bool, paper: bool, settings: &Settings) -> Result<u8, Err
     let keeps_waiting = !plain && settings.output.is_human_readable() && std::io::stdout().is_terminal();
     let mut last_summary = None;
     loop {
-        let mut nodes = while_waiting("asking every node", unsealer.visit_all(None)).await;
+        let mut nodes = while_waiting("querying all nodes", unsealer.visit_all(None)).await;
         if paper {
             // Only an unsealed node checks the identity, and such a node needs no share.
             let rejects_identity =
@@ -535,7 +536,7 @@ fn describe_pending_tasks(nodes: &[NodeUnsealState]) -> String {
             && newest_keys.confirmed.len() < newest_keys.keys.holders.len()
         {
             let unconfirmed_names = join_holder_names_except(&newest_keys.keys, &newest_keys.confirmed);
-            let task = "the earlier keys open it too, until these operators have run symbolon ceremony unseal";
+            let task = "the earlier keys can also unseal it, until these operators have run symbolon ceremony unseal";
             add_pending(*node, format!("{task}: {unconfirmed_names}"));
         }
     }

@@ -29,7 +29,7 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
         return Err(usage("a share can be shown only on a terminal").next("symbolon ceremony share show"));
     }
     let unsealer = unsealer(settings).await?;
-    let keys = newest_keys(&while_waiting("asking every node", unsealer.visit_all(None)).await)?;
+    let keys = newest_keys(&while_waiting("querying every node", unsealer.visit_all(None)).await)?;
     let share = unsealer
         .share(&keys)?
         .ok_or_else(|| no_share_error(&keys, unsealer.name(), false))?;
@@ -43,7 +43,7 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
     let code = Zeroizing::new(code.render::<Dense1x2>().build());
     write_all(&format!("{}\n\n{}\n", lines.join("\n"), code.as_str()))?;
     say(&format!(
-        "write the words down, and keep them as you keep the identity: any {} of {} such papers open every node\n\
+        "write the words down, and protect them like your identity: any {} of {} paper shares unseal every node\n\
          next: clear this terminal, then symbolon ceremony share check",
         keys.needed,
         keys.holders.len()
@@ -55,7 +55,7 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
 pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     let share = read_share()?;
     let unsealer = unsealer(settings).await?;
-    let keys = newest_keys(&while_waiting("asking every node", unsealer.visit_all(None)).await)?;
+    let keys = newest_keys(&while_waiting("querying every node", unsealer.visit_all(None)).await)?;
     let matching_holder = keys.find_share(&share).and_then(|share| keys.holder(share.place()));
     let holder = matching_holder.ok_or_else(unknown_share_error)?;
     let record = Record::new()
@@ -75,13 +75,13 @@ fn newest_keys(nodes: &[NodeUnsealState]) -> Result<Keys, Error> {
     match (newest_keys, nodes.iter().find_map(|(_, node)| node.as_ref().err())) {
         (Some(newest_keys), _) => Ok(newest_keys.keys.clone()),
         (None, Some(error)) => Err(error.clone()),
-        (None, None) => Err(usage("the nodes open by their tokens alone").next("symbolon ceremony init FILE")),
+        (None, None) => Err(usage("the nodes unseal with their HSM tokens alone").next("symbolon ceremony init FILE")),
     }
 }
 
 /// Returns the error for valid words that are not a share of the nodes' keys.
 fn unknown_share_error() -> Error {
-    usage("the words are right, and are no share of the keys that open the nodes now")
+    usage("the words are valid, but match no share of the nodes' current unseal keys")
         .because("they may belong to earlier keys, or to another cluster")
         .next("symbolon ceremony share show")
 }
@@ -90,17 +90,17 @@ fn unknown_share_error() -> Error {
 pub(super) fn no_share_error(keys: &Keys, name: &str, uses_paper: bool) -> Error {
     if uses_paper {
         return unknown_share_error()
-            .next("look for the paper of the newest keys; an operator who has the identity needs none");
+            .next("use the paper share of the newest keys; an operator who has their identity does not need it");
     }
     if keys.holders.iter().any(|holder| holder.name == name) {
-        return usage(format!("the nodes' unseal keys are of an earlier identity of {name}"))
-            .next("once the others have opened the nodes: symbolon ceremony rekey FILE, with all operators");
+        return usage(format!("the nodes' unseal keys belong to an earlier identity of {name}"))
+            .next("once the others have unsealed the nodes: symbolon ceremony rekey FILE, with all operators");
     }
     usage("this identity has no share of the nodes' unseal keys")
         .because(format!("the holders are {}", join_holder_names_except(keys, &[])))
         .next(
             "choose the identity of one of them with --identity; with a share on paper: symbolon ceremony unseal --paper\n\
-             an operator since then: once the nodes are open, symbolon ceremony rekey FILE, with all operators",
+             if you became an operator later: after unsealing, run symbolon ceremony rekey FILE, with all operators",
         )
 }
 
@@ -113,7 +113,7 @@ fn encode_as_words(share: &Secret<32>) -> Result<Zeroizing<String>, Error> {
 
 /// Reads the words of a share from the terminal without echoing them, or else from standard input.
 pub(super) fn read_share() -> Result<Secret<32>, Error> {
-    let read_error = |error: std::io::Error| local(format!("the words cannot be read: {error}"));
+    let read_error = |error: std::io::Error| local(format!("cannot read the words: {error}"));
     let mut text = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX as usize));
     if std::io::stdin().is_terminal() {
         say(&format!(
@@ -164,7 +164,7 @@ fn parse(text: &str) -> Result<Secret<32>, Error> {
                 .collect();
             let error = usage(format!("word {count} is not in the list"));
             return Err(match suggestions.is_empty() {
-                true => error.next("look at the paper again; each word has three to eight letters"),
+                true => error.next("check the paper copy; each word has three to eight letters"),
                 false => error.next(format!("it may be {}", suggestions.join(", or "))),
             });
         };
@@ -172,13 +172,13 @@ fn parse(text: &str) -> Result<Secret<32>, Error> {
         phrase.push(' ');
     }
     if count != SHARE_WORDS {
-        return Err(usage(format!("these are {count} words; a share has {SHARE_WORDS}"))
-            .next("type all of them, in their order"));
+        return Err(usage(format!("got {count} words, but a share has {SHARE_WORDS}"))
+            .next("type all of them, in order"));
     }
     let mnemonic = Mnemonic::parse_in_normalized(Language::English, phrase.trim_end());
     let mnemonic = mnemonic.map_err(|_| {
-        usage("the words do not fit together: one is another word of the list, or two have changed places")
-            .next("compare each with the paper")
+        usage("checksum mismatch: a word is wrong, or two words are swapped")
+            .next("compare each word with the paper copy")
     })?;
     let (bytes, length) = mnemonic.to_entropy_array();
     let bytes = Zeroizing::new(bytes);
@@ -246,7 +246,7 @@ mod tests {
             parse(&list.join(" "))
                 .unwrap_err()
                 .message
-                .contains("do not fit together")
+                .contains("checksum mismatch")
         );
     }
 }

@@ -57,7 +57,7 @@ fn resolve_identity(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), 
     {
         return Ok((endpoint(settings)?, GatewayIdentity::Joined(file.clone())));
     }
-    let next = "an operator makes one: symbolon database add … --gateway NAME";
+    let next = "ask an operator to create one: symbolon database add … --gateway NAME";
     let invitation = Invitation::parse(&join::read_invitation().map_err(|error| error.next(next))?)?;
     if !is_gateway(invitation.name()) {
         return Err(usage(format!(
@@ -139,7 +139,8 @@ pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, E
     if !systemd_is_running {
         let (name, command) = (&contact.name, shell_join(&gateway_arguments));
         say(&format!(
-            "{name} has joined, and does not serve yet: systemd does not run here\n  next     symbolon --context {name} {command}"
+            "{name} has joined, but is not serving yet: systemd is not running\n  \
+             next     symbolon --context {name} {command}"
         ));
         return Ok(DONE);
     }
@@ -181,7 +182,7 @@ pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, E
     say(&format!("{} serves {databases} at {}", contact.name, contact.url));
     if systemd.path(TIMER).exists() {
         say(&format!(
-            "  next     once gateways have all its rotations: {} disable --now {TIMER}",
+            "  next     once gateways run all of this timer's rotations: {} disable --now {TIMER}",
             systemd.command()
         ));
     }

@@ -60,7 +60,7 @@ fn parse_address(text: &str) -> Result<(String, Option<u16>), &'static str> {
         .ok()
         .filter(|_| !bare.contains(['/', '@', '?', '#']));
     let parsed = url.and_then(|url| Some((url.host_str()?.to_owned(), url.port())));
-    parsed.ok_or("write HOST or HOST:PORT, such as gw-1.acme.example:8200")
+    parsed.ok_or("expected HOST or HOST:PORT, such as gw-1.acme.example:8200")
 }
 
 impl AddressOptions {
@@ -127,7 +127,7 @@ pub(crate) async fn gateway(gateway: &Gateway, settings: &Settings) -> Result<u8
     .await;
     Err(match error.code {
         Code::Denied => error.next(
-            "an operator gives a gateway its identity and its permissions: symbolon database add … --gateway NAME",
+            "ask an operator to register the gateway and grant its permissions: symbolon database add … --gateway NAME",
         ),
         _ => error,
     })

@@ -43,7 +43,7 @@ pub(crate) struct GatewayPolicyOptions {
 pub(in crate::verbs) fn parse_name(text: &str) -> Result<String, String> {
     match Path::parse(text) {
         Ok(_) if !text.contains('/') => Ok(text.to_owned()),
-        _ => Err("a gateway's name has lowercase letters, digits, - and _, such as gw-1".to_owned()),
+        _ => Err("a gateway name may contain only lowercase letters, digits, - and _, such as gw-1".to_owned()),
     }
 }
 
@@ -68,7 +68,7 @@ impl GatewayPolicyOptions {
         change: impl Fn(&mut GatewayPolicy),
         settings: &Settings,
     ) -> Result<Plan<'_>, Error> {
-        let current = match while_waiting("asking for the policies", client.policies()).await {
+        let current = match while_waiting("fetching policies", client.policies()).await {
             // Only operators manage gateways.
             Err(error) if error.code == Code::Denied && gateway_name.is_none() => v1::PoliciesReply::default(),
             current => current?,
@@ -116,7 +116,7 @@ impl GatewayPolicyOptions {
             });
         }
 
-        let operators = while_waiting("asking for the operators", client.operators()).await?;
+        let operators = while_waiting("fetching operators", client.operators()).await?;
         if let Some(policy_change) = &policy_change {
             policy_change.check_overwritable(POLICY_HEADER)?;
             self.saving.check(operators.policy_signatures)?;
@@ -137,7 +137,7 @@ impl GatewayPolicyOptions {
 /// Returns whether a gateway is registered. Fails if the name belongs to another kind of principal, or its invitation
 /// has expired.
 async fn is_registered(client: &Client, gateway: &str) -> Result<bool, Error> {
-    let principals = while_waiting("asking for principals", client.principals())
+    let principals = while_waiting("fetching principals", client.principals())
         .await?
         .principals;
     let Some(principal) = principals.iter().find(|principal| principal.name == gateway) else {
@@ -150,7 +150,7 @@ async fn is_registered(client: &Client, gateway: &str) -> Result<bool, Error> {
         }
         0 => {}
         until_ms if until_ms > client.now_ms() => say(&format!(
-            "note: {gateway} has not used its invitation yet. For another one: {reinvite_command}"
+            "note: {gateway} has not used its invitation yet. To get a new one: {reinvite_command}"
         )),
         _ => return Err(usage(format!("the invitation of {gateway} expired unused")).next(reinvite_command)),
     }

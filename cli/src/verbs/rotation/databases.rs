@@ -87,7 +87,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let (address, admin) = Address::parse(&add.url).map_err(from_account_error)?;
     let path = secret_path(&format!("{DATABASES_FOLDER}/{}", add.name))?;
     if add.gateway.is_some() && add.name.contains('/') {
-        return Err(usage("the name of a gateway's database has no /").next("choose a name such as main"));
+        return Err(usage("the name of a gateway's database must not contain /").next("choose a name such as main"));
     }
 
     let cluster = ClusterRecords::new(connect_without_deadline(settings).await?);
@@ -126,7 +126,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     server.lock(&admin).await.map_err(from_account_error)?;
     for replica in &replicas {
         let connection = while_waiting("logging in", log_in(replica, &admin, &password)).await;
-        connection.map_err(|error| from_account_error(error).because("it copies the server that you add"))?;
+        connection.map_err(|error| from_account_error(error).because("it is a replica of the server that you are adding"))?;
     }
 
     // Reuse the existing account, if there is one, so that none is left behind.
@@ -186,14 +186,14 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
         }
         Ok(accounts)
     };
-    let accounts = while_waiting("making an account", setup)
+    let accounts = while_waiting("creating an account", setup)
         .await
         .map_err(from_account_error)?;
     (record.password, record.next) = (new_password, None);
     write_database_record(&cluster, &path, &record, None).await?;
 
     if accounts.is_empty() {
-        say("warning: it may change no account yet; run this again once there is one");
+        say("warning: there is no account that it may change yet; run this again once there is one");
     }
     let result = Record::new()
         .with("name", add.name.as_str())
@@ -285,7 +285,7 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
     }
     settings
         .output
-        .list(&database_records, "no database yet: symbolon database add")?;
+        .list(&database_records, "no databases yet: symbolon database add")?;
     Ok(DONE)
 }
 
@@ -313,10 +313,10 @@ async fn remove(name: &str, signed: &GatewayPolicyOptions, settings: &Settings) 
     drop_remaining_accounts(&cluster, name, &database).await?;
     cluster.client.destroy(path.as_str(), &[]).await?;
     let (_, next) = plan.apply(&cluster.client, Record::new()).await?;
-    say(&format!("{name} is removed; its account stays on the server"));
+    say(&format!("removed database {name}; its account remains on the server"));
     say_next(&next);
     say(&format!(
-        "  next     let its admin lock {}; dropping it may revoke permissions from the accounts that it created",
+        "  next     have its admin lock {}; dropping it may revoke permissions from the accounts that it created",
         database.user
     ));
     Ok(DONE)

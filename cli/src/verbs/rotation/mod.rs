@@ -147,7 +147,7 @@ pub(crate) async fn rotations(verb: &Rotations, settings: &Settings) -> Result<u
 async fn add_rotation(args: &Add, settings: &Settings) -> Result<u8, Error> {
     if args.every < INTERVAL_MIN {
         return Err(usage(
-            "--every is at least an hour: programs need time to pick up the new credentials",
+            "--every must be at least an hour: programs need time to pick up the new credentials",
         ));
     }
     let path = secret_path(&args.path)?;
@@ -300,7 +300,7 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
         .collect();
     settings
         .output
-        .list(&records, "nothing rotates yet: symbolon rotation add")?;
+        .list(&records, "no rotations are configured: symbolon rotation add")?;
     Ok(DONE)
 }
 
@@ -316,11 +316,11 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
     let report_step = |step| {
         say(match step {
             Step::Recorded => "made     a new password",
-            Step::Changed => "changed  it where it counts",
+            Step::Changed => "changed  the password on the server",
             Step::Verified => "tried    it: it logs in",
             Step::Published => "put      it into the secret",
             Step::Revoked => "ended    the old login, with its sessions",
-            Step::Waiting => "waits    another process may be at work on it, or has just been killed",
+            Step::Waiting => "waits    another process may be working on it, or has just been killed",
         });
     };
     if leaked && let Err(error) = record_leak(&cluster, &path).await {

@@ -56,7 +56,7 @@ impl FromStr for Id {
         match text.len() == ID_LENGTH && text.bytes().all(|letter| ID_ALPHABET.contains(&letter)) {
             true => Ok(Self(text.to_owned())),
             false => Err(AccountError::new(
-                "the name of a lease has ten letters and digits",
+                "a lease name must consist of ten letters and digits",
                 "symbolon lease list",
             )),
         }

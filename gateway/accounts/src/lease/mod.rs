@@ -266,7 +266,7 @@ impl LeaseSession {
         let message = format!("sessions of lease {id} on {} could not be terminated", self.address);
         Err(AccountError::new(
             message,
-            "the server may be rolling back their work; the gateway tries again",
+            "the server may be rolling back their work; the gateway will retry",
         ))
     }
 
@@ -352,7 +352,7 @@ fn require_held(account: Option<Account>, id: &Id, holder: &Holder) -> Result<Ac
         .filter(|account| account.remaining_s() > 0)
         .ok_or_else(|| AccountError {
             category: ErrorCategory::LeaseOver,
-            ..AccountError::new(format!("lease {id} is over"), "start the program again")
+            ..AccountError::new(format!("lease {id} has ended"), "start the program again")
         })?;
     check_holder(&account, holder)?;
     Ok(account)
@@ -364,7 +364,7 @@ fn check_holder(account: &Account, holder: &Holder) -> Result<(), AccountError> 
         false => Err(AccountError {
             category: ErrorCategory::LeaseOver,
             ..AccountError::new(
-                format!("lease {} has another holder or role", account.id),
+                format!("lease {} has a different holder or role", account.id),
                 "symbolon lease list",
             )
         }),

@@ -45,8 +45,8 @@ impl Setup for Mysql {
         match self.query_column(query).await?.is_empty() {
             false => Ok(()),
             true => Err(AccountError::new(
-                format!("{} may not let others create accounts on {}", self.user, self.address),
-                "use another admin, who has CREATE USER ON *.* WITH GRANT OPTION",
+                format!("{} cannot grant the privilege to create accounts on {}", self.user, self.address),
+                "use an admin that has CREATE USER ON *.* WITH GRANT OPTION",
             )),
         }
     }
@@ -121,14 +121,14 @@ impl Setup for Mysql {
             let message = format!("{} has no account {account}", self.address);
             return Err(AccountError::new(
                 message,
-                "check the user in the secret; or, if somebody has dropped the account, recreate it",
+                "check the user in the secret; or, if the account was dropped, recreate it",
             ));
         }
         if let Some((_, plugin)) = hosts
             .iter()
             .find(|(_, plugin)| !SUPPORTED_PLUGINS.contains(&plugin.as_str()))
         {
-            let message = format!("{account} logs in by {plugin}, whose passwords cannot be changed here");
+            let message = format!("{account} authenticates with {plugin}, whose passwords cannot be changed here");
             return Err(AccountError::new(
                 message,
                 "give the program an account with an ordinary password",
@@ -143,16 +143,16 @@ impl Setup for Mysql {
             "SELECT User FROM mysql.global_priv WHERE User = {} AND JSON_EXISTS(Priv, '$.auth_or')",
             quote_literal(account)
         );
-        let next = "give the program an account of its own, with one password";
+        let next = "give the program its own account, with a single password";
         if !["0", "1"].contains(&self.query_text(&password_count_query).await?.as_str()) {
             return Err(AccountError::new(
-                format!("{account} has another password for each host, and a change would end all but one"),
+                format!("{account} has a different password per host, and rotation would keep only one"),
                 next,
             ));
         }
         if self.is_mariadb && !self.query_column(&other_methods_query).await?.is_empty() {
             return Err(AccountError::new(
-                format!("{account} logs in without its password, too, which a change would end"),
+                format!("{account} can also log in without its password, which rotation would disable"),
                 next,
             ));
         }
@@ -307,14 +307,14 @@ impl Mysql {
         let owner_hosts = self.hosts(owner).await?;
         let alternate_hosts = self.hosts(alternate).await?;
         let Some((existing_host, _)) = alternate_hosts.first() else {
-            let message = format!("{} lacks the account {alternate}", self.address);
+            let message = format!("{} is missing the account {alternate}", self.address);
             return Err(AccountError::new(
                 message,
-                "the same symbolon rotation add recreates it",
+                "run the same symbolon rotation add again to recreate it",
             ));
         };
         if owner_hosts.is_empty() {
-            let message = format!("{} lacks the account {owner}", self.address);
+            let message = format!("{} is missing the account {owner}", self.address);
             return Err(AccountError::new(
                 message,
                 format!("as an admin: recreate it with the privileges of {alternate}"),

@@ -302,7 +302,7 @@ impl Mysql {
             .collect();
         let missing_error = || {
             AccountError::new(
-                format!("{} lacks the account {}", self.address, account.name),
+                format!("{} is missing the account {}", self.address, account.name),
                 "symbolon lease list",
             )
         };

@@ -77,8 +77,8 @@ impl Mysql {
             }
             Some(code) if NO_SESSION_CODES.contains(&code) => AccountError {
                 category: ErrorCategory::Session,
-                message: format!("{address} accepts the password of {user}, but opens no session"),
-                next_step: "give the account more sessions, or permission to use the database".to_owned(),
+                message: format!("{address} accepted the password of {user}, but did not open a session"),
+                next_step: "raise the account's connection limit, or grant it access to the database".to_owned(),
                 ..to_account_error(address, user, &error)
             },
             _ => to_account_error(address, user, &error),
@@ -220,7 +220,7 @@ impl Server for Mysql {
         }
         if changes.is_empty() {
             return Err(AccountError::new(
-                format!("{} lacks the account {account}", self.address),
+                format!("{} is missing the account {account}", self.address),
                 "as an admin: recreate it with the privileges of the other account",
             ));
         }
@@ -319,37 +319,37 @@ fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> Accou
     let Some(code) = error_code(error) else {
         let next = match reason.as_str() {
             reason if reason.contains("does not support TLS") => {
-                "let the server encrypt (ssl_cert, ssl_key); if the network protects the connection, add ?ssl-mode=disabled to the address"
+                "enable TLS on the server (ssl_cert, ssl_key); if the network protects the connection, add ?ssl-mode=disabled to the address"
             }
             reason if reason.contains("certificate") => return AccountError::untrusted_certificate(address, reason),
-            _ => "check host and port, and whether the server listens there",
+            _ => "check the host and port, and that the server is listening",
         };
         return AccountError::unreachable(address, reason, next);
     };
     let (message, next, category) = match code {
         1049 => (
-            format!("{address}: there is no such database"),
-            "check the end of the address: mysql://ADMIN@HOST/DATABASE",
+            format!("{address}: the database does not exist"),
+            "check the database name in the address: mysql://ADMIN@HOST/DATABASE",
             ErrorCategory::Other,
         ),
         1129 | 1130 => (
-            format!("{address} does not let {user} in from here"),
-            "the hosts of its account say from where it may log in",
+            format!("{address} does not allow {user} to connect from this host"),
+            "check which hosts the account may log in from",
             ErrorCategory::Other,
         ),
         code if PERMISSION_DENIED_CODES.contains(&code) => (
-            format!("{user} may not do that on {address}"),
-            "as an admin who may: run the same symbolon database add again",
+            format!("{user} lacks the required privileges on {address}"),
+            "as an admin with these privileges: run the same symbolon database add again",
             ErrorCategory::PermissionDenied,
         ),
         _ if reason.contains("GET_LOCK") => (
-            format!("{address} allows no locks, which keep two changes of a password apart"),
-            "on Percona XtraDB Cluster: SET GLOBAL pxc_strict_mode = PERMISSIVE; or let a program of yours change passwords: symbolon rotation add --help",
+            format!("{address} does not allow the locks that prevent concurrent password changes"),
+            "on Percona XtraDB Cluster: SET GLOBAL pxc_strict_mode = PERMISSIVE; or rotate with your own program: symbolon rotation add --help",
             ErrorCategory::Other,
         ),
         1290 if reason.contains("strict") => (
             format!("{address} validates passwords, and so rejects a password hash"),
-            "SET GLOBAL strict_password_validation = OFF; only the hash is sent, because the server's logs show what it gets",
+            "SET GLOBAL strict_password_validation = OFF; only the hash is sent, because the server's logs record the statements",
             ErrorCategory::Other,
         ),
         code if OBJECT_DROPPED_CODES.contains(&code) => (
@@ -359,11 +359,11 @@ fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> Accou
         ),
         // The password is too weak, or was used before: an interrupted call may have set it already.
         1819 | 3638 => (
-            format!("{address} refuses the new password"),
+            format!("{address} rejected the new password"),
             "see the reason",
             ErrorCategory::NewPassword,
         ),
-        _ => (format!("{address} refuses"), "see the reason", ErrorCategory::Other),
+        _ => (format!("{address} rejected the request"), "see the reason", ErrorCategory::Other),
     };
     AccountError {
         category,

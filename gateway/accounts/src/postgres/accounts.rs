@@ -67,12 +67,12 @@ impl Setup for Postgres {
         let row = row.ok_or_else(|| {
             AccountError::new(
                 format!("{} has no account {account}", self.address),
-                "check the user in the secret; or, if somebody has dropped the account, recreate it",
+                "check the user in the secret; or, if the account was dropped, recreate it",
             )
         })?;
         if !row.get::<_, bool>(0) && row.get(2) {
             let message = format!(
-                "{account} may replicate, or read past row security, and only superusers can change its password"
+                "{account} has REPLICATION or BYPASSRLS, so only superusers can change its password"
             );
             return Err(AccountError::new(message, "give the program an ordinary account"));
         }
@@ -104,7 +104,7 @@ impl Setup for Postgres {
     async fn create_alternate(&mut self, owner: &str, alternate: &str) -> Result<Option<Password>, AccountError> {
         if alternate.len() > NAME_MAX {
             let message =
-                format!("{owner} takes turns with {alternate}, and names have at most {NAME_MAX} bytes on PostgreSQL");
+                format!("{owner} alternates with {alternate}, but PostgreSQL limits names to {NAME_MAX} bytes");
             return Err(AccountError::new(
                 message,
                 "give the program an account with a shorter name",

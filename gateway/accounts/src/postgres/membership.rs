@@ -102,7 +102,7 @@ impl Postgres {
         };
         session.run(&format!("REVOKE {role} FROM {manager}")).await?;
         Err(login_error.because(format!(
-            "this happens once {} is a member of {account}, so it has left again",
+            "this happens once {} is a member of {account}, so the membership was revoked",
             self.user
         )))
     }

@@ -78,9 +78,9 @@ impl Postgres {
             match (to_account_error(address, user, &error), password_accepted) {
                 (converted, true) => AccountError {
                     category: ErrorCategory::Session,
-                    message: format!("{address} accepts the password of {user}, but opens no session"),
+                    message: format!("{address} accepted the password of {user}, but did not open a session"),
                     next_step: match error.code() == Some(&SqlState::TOO_MANY_CONNECTIONS) {
-                        true => "give it more sessions: ALTER ROLE … CONNECTION LIMIT",
+                        true => "raise its connection limit: ALTER ROLE … CONNECTION LIMIT",
                         false => "GRANT CONNECT ON DATABASE … to it, or to the account whose privileges it has",
                     }
                     .to_owned(),
@@ -278,10 +278,10 @@ fn to_account_error(address: &Address, user: &str, error: &tokio_postgres::Error
         let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
         let next = match reason.as_str() {
             reason if reason.contains("does not support TLS") => {
-                "switch on `ssl` in postgresql.conf; if the network protects the connection, add ?sslmode=disable to the address"
+                "enable `ssl` in postgresql.conf; if the network protects the connection, add ?sslmode=disable to the address"
             }
             reason if reason.contains("certificate") => return AccountError::untrusted_certificate(address, reason),
-            _ => "check host and port, and whether the server listens there",
+            _ => "check the host and port, and that the server is listening",
         };
         return AccountError::unreachable(address, reason, next);
     };
@@ -293,26 +293,26 @@ fn to_account_error(address: &Address, user: &str, error: &tokio_postgres::Error
             return AccountError::locked(address, user, &format!("ALTER ROLE {user} LOGIN")).because(db_error.message());
         }
         code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION => (
-            format!("{host_and_port} does not let {user} in"),
-            "pg_hba.conf on the server says who may log in from where; `+ACCOUNT` there also lets in the accounts with its privileges".to_owned(),
+            format!("{host_and_port} does not allow {user} to connect"),
+            "pg_hba.conf on the server controls who may log in from where; `+ACCOUNT` also matches the accounts with its privileges".to_owned(),
         ),
         code if *code == SqlState::INVALID_CATALOG_NAME => (
             format!("{host_and_port} has no database {}", address.name),
-            "check the end of the address: postgres://ADMIN@HOST/DATABASE".to_owned(),
+            "check the database name in the address: postgres://ADMIN@HOST/DATABASE".to_owned(),
         ),
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE && db_error.file() == Some("guc.c") => (
             format!("{user} may not copy a setting of that account on {host_and_port}"),
             format!("as a superuser: GRANT SET ON PARAMETER … TO {user}"),
         ),
         code if *code == SqlState::INSUFFICIENT_PRIVILEGE => (
-            format!("{user} may not do that on {host_and_port}"),
-            "use an account that may create others: ALTER ROLE … CREATEROLE".to_owned(),
+            format!("{user} lacks the required privileges on {host_and_port}"),
+            "use an account that can create roles: ALTER ROLE … CREATEROLE".to_owned(),
         ),
         code if *code == SqlState::UNDEFINED_OBJECT => (
-            format!("{host_and_port} lacks an account"),
-            "the same symbolon rotation add recreates it".to_owned(),
+            format!("{host_and_port} is missing an account"),
+            "run the same symbolon rotation add again to recreate it".to_owned(),
         ),
-        _ => (format!("{host_and_port} refuses"), "see the reason".to_owned()),
+        _ => (format!("{host_and_port} rejected the request"), "see the reason".to_owned()),
     };
     let detail = db_error.detail().and_then(|detail| detail.lines().next());
     detail.into_iter().fold(

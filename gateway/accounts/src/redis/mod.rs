@@ -56,7 +56,7 @@ impl Redis {
         let unreachable = |reason: String| {
             let next = match reason.contains("certificate") {
                 true => "set SSL_CERT_FILE to the file of its certificate authority",
-                false => "check host and port, and whether the server listens there: encrypted for rediss://, else not",
+                false => "check the host and port, and that the server is listening (with TLS only for rediss://)",
             };
             AccountError::unreachable(address, reason, next)
         };
@@ -128,8 +128,8 @@ impl Redis {
             false => self.query(cmd("CONFIG").arg("REWRITE")).await,
         };
         result.map_err(|error| AccountError {
-            message: format!("{} would have the old passwords again after a restart", self.address),
-            next_step: "let it keep accounts in a file: `aclfile /etc/redis/users.acl` in redis.conf".to_owned(),
+            message: format!("{} would revert to the old passwords after a restart", self.address),
+            next_step: "store its accounts in a file: `aclfile /etc/redis/users.acl` in redis.conf".to_owned(),
             ..error
         })
     }
@@ -166,12 +166,12 @@ impl Redis {
                 sessions.push(
                     session.map_err(|error| match error.is_login_failure() {
                         true => AccountError::new(
-                            format!("{replica} copies {}, and does not know {}", self.address, self.user),
+                            format!("{replica} replicates {}, but has no account {}", self.address, self.user),
                             "run the same symbolon database add again",
                         ),
                         false => AccountError {
                             next_step:
-                                "let replicas announce an address at which they are reached: replica-announce-ip"
+                                "configure replicas to announce a reachable address: replica-announce-ip"
                                     .to_owned(),
                             ..error
                         },
@@ -275,10 +275,10 @@ impl Server for Redis {
     async fn sync_alternate(&mut self, owner: &str, alternate: &str) -> Result<(), AccountError> {
         let mut accounts = self.accounts().await?;
         let (Some(owner_rules), Some(current_rules)) = (accounts.remove(owner), accounts.remove(alternate)) else {
-            let message = format!("{} lacks an account: {owner} or {alternate}", self.address);
+            let message = format!("{} is missing an account: {owner} or {alternate}", self.address);
             return Err(AccountError::new(
                 message,
-                "the same symbolon rotation add recreates it",
+                "run the same symbolon rotation add again to recreate it",
             ));
         };
         let wanted = self.alternate_account_rules(
@@ -361,12 +361,12 @@ impl Setup for Redis {
         };
         if info.get("cluster_enabled").is_some_and(|enabled| enabled == "1") {
             let message = format!(
-                "{} is part of a Redis Cluster, on which passwords do not rotate yet",
+                "{} is part of a Redis Cluster, where password rotation is not supported yet",
                 self.address
             );
             return Err(AccountError::new(
                 message,
-                "let a program of yours change them: symbolon rotation add --help",
+                "rotate with your own program: symbolon rotation add --help",
             ));
         }
         match version.split('.').next().and_then(|number| number.parse().ok()) {
@@ -397,15 +397,15 @@ impl Setup for Redis {
     }
 
     async fn ensure_can_change(&mut self, account: &str) -> Result<(), AccountError> {
-        let next = "check the user in the secret; or, if somebody has dropped the account, recreate it";
+        let next = "check the user in the secret; or, if the account was dropped, recreate it";
         match self.rules(account).await? {
             None => Err(AccountError::new(
                 format!("{} has no account {account}", self.address),
                 next,
             )),
             Some(rules) if rules.iter().any(|rule| rule == "nopass") => Err(AccountError::new(
-                format!("anybody may be {account} on {}, with any password", self.address),
-                format!("give it the one that programs use: ACL SETUSER {account} resetpass >PASSWORD"),
+                format!("anyone can log in as {account} on {}, with any password", self.address),
+                format!("set the password that programs use: ACL SETUSER {account} resetpass >PASSWORD"),
             )),
             Some(_) => {
                 let mut clients = self.clients().await?;
@@ -423,12 +423,12 @@ impl Setup for Redis {
                     return Ok(());
                 };
                 let message = format!(
-                    "{dependents} of {} log in as {account}, and would not learn of the new password",
+                    "{dependents} of {} log in as {account}, and would not get the new password",
                     self.address
                 );
                 Err(AccountError::new(
                     message,
-                    format!("give them an account of their own: {settings}"),
+                    format!("give them their own account: {settings}"),
                 ))
             }
         }
@@ -519,10 +519,10 @@ fn to_account_error(address: &Address, user: &str, error: &RedisError) -> Accoun
     match error.code() {
         _ if error.kind() == ErrorKind::AuthenticationFailed => AccountError::login_rejected(address, user),
         Some("NOPERM") => AccountError::new(
-            format!("{user} may not do that on {address}"),
-            "use an account that may change others: +acl +config|get +config|rewrite +client +info",
+            format!("{user} lacks the required permissions on {address}"),
+            "use an account that can manage users: +acl +config|get +config|rewrite +client +info",
         )
         .because(reason),
-        _ => AccountError::new(format!("{address} refuses"), "see the reason").because(reason),
+        _ => AccountError::new(format!("{address} rejected the request"), "see the reason").because(reason),
     }
 }

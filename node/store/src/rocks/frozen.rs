@@ -49,7 +49,7 @@ impl Drop for FrozenDatabase {
             && let Err(fault) = remove(&self.path)
         {
             // Removal is retried when the store opens, or when it freezes a state at this index again.
-            tracing::warn!(%fault, "a kept state could not be removed");
+            tracing::warn!(%fault, "failed to remove a saved state");
         }
     }
 }
@@ -59,13 +59,13 @@ impl Drop for FrozenDatabase {
 fn remove(path: &Path) -> Result<(), StoreFault> {
     let partial_path = path.with_extension(PARTIAL_EXTENSION);
     if partial_path.exists() {
-        std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing a kept state"))?;
+        std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing a saved state"))?;
     }
-    std::fs::rename(path, &partial_path).map_err(filesystem_error("removing a kept state"))?;
+    std::fs::rename(path, &partial_path).map_err(filesystem_error("removing a saved state"))?;
     if let Some(directory) = path.parent() {
         sync_directory(directory)?;
     }
-    std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing a kept state"))
+    std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing a saved state"))
 }
 
 /// Returns whether `path` names an incomplete checkpoint directory. This includes the temporary directories of RocksDB,
@@ -82,7 +82,7 @@ fn open(path: PathBuf) -> Result<Arc<FrozenDatabase>, StoreFault> {
     // RocksDB need not log that it opens a frozen copy.
     options.set_log_level(rocksdb::LogLevel::Fatal);
     let db = DB::open_cf_descriptors_read_only(&options, &path, family_descriptors(FROZEN_CACHE_BYTES), false)
-        .map_err(rocksdb_error("opening a kept state"))?;
+        .map_err(rocksdb_error("opening a saved state"))?;
     Ok(Arc::new(FrozenDatabase {
         db: db.into(),
         path,
@@ -106,7 +106,7 @@ impl FrozenDatabases {
                     states.insert(index, open(path)?);
                 }
                 None if is_partial(&path) => {
-                    std::fs::remove_dir_all(&path).map_err(filesystem_error("removing an unfinished kept state"))?;
+                    std::fs::remove_dir_all(&path).map_err(filesystem_error("removing an incomplete saved state"))?;
                 }
                 None => {}
             }
@@ -128,12 +128,12 @@ impl FrozenDatabases {
             remove(&path)?;
         }
         if partial_path.exists() {
-            std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing an unfinished kept state"))?;
+            std::fs::remove_dir_all(&partial_path).map_err(filesystem_error("removing an incomplete saved state"))?;
         }
         Checkpoint::new(db)
             .and_then(|checkpoint| checkpoint.create_checkpoint(&partial_path))
-            .map_err(rocksdb_error("keeping a state"))?;
-        std::fs::rename(&partial_path, &path).map_err(filesystem_error("keeping a state"))?;
+            .map_err(rocksdb_error("saving a state"))?;
+        std::fs::rename(&partial_path, &path).map_err(filesystem_error("saving a state"))?;
         sync_directory(&self.directory)?;
         let frozen = open(path)?;
         states.insert(index, Arc::clone(&frozen));

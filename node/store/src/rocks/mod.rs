@@ -130,7 +130,7 @@ pub(crate) fn add_to_batch(batch: &mut WriteBatch, db: &DB, ops: &[Op]) -> Resul
 /// Returns one of RocksDB's size properties for a space, in bytes.
 fn size_property(db: &DB, space: Space, name: &CStr) -> Result<u64, StoreFault> {
     let size = db.property_int_value_cf(family(db, space)?, name);
-    Ok(size.map_err(rocksdb_error("asking for sizes"))?.unwrap_or(0))
+    Ok(size.map_err(rocksdb_error("querying sizes"))?.unwrap_or(0))
 }
 
 /// Adds the memory that one database uses to `usage`.
@@ -270,7 +270,7 @@ impl Read for RocksEngine {
 /// [`StoreFault::Io`].
 pub fn free_bytes(path: &Path) -> Result<u64, StoreFault> {
     let stat = nix::sys::statvfs::statvfs(path).map_err(|errno| StoreFault::Io {
-        operation: "asking for free space",
+        operation: "querying free space",
         detail: errno.desc().into(),
     })?;
     Ok(stat.blocks_available().saturating_mul(stat.fragment_size()))

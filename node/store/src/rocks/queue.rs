@@ -155,7 +155,7 @@ fn run(state: &State, receiver: &Receiver<Submission>) {
                 .any(|submission| submission.durability == Durability::Synced);
         let result = state.commit(&group, needs_sync);
         if let Err(fault) = &result {
-            tracing::error!(%fault, "the store has stopped taking writes");
+            tracing::error!(%fault, "the store has stopped accepting writes");
         }
         let is_final = needs_sync || result.is_err();
         if is_final {
