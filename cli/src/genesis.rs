@@ -21,7 +21,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// Creates a draft without signatures.
+    /// Creates a draft of the genesis roster from `body`, without signatures.
     pub(crate) fn propose(body: &v1::RosterBody) -> Result<Self, Error> {
         let message = v1::Roster {
             body: body.encode_to_vec().into(),

@@ -58,7 +58,7 @@ fn to_exit_code(result: Result<u8, Error>) -> ExitCode {
     }
 }
 
-/// Resolves the settings, runs the selected verb, and returns its exit code.
+/// Resolves the settings, runs the selected subcommand, and returns its exit code.
 fn run(arguments: Arguments) -> Result<u8, Error> {
     // This process holds plaintext values, which must not end up in a core dump.
     let limit_result = nix::sys::resource::setrlimit(nix::sys::resource::Resource::RLIMIT_CORE, 0, 0);

@@ -27,11 +27,13 @@ pub(crate) struct Platform {
     pub(crate) ref_claims: RefClaims,
     /// How builds of forks can be distinguished from the project's own builds.
     pub(crate) fork_identity: ForkIdentity,
-    /// A hint that says where users find the id that the provider's tokens contain, if the CLI cannot look the id up.
+    /// A hint that tells users where to find the id that identifies their jobs in the provider's OIDC tokens. It is for
+    /// providers at which the CLI cannot look the id up.
     id_hint: Option<&'static str>,
 }
 
-/// The claims that hold a job's branch, tag and environment, each with the prefix that precedes the name.
+/// The OIDC claims that hold a job's branch, tag and environment. Each pair is the claim's name and the prefix that
+/// precedes the branch, tag or environment in the claim's value.
 #[derive(Clone, Copy)]
 pub(crate) struct RefClaims {
     pub(crate) branch: Option<(&'static str, &'static str)>,
@@ -221,7 +223,7 @@ pub(crate) const PLATFORMS: [Platform; 8] = [
 ];
 
 impl Platform {
-    /// Returns the platform with this name.
+    /// Returns the preset for the identity provider with this name.
     pub(crate) fn find(name: &str) -> Result<&'static Self, Error> {
         PLATFORMS.iter().find(|platform| platform.name == name).ok_or_else(|| {
             let names: Vec<&str> = PLATFORMS.iter().map(|platform| platform.name).collect();
@@ -234,7 +236,8 @@ impl Platform {
         })
     }
 
-    /// Recognizes the platform of an issuer, by its URL or by the claims that identify its jobs.
+    /// Returns the preset for the identity provider behind an OIDC issuer. It is recognized by the issuer's URL, or by
+    /// the claims that identify its jobs.
     pub(crate) fn for_issuer(issuer: &v1::SetIssuer) -> Option<&'static Self> {
         let is_distinctive =
             |claim: &&str| *claim != "sub" && issuer.who.iter().any(|identity_claim| identity_claim == claim);
@@ -244,7 +247,7 @@ impl Platform {
         PLATFORMS.iter().find(is_match)
     }
 
-    /// Returns the issuer settings that the cluster needs for this platform.
+    /// Returns the settings that register this identity provider with the cluster as an OIDC issuer.
     pub(crate) fn issuer_settings(&self) -> v1::SetIssuer {
         let to_strings = |to_strings: &[&str]| to_strings.iter().map(|text| (*text).to_owned()).collect();
         let outsider_claims = self.outsider_claims.iter().map(|(claim, value)| v1::ClaimValue {
@@ -264,7 +267,7 @@ impl Platform {
     }
 }
 
-/// The subject of a policy: the permanent claims that identify it, and its display name.
+/// The job or agent to which a policy applies, given by the permanent claims that identify it and by its display name.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SubjectClaims {
     /// The human-readable name.

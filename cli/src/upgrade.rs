@@ -4,8 +4,8 @@ use symbolon_cli_common::failure::Error;
 use symbolon_client::Client;
 use symbolon_wire::{Code, FEATURE_LEVEL};
 
-/// Describes the nodes that hold back the feature level, such as `node 2 runs an earlier build`. Returns `None` if the
-/// cluster supports everything that this build does.
+/// Describes the nodes that keep the feature level from rising, such as `node 2 runs an earlier build`. Returns `None`
+/// if the cluster supports everything that this version of the CLI does.
 pub(crate) async fn describe_outdated_nodes(client: &Client) -> Option<String> {
     let answers = client.status().await;
     let level = answers

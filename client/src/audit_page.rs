@@ -14,7 +14,7 @@ use symbolon_wire::{Code, v1};
 /// A part of an audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuditRange {
-    /// The leaves that start at a given index.
+    /// The audit entries that start at a given index.
     From {
         /// The first index.
         index: u64,
@@ -28,8 +28,8 @@ pub enum AuditRange {
     },
 }
 
-/// A part of a node's audit log, as the node sent it. Only the boot statements are verified; [`crate::audit`] verifies
-/// the rest.
+/// A range of entries from a node's audit log, as the node sent it. Only the keys of the node's boots are verified;
+/// [`crate::audit`] verifies the rest.
 #[derive(Debug, Clone)]
 pub struct AuditPage {
     /// The node that sent the page.
@@ -38,9 +38,9 @@ pub struct AuditPage {
     pub from: u64,
     /// Encoded [`v1::AuditLeaf`]s.
     pub leaves: Vec<Bytes>,
-    /// The latest checkpoint, a signed note.
+    /// The audit log's latest checkpoint: its size and Merkle root, as a note that the node has signed.
     pub checkpoint: Bytes,
-    /// The boots whose keys signed checkpoints, each signed by the node's identity key.
+    /// The boots of the node that have signed its audit log. The node's identity key certifies the keys of each.
     pub boots: Vec<Boot>,
     /// The signed statements from which `boots` was verified, as the node sent them.
     pub statements: Vec<v1::BootKeys>,

@@ -40,10 +40,12 @@ pub struct Options {
     pub connect_timeout: Duration,
     /// The time limit for one answer from one node.
     pub request_timeout: Duration,
-    /// The minimum delay before a read asks an additional node. The delay grows while answers usually take longer.
+    /// The minimum time that a read waits for slow nodes before it asks an additional node. The actual delay adapts,
+    /// and is longer while nodes usually take longer to answer.
     pub spare_delay: Duration,
-    /// The minimum delay before a write is sent to an additional node. The delay grows while answers usually take
-    /// longer. The same bytes are applied only once.
+    /// The minimum time that a write waits for an answer before it is also sent to another node. The actual delay
+    /// adapts, and is longer while nodes usually take longer to answer. The cluster applies the write only once, even
+    /// if several nodes get it.
     pub write_spare_delay: Duration,
     /// The time limit for a whole write. After it, the write has failed or its outcome is unknown.
     pub write_within: Duration,
@@ -81,7 +83,8 @@ impl Default for Options {
 /// A connection to a cluster. Cheap to clone and to share; every call takes `&self`.
 #[derive(Clone)]
 pub struct Client {
-    /// The state for the roster with which the client connected. The states for later rosters are chained to it.
+    /// The connections and caches for the roster with which the client connected. Those for each later roster are
+    /// linked from it, as a chain.
     initial_state: Arc<Inner>,
 }
 
@@ -104,7 +107,7 @@ pub(crate) struct Inner {
     pub(crate) hedge_delays: HedgeDelays,
     /// The cluster's address, which is used to fetch a newer roster.
     endpoint: Endpoint,
-    /// The state for a later roster, which takes over once the cluster's nodes have changed.
+    /// The connections and caches for a later roster. They replace these once the cluster's nodes have changed.
     successor: OnceLock<Arc<Inner>>,
     /// The lock that is held while a later roster is fetched.
     roster_update_lock: tokio::sync::Mutex<()>,
@@ -145,8 +148,8 @@ impl Client {
         Ok(Self { initial_state: state })
     }
 
-    /// Returns the state for the newest known roster. If the nodes have changed, the new roster is fetched in the
-    /// background while the remaining nodes keep serving.
+    /// Returns the client's connections and caches for the newest known roster. If the nodes have changed, the new
+    /// roster is fetched in the background while the remaining nodes keep serving.
     pub(crate) fn inner(&self) -> &Arc<Inner> {
         self.initial_state.latest()
     }
@@ -255,8 +258,8 @@ impl Inner {
         })
     }
 
-    /// Returns the state for the newest known roster. If the nodes have changed, it starts fetching the new roster in
-    /// the background.
+    /// Returns the client's connections and caches for the newest known roster. If the nodes have changed, it starts
+    /// fetching the new roster in the background.
     pub(crate) fn latest(self: &Arc<Self>) -> &Arc<Self> {
         let current = self.last_in_chain();
         if current.net.roster_changed.load(Ordering::Acquire)
@@ -269,7 +272,8 @@ impl Inner {
         current
     }
 
-    /// Returns the last state in the chain of rosters.
+    /// Follows the `successor` links, and returns the client's connections and caches for the newest roster that it has
+    /// fetched.
     fn last_in_chain(self: &Arc<Self>) -> &Arc<Self> {
         let mut current = self;
         while let Some(next) = current.successor.get() {
@@ -278,7 +282,8 @@ impl Inner {
         current
     }
 
-    /// Returns the state for a later roster, if a node has shown one. Fetches that roster first if necessary.
+    /// Returns the client's connections and caches for a later roster, if a node has shown one. Fetches that roster
+    /// first if necessary.
     pub(crate) async fn follow_roster_change(self: &Arc<Self>) -> Option<Arc<Self>> {
         let _guard = self.roster_update_lock.lock().await;
         if self.successor.get().is_none() && self.net.roster_changed.load(Ordering::Acquire) {
@@ -292,8 +297,8 @@ impl Inner {
         self.successor.get().map(|next| Arc::clone(next.last_in_chain()))
     }
 
-    /// Returns the state with which to retry a failed call, or `None` if a retry cannot help. A retry helps if the
-    /// cluster's nodes have changed meanwhile, or are just starting.
+    /// Returns the connections and caches with which to retry a failed call, or `None` if a retry cannot help. A retry
+    /// helps if the cluster's nodes have changed meanwhile, or are just starting.
     pub(crate) async fn state_for_retry(
         self: &Arc<Self>,
         error: &Error,
@@ -351,8 +356,8 @@ impl Inner {
         }
     }
 
-    /// Fetches a newer roster and connects to its nodes. Returns the state for that roster, or `None` if either step
-    /// fails.
+    /// Fetches a newer roster and connects to its nodes. Returns a new `Inner` for that roster, or `None` if either
+    /// step fails.
     async fn connect_to_newer_roster(&self) -> Option<Arc<Self>> {
         let options = &self.net.options;
         // Ask the roster's nodes too, because the hosts in the cluster's address may have been removed long ago.

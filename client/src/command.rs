@@ -12,8 +12,8 @@ use symbolon_wire::ids::{ClusterId, PrincipalId};
 use symbolon_wire::limits::SIGNATURES_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// Builds a command without signatures, under a new random nonce. `expires_ms` is log time, ms since 1970: at most 10
-/// min ahead, or 7 days for kinds that need several signatures.
+/// Builds an unsigned command (a request to change the cluster's state) with a new random nonce. `expires_ms` is a log
+/// time in ms since 1970. It may be at most 10 minutes ahead, or 7 days for commands that need several signatures.
 #[must_use]
 pub fn build_command(cluster: ClusterId, principal: PrincipalId, payload: Payload, expires_ms: u64) -> v1::Command {
     let nonce: [u8; 32] = random::bytes();

@@ -17,11 +17,13 @@ use symbolon_wire::{Code, v1};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// The outcome that one node has recorded for a command, and the state index of its answer.
+/// The outcome that one node has recorded for a command, and the index up to which that node had applied the replicated
+/// log.
 type NodeOutcome = (v1::RecordedOutcome, u64);
 
-/// The key of a query queue: the node that is asked, and the node whose claim is checked. Because each pair has its own
-/// queue, a lying node that invents a log index delays only the queries about its own answers.
+/// The two nodes that identify a queue of queries about command outcomes: the node that is asked, and the node whose
+/// reported outcome is being checked. Each pair has its own queue, so a lying node that invents a log index delays only
+/// the queries about its own answers.
 type NodePair = (u16, u16);
 
 /// The queues of queries about command outcomes. A query waits until the previous request to the same node is answered,
@@ -60,8 +62,8 @@ impl OutcomeQueries {
 }
 
 impl Inner {
-    /// Asks other nodes until t nodes, including `claimant`, report the same outcome for a command. If too few do,
-    /// returns the failure or contradicting answer of each other node.
+    /// Confirms the outcome that the node `claimant` reported for a command, by asking other nodes until t nodes in
+    /// total report it. If too few do, returns the failure or contradicting answer of each other node.
     pub(crate) async fn confirm_outcome(
         self: &Arc<Self>,
         command: &CommandId,
@@ -106,9 +108,10 @@ impl Inner {
         Ok(())
     }
 
-    /// Checks that t nodes, including `claimant`, confirm that a write has reached `level`. The other nodes get the same
-    /// bytes, which are applied only once, and wait for the level as the first node did. The error names the first node
-    /// that reports that the version no longer exists, if any does.
+    /// Checks that t nodes confirm that a write has reached the durability `level`, counting `claimant`, the node that
+    /// reported it first. The other nodes are sent the same command `bytes`, which are applied only once, and each
+    /// waits for that level. The error names the first node that reports that the written version no longer exists, if
+    /// any does.
     pub(crate) async fn confirm_level(
         self: &Arc<Self>,
         level: Level,

@@ -275,7 +275,8 @@ fn now_s() -> u64 {
         .map_or(0, |since| since.as_secs())
 }
 
-/// Returns the key of the node's certificate. The handshake has checked that the roster's key issued the certificate.
+/// Returns the public key in the node's TLS certificate. The handshake has checked that the node's identity key in the
+/// roster issued the certificate.
 fn leaf_key(connection: &quinn::Connection) -> Result<VerifyingKey, String> {
     let chain = connection
         .peer_identity()

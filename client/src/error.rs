@@ -30,7 +30,8 @@ impl fmt::Display for Who {
 /// A kind of misbehaviour by a node or by the author of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Misdeed {
-    /// The node's certificate, boot statement or roster does not match or does not verify.
+    /// The node failed to prove its identity: its TLS certificate, the certified keys of its boot, or its roster is not
+    /// the expected one or does not verify.
     #[error("could not prove who it is")]
     NotTheNode,
     /// The response does not decode, or belongs to a different request.
@@ -45,16 +46,17 @@ pub enum Misdeed {
     /// The fragment is not the one whose hash the node signed.
     #[error("sent a different fragment from the one that it signed")]
     FragmentHash,
-    /// The fragment does not match its commitment.
+    /// The node's fragment does not match the hash that the dealing holds for it.
     #[error("sent a wrong fragment")]
     WrongFragment,
-    /// The reply's body does not match the record hash that the node signed.
+    /// The stored version that the node sent (the encrypted value and its details) does not match the hash that the
+    /// node signed for it.
     #[error("sent a ciphertext, header or commitments that do not match the record that it signed")]
     WrongBody,
-    /// The node answered from an older state than the request required.
+    /// The node answered before it had applied the replicated log up to the index that the request required.
     #[error("answered from an older state than it was asked for")]
     StaleReply,
-    /// The node's history contradicts another node's.
+    /// The node's copy of the replicated log contradicts another node's.
     #[error("reports a different history from other nodes")]
     OtherHistory,
     /// The node confirmed a different write than the one that was sent.
@@ -63,10 +65,11 @@ pub enum Misdeed {
     /// The node's audit log does not verify.
     #[error("keeps an audit log that does not verify")]
     BrokenAudit,
-    /// The author's fragments match their commitments, but do not combine to the committed data key.
+    /// The author of a value split its data key wrongly. Each fragment matches its hash in the dealing, but together
+    /// they do not give the data key that the author committed to.
     #[error("dealt fragments that do not reconstruct the committed key")]
     BadDealing,
-    /// The author's ciphertext does not decrypt with its committed data key.
+    /// The ciphertext that the value's author wrote does not decrypt with the data key that the author committed to.
     #[error("encrypted a value that does not decrypt with its committed key")]
     BadCiphertext,
 }
@@ -75,10 +78,10 @@ pub enum Misdeed {
 /// answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evidence {
-    /// The encoded [`v1::ReadReply`], without its body.
+    /// The encoded [`v1::ReadReply`], without the encrypted value.
     pub reply: Bytes,
-    /// The encoded [`v1::Request`] that the reply answers, or empty if only its hash was kept. A wrong fragment proves
-    /// nothing if the request accepts an unproven fragment.
+    /// The encoded [`v1::Request`] that the reply answers, or empty if only its hash was kept. The request may allow
+    /// repaired fragments that the node cannot check. In that case, a wrong fragment does not prove misbehaviour.
     pub request: Bytes,
     /// SHA-256 of the request.
     pub request_hash: Hash,
@@ -114,7 +117,7 @@ pub struct Report {
     pub because: Vec<String>,
     /// The advice on what to do next.
     pub next: Option<String>,
-    /// The location of the decision's audit entry: the node, and the index in its audit log.
+    /// The audit entry that records the failed request: the node, and the index in its audit log.
     pub audit: Option<(u16, u64)>,
     /// The nodes or authors whose misbehaviour caused the error.
     pub culprits: Vec<Culprit>,
@@ -188,7 +191,7 @@ impl Error {
         Self::from_node_text(code, &error.message, error.because, &error.next, audit)
     }
 
-    /// Converts the refusal that was recorded when a command was applied.
+    /// Creates an error from the outcome that the cluster recorded when it rejected a command in the replicated log.
     pub(crate) fn from_outcome(outcome: v1::Outcome) -> Self {
         Self::from_node_text(outcome.code, &outcome.message, outcome.because, &outcome.next, None)
     }

@@ -39,7 +39,8 @@ pub(crate) fn is_request_rejection(code: Code) -> bool {
     )
 }
 
-/// Returns the code and the state index of a failure, if it is a refusal about the request.
+/// Returns the error code, and the log index up to which the node had applied the log, if the node rejected the request
+/// itself. Returns `None` if the failure is a problem of the node.
 pub(crate) fn as_request_rejection(failure: &Failure) -> Option<(Code, u64)> {
     match failure {
         Failure::Refused { error, state_index } if is_request_rejection(error.code) => Some((error.code, *state_index)),
@@ -79,9 +80,9 @@ pub(crate) fn error_from_failures(
     error
 }
 
-/// Returns the cluster's refusal, if so many nodes refuse that no other outcome is possible. If refusals differ, some
-/// were decided on an old state. Any t nodes include one with the newest committed state, so the refusal from the
-/// latest state is right.
+/// Returns the error with which the cluster rejects a request, if so many nodes reject it that no other outcome is
+/// possible. If their errors differ, some nodes lag behind in the replicated log. Any t nodes include one with the
+/// newest committed state, so the error of the most advanced node is right.
 fn cluster_refusal(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)]) -> Option<Error> {
     let refusals: Vec<(Code, u64, &Failure)> = failures
         .iter()

@@ -65,8 +65,8 @@ impl HedgeDelay {
         unusually_long.min(SPARE_DELAY_MAX).max(self.minimum)
     }
 
-    /// Records how long the first answer of a round took. A single slow node has no effect, because its answer is not
-    /// the first.
+    /// Records how long the fastest node took to answer a request that was sent to several nodes. A single slow node
+    /// therefore has no effect on the delay.
     pub(crate) fn record_first_answer(&self, elapsed: Duration) {
         let mut stats = self.stats();
         *stats = Some(match *stats {

@@ -39,13 +39,14 @@ pub enum BadHello {
         /// The number of rosters after genesis in the message.
         count: usize,
     },
-    /// The boot statement is missing or invalid.
+    /// The statement that certifies the public keys of the node's current boot is missing or invalid.
     #[error(transparent)]
     Boot(#[from] BadBoot),
-    /// The statement's TLS key is not the connection's.
+    /// The connection uses a different TLS key than the one that is certified for the node's boot.
     #[error("the TLS key of its boot statement does not match the connection")]
     TlsKey,
-    /// The node has shown a later boot before: the statement is a replay, or the node is an old copy.
+    /// The node has shown a later boot before. Either its first message is a replay, or the server is an old copy of
+    /// the node.
     #[error("it shows boot {found}; boot {seen} was seen before")]
     OlderBoot {
         /// The boot counter that the node shows.
@@ -55,7 +56,8 @@ pub enum BadHello {
     },
 }
 
-/// The reason why a boot statement is rejected.
+/// The reason why a boot statement is rejected. A boot statement lists the public keys of one boot, and is signed with
+/// the node's identity key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadBoot {
     /// There is no boot statement.
@@ -82,7 +84,7 @@ pub enum BadBoot {
     /// The statement is not signed by the identity key that the roster names.
     #[error("the boot statement is not signed by the identity key that the roster names")]
     Signature,
-    /// The feature level is not signed by the boot's signing key.
+    /// The feature level that the boot statement announces is not signed by the boot's signing key.
     #[error("the feature level is not signed by the boot's signing key")]
     FeatureSignature,
 }
@@ -92,18 +94,19 @@ pub enum BadBoot {
 pub struct Boot {
     /// The cluster, node and boot counter that identify this boot in its signatures.
     pub signer: Signer,
-    /// The key that signs replies and heads.
+    /// The public key that verifies this boot's replies, and its statements about the hash of the replicated log.
     pub signing_key: VerifyingKey,
     /// The TLS key of the boot's connections.
     pub tls_key: VerifyingKey,
-    /// The key that signs checkpoints.
+    /// The public key that verifies this boot's checkpoints, which state the size and Merkle root of an audit log.
     pub checkpoint_key: Ed25519VerifyingKey,
-    /// The encoded boot statement, which third parties can verify.
+    /// The encoded statement in which the node's identity key certifies these keys. Third parties can verify it.
     pub statement: Bytes,
 }
 
 impl Boot {
-    /// Verifies a boot statement like [`Boot::verify`], against the roster in `rosters` that the statement names.
+    /// Verifies the statement that certifies the public keys of one boot of `node`, and returns those keys. The
+    /// statement names the roster under which it was made, which must be among `rosters`.
     pub(crate) fn verify_under(rosters: &Rosters, node: u16, statement: &v1::BootKeys) -> Result<Self, BadBoot> {
         let roster = rosters.of_hash(&statement.roster_hash).ok_or(BadBoot::OtherRoster)?;
         Self::verify(roster, node, statement)

@@ -45,7 +45,8 @@ const FILE_VERSION: u32 = 1;
 
 const PEM_LABEL: &str = "PRIVATE KEY";
 
-/// The placeholder name of every job, until a node reports the name from the job's OIDC token.
+/// The temporary principal name of a CI job or pod that logs in with an OIDC token. It is used until a node reports the
+/// name that follows from the token.
 const JOB_NAME: &str = "spiffe://symbolon.invalid/job";
 
 /// The reason why an identity file cannot be used.
@@ -191,7 +192,8 @@ impl Drop for IdentityFile {
 }
 
 impl Identity {
-    /// Generates a new identity, with a random id, key and client secret. `name` must be a SPIFFE ID.
+    /// Generates a new identity with a random principal id, signing key and client secret. The client secret is mixed
+    /// into the randomness of writes, in case the random number generator is broken. `name` must be a SPIFFE ID.
     ///
     /// # Errors
     /// [`BadPath`] if the name is not a SPIFFE ID.
@@ -229,7 +231,8 @@ impl Identity {
         }
     }
 
-    /// Returns the same identity with another principal id: the id that is registered for its name.
+    /// Returns this identity with its principal id replaced by `principal`, the id that the cluster has registered for
+    /// its name.
     #[must_use]
     pub fn registered_as(self, principal: PrincipalId) -> Self {
         Self { principal, ..self }
@@ -482,7 +485,8 @@ impl Identity {
         self.signer.sign(message)
     }
 
-    /// Returns the source of the identity's OIDC tokens, if it is a job.
+    /// Returns the source of the OIDC tokens that this identity presents to nodes, as a CI job or pod does. Returns
+    /// `None` if it presents none.
     #[must_use]
     pub fn tokens(&self) -> Option<&Arc<dyn Tokens>> {
         self.tokens.as_ref()

@@ -15,8 +15,8 @@ pub const OTHERS_WITHIN: Duration = Duration::from_millis(250);
 /// moment, but not exactly.
 pub const TIMES_APART_MS_MAX: u64 = 10_000;
 
-/// How long a read waits for lagging nodes to reach the highest state index that any node has reported, before it fails
-/// (docs/specs/release.md).
+/// How long a read waits for lagging nodes before it fails. They must apply the replicated log up to the highest index
+/// that any node has reported (docs/specs/release.md).
 pub const FRESH_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long the client repeats a read while nodes do not agree: after the loss of a region, the others need some seconds to
@@ -33,20 +33,22 @@ pub(crate) const BOOTING_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// attempts, 16 writers that always collide almost certainly succeed.
 pub const CONFLICT_ATTEMPTS: u32 = 16;
 
-/// The maximum number of new sealing sessions for one write. Only in a race does the cluster reject a session that it
-/// has just accepted.
+/// The maximum number of sealing sessions that the client opens for one write. A sealing session is a key exchange with
+/// all nodes, which gives the keys that encrypt their fragments. Only in a race does the cluster reject a session that
+/// it has just accepted.
 pub const SESSION_ATTEMPTS: u32 = 3;
 
-/// How long the client uses a sealing session. Nodes refuse it an hour after they applied it, by log time; the margin
-/// allows for clocks that differ.
+/// How long the client reuses a sealing session, the key exchange that gives the keys for encrypting the nodes'
+/// fragments. Nodes reject a session an hour after they opened it, by log time; the margin allows for clocks that
+/// differ.
 pub const SESSION_USED_WITHIN: Duration = Duration::from_secs(50 * 60);
 
 /// The maximum total size of large commands in flight, in bytes. Further commands wait. A node accepts 16 MiB on one
 /// connection, and the same bytes may go to a second node meanwhile.
 pub const COMMANDS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The size in bytes above which a command counts as large. Smaller commands need no limit, even if every stream of a
-/// connection carries one.
+/// The size in bytes above which a command counts towards the limit on bytes in flight, [`COMMANDS_BYTES_MAX`]. Smaller
+/// commands need no limit, even if every stream of a connection carries one.
 pub const COMMAND_LARGE_FROM: usize = 64 * 1024;
 
 /// The delay before a large command is also sent to an additional node. It is long because the transfer alone takes a
@@ -90,7 +92,7 @@ pub const SPARE_DELAY_MAX: Duration = Duration::from_secs(2);
 /// a leader election takes a second.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The longest pause between rounds of a write that no node accepts.
+/// The longest pause before the client retries a write that no node has accepted.
 pub const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The time that is reserved at the end of a write to learn its outcome, in case too few nodes confirm it in time. At
@@ -117,7 +119,8 @@ pub const ANCHOR_WITHIN: Duration = Duration::from_secs(2);
 /// one.
 pub const ANCHOR_ATTEMPTS: u32 = 3;
 
-/// Pause before the client asks again whether a log has been cosigned and anchored.
+/// The pause before the client asks again for an audit proof, while other nodes have not yet cosigned and anchored the
+/// audit log.
 pub const PROOF_PAUSE: Duration = Duration::from_millis(500);
 
 /// How long the client waits for an audit entry to reach a node's disk before it concludes that the node has dropped
@@ -137,16 +140,16 @@ pub const WATCH_WAIT: Duration = Duration::from_secs(20);
 /// The delay before a node whose watch request failed is asked again.
 pub const WATCH_REST: Duration = Duration::from_millis(500);
 
-/// The delay before a watch asks again when nodes disagree on an entry. Permissions may have changed between their
-/// answers.
+/// The delay before a watch asks again when nodes report different changes for one entry of the replicated log. The
+/// client's permissions may have changed between their answers.
 pub const WATCH_DOUBT: Duration = Duration::from_secs(1);
 
 /// The time after which a watch fails if t nodes have not agreed on anything, not even that nothing changed. The caller
 /// can continue the watch afterwards.
 pub const WATCH_STALLED_AFTER: Duration = Duration::from_secs(40);
 
-/// The maximum number of unconfirmed changes that a watch buffers from one node. Above it, the client stops asking that
-/// node for more.
+/// The maximum number of changes that a watch buffers from one node while too few other nodes have confirmed them.
+/// Above it, the client stops asking that node for more.
 pub const WATCH_BACKLOG_MAX: usize = 1024;
 
 const _: () = assert!(WATCH_WAIT.as_millis() <= symbolon_wire::limits::WATCH_WAIT_MS_MAX as u128);

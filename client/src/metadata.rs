@@ -16,11 +16,11 @@ use symbolon_wire::{Code, v1};
 /// A change of a secret's metadata and settings. Anything that it does not name stays as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MetadataChange {
-    /// Entries to set, by key.
+    /// The metadata key-value pairs to add or overwrite.
     pub set: BTreeMap<String, String>,
-    /// Keys of entries to remove.
+    /// The metadata keys to remove.
     pub remove: BTreeSet<String>,
-    /// Whether to remove all other entries.
+    /// Whether to remove all metadata keys that are not in `set`.
     pub replace: bool,
     /// The number of versions of the secret to keep, or 0 for as many as possible. Older versions are destroyed.
     pub max_versions: Option<u64>,

@@ -35,7 +35,7 @@ pub(crate) enum Failure {
     Refused {
         /// The node's error.
         error: Error,
-        /// The index of the state on which the node decided, or 0 if it did not say.
+        /// The index up to which the node had applied the replicated log when it decided, or 0 if it did not say.
         state_index: u64,
     },
     /// The request was not sent.
@@ -69,7 +69,7 @@ pub(crate) struct NodeConnection {
     link: Link,
     pub(crate) boot: Boot,
     pub(crate) verified_groups: VerifiedGroupCache,
-    /// The time until which a job's login is valid on this connection.
+    /// The time until which this connection's login with an OIDC token is valid, if the client logged in that way.
     login_valid_until: Option<Instant>,
     /// Whether a task is checking that the other end is still there.
     is_being_probed: AtomicBool,
@@ -238,8 +238,8 @@ impl Node {
         }
     }
 
-    /// Returns whether a job's login became invalid before its token expired, as when an operator changes the issuer's
-    /// settings. A new connection logs in again.
+    /// Returns whether `failure` shows that the client's OIDC login became invalid before its token expired. This
+    /// happens, for example, when an operator changes the issuer's settings. A new connection logs in again.
     fn is_login_invalidated(&self, failure: &Failure) -> bool {
         let is_unknown_key = matches!(failure, Failure::Refused { error, .. } if error.code == Code::UnknownKey);
         is_unknown_key && self.net.identity.tokens().is_some()
@@ -595,14 +595,15 @@ impl LatencyEstimate {
         self.measured_ms.store(millis(started.elapsed()), Ordering::Relaxed);
     }
 
-    /// Records a request that was abandoned without an answer after `elapsed`, if that is longer than the average.
+    /// Updates the latency estimate for a request that was abandoned without an answer after `elapsed`. It has an
+    /// effect only if `elapsed` is longer than the current average.
     fn record_abandoned(&self, started: Instant, elapsed: Duration) {
         if micros(elapsed) > self.decayed_average(started) {
             self.record_answer(started, elapsed);
         }
     }
 
-    /// Returns the average, halved for each second since it was measured.
+    /// Returns the node's average answer time in µs, halved for each second since it was last measured.
     fn decayed_average(&self, started: Instant) -> u64 {
         let age_s = millis(started.elapsed()).saturating_sub(self.measured_ms.load(Ordering::Relaxed)) / 1000;
         self.answer_us

@@ -35,7 +35,8 @@ pub(crate) trait FromAnswer: Message + Default + Sized + Send + 'static {
 /// A reply that is the same from every node in the same state, so that the replies of several nodes can be compared.
 pub(crate) trait ReplicatedReply: FromAnswer {
     fn state_index(&self) -> u64;
-    /// Returns the reply with the fields cleared that may differ between nodes that agree, such as the state index.
+    /// Returns the reply without the fields that may differ between nodes that agree, such as the index up to which the
+    /// node has applied the log.
     fn without_index(self) -> Self;
 }
 
@@ -106,7 +107,8 @@ impl ReplicatedReply for v1::ResolveReply {
 }
 
 impl Client {
-    /// Lists one page of the folder at `path`: at most `limit` names after `after`. An empty path is the tenant's root.
+    /// Lists one page of the folder at `path`: at most `limit` names that sort after `after`. An empty path lists the
+    /// top-level folder.
     ///
     /// # Errors
     /// [`Code::BadPath`]; node errors as for [`Client::get`].
@@ -176,8 +178,8 @@ impl Client {
         Ok((reply.changes, operators))
     }
 
-    /// Sends all nodes `command`, which lets nodes that have started continue without the lost nodes that they are
-    /// waiting for. Enough operators must have signed it. Returns each node's answer.
+    /// Sends all nodes an operators' `command` that lets restarted nodes stop waiting for lost nodes and continue
+    /// without them. Enough operators must have signed it. Returns each node's answer.
     pub async fn go_on(&self, command: &v1::Command) -> Vec<(u16, Result<(), Error>)> {
         let timeout = self.inner().net.options.request_timeout;
         let answers = self
@@ -310,8 +312,8 @@ impl Client {
         self.query_fragments(false).await
     }
 
-    /// Returns, for each node by ascending index, the versions for which it has a repaired fragment that no commitment
-    /// proves.
+    /// Returns, for each node by ascending index, the secret versions whose fragment is unproven. Such a fragment was
+    /// repaired with the help of other nodes, and cannot be checked against the hashes of its dealing.
     pub async fn unproven_fragments(&self) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
         let answers = self.query_fragments(true).await.into_iter();
         // A node of an older build reports its lost fragments, whatever it is asked.
@@ -359,7 +361,8 @@ pub(crate) async fn ask<T: FromAnswer>(node: Arc<Node>, bytes: Bytes, timeout: D
     T::of(response.answer).ok_or_else(|| Failure::AtFault(Error::at_fault(node.index, Misdeed::NotAnAnswer)))
 }
 
-/// An answer in the form in which answers are compared: encoded, without its state index.
+/// A node's answer, prepared for comparison with those of other nodes. It is encoded without the node's applied log
+/// index, which may differ between nodes that agree.
 struct ComparableAnswer<T> {
     node: u16,
     content: Vec<u8>,
@@ -379,7 +382,8 @@ impl<T: ReplicatedReply + Clone> ComparableAnswer<T> {
     }
 }
 
-/// The result of one round of requests: either an agreed answer, or nodes that answered from different states.
+/// The result of asking the nodes once: either t nodes agree on an answer, or they have applied the replicated log to
+/// different indices and disagree.
 enum RoundResult<T> {
     Agreed(T),
     Lagging { highest_index: u64, description: String },
@@ -559,7 +563,7 @@ impl Inner {
     }
 
     /// Asks nodes until t of them agree, and returns their answer. `build_request` builds the request from a nonce and
-    /// the minimum state index.
+    /// the log index that a node must have applied before it answers.
     pub(crate) async fn ask_quorum<T: ReplicatedReply + Clone>(
         self: &Arc<Self>,
         operation: &str,

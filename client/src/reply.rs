@@ -22,12 +22,13 @@ use symbolon_wire::statements::{ReplyLeaf, Signer};
 use symbolon_wire::v1::response::Result as Answer;
 use symbolon_wire::{Message, v1};
 
-/// The interval between the log indices whose chain values nodes include in replies for comparison
-/// (docs/specs/release.md).
+/// The interval between the indices of the replicated log at which clients compare the nodes' logs. A read reply
+/// includes the log's running hash at a recent multiple of this number (docs/specs/release.md). This is unrelated to
+/// the anchors of audit logs.
 const ANCHOR_INTERVAL: u64 = 256;
 
-/// A cache of the reply groups of one boot whose signature has been verified. A node signs a group of replies once, by
-/// the root of their Merkle tree.
+/// A cache of the signatures of one boot that have already been verified. A node signs a group of read replies at once,
+/// by signing the root of their Merkle tree, so one verification covers the whole group.
 #[derive(Debug, Default)]
 pub(crate) struct VerifiedGroupCache(Mutex<VecDeque<(Hash, P256Signature)>>);
 
@@ -48,7 +49,8 @@ impl VerifiedGroupCache {
     }
 }
 
-/// A request as it was sent to one node, and the client's key.
+/// A read request as it was sent to one node, with the fingerprint of the client's key. The node's reply is verified
+/// against both.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SentRequest<'a> {
     pub(crate) client_key: &'a Hash,
@@ -57,7 +59,7 @@ pub(crate) struct SentRequest<'a> {
     pub(crate) min_index: u64,
 }
 
-/// A reply with a valid signature. Its fragment and body are not checked yet.
+/// A node's reply to a read, with a valid signature. Its fragment and encrypted value are not checked yet.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) node: u16,
@@ -68,18 +70,19 @@ pub(crate) struct Reply {
     pub(crate) state_index: u64,
     pub(crate) record_index: u64,
     pub(crate) audit_index: u64,
-    /// The hash of the audit leaf, if the node signed a receipt.
+    /// The hash of the audit entry in which the node logged this read, if the node signed that hash with its reply.
     pub(crate) audit_leaf: Option<Hash>,
-    /// Pairs of a log index and the chain value there: one for the record, and one for the anchor.
+    /// Two indices of the replicated log, each with the log's running hash there, for comparison between nodes. The
+    /// first is where the secret's version was written, and the second is a recent multiple of [`ANCHOR_INTERVAL`].
     pub(crate) chain: [(u64, Hash); 2],
     pub(crate) fragment: Fragment,
     pub(crate) body: Option<v1::StoredVersion>,
-    /// The reply as the node signed it, without its body.
+    /// The reply as the node signed it, without the encrypted value.
     pub(crate) signed_reply: v1::ReadReply,
     pub(crate) request: Bytes,
     pub(crate) request_hash: Hash,
     pub(crate) client_key: Hash,
-    /// The encoded statement of the boot that signed the reply.
+    /// The encoded statement that certifies the public keys of the boot that signed the reply.
     pub(crate) boot: Bytes,
 }
 
@@ -178,7 +181,7 @@ impl Reply {
         }
     }
 
-    /// Returns the signed reply, encoded, without its body.
+    /// Returns the signed reply, encoded, without the encrypted value.
     pub(crate) fn encoded(&self) -> Bytes {
         self.signed_reply.encode_to_vec().into()
     }
@@ -193,12 +196,14 @@ impl Reply {
     }
 }
 
-/// The error for a receipt that is not the reply's neighbour in the tree of its group.
+/// The error for a read reply that names an audit entry which the node's signature does not cover. The node signs a
+/// Merkle tree, in which the receipt for that entry must be the leaf next to the reply.
 #[derive(Debug)]
 pub(crate) struct BadReceipt;
 
-/// Returns the hash of the audit leaf that the node signed for, or `None` if the node gives no receipts. The caller has
-/// checked the reply's path, whose first hash is the neighbouring leaf.
+/// Returns the hash of the audit entry that the node signed together with `reply`, or `None` if the reply names none.
+/// The receipt for that entry must be the leaf next to the reply in the signed Merkle tree. The caller must already
+/// have verified the reply's inclusion path in that tree.
 fn receipted_leaf_hash(
     signer: &Signer,
     request_hash: &Hash,
@@ -214,8 +219,8 @@ fn receipted_leaf_hash(
     is_neighbour.then_some(Some(leaf)).ok_or(BadReceipt)
 }
 
-/// Checks a signed reply that was kept as a receipt. Returns the index and hash of its audit leaf if `boot` signed it
-/// for this client and request.
+/// Verifies a read reply that was saved as a receipt. If `boot` signed it for this client and request, returns the
+/// index and hash of the audit entry in which the node logged the read.
 pub(crate) fn verify_saved_reply(
     boot: &Boot,
     reply: &v1::ReadReply,
@@ -282,7 +287,7 @@ impl ReplyFields {
     }
 }
 
-/// Returns the lowest log index at which both replies show a chain value and the two differ.
+/// Returns the lowest index of the replicated log for which the two replies report different running hashes of the log.
 fn first_contradiction(reply: &Reply, other: &Reply) -> Option<u64> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::HistoriesNotCompared.on() {
@@ -298,7 +303,8 @@ fn first_contradiction(reply: &Reply, other: &Reply) -> Option<u64> {
     differing.map(|(index, _)| *index).min()
 }
 
-/// Finds two replies that show different chain values at one log index, and returns that index with both replies.
+/// Finds two replies that report different running hashes of the replicated log at the same index. Returns that index
+/// with both replies.
 pub(crate) fn find_divergence(replies: &[Reply]) -> Option<(u64, &Reply, &Reply)> {
     replies.iter().enumerate().find_map(|(position, later)| {
         let earlier = replies.iter().take(position);
@@ -308,7 +314,7 @@ pub(crate) fn find_divergence(replies: &[Reply]) -> Option<(u64, &Reply, &Reply)
     })
 }
 
-/// Finds a reply whose chain values contradict those of at least `needed` other replies.
+/// Finds a reply whose hashes of the replicated log contradict those of at least `needed` other replies.
 pub(crate) fn find_outvoted(replies: &[Reply], needed: usize) -> Option<&Reply> {
     let contradictions = |reply: &Reply| {
         replies

@@ -23,7 +23,8 @@ pub enum Intent {
     WriteMetadata = 5,
 }
 
-/// The ids and the latest version at a path: enough to write without a lookup.
+/// The tenant id, secret id and latest version that a secret's path resolves to. With these, the client can write the
+/// secret without asking the nodes first.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ResolvedPath {
     pub(crate) tenant: TenantId,
@@ -86,8 +87,9 @@ impl Inner {
         self.parse_resolve_reply(&reply).map_err(to_error)
     }
 
-    /// Looks up `path` for a write at a single node, and falls back to t nodes if that node names another principal. A
-    /// wrong answer costs at most a rejected write, because nodes check every part of the write when they apply it.
+    /// Looks up the ids and latest version at `path` for a write, by asking only one node. Asks t nodes instead if that
+    /// node reports a different principal id for this client. A wrong answer costs at most a rejected write, because
+    /// nodes check every part of the write when they apply it.
     pub(crate) async fn resolve_at_one_node(self: &Arc<Self>, path: &Path) -> Result<ResolvedPath, Error> {
         let kind = Kind::Resolve(v1::ResolveRequest {
             path: path.as_str().to_owned(),

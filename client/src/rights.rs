@@ -22,14 +22,16 @@ use crate::query::{ask, encode};
 use crate::resolve::Intent;
 use crate::submit::Submitted;
 
-/// How long a node may hold a request before it answers, in ms.
+/// How long a node may hold a long-poll request for permission changes before it answers, in ms.
 const WAIT_MS: u32 = 20_000;
-/// The average interval between requests to one node after a burst, so that a lying node cannot keep programs busy.
+/// The average interval between polls of one node for permission changes, once [`BURST`] quick polls are used up. The
+/// limit prevents a lying node from keeping clients busy.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of requests that one node may get in quick succession before they are paced.
+/// The number of polls for permission changes that the client may send one node in quick succession, before it slows
+/// down.
 const BURST: u32 = 20;
-/// The maximum random delay before a program acts on a notification, so that thousands of programs do not read at the
-/// same moment.
+/// The maximum random delay before a client acts on a notification that its permissions have changed. It prevents
+/// thousands of clients from reading at the same moment.
 const JITTER_MAX: Duration = Duration::from_millis(200);
 
 /// A subscription that reports when a client's permissions may have changed. Dropping the last clone stops its
@@ -56,8 +58,8 @@ impl Client {
         self.subscribe(false).await
     }
 
-    /// Subscribes like [`Client::rights`], for approvers and auditors, who are also notified of new attempts, flagged
-    /// decisions and signed changes.
+    /// Subscribes to changes of this client's permissions, and to the events that concern approvers and auditors:
+    /// requests that were denied for lack of an approval, flagged access decisions, and signed changes.
     pub async fn news(&self) -> Rights {
         self.subscribe(true).await
     }
@@ -136,8 +138,8 @@ impl Client {
             .map(drop)
     }
 
-    /// Returns the access attempts that this client may approve, collected from all nodes. A lying node can only add
-    /// attempts that any agent could make.
+    /// Returns the requests that nodes denied for lack of an approval, and that this client may approve. They are
+    /// collected from all nodes. A lying node can only add attempts that any agent could make.
     ///
     /// # Errors
     /// The error of one node, if none answers.

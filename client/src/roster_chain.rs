@@ -16,7 +16,8 @@ use crate::hello::pinned_roster;
 use crate::link::UnverifiedLink;
 use crate::query::encode;
 
-/// Fetches the rosters up to the newest one that a node shows, and verifies them from the pinned hash.
+/// Fetches all rosters from a node, up to the newest one that it has. Verifies their chain, starting from the trusted
+/// `genesis_hash`.
 pub(crate) async fn fetch_roster_chain(
     connection: &UnverifiedLink,
     genesis_hash: &Hash,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// An event in a round of requests.
+/// An event that occurs while the client waits for the answers of several nodes to one request.
 pub(crate) enum Event<T> {
     /// The answer or failure of the node with this index.
     Response(u16, Result<T, Failure>),
@@ -25,7 +25,7 @@ pub(crate) struct Round<'a, T> {
     remaining_nodes: VecDeque<Arc<Node>>,
     pending: JoinSet<(u16, Result<T, Failure>, Duration)>,
     hedge_delay: &'a HedgeDelay,
-    /// The time at which the next additional node may be asked.
+    /// The time at which a further node may be asked, because the answers so far are slow (request hedging).
     hedge_at: Instant,
     /// The times at which to check each asked node for a sign of life, in the order of asking. The client waits less
     /// long for a dead node than for a slow one.
@@ -132,11 +132,11 @@ impl<'a, T: Send + 'static> Round<'a, T> {
     }
 }
 
-/// The result of comparing a set of answers.
+/// The result of checking whether t nodes gave the same answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Agreement {
-    /// t answers agree, and no answer from a later state differs. Holds their positions in the list, latest state
-    /// first.
+    /// t answers are equal, and no node that has applied more of the log answered differently. Holds the positions of
+    /// these answers in the compared list, the most up-to-date first.
     Agreed(Vec<usize>),
     /// The answers differ, and no group of t equal answers is at least as recent as the differing ones.
     Split,
@@ -144,14 +144,17 @@ pub(crate) enum Agreement {
     TooFew,
 }
 
-/// Checks whether t of the answers agree. Each answer is given as (content, state index). A group of equal answers
-/// counts if none of its t latest states is older than the state of a differing answer, because then at least one
-/// honest node of the t has seen all that the differing nodes saw.
+/// Checks whether t of the nodes' answers are equal and recent enough. Each answer is its content and the log index
+/// that its node had applied.
+///
+/// A group of equal answers counts only if t of them have an index at least as high as that of every differing answer.
+/// Then at least one honest node of the t has seen all that the differing nodes saw.
 pub(crate) fn find_agreement<K: PartialEq>(answers: &[(K, u64)], t: usize) -> Agreement {
     find_agreement_with(answers, |_| t)
 }
 
-/// Checks for agreement like [`find_agreement`], but `needed` returns how many nodes must give each answer.
+/// Checks whether enough nodes gave the same answer, and no node that has applied more of the log answered differently.
+/// Unlike in [`find_agreement`], the required number depends on the answer: `needed` returns it.
 pub(crate) fn find_agreement_with<K: PartialEq>(answers: &[(K, u64)], needed: impl Fn(&K) -> usize) -> Agreement {
     let mut answers_differ = false;
     for (candidate, _) in answers {

@@ -15,7 +15,8 @@ use symbolon_wire::Code;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
-/// The slot that holds the client's current sealing session.
+/// Holds the client's current sealing session, if there is one. A sealing session is one key exchange with every node,
+/// which many writes reuse to encrypt their fragments.
 #[derive(Debug, Default)]
 pub(crate) struct SessionSlot(Arc<Mutex<Option<ActiveSession>>>);
 
@@ -26,17 +27,17 @@ struct ActiveSession {
     dealing_count: u32,
 }
 
-/// The sealing session that one write uses.
+/// The sealing session (a reusable key exchange with every node) with which one write encrypts its fragments.
 #[derive(Debug)]
 pub(crate) enum SessionForWrite {
     /// A session that the cluster already knows.
     Existing(Arc<SealingSession>),
-    /// A new session, which this write must carry.
+    /// A session that the cluster does not know yet, so this write must include its key exchange.
     New(UnopenedSession),
 }
 
-/// A new sealing session that no write has sent to the cluster yet. Other writes wait while it exists; dropping it
-/// discards the session.
+/// A new sealing session (a reusable key exchange with every node) that no write has sent to the cluster yet. Other
+/// writes wait while this value exists. Dropping it discards the session.
 #[derive(Debug)]
 pub(crate) struct UnopenedSession {
     session: Arc<SealingSession>,
@@ -45,7 +46,8 @@ pub(crate) struct UnopenedSession {
 }
 
 impl UnopenedSession {
-    /// Makes the session available to other writes, after the write that carried it was applied.
+    /// Lets other writes reuse this sealing session. Call it once the write that sent the session to the cluster has
+    /// been applied.
     pub(crate) fn mark_opened(mut self) {
         *self.slot = Some(ActiveSession {
             session: self.session.clone(),
@@ -65,7 +67,8 @@ impl SessionForWrite {
 }
 
 impl SessionSlot {
-    /// Returns a session with room for one more dealing, and creates one if necessary.
+    /// Returns the sealing session (a reusable key exchange with every node) for one more write. Creates a new one if
+    /// there is none, or if the current one is used up or too old.
     pub(crate) async fn acquire(&self, client: &Inner) -> Result<SessionForWrite, Error> {
         let mut slot = self.0.clone().lock_owned().await;
         if let Some(current) = slot.as_mut()

@@ -128,7 +128,8 @@ pub(crate) fn connect(
 }
 
 impl Client {
-    /// Returns the latest version at `path`, as a write looks it up, or 0 if there is none.
+    /// Returns the latest version number of the secret at `path`, or 0 if there is none. Like a write, it asks only one
+    /// node.
     ///
     /// # Errors
     /// As [`Client::put`].

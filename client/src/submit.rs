@@ -38,7 +38,7 @@ pub enum Level {
     Full = 2,
 }
 
-/// A command that was applied.
+/// The result of a command (a signed request to change the cluster's state) that the cluster has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Submitted {
     /// The node that answered.
@@ -49,9 +49,9 @@ pub struct Submitted {
     pub term: u64,
     /// The value of the log's hash chain at the command's entry.
     pub chain: Hash,
-    /// The version that the command created, or 0 for kinds of command that create none.
+    /// The number of the secret version that the command created, or 0 if the command creates none.
     pub version: u64,
-    /// The record hash of a write.
+    /// The hash that identifies the stored version, if the command wrote a secret.
     pub record_hash: Option<Hash>,
     /// Whether the same command had been applied before. If so, the other fields describe the outcome that was recorded
     /// then.
@@ -101,7 +101,8 @@ impl Inner {
         }
     }
 
-    /// Builds and signs a command of this principal under `nonce`.
+    /// Builds a command from `payload` and signs it with this client's identity. Nodes recognize a repeated command by
+    /// its `nonce`.
     pub(crate) fn signed_command(&self, nonce: [u8; 32], payload: Payload) -> Result<v1::Command, Error> {
         let roster = &self.net.roster;
         let identity = &self.net.identity;
@@ -130,7 +131,7 @@ impl Inner {
             .map_err(|error| Error::new(Code::Internal, error.to_string()))
     }
 
-    /// Submits a command, and retries until its outcome is confirmed or `write_within` has passed.
+    /// Submits a command, and retries until its outcome is confirmed or the client's `write_within` timeout has passed.
     pub(crate) async fn submit(
         self: &Arc<Self>,
         operation: &str,
@@ -295,9 +296,11 @@ impl Inner {
         }
     }
 
-    /// Asks t - 1 other nodes about a refusal that leaves no record. If a node invented the refusal, it could still log
-    /// the command later, so the other nodes get the command too, and each reports its outcome. An answer that differs
-    /// must be confirmed, because that node may lie as well.
+    /// Checks one node's claim that a command was refused without a recorded outcome, by sending the command to t - 1
+    /// other nodes.
+    ///
+    /// They get the command itself because a node that invented the refusal could still log the command later. An
+    /// answer that differs must be confirmed too, because its node may lie as well.
     async fn confirm_refusal(
         self: &Arc<Self>,
         id: &CommandId,
@@ -347,7 +350,7 @@ impl Inner {
         RefusalCheck::Confirmed
     }
 
-    /// Moves a node to the end of the order of nodes to ask for a while, because other nodes do not confirm its answer.
+    /// Makes the client ask this node last for a while, because other nodes did not confirm its answer.
     fn deprioritize_node(&self, index: u16) {
         if let Some(node) = self.node(index) {
             node.deprioritize();
@@ -399,7 +402,7 @@ fn final_outcome(
 }
 
 /// Returns the error for a write that is committed, but not confirmed by as many nodes as requested.
-/// `node_reporting_not_found` is a node that says that the version no longer exists.
+/// `node_reporting_not_found` is the node, if any, that says that the written version no longer exists.
 fn level_unconfirmed_error(operation: &str, outcome: CommandOutcome, node_reporting_not_found: Option<u16>) -> Error {
     match outcome {
         CommandOutcome::Refused(error) => error,
@@ -424,17 +427,18 @@ fn level_unconfirmed_error(operation: &str, outcome: CommandOutcome, node_report
 enum RefusalCheck {
     /// Enough other nodes refuse the command too.
     Confirmed,
-    /// The refusal was wrong: the node with this index has a record of the command, which t nodes confirm.
+    /// The refusal was wrong. Holds the index of a node that has recorded an outcome for the command, and that outcome,
+    /// which t nodes confirm.
     Overruled(u16, ReportedOutcome),
     /// Too few nodes answer.
     TooFewAnswers(Vec<(u16, Failure)>),
 }
 
-/// The result of offering a command to the nodes.
+/// The result of sending a command to one node after the other, until one reports an outcome.
 struct OfferResult {
     answer: Option<(u16, ReportedOutcome)>,
     failures: Vec<(u16, Failure)>,
-    /// Whether a node may have proposed the command without reporting the outcome.
+    /// Whether a node may have proposed the command to the replicated log without reporting the outcome.
     may_be_proposed: bool,
 }
 
@@ -445,7 +449,7 @@ pub(crate) enum ReportedOutcome {
 }
 
 impl ReportedOutcome {
-    /// Returns the log index of the record, as the node reports it.
+    /// Returns the log index at which the command was applied or refused, as the node reports it.
     pub(crate) fn index(&self) -> u64 {
         match self {
             Self::Applied(submitted) => submitted.index,
@@ -453,7 +457,8 @@ impl ReportedOutcome {
         }
     }
 
-    /// Returns whether this outcome leaves a record that other nodes have too.
+    /// Returns whether this outcome is stored in the replicated state, so that other nodes can confirm it. Some
+    /// refusals are not.
     fn leaves_record(&self) -> bool {
         match self {
             Self::Applied(_) => true,
@@ -461,7 +466,8 @@ impl ReportedOutcome {
         }
     }
 
-    /// Returns whether another node refuses the command for the same reason, without a record.
+    /// Returns whether both outcomes are refusals with the same error code, and that code is one that nodes may not
+    /// record.
     fn is_same_refusal(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Refused { error, .. }, Self::Refused { error: other_error, .. }) => {
@@ -471,7 +477,8 @@ impl ReportedOutcome {
         }
     }
 
-    /// Removes the error's advice unless both nodes give it, because people follow such advice like a command.
+    /// Removes the suggested next step from this refusal, unless `other` suggests the same. People follow such advice,
+    /// so one node's word is not enough.
     fn drop_unconfirmed_advice(&mut self, other: &Self) {
         if let (Self::Refused { error, .. }, Self::Refused { error: other_error, .. }) = (self, other)
             && other_error.next != error.next

@@ -34,7 +34,8 @@ pub struct Unsealer {
     identity: Arc<Identity>,
     dialer: Dialer,
     options: Options,
-    /// A share of the unseal keys from a paper backup. It is used instead of the identity's share.
+    /// An operator's share of the unseal keys, read from a paper backup. If set, it is used instead of the share that
+    /// belongs to the operator's identity.
     paper_share: Option<Secret<32>>,
     /// The nodes that operators declared lost, which are not contacted.
     lost_nodes: BTreeSet<u16>,
@@ -49,30 +50,35 @@ pub struct Unsealing {
     pub open: bool,
     /// Whether the node's configuration requires operators to unseal it.
     pub by_operators: bool,
-    /// The operators' keys that the node has, by ascending generation. Without any, its HSM token alone unseals it.
+    /// The sets of operators' unseal keys that the node has, oldest first. Without any, its HSM token alone unseals it.
     pub keys: Vec<KeysSeen>,
 }
 
-/// One generation of the operators' unseal keys, with one node's progress on them.
+/// One set of the operators' unseal keys as one node reports it, with the operators who have contributed to unsealing
+/// that node so far.
 #[derive(Debug, Clone)]
 pub struct KeysSeen {
     /// The operators' unseal keys.
     pub keys: Keys,
-    /// The positions, in the list of key holders, of the operators whose unseal parts the node has received.
+    /// The operators who have sent the node their contribution to unsealing it. Each is a position in `keys.holders`,
+    /// starting at 1.
     pub given: Vec<u16>,
-    /// The positions, in the list of key holders, of the operators whose shares the node has tested successfully.
+    /// The operators whose shares of the unseal keys the node has tested successfully. Each is a position in
+    /// `keys.holders`, starting at 1.
     pub confirmed: Vec<u16>,
-    /// Whether this generation of keys is the one that unseals the node from now on.
+    /// Whether these unseal keys are the ones that unseal the node from now on.
     pub opens: bool,
-    /// An additional curve point that the node has drawn to test new keys. A sealed node requests parts for it until
-    /// the keys have been tested.
+    /// An additional curve point that the node has chosen to test new unseal keys. Until they are tested, a sealed node
+    /// asks operators to apply their shares to this point too.
     test_point: Option<NodePoint>,
-    /// The positions of the holders whose parts the node does not need while it is unsealed.
+    /// The operators whose shares the node has already tested, so that it needs nothing from them while it is unsealed.
+    /// Each is a position in `keys.holders`, starting at 1.
     already_provided: Vec<u16>,
 }
 
 impl KeysSeen {
-    /// Returns how many more parts are needed to unseal the node with these keys, or `None` if they do not unseal it.
+    /// Returns how many more operators must contribute to unseal the node with these keys, or `None` if these keys do
+    /// not unseal it.
     #[must_use]
     pub fn missing(&self) -> Option<usize> {
         let opens = self.opens || self.test_point.is_some();
@@ -80,12 +86,13 @@ impl KeysSeen {
     }
 }
 
-/// An unseal part that a node requests: the keys, the operator's share, and the test point, if the part is not for the
-/// node's own point.
+/// The inputs for one unseal part, which an operator computes for one node by applying their share to a curve point.
+/// They are the unseal keys, the share, and the node's test point (`None` for its regular point).
 type RequestedPart<'a> = (&'a Keys, &'a Share, Option<&'a NodePoint>);
 
 impl Unsealer {
-    /// Fetches the roster, from sealed nodes too. `cached_roster` is as for [`crate::Client::connect`].
+    /// Creates an unsealer for the cluster at `endpoint`. It uses `cached_roster` if that is valid for the cluster's
+    /// genesis. Otherwise it fetches the roster, which works even if the nodes are sealed.
     ///
     /// # Errors
     /// [`Code::Unreachable`] or [`Code::NotTheNode`] if no node shows the pinned roster.
@@ -112,7 +119,8 @@ impl Unsealer {
         })
     }
 
-    /// Makes the unsealer use a share from a paper backup. Sealed nodes accept its parts from any identity.
+    /// Makes the unsealer use a share of the unseal keys from a paper backup. Sealed nodes accept contributions from
+    /// such a share whichever identity sends them.
     #[must_use]
     pub fn with_paper(self, share: Secret<32>) -> Self {
         Self {
@@ -137,7 +145,7 @@ impl Unsealer {
         }
     }
 
-    /// Returns this operator's share of `keys`, or `None` if there is none.
+    /// Returns this operator's share of the unseal keys `keys`, or `None` if the operator has none.
     ///
     /// # Errors
     /// [`Code::AuthorAtFault`] if another holder cheated when the keys were made.
@@ -167,7 +175,8 @@ impl Unsealer {
         self.identity.name()
     }
 
-    /// Proposes new unseal keys for all `operators`, of whom any `needed` can together unseal a node.
+    /// Proposes new unseal keys for all `operators`, of whom any `needed` can together unseal a node. `generation` is
+    /// the keys' sequence number, which rises with each key ceremony.
     ///
     /// # Errors
     /// [`Code::Usage`] if the counts are impossible.
@@ -182,7 +191,7 @@ impl Unsealer {
         result.map_err(|error| Error::new(Code::Usage, error.to_string()))
     }
 
-    /// Adds this operator's contribution to new `keys`.
+    /// Adds this operator's contribution to `keys`, the new unseal keys that the operators are generating together.
     ///
     /// # Errors
     /// [`Code::BadSignature`] if this operator is not among their holders.
@@ -193,8 +202,8 @@ impl Unsealer {
             .map_err(not_a_holder)
     }
 
-    /// Sends every node the parts that it needs from this operator, and the `new` keys if there are any. All nodes are
-    /// contacted concurrently.
+    /// Sends every node this operator's contribution to unsealing it, and the `new` unseal keys if there are any. All
+    /// nodes are contacted concurrently. Returns each node's index with its unsealing state or error.
     pub async fn visit_all(&self, new: Option<&Keys>) -> Vec<(u16, Result<Unsealing, Error>)> {
         let nodes = self
             .roster
@@ -208,8 +217,8 @@ impl Unsealer {
         self.exchange_with_node(node, node, new_keys).await
     }
 
-    /// Sends a node the part that was made for another node, as an attacker who intercepted it would. The demonstration
-    /// shows that the node refuses it.
+    /// Sends node `to` this operator's contribution to unsealing node `made_for`, as an attacker who intercepted it
+    /// would. It exists to demonstrate that the node refuses it.
     ///
     /// # Errors
     /// The node's refusal.
@@ -279,7 +288,8 @@ impl Unsealer {
 struct UnsealExchange<'a> {
     operator: &'a Unsealer,
     node: &'a Node,
-    /// The node that the parts are made for.
+    /// The node for which the operator's unseal contributions are computed. It is the connected node, except in a
+    /// demonstration of an attack.
     parts_for: &'a Node,
     connection: Connection,
 }
@@ -318,8 +328,8 @@ impl UnsealExchange<'_> {
         }
     }
 
-    /// Sends the node one unseal request, with any new `keys` and the `requested` parts. Returns the node's unsealing
-    /// state.
+    /// Sends the node one unseal request, with any new unseal `keys` and the operator's contributions that the node has
+    /// `requested`. Returns the node's unsealing state.
     async fn send_request(
         &self,
         keys: Option<v1::UnsealKeys>,
@@ -366,7 +376,8 @@ impl UnsealExchange<'_> {
         }
     }
 
-    /// Checks that the node's HSM token is at the other end of this connection now. An old TLS key is not enough.
+    /// Checks that `reply` has the node's signature over `nonce` and this TLS connection. That proves that the peer can
+    /// use the node's HSM token now, and does not merely have an old TLS key.
     fn check_channel_binding(&self, reply: &v1::UnsealReply, nonce: &[u8]) -> Result<(), Error> {
         let not_the_node = || Error::at_fault(self.node.index, Misdeed::NotTheNode);
         let mut exported: Hash = [0; 32];

@@ -22,12 +22,12 @@ use crate::error::Error;
 use crate::limits::DURABLE_WITHIN;
 use crate::read::{Opened, Receipt};
 
-/// The maximum size of a voucher as text, in bytes.
+/// The maximum size of a [`Voucher`] (proof that a secret was read) as text, in bytes.
 pub const VOUCHER_BYTES_MAX: usize = 64 * 1024;
-/// The pause between two requests for an entry that a node with a buffered audit log has not written yet.
+/// The pause between two requests for an audit entry that a node has buffered but not written yet.
 const ENTRY_POLL_INTERVAL: Duration = Duration::from_millis(15);
 
-/// Appends a program's tag (`mark`) in brackets to the user's description of a purpose (`words`), as in
+/// Builds the purpose text of a read: the user's description (`words`), then a tag (`mark`) in brackets, as in
 /// `nightly [lease k3v7xw2mqa]`. The description is truncated if the result would be too long.
 #[must_use]
 pub fn marked(words: &str, mark: &str) -> String {
@@ -36,8 +36,8 @@ pub fn marked(words: &str, mark: &str) -> String {
     format!("{words} [{mark}]").trim_start().to_owned()
 }
 
-/// Proof that the cluster let its holder read a secret: one receipt and its audit entry from each node. Anybody who has
-/// a voucher can present it, so it is never printed.
+/// Proof that the cluster allowed a principal to read a secret. It holds the signed receipt and the audit entry of each
+/// node that took part in the read. Anybody who has a voucher can present it, so it is never printed.
 pub struct Voucher(Vec<(SignedReply, Bytes)>);
 
 impl fmt::Debug for Voucher {
@@ -46,7 +46,7 @@ impl fmt::Debug for Voucher {
     }
 }
 
-/// The facts that a valid voucher proves: who read the secret, and when.
+/// The facts that a valid [`Voucher`] (proof that a secret was read) establishes: who read the secret, and when.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Vouched {
@@ -56,11 +56,11 @@ pub struct Vouched {
     pub name: String,
     /// The fingerprint of the reader's key.
     pub key: Bytes,
-    /// The earliest log time of the voucher's audit entries, in milliseconds since 1970.
+    /// The log time of the read, in milliseconds since 1970. It is the earliest time in the nodes' audit entries.
     pub at_ms: u64,
 }
 
-/// The reason why a voucher is rejected.
+/// The reason why a [`Voucher`] (proof that a secret was read) is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadVoucher {
     /// The voucher does not parse.
@@ -78,7 +78,7 @@ pub enum BadVoucher {
     /// The voucher is about another secret.
     #[error("it shows no read of this secret")]
     OtherPath,
-    /// The purpose in the voucher does not end with the expected tag (see [`marked`]).
+    /// The purpose that the reader gave for the read does not end with the expected tag in brackets (see [`marked`]).
     #[error("it was made for another purpose")]
     OtherPurpose,
     /// The voucher's entries name different readers.
@@ -172,8 +172,9 @@ fn require(condition: bool, error: BadVoucher) -> Result<(), BadVoucher> {
 }
 
 impl Client {
-    /// Reads the secret at `path`, and returns it with a voucher for this read. [`marked`] builds the purpose of the
-    /// read from `words` and `mark`.
+    /// Reads the secret at `path`, and returns it with a [`Voucher`], which proves to others that the cluster allowed
+    /// this read. The read's purpose is recorded as the description `words`, followed by the tag `mark` in brackets
+    /// (see [`marked`]).
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -190,7 +191,8 @@ impl Client {
         }
     }
 
-    /// Runs [`Voucher::check`] with the rosters of this cluster.
+    /// Checks that `voucher` proves that t nodes of this cluster allowed one reader to read `path`, for a purpose that
+    /// ends with the tag `mark`. As with [`Voucher::check`], the caller must check the voucher's age.
     ///
     /// # Errors
     /// [`BadVoucher`].
@@ -198,7 +200,8 @@ impl Client {
         voucher.check(&self.inner().net.rosters, path, mark)
     }
 
-    /// Fetches the audit entry of a receipt, and waits for it if the node has not written it yet.
+    /// Fetches the audit entry that a node's signed receipt for a read refers to. Waits if the node has not written the
+    /// entry yet.
     async fn fetch_entry(&self, receipt: &Receipt) -> Result<(SignedReply, Bytes), Error> {
         let (node, index) = (receipt.node, receipt.audit_index);
         let no_receipts_error =

@@ -59,7 +59,8 @@ pub struct Put {
     pub index: u64,
     /// The value of the log's hash chain at the write's entry.
     pub chain: Hash,
-    /// The hash that identifies the stored version. It covers the value context, the sharing context and the dealing.
+    /// The hash that identifies the stored version. It covers the version's dealing, and the metadata that the value's
+    /// encryption and the data key's splitting are bound to.
     pub record_hash: Hash,
     /// Whether this was a retry of an identical command that had already been applied.
     pub repeated: bool,
@@ -67,8 +68,8 @@ pub struct Put {
 
 type PathState = Arc<tokio::sync::Mutex<Option<ResolvedPath>>>;
 
-/// A cache of the ids and the latest version at each path. The inner lock is held during a write, so that one client's
-/// writes to one path follow each other and do not conflict.
+/// A cache of the ids and the latest version of the secret at each path. A write holds its path's lock, so that one
+/// client's writes to one path run in sequence and do not conflict.
 #[derive(Debug, Default)]
 pub(crate) struct PathCache(Mutex<HashMap<Path, PathState>>);
 
@@ -85,7 +86,8 @@ impl PathCache {
 /// The result of one attempt at a write.
 enum AttemptResult {
     Put(Put),
-    /// The attempt failed, but a retry may succeed: with a new session, or after another lookup of the path.
+    /// The attempt failed, but a retry may succeed: after a new key exchange with the nodes, or after another lookup of
+    /// the path.
     Retry {
         needs_new_session: bool,
         error: Error,
@@ -205,7 +207,8 @@ fn may_be_stale_lookup(code: Code) -> bool {
     )
 }
 
-/// Waits for a random time before a retry, longer after each attempt. After a conflict, the writer that won can go ahead.
+/// Waits for a random time before a write is retried, longer after each attempt. After a conflict, this lets the writer
+/// that won go ahead.
 pub(crate) async fn back_off(attempt: u32) {
     let max_delay_ms = 4 << attempt.min(6);
     tokio::time::sleep(Duration::from_millis(random::up_to(max_delay_ms))).await;

@@ -45,18 +45,20 @@ struct Shared {
     fault: Arc<FaultCell>,
     incarnation: u64,
     snapshots: Mutex<Snapshots>,
-    /// The background tasks that compute the [`SnapshotMeta`] of states frozen at a snapshot mark. Only one runs at a
-    /// time, because each task keeps a state and reads all of it. The tasks stop when the member stops.
+    /// The background tasks that compute the [`SnapshotMeta`] of read-only copies of the state, taken for snapshots.
+    /// Only one runs at a time, because each task keeps a copy and reads all of it. The tasks stop when the Raft member
+    /// stops.
     metadata_tasks: Mutex<JoinSet<()>>,
     marks: watch::Sender<Option<SnapshotMeta>>,
 }
 
-/// The snapshots that this member retains: frozen states whose metadata has been computed.
+/// The snapshots that this Raft member retains. Each is a read-only copy of the state whose metadata has been computed.
 #[derive(Default)]
 struct Snapshots {
     /// The snapshot that is sent to members that have fallen behind the log.
     current: Option<RetainedSnapshot>,
-    /// The snapshot at the newest snapshot mark. It replaces `current` when the node adopts it.
+    /// The newest snapshot whose metadata has been computed. It replaces `current` when the node adopts it, once enough
+    /// members have signed it.
     newest_marked: Option<RetainedSnapshot>,
 }
 
@@ -93,7 +95,7 @@ pub(crate) struct OpenArgs {
 
 impl StateAdapter {
     /// Opens the state machine on the state in the store. Also returns a channel that announces the metadata of each
-    /// new snapshot mark once it has been computed.
+    /// new snapshot once it has been computed.
     pub(crate) fn open(args: OpenArgs) -> Result<(Self, watch::Receiver<Option<SnapshotMeta>>), Fatal> {
         let OpenArgs {
             store,
@@ -133,8 +135,8 @@ impl StateAdapter {
         Ok((adapter, marks_receiver))
     }
 
-    /// Loads the states that were frozen before a restart. If one is newer than the last snapshot mark with known
-    /// metadata, starts to compute its metadata.
+    /// Loads the read-only copies of the state that were taken for snapshots before a restart. If one is newer than the
+    /// last snapshot with known metadata, starts to compute its metadata.
     fn load_snapshots(&self, log: &LogState<TypeConfig>) -> Result<(), StoreFault> {
         let shared = &self.shared;
         let load_meta = |slot| -> Result<Option<SnapshotMeta>, StoreFault> {
@@ -195,7 +197,8 @@ impl StateAdapter {
         }
     }
 
-    /// Applies a batch up to and including its first entry that marks a snapshot. Returns a reply for each.
+    /// Applies the log entries in `batch`, and stops after the first one at which a snapshot is to be taken. Returns a
+    /// reply for each applied entry.
     fn apply_batch(&mut self, batch: &[Entry]) -> Result<Vec<ApplyResponse>, Fatal> {
         let shared = Arc::clone(&self.shared);
         let machine = self.machine.get_mut();
@@ -300,7 +303,8 @@ impl StateAdapter {
         Ok(staging)
     }
 
-    /// Builds the name index for the staged records, and adds it to the staging area.
+    /// Rebuilds the index that looks up records by name for a received snapshot, and adds it to `staging`, which holds
+    /// the snapshot's records.
     async fn stage_name_index(&mut self, staging: &mut dyn Staging) -> Result<(), StoreFault> {
         let mut after: Option<Vec<u8>> = None;
         loop {
@@ -367,7 +371,8 @@ impl Shared {
         });
     }
 
-    /// Persists and announces the snapshot at a new mark, unless one at the same or a later index is already known.
+    /// Stores the metadata of a newly taken snapshot and announces it to subscribers. Does nothing if a snapshot at the
+    /// same or a later log index is already known.
     async fn remember_mark(&self, snapshot: RetainedSnapshot) -> Result<(), StoreFault> {
         if self
             .snapshots
@@ -419,8 +424,8 @@ impl Shared {
     }
 }
 
-/// openraft's snapshot builder. It uses the state at the newest snapshot mark, or the current state if openraft
-/// requires a snapshot immediately.
+/// openraft's snapshot builder. It uses the copy of the state from the newest log entry that called for a snapshot. If
+/// openraft requires a snapshot immediately, it uses the current state.
 pub(crate) struct SnapshotBuilder {
     shared: Arc<Shared>,
     from: Result<BuildFrom, StoreFault>,

@@ -25,13 +25,13 @@ const LABEL_START: &[u8] = b"symbolon/v1/chain/start";
 /// A value of the hash chain: a hash that covers all log entries up to one index.
 pub type ChainValue = [u8; 32];
 
-/// Returns the chain value before the first entry.
+/// Returns the initial value of the log's hash chain, before the first entry.
 #[must_use]
 pub fn start(cluster: &[u8; 16], genesis_hash: &[u8; 32]) -> ChainValue {
     hash_enc(&[LABEL_START, cluster, genesis_hash])
 }
 
-/// Returns the chain value after one more entry.
+/// Extends the log's hash chain from `previous` by one log entry, and returns the new value.
 #[must_use]
 pub fn step(previous: &ChainValue, term: u64, index: u64, kind: u16, payload: &[u8]) -> ChainValue {
     #[cfg(feature = "sabotage")]
@@ -54,7 +54,8 @@ pub(crate) fn hash_field(hash: &mut Sha256, field: &[u8]) {
     hash.update(field);
 }
 
-/// Encodes a membership as the payload of a membership entry, as used in the chain, in the log and on the wire.
+/// Encodes a Raft membership (the sets of voters and learners) as the payload of a log entry. The same bytes are
+/// hashed, stored and sent.
 ///
 /// `enc(voters of configuration 1, …, voters of configuration k, learners)`: each field holds node indices in ascending
 /// order, each as u64 big-endian. k is 1, or 2 while the configuration is joint, or 0 before the first.

@@ -19,7 +19,8 @@ use crate::types::{
 /// The format version of stored entries and of the stored applied state.
 const VERSION: u8 = 1;
 
-/// Returns the kind and the payload bytes of an entry, in the form that is hashed, stored and sent.
+/// Returns a log entry's kind (the number that says how to interpret it) and its payload bytes, in the form that is
+/// hashed, stored and sent.
 pub(crate) fn kind_and_bytes(payload: &EntryPayload) -> (u16, Bytes) {
     match payload {
         EntryPayload::Blank => (KIND_BLANK, Bytes::new()),
@@ -28,7 +29,7 @@ pub(crate) fn kind_and_bytes(payload: &EntryPayload) -> (u16, Bytes) {
     }
 }
 
-/// The reason why a kind and its bytes are not a valid entry.
+/// The reason why a log entry's kind number and payload bytes do not form a valid entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EntryMalformed {
     /// A blank entry has a payload, although it must have none.
@@ -37,12 +38,13 @@ pub enum EntryMalformed {
     /// The payload of a membership entry is invalid.
     #[error(transparent)]
     Membership(#[from] crate::chain::MembershipMalformed),
-    /// The kind is in the reserved range from 2 to 15.
+    /// The entry's kind number is in the range from 2 to 15, which is reserved and unused.
     #[error("entry kind {0} is reserved")]
     ReservedKind(u16),
 }
 
-/// Decodes a payload from its kind and bytes. This is the inverse of [`kind_and_bytes`].
+/// Decodes a log entry's payload from its bytes and its kind, the number that says how to interpret them. This is the
+/// inverse of [`kind_and_bytes`].
 pub(crate) fn decode_payload(kind: u16, bytes: Bytes) -> Result<EntryPayload, EntryMalformed> {
     match kind {
         KIND_BLANK if bytes.is_empty() => Ok(EntryPayload::Blank),

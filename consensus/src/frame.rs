@@ -33,13 +33,13 @@ use crate::records::Record;
 use crate::snapshot::SnapshotMeta;
 use crate::types::{Entry, LogId, Vote, log_id, term_of};
 
-/// Version of all frames.
+/// The format version of frames, the messages between Raft members. It is the first byte of each frame.
 pub const VERSION: u8 = 1;
 
 /// Maximum size of an encoded [`SnapshotMeta`], which consists of fixed fields and a membership.
 const META_BYTES_MAX: usize = 4096;
 
-/// The reason why bytes are not a valid frame.
+/// The reason why bytes are not a valid frame (a message between Raft members).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The frame has more than [`FRAME_BYTES_MAX`] bytes.
@@ -103,7 +103,7 @@ pub(crate) struct Ballot {
     pub(crate) last: Option<LogId>,
 }
 
-/// A reply frame.
+/// A Raft member's reply to a request from another member.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Reply {
     Append(AppendReply),
@@ -128,14 +128,15 @@ pub(crate) enum AppendReply {
     HigherVote(Vote),
 }
 
-/// The reason why a member rejected a frame.
+/// The reason why a Raft member rejected a frame (a message from another member).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[repr(u8)]
 pub enum Refusal {
     /// The frame does not decode.
     #[error("the frame is malformed")]
     Malformed = 1,
-    /// The frame is inconsistent: for example, it uses another member's vote, or its entries are not consecutive.
+    /// The frame is inconsistent: for example, it names another member than its sender as the leader or candidate, or
+    /// its log entries are not consecutive.
     #[error("the frame contradicts itself or its sender")]
     Inconsistent = 2,
     /// This member's disk is full.
@@ -150,7 +151,8 @@ pub enum Refusal {
     /// This member has stopped.
     #[error("the member has stopped")]
     Stopped = 6,
-    /// This member has just booted and has not yet been admitted to take part in Raft.
+    /// This member has just booted. It takes no part in Raft until other members have reported their terms and log
+    /// positions.
     #[error("the member is not participating yet: it has booted and is waiting to be admitted")]
     NotAdmitted = 7,
     /// The leader's entries differ from the entries that are committed here.
@@ -181,7 +183,8 @@ impl Refusal {
 }
 
 impl Request {
-    /// Returns the vote under which the request is sent.
+    /// Returns the sender's Raft vote: its term, and the leader or candidate in that term. Returns `None` for a
+    /// snapshot chunk, which has none.
     pub(crate) fn vote(&self) -> Option<&Vote> {
         match self {
             Self::Append { vote, .. } | Self::Offer { vote, .. } => Some(vote),

@@ -19,7 +19,7 @@ pub struct TermAndLogEnd {
 }
 
 impl TermAndLogEnd {
-    /// Returns the maximum of both, field by field.
+    /// Returns the higher of the two terms together with the later of the two log positions.
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         Self {
@@ -38,8 +38,11 @@ impl TermAndLogEnd {
     }
 }
 
-/// The gate that keeps a booted member out of Raft until it is admitted. Once open, it holds the vote floor: the member
-/// grants no vote up to the floor's term, or to a candidate whose log ends before the floor's log position.
+/// Keeps a booted member out of Raft until other members have reported their terms and log positions, because its own
+/// disk may be outdated.
+///
+/// Once open, the gate holds the highest reported term and position. The member votes only for candidates that exceed
+/// that term and whose log reaches that position.
 #[derive(Debug, Default)]
 pub(crate) struct AdmissionGate(Mutex<Option<TermAndLogEnd>>);
 

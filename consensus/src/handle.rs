@@ -53,9 +53,9 @@ struct Inner {
     /// The notification that the leader may have changed. Waiters are woken in the order in which they began to wait.
     leader_changed: Arc<Notify>,
     settings: Settings,
-    /// The permits for proposals in flight, one per proposal.
+    /// The semaphore that limits the number of proposals in flight. Each proposal takes one permit.
     proposal_count_permits: Semaphore,
-    /// The permits for proposals in flight, one per KiB of payload.
+    /// The semaphore that limits the total size of proposals in flight. Each KiB of payload takes one permit.
     proposal_kib_permits: Semaphore,
 }
 
@@ -106,7 +106,7 @@ pub enum InitializeError {
     Stopped,
 }
 
-/// The reason why a booted member was not admitted.
+/// The reason why a member that has just booted could not be admitted to take part in Raft.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AdmitError {
     /// The member has stopped.
@@ -148,7 +148,7 @@ pub enum ProposeError {
     /// The entry was not proposed, because its payload is too large or its kind is reserved for this crate.
     #[error("a payload of kind {kind} with {bytes} bytes cannot be proposed")]
     Unacceptable {
-        /// The payload's kind.
+        /// The proposed entry's kind, the number that says how to interpret its payload.
         kind: u16,
         /// The payload's size in bytes.
         bytes: usize,
@@ -304,9 +304,10 @@ impl Consensus {
         }
     }
 
-    /// Returns this member's term and the end of its own log, to report to a member that has just booted. Positions
-    /// that others reported to this member are left out, because a log position that no member has would block one
-    /// member after another.
+    /// Returns this member's term and the end of its own log, to report to a member that has just booted.
+    ///
+    /// It ignores the log positions that others reported when this member booted. Otherwise a position that no log has
+    /// could be passed on, and block one member after another.
     ///
     /// # Errors
     /// [`AdmitError::Stopped`].
@@ -325,9 +326,11 @@ impl Consensus {
         Ok(own_term.saturating_add(TERMS_AHEAD_MAX))
     }
 
-    /// Lets a booted member take part, after others have reported their terms and log positions; `reported` is the
-    /// maximum of their reports. From now on the member grants no vote in terms up to that of `reported`, even after a
-    /// restart. Until it boots again, it also grants none to a candidate whose log is behind.
+    /// Lets this member take part in Raft after a boot. `reported` is the highest term and log position that other
+    /// members have reported.
+    ///
+    /// From now on the member grants no vote in terms up to the reported one, even after a restart. Until it boots
+    /// again, it also grants none to a candidate whose log ends before the reported position.
     ///
     /// # Errors
     /// [`AdmitError`].
@@ -353,14 +356,17 @@ impl Consensus {
         self.inner.gate.vote_floor()
     }
 
-    /// Returns whether this member has been admitted and takes part.
+    /// Returns whether this member takes part in Raft. After a boot, it may first have to wait for
+    /// [`Consensus::admit`].
     #[must_use]
     pub fn is_admitted(&self) -> bool {
         self.inner.gate.vote_floor().is_some()
     }
 
-    /// Returns whether this member's report of its term and log end counts towards admitting a booted member whose own
-    /// log ends at `last`. It counts if this member is admitted, and one of the two logs has reached the furthest
+    /// Returns whether another member that has just booted may rely on this member's term and log position to rejoin
+    /// Raft. `last` is the term and index of that member's last entry.
+    ///
+    /// This member must itself take part in Raft already. Also, one of the two logs must have reached the furthest
     /// position that others reported when this member booted. Otherwise both may lack an entry that was committed with
     /// their help before their disks were restored.
     #[must_use]
@@ -438,7 +444,7 @@ impl Consensus {
         self.inner.receiver.receive(from, frame, stored_vote).await
     }
 
-    /// Returns this member's index.
+    /// Returns this member's node index in the roster.
     #[must_use]
     pub fn node(&self) -> u64 {
         self.inner.receiver.node()
@@ -517,14 +523,16 @@ impl Consensus {
         Arc::clone(&self.inner.progress)
     }
 
-    /// Returns whether `check` holds for every entry up to the log position `sample` that is not applied yet, so that
-    /// the caller may skip waiting for them (docs/specs/release.md). Also returns `false` if one of them is no longer
-    /// in memory or a snapshot is being installed.
+    /// Returns whether `check` holds for every log entry that was accepted when `sample` was taken and is not applied
+    /// yet. A reader uses this to skip waiting for those entries (docs/specs/release.md).
+    ///
+    /// Returns `false` if one of them is no longer in memory, or a snapshot is being installed.
     pub fn all_unapplied_satisfy(&self, sample: Sample, check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
         !self.inner.progress.is_installing_snapshot() && self.inner.log.all_unapplied_satisfy(sample, check)
     }
 
-    /// Returns the chain value at `index`, if this member has applied that entry and still keeps the value.
+    /// Returns the value of the log's hash chain at `index`, if this member has applied that entry and still keeps the
+    /// value.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -532,8 +540,8 @@ impl Consensus {
         self.inner.store.chain_at(index)
     }
 
-    /// Returns the chain value at index 0. Every log has the initial membership there, so a member that joined later
-    /// knows this value too.
+    /// Returns the value of the log's hash chain at index 0. Every log has the initial membership there, so a member
+    /// that joined later knows this value too.
     #[must_use]
     pub fn first_chain_value(&self) -> ChainValue {
         let settings = &self.inner.settings;
@@ -542,15 +550,16 @@ impl Consensus {
         chain::step(&start, 0, 0, KIND_MEMBERSHIP, &chain::membership_bytes(&members))
     }
 
-    /// Returns a channel with the metadata of the newest snapshot mark (a log entry at which a snapshot is taken) whose
-    /// state root has been computed. The node signs the metadata, so that others can accept the snapshot.
+    /// Returns a channel with the metadata of this member's newest snapshot, which is updated once a new snapshot's
+    /// records have been hashed. The node signs the metadata, so that others can accept the snapshot.
     #[must_use]
     pub fn watch_snapshot_marks(&self) -> watch::Receiver<Option<SnapshotMeta>> {
         self.inner.marks.clone()
     }
 
-    /// Makes the state at the newest snapshot mark this member's snapshot, and purges the log before it. Call this once
-    /// enough members have signed the mark; a member that needs a snapshot earlier has to wait.
+    /// Makes the most recently taken snapshot the one that is sent to lagging members, and purges the log before it.
+    /// Call this once enough members have signed the snapshot's metadata. A member that needs a snapshot earlier has to
+    /// wait.
     ///
     /// # Errors
     /// [`StoreFault`] if the member has stopped.

@@ -1,16 +1,18 @@
 //! Every limit of this crate, with its reason.
 
-/// Maximum size of a payload. It fits a padded value of 1 MiB (1,056 KiB), its dealing and a sealing session of seven
-/// nodes (7 × 1,120 bytes); the rest is room for names and signatures.
+/// Maximum size of a log entry's payload. It fits a padded secret value of 1 MiB (1,056 KiB), its dealing, and the
+/// client's key exchange with seven nodes (7 × 1,120 bytes). The rest is room for names and signatures.
 pub const PAYLOAD_BYTES_MAX: usize = 1152 * 1024;
 
-/// Maximum size of a record of the state: a logged payload plus what apply adds to it.
+/// Maximum size of one record (a key-value pair) of the replicated state. It fits a log entry's payload plus what is
+/// added when the entry is applied.
 pub const RECORD_BYTES_MAX: usize = 1280 * 1024;
 
-/// Maximum size of a record key: kind ‖ parent id ‖ id, with room for composite ids.
+/// Maximum size of the key under which a record of the replicated state is stored. A key is the record's type, its
+/// parent's id and its own id; the limit leaves room for composite ids.
 pub const RECORD_KEY_BYTES_MAX: usize = 256;
 
-/// Maximum size of a name in the name index. The longest path that the grammar allows is shorter.
+/// Maximum size of a name in the index that looks up records by name. The longest valid secret path is shorter.
 pub const NAME_BYTES_MAX: usize = 4 * 1024;
 
 /// The approximate maximum size of a group of log entries that is sent or read at once, so that a slow follower costs
@@ -26,10 +28,12 @@ pub const CHUNK_BYTES_MAX: usize = 1536 * 1024;
 /// Maximum number of records in one snapshot chunk.
 pub const CHUNK_RECORDS_MAX: usize = 4096;
 
-/// Maximum size of the evidence for a snapshot: signatures of at most seven nodes, with room to spare.
+/// Maximum size of the signatures that are sent with a snapshot to prove its metadata. It fits those of seven nodes,
+/// with room to spare.
 pub const EVIDENCE_BYTES_MAX: usize = 64 * 1024;
 
-/// Maximum size of a frame: a full group of entries or records, plus one that just did not fit, plus headers.
+/// Maximum size of a frame (a message between Raft members). It fits a full group of log entries or snapshot records,
+/// one more that crosses the group's size limit, and headers.
 pub const FRAME_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Maximum number of voter configurations in one membership. A joint membership has two.
@@ -65,11 +69,13 @@ pub const PROPOSALS_MAX: usize = 4096;
 pub const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The number of most recent log entries whose hash chain values are all kept. Of older values, every
-/// [`CHAIN_STRIDE`]th is kept. The number covers more than two intervals between snapshot marks plus the entries that
-/// stay in the log, so that others can still compare the state of a member that lags so far that it needs a snapshot.
+/// [`CHAIN_STRIDE`]th is kept.
+///
+/// The number covers more than two snapshot intervals, plus the entries that stay in the log after a snapshot. So
+/// others can still compare their history with that of a member that lags far enough to need a snapshot.
 pub const CHAIN_KEPT: u64 = 262_144;
 
-/// Maximum number of entries between two snapshot marks.
+/// Maximum number of log entries between two entries at which a snapshot is taken.
 pub const MARK_ENTRIES_MAX: u64 = 100_000;
 
 /// The interval, in log entries, between the hash chain values that are kept permanently.
@@ -79,19 +85,22 @@ pub const CHAIN_STRIDE: u64 = 256;
 /// unavailable needs no snapshot.
 pub const LOG_KEPT: u64 = 10_000;
 
-/// The size limit for the entries of [`LOG_KEPT`]: if entries are large, fewer are kept.
+/// Maximum total size of the log entries that are kept even though a snapshot covers them. If entries are large, fewer
+/// than [`LOG_KEPT`] are kept.
 pub const LOG_BYTES_KEPT: u64 = 256 * 1024 * 1024;
 
-/// Maximum size of an entry that may use the store's reserved space, if [`crate::Settings::vital_kinds`] names its kind.
+/// Maximum payload size of a vital log entry. Vital entries are needed to free a full disk, so they may use the disk
+/// space that the store holds in reserve. [`crate::Settings::vital_kinds`] lists the entry kinds that qualify.
 pub const VITAL_BYTES_MAX: usize = 4096;
 
-/// The burst, in KiB, of vital entries (small entries that may use the reserved disk space) that a member with a full
-/// disk accepts. It covers the entries of a few hours that the member missed.
+/// How many KiB of vital log entries (small ones that are needed to free space) a member with a full disk accepts in
+/// one burst. This is enough to catch up on a few hours of missed entries.
 pub const VITAL_KIB_BURST: u32 = 8 * 1024;
 
-/// The interval, in milliseconds, at which a member with a full disk accepts one more KiB of vital entries after
-/// [`VITAL_KIB_BURST`] is used up. An honest leader needs half of that rate; without the limit, a malicious leader
-/// could fill the rest of every disk.
+/// The interval, in milliseconds, at which a member with a full disk accepts one more KiB of vital log entries (small
+/// ones that are needed to free space). It applies once [`VITAL_KIB_BURST`] is used up.
+///
+/// An honest leader needs half of that rate. Without the limit, a malicious leader could fill the rest of every disk.
 pub const VITAL_KIB_EVERY_MS: u64 = 500;
 
 /// The maximum number of terms by which another member may be ahead of this member. An honest member is ahead by the

@@ -110,7 +110,7 @@ impl LogAdapter {
         self.shared.tail.lock().index_followed_by(bytes)
     }
 
-    /// Returns the durable vote.
+    /// Returns this member's Raft vote (its term, and whom it voted for) as stored on disk.
     pub(crate) fn vote(&self) -> Vote {
         self.shared.vote.lock().unwrap_or_else(|| Vote::new(0, NOBODY))
     }
@@ -124,7 +124,7 @@ impl LogAdapter {
         tail.all_unapplied_satisfy(applied, &mut |entry| entry.index > sample.accepted || check(&entry))
     }
 
-    /// Submits operations and waits until they are durable.
+    /// Submits log operations to the store, and waits until they are durable.
     async fn submit_and_wait(&self, ops: Vec<LogOp>) -> Result<(), io::Error> {
         let (sender, receiver) = oneshot::channel();
         let done = Box::new(move |result| {

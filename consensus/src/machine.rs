@@ -12,7 +12,8 @@ pub struct Committed<'a> {
     pub term: u64,
     /// The entry's index in the log.
     pub index: u64,
-    /// The entry's kind: [`crate::KIND_BLANK`], [`crate::KIND_MEMBERSHIP`], or one of the application's kinds.
+    /// The number that says how to interpret the payload: [`crate::KIND_BLANK`], [`crate::KIND_MEMBERSHIP`], or one
+    /// that the application defines.
     pub kind: u16,
     /// The payload as it was proposed. For a membership entry, this is the canonical encoding of the membership.
     pub payload: &'a [u8],
@@ -25,7 +26,7 @@ pub struct Committed<'a> {
 pub struct Outcome {
     /// The reply for the caller that proposed the entry on this node. It is not part of the state.
     pub reply: Bytes,
-    /// Whether this entry marks a snapshot, so that the state right after it is kept. Must be the same on every node.
+    /// Whether a snapshot of the state is to be taken right after this entry. Must be the same on every node.
     pub mark_snapshot: bool,
 }
 
@@ -36,16 +37,16 @@ pub enum Fatal {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreFault),
-    /// The applied state that this program wrote cannot be decoded, so it is inconsistent with the log.
+    /// The applied state that this node stored cannot be decoded, so it is inconsistent with the log.
     #[error("applied state is inconsistent: {what}")]
     Inconsistent {
         /// The affected record or rule.
         what: &'static str,
     },
-    /// The log needs something that this program does not support.
+    /// The log requires a feature that this version of Symbolon does not support.
     #[error("this program is too old: {what}")]
     TooOld {
-        /// The feature that this program lacks.
+        /// The feature that this version of Symbolon lacks.
         what: String,
     },
 }
@@ -68,7 +69,7 @@ pub trait StateMachine: Send + 'static {
     /// [`Fatal`] stops this node.
     fn restored(&mut self, records: &dyn View, index: u64) -> Result<(), Fatal>;
 
-    /// Returns the entries of the name index for one record, as (index kind, parent, name, value). Snapshots carry
-    /// records only; the node that installs one rebuilds its name index from them.
+    /// Returns the names under which one record can be looked up, each as (index kind, parent, name, value). Snapshots
+    /// contain only records, so a node that installs one calls this to rebuild its index of names.
     fn names_of(&self, key: &[u8], value: &[u8]) -> Vec<(u8, Vec<u8>, Vec<u8>, Bytes)>;
 }

@@ -13,8 +13,8 @@ use crate::frame::{AppendReply, Reply, Request};
 use crate::transport::{Call, Transport};
 use crate::types::{Entry, EntryPayload, Membership, Payload, StoredMembership, Vote, term_of};
 
-/// A way in which the member lies. Lies about entries change only what it sends as leader; its own log keeps the true
-/// entries.
+/// A way in which a Raft member lies to the others, for testing how they react. Lies about log entries change only what
+/// it sends as leader; its own log keeps the true entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
     /// Changes one byte of every payload, in the same way for all other members.
@@ -30,9 +30,10 @@ pub enum Lie {
     Replay,
     /// Changes a record in snapshots.
     ForgedRecords,
-    /// Changes the state root that snapshots claim.
+    /// Changes the hash over all records (the state root) in the metadata of snapshots.
     ForgedRoot,
-    /// Claims that snapshots belong to another incarnation of the cluster.
+    /// Claims that snapshots belong to another incarnation of the cluster. Each restore from a backup begins a new
+    /// incarnation.
     ForeignSnapshot,
     /// As a follower, acknowledges entries that it does not keep, and so claims a state that it does not have.
     Hollow,
@@ -60,7 +61,8 @@ pub enum Lie {
 }
 
 impl Lie {
-    /// Returns the lie that corresponds to a seeded bug, if any. `victim` is only used for a fork.
+    /// Returns the lie that implements `bug`, a deliberate defect that tests can enable, if there is one. `victim` is
+    /// the member that [`Lie::Fork`] deceives; other lies ignore it.
     #[must_use]
     pub fn of(bug: Bug, victim: u64) -> Option<Self> {
         Some(match bug {
@@ -240,9 +242,11 @@ fn single_voter(member: u64) -> Membership {
     Membership::new_with_defaults(vec![BTreeSet::from([member])], [])
 }
 
-/// Changes every application payload that the leader of `vote` proposed itself. Returns whether there was one. Payloads
-/// of earlier leaders stay true: another member may already have them, and a member that gets changed ones would then
-/// differ from that member, not from this leader alone.
+/// Replaces each application payload in `entries` that the leader of `vote` proposed itself with the result of
+/// `falsify`. Returns whether there was one.
+///
+/// Payloads of earlier leaders are not changed, because other members may already have them. The recipient would then
+/// differ from those members too, not only from this leader.
 fn replace_own_payloads(vote: &Vote, entries: &mut [Entry], mut falsify: impl FnMut(&Payload) -> EntryPayload) -> bool {
     let mut falsified = false;
     for entry in entries {

@@ -25,10 +25,12 @@ use crate::types::{NOBODY, RaftSnapshot, TypeConfig, Vote};
 
 type RpcFailure = RPCError<TypeConfig>;
 
-/// Returns the rate limit on how often a leader believes one member's claim that there is a later leader. A replaced
-/// leader also hears of it from its successor; if it believed every follower, a single malicious one could depose it
-/// again and again. The limit is the same as for raising a member's term: otherwise a malicious member could raise a
-/// follower's term, and no leader would believe that follower.
+/// Returns the rate limit on how often a leader believes one member's claim that there is a later leader. Without it, a
+/// single malicious follower could depose the leader again and again. A leader that really was replaced also hears of
+/// it from its successor.
+///
+/// The limit equals the one for raising a member's term. Otherwise a malicious member could raise a follower's term,
+/// and no leader would believe that follower.
 pub(crate) fn leader_claim_limit() -> RateLimit {
     term_raise_limit()
 }
@@ -234,9 +236,11 @@ fn sanitize_vote(reply_vote: Vote, own_vote: Vote) -> Vote {
     Vote::new(vote.leader_id.term, candidate)
 }
 
-/// Returns the vote with which a leader that holds `vote` steps down after the follower `target` has replied with
-/// `reply_vote`, or `None` if it stays the leader. Two leaders in one term are the work of a malicious member; the
-/// target cannot follow another one before the next term.
+/// Decides whether a leader whose Raft vote is `vote` must step down after the follower `target` has replied with
+/// `reply_vote`. Returns the vote to adopt, or `None` if it stays the leader.
+///
+/// It also steps down if the follower names another leader in the same term. Only a malicious member causes that, and
+/// the follower cannot change its leader before the next term.
 fn deposing_vote(reply_vote: Vote, vote: Vote, target: u64) -> Option<Vote> {
     let (their_leader, own_leader) = (reply_vote.leader_id, vote.leader_id);
     if reply_vote > vote {
@@ -254,7 +258,8 @@ fn to_unreachable<E: std::error::Error + 'static>(error: &E) -> RpcFailure {
 }
 
 impl Peer {
-    /// Sends entries, or a heartbeat. openraft's own timeout for this is shorter than a round trip between regions.
+    /// Sends log entries or a heartbeat to the peer. It does not use openraft's own timeout, which is shorter than a
+    /// round trip between regions.
     pub(crate) async fn append(
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,

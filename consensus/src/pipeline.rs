@@ -14,7 +14,7 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use crate::network::Peer;
 use crate::types::TypeConfig;
 
-/// The maximum time for which the next request waits for the reply to the previous one.
+/// The maximum time for which an append request to a follower is held back while the previous one is unanswered.
 const SEND_DELAY_MAX: Duration = Duration::from_millis(3);
 /// Maximum number of requests in flight. Each may be as large as one frame.
 const IN_FLIGHT_MAX: usize = 16;

@@ -40,7 +40,7 @@ pub struct ApplyTimeout {
 pub struct UnappliedEntry {
     /// The entry's index in the log. The entry may still be truncated.
     pub index: u64,
-    /// The entry's kind.
+    /// The entry's kind, the number that says how to interpret its payload.
     pub kind: u16,
     /// The entry's payload.
     pub payload: Bytes,
@@ -52,9 +52,10 @@ pub struct Progress {
     accepted: AtomicU64,
     applied: AtomicU64,
     installing: AtomicBool,
-    /// The number of frozen states whose snapshot metadata is being computed.
+    /// The number of snapshots whose metadata is being computed.
     metadata_task_count: AtomicUsize,
-    /// The number of log truncations. It is read before and after `accepted`, so that a sample never mixes two logs.
+    /// The number of log truncations. It is read before and after `accepted`, to detect a truncation between reading
+    /// the two values.
     truncation_count: AtomicU64,
     /// The most recent log truncations as (sequence number, first removed index), newest last.
     truncations: Mutex<VecDeque<(u64, u64)>>,
@@ -110,7 +111,7 @@ impl Progress {
         self.installing.load(Ordering::SeqCst)
     }
 
-    /// Returns whether the metadata of a snapshot is being computed. New snapshot marks are skipped meanwhile.
+    /// Returns whether the metadata of a snapshot is being computed. No new snapshot is taken meanwhile.
     #[must_use]
     pub fn is_computing_metadata(&self) -> bool {
         self.metadata_task_count.load(Ordering::SeqCst) > 0
@@ -159,13 +160,15 @@ impl Progress {
         )
     }
 
-    /// Returns whether everything in `sample` is applied, and no snapshot is being installed.
+    /// Returns whether all log entries that were accepted when `sample` was taken are applied, and no snapshot is being
+    /// installed.
     #[must_use]
     pub fn has_reached(&self, sample: Sample) -> bool {
         !self.is_installing_snapshot() && self.target_index(sample).is_some_and(|target| self.applied() >= target)
     }
 
-    /// Waits until everything in `sample` is applied and no snapshot is being installed. Returns the applied index.
+    /// Waits until all log entries that were accepted when `sample` was taken are applied, and no snapshot is being
+    /// installed. Returns the applied index.
     ///
     /// # Errors
     /// [`ApplyTimeout`] after `timeout`.

@@ -25,7 +25,7 @@ use crate::tail::memory_size;
 use crate::takeover::IncomingSnapshot;
 use crate::types::{Entry, EntryPayload, LogId, NOBODY, Raft, TypeConfig, Vote, log_id, term_of};
 
-/// The receiving side of one member.
+/// The handler for the Raft messages that this member receives from other members.
 pub(crate) struct Receiver {
     pub(crate) node: u64,
     pub(crate) raft: Raft,
@@ -36,7 +36,7 @@ pub(crate) struct Receiver {
     pub(crate) incarnation: u64,
     /// The voters according to the roster; if empty, memberships are not checked.
     pub(crate) voters: BTreeSet<u64>,
-    /// The kinds of entries that may use the store's reserved disk space.
+    /// The kinds of log entries that are accepted even when the disk is full, because they are needed to free space.
     pub(crate) vital_kinds: &'static [u16],
     /// The snapshot that is being received. There is at most one; a new offer replaces it.
     pub(crate) incoming: tokio::sync::Mutex<Option<IncomingSnapshot>>,
@@ -44,12 +44,13 @@ pub(crate) struct Receiver {
     pub(crate) last_refusal: Mutex<Option<SnapshotRefused>>,
     /// The rate limit on how often each other member may raise this member's term.
     pub(crate) term_raise_limit: RateLimit,
-    /// The last vote of each member that was counted against `term_raise_limit`.
+    /// The last Raft vote (term and candidate) of each member that was counted against `term_raise_limit`, so that it
+    /// is not counted twice.
     pub(crate) counted_votes: Mutex<BTreeMap<u64, Vote>>,
-    /// The rate limit on the KiB of entries that each member may write to the disk's reserved space.
+    /// The rate limit on the KiB of log entries that each other member may still send once this member's disk is full.
     pub(crate) reserve_limit: RateLimit,
-    /// The state derived from leaders' frames. It is locked from the check of a frame until openraft has the frame, so
-    /// that nothing is committed in between.
+    /// What this member knows about its log from leaders' messages. The lock is held from the check of a message until
+    /// openraft has it, so that nothing is committed in between.
     pub(crate) leader_progress: tokio::sync::Mutex<LeaderProgress>,
 }
 
@@ -60,15 +61,17 @@ pub(crate) fn term_raise_limit() -> RateLimit {
     RateLimit::new(10, Duration::from_secs(10))
 }
 
-/// Returns the rate limit on the KiB of entries that each member may write to the disk's reserved space.
+/// Returns the rate limit on the KiB of log entries that each other member may still send once this member's disk is
+/// full.
 pub(crate) fn reserve_limit() -> RateLimit {
     RateLimit::new(VITAL_KIB_BURST, Duration::from_millis(VITAL_KIB_EVERY_MS))
 }
 
-/// The maximum number of times that a frame that arrived out of order polls for the earlier frame. After that, the
-/// earlier frame counts as lost.
+/// How many times a member checks for the missing earlier message after a leader's message has arrived out of order.
+/// After that, the earlier message counts as lost.
 const REORDER_POLLS_MAX: u32 = 50;
-/// The interval at which a frame that arrived out of order polls for the earlier frame.
+/// The interval at which a member checks for the missing earlier message after a leader's message has arrived out of
+/// order.
 const REORDER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The state of the log as this member knows it from the frames of leaders.
@@ -77,10 +80,11 @@ pub(crate) struct LeaderProgress {
     /// The end of the log after the newest entries, and the vote of the leader that sent them. Entries that follow this
     /// end cannot conflict with existing ones.
     end: Option<(Vote, LogId)>,
-    /// The last of the leader's entries that is known to be on disk here. From the index `leader_term_start` on, all
-    /// entries are of that leader's term. openraft believes any entry that a leader calls committed, and compares terms
-    /// before indices, so an invented entry would make it skip or change entries. Therefore no commit beyond this entry
-    /// is passed to openraft.
+    /// The last of the leader's log entries that is known to be on this member's disk. From the index
+    /// `leader_term_start` on, all entries are of that leader's term.
+    ///
+    /// No commit position beyond this entry is passed to openraft. openraft believes any position that a leader calls
+    /// committed, and compares terms before indices, so an invented one would make it skip or change entries.
     last_durable: Option<LogId>,
     /// The first known index with an entry of the leader's own term, or `u64::MAX`.
     leader_term_start: u64,
@@ -230,8 +234,9 @@ impl Receiver {
         }
     }
 
-    /// Passes entries to openraft. openraft assumes that an entry for a committed index is the committed one, and debug
-    /// builds stop if it cannot be.
+    /// Checks a leader's append request and passes its entries to openraft. The check is needed because openraft
+    /// assumes that an entry at a committed index equals the committed one, and panics in debug builds if that is
+    /// impossible.
     async fn append(
         &self,
         mut rpc: AppendEntriesRequest<TypeConfig>,
@@ -328,9 +333,11 @@ impl Receiver {
         }
     }
 
-    /// Handles a frame whose term is too high to come from elections, and returns the refusal. This member does not
-    /// adopt that term. But a malicious member may have led the sender there in steps, and then the others have to
-    /// follow, so this member raises its term by the largest allowed step.
+    /// Rejects a message whose term is too high to come from elections, and raises this member's term only by the
+    /// largest allowed step, to that of `clamped`.
+    ///
+    /// The term still rises because a malicious member may have raised an honest sender's term step by step. The other
+    /// members then have to catch up.
     async fn step_towards_term(&self, from: u64, clamped: Vote) -> Refusal {
         if !self.may_raise_term(from) {
             return Refusal::TooManyTerms;
@@ -432,7 +439,8 @@ impl Receiver {
         Ok(())
     }
 
-    /// Returns a reply that denies a vote. It contains what the candidate needs to succeed later: the term, which
+    /// Returns a reply that denies a vote to a candidate that is behind `floor`, the term and log position that others
+    /// reported when this member booted. The reply tells the candidate what it needs to succeed later: the term, which
     /// openraft adopts, and the log position to reach.
     async fn deny_vote(&self, floor: TermAndLogEnd) -> Result<Reply, Refusal> {
         Ok(Reply::Vote {
@@ -449,7 +457,7 @@ impl Receiver {
             .map_err(|_| Refusal::Stopped)
     }
 
-    /// Returns this member's index.
+    /// Returns this member's node index in the roster.
     pub(crate) fn node(&self) -> u64 {
         self.node
     }
@@ -466,8 +474,9 @@ struct LogComparison {
     last: Option<LogId>,
 }
 
-/// Returns whether a candidate's term or log is too far behind the vote floor that was set at admission. Such a
-/// candidate is denied, because this member may have voted or acknowledged entries before it booted.
+/// Returns whether a candidate's term or log is too old for `floor`, the highest term and log position that others
+/// reported when this member booted. Such a candidate is denied, because this member may have voted or acknowledged
+/// entries before it booted.
 fn is_below_floor(ballot: &VoteRequest<TypeConfig>, floor: TermAndLogEnd) -> bool {
     ballot.vote.leader_id.term <= floor.term && floor.term > 0 || ballot.last_log_id < floor.last_id()
 }
@@ -508,9 +517,11 @@ pub(crate) async fn enter_term(raft: &Raft, term: u64) -> Result<bool, Refusal> 
     Ok(response.vote_granted)
 }
 
-/// Returns the first of a member's `own_votes` (in openraft and on disk) that keeps it from following the leader of
-/// `vote`, if any. Such a leader's frames say nothing about the log. After a restart openraft forgets that its member
-/// was the leader; the vote on disk shows it.
+/// Returns the first of `own_votes` that keeps this member from following the leader of `vote`, if any. The messages of
+/// such a leader say nothing about this member's log.
+///
+/// `own_votes` are the member's Raft votes in openraft and on disk. Both are needed: after a restart, only the one on
+/// disk shows that the member was the leader.
 fn blocking_vote(vote: Vote, own_votes: [Vote; 2]) -> Option<Vote> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::StaleFramesCount.on() {

@@ -10,13 +10,13 @@ use crate::StoreFault;
 use crate::limits::{NAME_BYTES_MAX, RECORD_BYTES_MAX, RECORD_KEY_BYTES_MAX};
 use crate::record_cache::RecordCache;
 
-/// A record and its key.
+/// One record of the replicated key-value state, as (key, value).
 pub type Record = (Vec<u8>, Bytes);
 
-/// A read-only view of the applied records, as of one log index.
+/// A read-only view of the replicated state's records (key-value pairs), as of one log index.
 ///
-/// Record keys (kind ‖ parent id ‖ id) are stored in the clear, values encrypted. Names are secret on disk, so they
-/// have an index of their own. It is stored differently on each node but reads the same everywhere.
+/// On disk, values are encrypted, but keys (record type ‖ parent id ‖ id) are not. Names must stay secret on disk, so
+/// they are kept in a separate name index. That index is stored differently on each node but reads the same everywhere.
 pub trait View: Send + Sync {
     /// Returns the record under `key`.
     ///
@@ -31,13 +31,16 @@ pub trait View: Send + Sync {
     /// As [`View::get`].
     fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Record>, StoreFault>;
 
-    /// Looks up `name` within `parent` in the name index of this `kind`, and returns its value.
+    /// Returns the value stored for `name` in the index that looks up records by name. `kind` selects the namespace,
+    /// and `parent` is the scope within which the name is unique.
     ///
     /// # Errors
     /// As [`View::get`].
     fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, StoreFault>;
 
-    /// Returns at most `limit` names in `parent` with their values, ascending by name, strictly after `after` if given.
+    /// Lists at most `limit` names with their values, from the namespace `kind` and the scope `parent` of the name
+    /// index. They ascend by name, and start strictly after `after` if given.
+    ///
     /// This reads all names of the parent, because the disk orders them by keyed hash.
     ///
     /// # Errors
@@ -51,7 +54,8 @@ pub trait View: Send + Sync {
     ) -> Result<Vec<(Vec<u8>, Bytes)>, StoreFault>;
 }
 
-/// A [`View`] that can be written. An entry sees the writes of earlier entries in its batch.
+/// Read and write access to the replicated state's records while a log entry is applied. Reads see the writes of
+/// earlier entries in the same batch.
 pub trait RecordsMut: View {
     /// Writes a record of at most [`RECORD_BYTES_MAX`] bytes. A larger one stops the node before anything is written,
     /// so the application must limit its records, in the same way on every node.
@@ -60,17 +64,18 @@ pub trait RecordsMut: View {
     /// Removes a record, if it is there.
     fn delete(&mut self, key: Vec<u8>);
 
-    /// Stores `value` under `name` within `parent` in the name index of this `kind`.
+    /// Stores `value` for `name` in the index that looks up records by name. `kind` selects the namespace, and `parent`
+    /// is the scope within which the name is unique.
     fn name_put(&mut self, kind: u8, parent: &[u8], name: &[u8], value: Bytes);
 
     /// Removes a name from the name index, if it is there.
     fn name_delete(&mut self, kind: u8, parent: &[u8], name: &[u8]);
 }
 
-/// A key of the name index, in plaintext. Keys are ordered by kind, parent and name.
+/// A plaintext key of the name index, which looks up records by name. Keys are ordered by kind, parent and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NameKey {
-    /// The kind of index that the name belongs to.
+    /// The namespace of the name, a number that the application chooses.
     pub kind: u8,
     /// The parent within which the name is unique.
     pub parent: Vec<u8>,
@@ -78,16 +83,18 @@ pub struct NameKey {
     pub name: Vec<u8>,
 }
 
-/// The writes of a batch. A value of `None` is a deletion.
+/// The writes to the replicated state that result from applying a batch of log entries. A value of `None` is a
+/// deletion.
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
     /// The changed records, by record key.
     pub records: BTreeMap<Vec<u8>, Option<Bytes>>,
-    /// The changed entries of the name index.
+    /// The changed entries of the index that looks up records by name.
     pub names: BTreeMap<NameKey, Option<Bytes>>,
 }
 
-/// A view with changes on top of it. Records that were read stay cached, even for later batches.
+/// A view of the replicated state with pending writes layered on top. Records that were read stay cached, even for
+/// later batches of log entries.
 pub(crate) struct Overlay<'a> {
     base: &'a dyn View,
     cache: Mutex<RecordCache>,

@@ -8,7 +8,7 @@ use openraft::{Config, SnapshotPolicy};
 use crate::limits::{APPEND_ENTRIES_MAX, LOG_BYTES_KEPT, LOG_KEPT, PROPOSAL_BYTES_MAX, PROPOSALS_MAX, VITAL_BYTES_MAX};
 use crate::types::Payload;
 
-/// Settings of one member.
+/// The settings of one Raft member.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// This member's index in the roster.
@@ -17,28 +17,31 @@ pub struct Settings {
     pub cluster: [u8; 16],
     /// The hash of the genesis roster, from which the first value of the log's hash chain is derived.
     pub genesis_hash: [u8; 32],
-    /// The incarnation number of the cluster. It is 0 until the cluster is restored from a backup.
+    /// The cluster's incarnation number, which distinguishes its history after a restore from the earlier one. It is 0
+    /// until the cluster is restored from a backup.
     pub incarnation: u64,
     /// The voters according to the roster. A leader cannot log any other membership. If empty, this is not checked.
     pub voters: BTreeSet<u64>,
     /// Interval of a leader's heartbeats.
     pub heartbeat: Duration,
-    /// The lower and upper bound of the election timeout. A follower that hears nothing for the upper bound, and then
-    /// for a random time between both, stands for election. With the defaults, a lost leader is replaced in 0.8 s to
-    /// 1.4 s.
+    /// The lower and upper bound of the election timeout. A follower that hears from no leader starts an election after
+    /// the upper bound plus a random time between the two bounds. With the defaults, a lost leader is replaced in 0.8 s
+    /// to 1.4 s.
     pub election: (Duration, Duration),
     /// The time to wait for a proposal to be applied. After that, its outcome is reported as unknown.
     pub propose_timeout: Duration,
     /// Timeout of one exchange with a peer.
     pub call_timeout: Duration,
-    /// Whether this member waits for [`crate::Consensus::admit`] to take part, because it does not trust its disk.
+    /// Whether this member stays out of Raft until [`crate::Consensus::admit`] gives it the other members' terms and
+    /// log positions. This protects against a disk that was restored to an older state.
     pub awaits_admission: bool,
     /// The number of entries that stay in the log even though a snapshot covers them.
     pub log_kept: u64,
-    /// The approximate size limit for the entries of `log_kept`: if entries are large, fewer are kept.
+    /// The approximate maximum size of the log entries that are kept even though a snapshot covers them. If entries are
+    /// large, fewer than `log_kept` are kept.
     pub log_bytes_kept: u64,
-    /// The kinds of entries that may use the store's reserved disk space if they are small. Without these entries, a
-    /// full disk could never be freed.
+    /// The kinds of log entries without which a full disk could never be freed. Small entries of these kinds may use
+    /// the disk space that the store holds in reserve.
     pub vital_kinds: &'static [u16],
     /// The maximum number of proposals in flight.
     pub proposals_max: usize,
@@ -109,7 +112,8 @@ impl Settings {
     }
 }
 
-/// Returns whether a payload may use the store's reserved space.
+/// Returns whether an entry with this payload may be written even when the disk is full, into the space that is held in
+/// reserve. It must be small, and its kind must be one of `kinds`.
 pub(crate) fn is_vital(kinds: &[u16], payload: &Payload) -> bool {
     kinds.contains(&payload.kind) && payload.bytes.len() <= VITAL_BYTES_MAX
 }

@@ -25,11 +25,11 @@ const VERSION: u8 = 1;
 pub struct SnapshotMeta {
     /// The incarnation of the cluster: restoring from a backup begins a new one.
     pub incarnation: u64,
-    /// The index of the entry that marks the snapshot. The snapshot contains all entries up to this one.
+    /// The index of the log entry at which the snapshot was taken. The snapshot covers all entries up to this one.
     pub index: u64,
-    /// The Raft term of the marking entry.
+    /// The Raft term of the last log entry that the snapshot covers.
     pub term: u64,
-    /// The value of the log's hash chain at the entry that marks the snapshot.
+    /// The value of the log's hash chain at the last entry that the snapshot covers.
     pub chain: ChainValue,
     /// The SHA-256 hash over all records of the snapshot.
     pub state_root: [u8; 32],
@@ -37,13 +37,13 @@ pub struct SnapshotMeta {
     pub records: u64,
     /// The total size of the record keys and records.
     pub bytes: u64,
-    /// The membership at the marking entry.
+    /// The Raft membership as of the last log entry that the snapshot covers.
     pub(crate) membership: StoredMembership,
 }
 
 impl SnapshotMeta {
-    /// Returns the hash that members sign. It covers every field: if it were the state root alone, the sender could
-    /// choose the snapshot's term, membership and size.
+    /// Returns the hash of this metadata, which members sign. It covers every field: if it covered only the records,
+    /// the sender could choose the snapshot's term, membership and size.
     #[must_use]
     pub fn digest(&self) -> [u8; 32] {
         #[cfg(feature = "sabotage")]
@@ -131,15 +131,15 @@ pub enum SnapshotRefused {
     NotVouchedFor {
         /// The snapshot's index.
         index: u64,
-        /// The reason why the evidence is insufficient, as the [`SnapshotGuard`] reports it.
+        /// The reason why the signatures are insufficient, as the [`SnapshotGuard`] reports it.
         reason: &'static str,
     },
-    /// The snapshot belongs to another incarnation of the cluster.
+    /// The snapshot belongs to another incarnation of the cluster. Each restore from a backup begins a new incarnation.
     #[error("the snapshot belongs to incarnation {theirs}, this node to {ours}")]
     OtherIncarnation {
-        /// The snapshot's incarnation.
+        /// The snapshot's incarnation number, which changes when the cluster is restored from a backup.
         theirs: u64,
-        /// This node's incarnation.
+        /// This node's incarnation number, which changes when the cluster is restored from a backup.
         ours: u64,
     },
     /// The received records do not hash to the state root in the signed metadata.
@@ -172,15 +172,16 @@ pub enum SnapshotRefused {
 /// The interface that provides and checks the evidence for snapshots, which is the signatures of other members. The
 /// node implements it, because it knows the roster and the keys.
 pub trait SnapshotGuard: Send + Sync + 'static {
-    /// Checks that `evidence` proves the snapshot metadata `meta`. It is called before any record is accepted.
+    /// Checks that `evidence`, the members' signatures that came with a snapshot, proves its metadata `meta`. It is
+    /// called before any of the snapshot's records is accepted.
     ///
     /// # Errors
     /// [`SnapshotRefused`] with the reason if it does not.
     fn accept(&self, meta: &SnapshotMeta, evidence: &[u8]) -> Result<(), SnapshotRefused>;
 
-    /// Returns evidence for this node's own snapshot that the member `to` accepts, at most
-    /// [`crate::limits::EVIDENCE_BYTES_MAX`] bytes. Returns `None` until enough members that `to` trusts have signed;
-    /// until then, the snapshot is not sent.
+    /// Returns the signatures that prove this node's snapshot to the member `to`, in at most
+    /// [`crate::limits::EVIDENCE_BYTES_MAX`] bytes. Returns `None` until enough members that `to` trusts have signed.
+    /// Until then, the snapshot is not sent.
     fn evidence(&self, meta: &SnapshotMeta, to: u64) -> Option<Bytes>;
 
     /// Returns whether the other nodes' logs agree with this node's up to `applied`, so that a snapshot may replace its
@@ -188,7 +189,7 @@ pub trait SnapshotGuard: Send + Sync + 'static {
     fn may_replace_state(&self, applied: u64) -> bool;
 }
 
-/// A [`SnapshotGuard`] that accepts no snapshots and provides no evidence, for a cluster that never purges its log.
+/// A [`SnapshotGuard`] with which no snapshot is ever accepted or sent, for a cluster that never purges its log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoSnapshots;
 
@@ -217,9 +218,10 @@ pub(crate) struct SnapshotData {
 
 /// The location of a snapshot's records.
 pub(crate) enum Source {
-    /// The records are a frozen state in this node's store.
+    /// The records are in a read-only copy of the state in this node's store.
     Frozen(Arc<dyn Frozen>),
-    /// The records were received from a peer into a staging area, and checked against the state root.
+    /// The records were received from a peer into a staging area, and checked against the hash in the snapshot's
+    /// metadata.
     Staged(Box<dyn Staging>),
 }
 

@@ -39,7 +39,7 @@ pub enum StoreFault {
         /// The first byte of the item's key, which identifies its kind.
         kind: u8,
     },
-    /// The store was encrypted with a different state key.
+    /// The store was encrypted with a different key than the one given to open it (the node's state key).
     #[error("the state key does not open this store: it belongs to another node, or was replaced")]
     WrongStateKey,
     /// The store is in use by another process.
@@ -69,7 +69,8 @@ impl From<StoreFault> for std::io::Error {
     }
 }
 
-/// A callback that is called once, from any thread, when a submission is durable or has failed. It must not block.
+/// A callback that is called once, from any thread, when a write to the log is durable or has failed. It must not
+/// block.
 pub type CompletionCallback = Box<dyn FnOnce(Result<(), StoreFault>) + Send>;
 
 /// The durability that a write to the log must reach before the store reports it as complete.
@@ -84,7 +85,7 @@ pub enum Durability {
     Lazy,
 }
 
-/// The key of a single value that the store keeps.
+/// Identifies one of the few values that the store keeps beside the log, such as the Raft vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Slot {
@@ -94,7 +95,8 @@ pub enum Slot {
     Committed = 2,
     /// The id of the last entry that was purged from the log.
     Purged = 3,
-    /// The metadata of the newest snapshot mark whose state root has been computed.
+    /// The metadata of the newest snapshot whose records have been hashed. That snapshot may not yet be the one that is
+    /// sent to other members.
     Mark = 4,
     /// The metadata of the current snapshot, which is sent to members that have fallen behind the log.
     Snapshot = 5,
@@ -133,11 +135,11 @@ pub enum LogOp {
 /// The persistent state of the log when it is opened.
 #[derive(Debug, Clone, Default)]
 pub struct StoredLogState {
-    /// The value of [`Slot::Vote`].
+    /// The member's encoded Raft vote, from [`Slot::Vote`].
     pub vote: Option<Bytes>,
-    /// The value of [`Slot::Committed`].
+    /// The encoded id of the last entry that is known to be committed, from [`Slot::Committed`].
     pub committed: Option<Bytes>,
-    /// The value of [`Slot::Purged`].
+    /// The encoded id of the last entry that was purged from the log, from [`Slot::Purged`].
     pub purged: Option<Bytes>,
     /// The index and the encoded bytes of the last log entry.
     pub last: Option<(u64, Bytes)>,
@@ -152,7 +154,7 @@ pub trait Storage: Send + Sync + 'static {
     /// [`StoreFault`].
     fn load(&self) -> Result<StoredLogState, StoreFault>;
 
-    /// Returns the value of a slot.
+    /// Returns one of the values that are stored beside the log, such as the Raft vote, or `None` if it is not set.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -184,33 +186,34 @@ pub trait Storage: Send + Sync + 'static {
     /// [`StoreFault`]; nothing was written.
     fn commit(&self, changes: Changes, chain: &[(u64, ChainValue)], applied: Bytes) -> Result<(), StoreFault>;
 
-    /// Returns the chain value at `index`, if it is still kept.
+    /// Returns the value of the log's hash chain at `index`, if it is still kept.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn chain_at(&self, index: u64) -> Result<Option<ChainValue>, StoreFault>;
 
-    /// Keeps the current records as a frozen state under `index`. It survives a restart.
+    /// Keeps a read-only copy of the current state for a snapshot, labelled with the log index `index`. The copy
+    /// survives a restart.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn freeze(&self, index: u64) -> Result<Arc<dyn Frozen>, StoreFault>;
 
-    /// Returns the frozen states, ascending by index.
+    /// Returns the read-only copies of the state that are kept for snapshots, ascending by log index.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn frozen_states(&self) -> Result<Vec<Arc<dyn Frozen>>, StoreFault>;
 
-    /// Deletes every frozen state up to `upto` whose index is not in `except`, once its last reader is done. Newer ones
-    /// stay, because a state may be frozen at any moment.
+    /// Deletes the read-only copies of the state up to the log index `upto`, except those at the indices in `except`.
+    /// Each is deleted once its last reader is done. Newer copies stay, because one may be taken at any moment.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn delete_frozen_states(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault>;
 
-    /// Opens a staging area for the records of a received snapshot. There is only one at a time, until it is installed
-    /// or dropped, because a sender that could write into one that is already checked would decide the new state.
+    /// Opens a staging area for the records of a received snapshot. No other can be opened until this one is installed
+    /// or dropped. Otherwise a sender could write into an area that was already checked, and so decide the new state.
     ///
     /// # Errors
     /// [`StoreFault::Staging`] while there is another staging area, or the fault.
@@ -223,13 +226,14 @@ pub trait Storage: Send + Sync + 'static {
     fn check_writable(&self, kind: WriteKind) -> Result<(), StoreFault>;
 }
 
-/// The kind of data to store, which decides how much of its reserved space a store may use.
+/// The origin of data to be stored. It decides whether the write may use the disk space that the store holds in
+/// reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteKind {
     /// Newly proposed data, which may not use the reserved disk space.
     New,
-    /// Data that a leader with enough space has accepted, which may use half of the reserve. Otherwise members whose
-    /// disks fill up a little earlier would keep the entries that free space from being committed.
+    /// Log entries that a leader has already accepted, which may use half of the reserved disk space. Otherwise members
+    /// whose disks fill up a little before the leader's would block the commit of the entries that free space.
     Replicated,
 }
 
@@ -238,7 +242,8 @@ pub trait Frozen: Send + Sync {
     /// Returns the index at which the state was frozen.
     fn index(&self) -> u64;
 
-    /// Returns the encoded applied position (see [`Storage::commit`]) at which the state was frozen.
+    /// Returns the encoded position up to which the log had been applied when this copy was taken (see
+    /// [`Storage::commit`]).
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -267,7 +272,8 @@ pub trait Staging: Send + Sync {
     /// [`StoreFault`].
     fn put_names(&mut self, names: &[(NameKey, Bytes)]) -> Result<(), StoreFault>;
 
-    /// Reads staged records, as [`Frozen::scan`] does.
+    /// Returns staged records ascending by key, strictly after `after`: at most `limit` and about `bytes_max` bytes,
+    /// but at least one if there is one.
     ///
     /// # Errors
     /// [`StoreFault`].

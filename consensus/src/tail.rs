@@ -29,7 +29,8 @@ pub(crate) struct Tail {
     pub(crate) purged: Option<LogId>,
     /// The number of bytes added since this process started, including entries that are not durable or were truncated.
     pub(crate) bytes_appended: u64,
-    /// Samples of the index and [`Tail::bytes_appended`] at each [`GROWTH_SAMPLE_BYTES`], for entries that are not purged.
+    /// Pairs of a log index and the value of [`Tail::bytes_appended`] at that index, taken every
+    /// [`GROWTH_SAMPLE_BYTES`]. Pairs for purged entries are dropped.
     growth_samples: VecDeque<(u64, u64)>,
 }
 

@@ -12,8 +12,8 @@ use crate::snapshot::{SnapshotData, SnapshotMeta, SnapshotRefused, Source, State
 use crate::storage::{Staging, StoreFault, WriteKind};
 use crate::types::{LogId, RaftSnapshot, Vote, log_id, term_of};
 
-/// How long a received snapshot waits for confirmation that the other members' logs agree with the state that it
-/// replaces: half as long as its sender waits for an answer.
+/// How long a node waits, before it installs a received snapshot, for other members to confirm that their logs agree
+/// with its own. This is half as long as the snapshot's sender waits for an answer.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const AGREEMENT_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -220,8 +220,8 @@ impl Receiver {
         applied == 0 || self.guard.may_replace_state(applied)
     }
 
-    /// Truncates uncommitted entries that end before the snapshot `id` but have a later term. openraft and the log
-    /// compare terms first, and would keep them as the log's end.
+    /// Removes uncommitted log entries that have a lower index but a later term than `id`, a received snapshot's last
+    /// entry. openraft and the log compare terms first, and would otherwise keep them as the log's end.
     async fn truncate_before_snapshot(&self, vote: Vote, id: LogId) -> Result<(), Refusal> {
         let first = self.raft.with_raft_state(move |state| {
             let last = state

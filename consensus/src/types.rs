@@ -7,19 +7,23 @@ use openraft::vote::leader_id_std::CommittedLeaderId;
 
 use crate::Runtime;
 
-/// Kind of the empty entry with which a leader begins its term.
+/// The entry kind (the number that says how to interpret a log entry) of the empty entry with which a leader begins its
+/// term.
 pub const KIND_BLANK: u16 = 0;
 
-/// Kind of a membership entry; its payload is [`crate::chain::membership_bytes`].
+/// The entry kind (the number that says how to interpret a log entry) of an entry that sets the Raft membership. Its
+/// payload is encoded by [`crate::chain::membership_bytes`].
 pub const KIND_MEMBERSHIP: u16 = 1;
 
-/// The first kind for the application; lower ones are reserved for this crate.
+/// The lowest entry kind that the application may use. A log entry's kind is the number that says how to interpret it;
+/// lower values are reserved for this crate.
 pub const KIND_APPLICATION: u16 = 16;
 
-/// The content of a proposal: a kind, and bytes that this crate does not interpret.
+/// The content of a proposed log entry: bytes that this crate does not interpret, and a kind number that tells the
+/// application how to interpret them.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Payload {
-    /// The entry kind, which is at least [`KIND_APPLICATION`].
+    /// The number that tells the application how to interpret the bytes. It is at least [`KIND_APPLICATION`].
     pub kind: u16,
     /// The content, at most [`crate::limits::PAYLOAD_BYTES_MAX`] bytes.
     pub bytes: Bytes,
@@ -59,8 +63,8 @@ openraft::declare_raft_types!(
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId<u64>>;
 pub(crate) type Vote = openraft::impls::Vote<openraft::impls::leader_id_std::LeaderId<u64, u64>>;
 
-/// The placeholder candidate in the vote of a member that enters a term without voting. openraft would treat a vote for
-/// the member itself as a vote in its own election.
+/// The node index that stands for "no candidate" in the Raft vote of a member that enters a term without voting. The
+/// member's own index cannot be used, because openraft would treat that as a vote in its own election.
 pub(crate) const NOBODY: u64 = u64::MAX;
 
 pub(crate) type Membership = openraft::Membership<u64, ()>;

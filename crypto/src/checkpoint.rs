@@ -28,12 +28,12 @@ use crate::{
 /// The algorithm byte of Ed25519 in key ids and verifier keys (C2SP signed-note).
 const ED25519: u8 = 0x01;
 
-/// The prefix of a signature line in a signed note.
+/// The prefix of a signature line in a signed note, the C2SP text format in which audit log checkpoints are signed.
 pub(crate) const SIGNATURE_PREFIX: &str = "— ";
 
 const KEY_ID_BYTES: usize = 4;
 
-/// The id of a key in a signature line.
+/// The four-byte hash that identifies the signing key in a signature line of a signed checkpoint.
 pub type KeyId = [u8; KEY_ID_BYTES];
 
 /// A checkpoint of an audit log: the statement that the log's first `size` leaves have the Merkle root `root`.
@@ -45,7 +45,7 @@ pub struct Checkpoint {
     extensions: Vec<String>,
 }
 
-/// The reason why a checkpoint or its signed note is invalid.
+/// The reason why an audit log checkpoint, or the signed note (C2SP's text format) that contains it, is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadCheckpoint {
     /// The note is longer than allowed.
@@ -63,16 +63,16 @@ pub enum BadCheckpoint {
     /// A signature line is malformed.
     #[error("a signature line of the note is malformed")]
     SignatureLine,
-    /// The origin is not a valid key name: it is empty, or has white space or `+`.
+    /// The origin, which names the audit log and its signing key, is empty or contains white space or `+`.
     #[error("the origin is empty, or holds white space or a plus sign")]
     Origin,
     /// The checkpoint belongs to another log.
     #[error("the checkpoint is of another log")]
     OtherOrigin,
-    /// The size is not a decimal number without leading zeros.
+    /// The checkpoint's number of leaves is not a decimal number without leading zeros.
     #[error("the size is not a decimal number")]
     Size,
-    /// The root is not 32 bytes in base64.
+    /// The Merkle root is not 32 bytes in base64.
     #[error("the root is not a hash in base64")]
     Root,
     /// An extension line is empty or has control characters.
@@ -87,7 +87,8 @@ pub enum BadCheckpoint {
 }
 
 impl Checkpoint {
-    /// Creates a checkpoint without extensions. The origin names the log and its key.
+    /// Creates a checkpoint for an audit log with `size` leaves and the Merkle root `root`, without extension lines.
+    /// `origin` is the name of the log and of its signing key.
     ///
     /// # Errors
     /// [`BadCheckpoint::Origin`].
@@ -95,7 +96,7 @@ impl Checkpoint {
         Self::with_extensions(origin, size, root, vec![])
     }
 
-    /// Creates a checkpoint with extension lines.
+    /// Creates a checkpoint with `extensions`, which are additional lines of signed text after the Merkle root.
     ///
     /// # Errors
     /// [`BadCheckpoint::Origin`] or [`BadCheckpoint::Extension`].
@@ -140,7 +141,7 @@ impl Checkpoint {
         &self.root
     }
 
-    /// Returns the extension lines.
+    /// Returns the additional lines of signed text that follow the Merkle root.
     #[must_use]
     pub fn extensions(&self) -> &[String] {
         &self.extensions
@@ -157,7 +158,8 @@ impl Checkpoint {
         text
     }
 
-    /// Signs the checkpoint and returns the note. The key's name is the origin.
+    /// Signs the checkpoint, and returns its text followed by a signature line (a C2SP signed note). That line uses the
+    /// log's name as the key's name.
     #[must_use]
     pub fn sign(&self, key: &Ed25519SigningKey) -> String {
         let text = self.text();
@@ -170,8 +172,8 @@ impl Checkpoint {
         )
     }
 
-    /// Reads a note and checks the signature of the log `origin` under its key. Other signatures are ignored, but their
-    /// lines must be well-formed.
+    /// Parses a signed checkpoint, and checks that it belongs to the log named `origin` and is signed by `key`. Other
+    /// signatures are ignored, but their lines must be well-formed.
     ///
     /// # Errors
     /// [`BadCheckpoint`].
@@ -209,8 +211,8 @@ impl Checkpoint {
         }
     }
 
-    /// Reads a note without checking signatures. Use it only for stored notes, which were checked before they were
-    /// stored.
+    /// Parses a signed checkpoint without checking its signatures. Use it only for stored checkpoints, which were
+    /// checked before they were stored.
     ///
     /// # Errors
     /// [`BadCheckpoint`].
@@ -246,7 +248,7 @@ impl Checkpoint {
     }
 }
 
-/// Returns the verifier key of C2SP signed-note, `name+id+key`, as other tools expect it.
+/// Formats a public key as `name+id+key`, the form in which other tools for C2SP signed notes expect it.
 #[must_use]
 pub fn verifier_key(name: &str, key: &Ed25519VerifyingKey) -> String {
     let id = u32::from_be_bytes(key_id(name, key));
@@ -254,7 +256,8 @@ pub fn verifier_key(name: &str, key: &Ed25519VerifyingKey) -> String {
     format!("{name}+{id:08x}+{encoded}")
 }
 
-/// Returns the id of a log's key; `name` is the log's origin.
+/// Returns the four-byte id of an audit log's signing key, as it appears in signature lines. `name` is the log's name
+/// (its origin).
 #[must_use]
 pub fn key_id(name: &str, key: &Ed25519VerifyingKey) -> KeyId {
     key_id_of(name, ED25519, key)
@@ -276,7 +279,7 @@ fn is_control(c: char) -> bool {
     c < ' ' || c == '\u{7f}'
 }
 
-/// Splits a note into the text, with its last newline, and the signature lines.
+/// Splits a C2SP signed note into the signed text, including its last newline, and the signature lines.
 pub(crate) fn split_note(note: &[u8]) -> Result<(&str, &str), BadCheckpoint> {
     if note.len() > NOTE_BYTES_MAX {
         return Err(BadCheckpoint::TooLong { found: note.len() });

@@ -36,12 +36,14 @@ pub struct ValueContext<'a> {
     pub version: u64,
     /// The principal that wrote the value.
     pub author: &'a Id,
-    /// The write nonce, which is also the command's nonce.
+    /// The random value that makes this write unique. It is also the nonce of the signed command that carries the
+    /// write.
     pub write_nonce: &'a [u8; 32],
 }
 
 impl ValueContext<'_> {
-    /// Returns the hash of this context (vctx).
+    /// Returns the hash of these identifiers, which is called `vctx`. It binds the ciphertext to this version of this
+    /// secret.
     #[must_use]
     pub fn hash(&self) -> Hash {
         hash_enc(&[
@@ -104,7 +106,8 @@ pub struct SharingContext<'a> {
 }
 
 impl SharingContext<'_> {
-    /// Returns the hash of this context (sctx).
+    /// Returns the hash of these parameters, which is called `sctx`. It binds the fragments to this value, epoch and
+    /// roster.
     #[must_use]
     pub fn hash(&self) -> Hash {
         hash_enc(&[
@@ -194,7 +197,8 @@ pub fn parse_header(bytes: &[u8]) -> Result<&str, BadHeader> {
     std::str::from_utf8(content_type).map_err(|_| BadHeader::ContentTypeNotUtf8)
 }
 
-/// Returns the dealing digest (dd), over all public data of a dealing. Every fragment key depends on it.
+/// Returns the dealing digest (`dd`): the hash over all public data of a dealing. The key that encrypts each fragment
+/// to its node is derived from it.
 #[must_use]
 pub fn dealing_digest(
     sctx: &Hash,
@@ -215,8 +219,9 @@ pub fn dealing_digest(
     ])
 }
 
-/// Returns the hash that identifies a stored version: it covers the value context, the sharing context and the dealing
-/// digest. Nodes sign it when they release a fragment.
+/// Returns the hash that identifies a stored version of a secret. It covers the hashes of the [`ValueContext`]
+/// (`vctx`), the [`SharingContext`] (`sctx`) and the dealing's public data (`dd`). Nodes sign it when they release a
+/// fragment.
 #[must_use]
 pub fn record_hash(vctx: &Hash, sctx: &Hash, dd: &Hash) -> Hash {
     hash_enc(&[RECORD_LABEL, vctx, sctx, dd])

@@ -24,14 +24,15 @@ const COSIGNATURE_V1: u8 = 0x04;
 /// The size of the timestamp in front of the signature, in bytes.
 const TIME_BYTES: usize = 8;
 
-/// The result of verifying a witness's cosignature of a checkpoint.
+/// The result of verifying a cosignature. With a cosignature, a witness confirms a log's size and root hash, and that
+/// it has seen no other history of that log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cosigned {
     /// The time at which the witness signed, by its own clock, in seconds since 1970.
     pub time_s: u64,
 }
 
-/// Returns the key id of a witness's cosignatures.
+/// Returns the key id that appears in the signature lines of the log witness with this name and public key.
 #[must_use]
 pub fn cosigner_id(name: &str, key: &Ed25519VerifyingKey) -> KeyId {
     key_id_of(name, COSIGNATURE_V1, key)
@@ -41,8 +42,8 @@ fn signed_message(text: &str, time_s: u64) -> String {
     format!("cosignature/v1\ntime {time_s}\n{text}")
 }
 
-/// Cosigns `note` as the witness `name`, and returns the signature line with its newline. The caller must have checked
-/// the note, and must remember it.
+/// Cosigns `note`, the signed text that states a log's size and root hash, as the witness `name`. Returns the new
+/// signature line with its newline. The caller must have checked the note, and must remember it.
 ///
 /// # Errors
 /// [`BadCheckpoint`] if `note` or `name` is invalid.
@@ -57,7 +58,7 @@ pub fn cosign(note: &[u8], name: &str, time_s: u64, key: &Ed25519SigningKey) -> 
     Ok(format!("{SIGNATURE_PREFIX}{name} {}\n", BASE64.encode(bytes)))
 }
 
-/// Checks the cosignature in `note` of the witness `name`, whose key is `key`.
+/// Verifies that the witness `name` has cosigned `note`, a log's signed checkpoint, with its public key `key`.
 ///
 /// # Errors
 /// [`BadCheckpoint::NotSigned`] if there is none by that key; [`BadCheckpoint::BadSignature`] if it is invalid.
@@ -87,7 +88,7 @@ pub fn verify_cosignature(
     Err(BadCheckpoint::NotSigned)
 }
 
-/// Appends a signature line from [`cosign`] to `note`.
+/// Appends a witness's signature line, as [`cosign`] returns it, to the signed checkpoint `note`.
 ///
 /// # Errors
 /// [`BadCheckpoint`] if the line is malformed, or the note would become too long.
@@ -100,8 +101,8 @@ pub fn attach(note: &str, line: &str) -> Result<String, BadCheckpoint> {
     Ok(note)
 }
 
-/// Returns the names and key ids of all signers of a note, unverified: the caller uses them to find the keys to verify
-/// with.
+/// Returns the name and key id in each signature line of `note`, a log's signed checkpoint. It verifies nothing: the
+/// caller uses the result to find the keys to verify with.
 ///
 /// # Errors
 /// [`BadCheckpoint`] if a line is malformed.

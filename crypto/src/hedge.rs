@@ -32,8 +32,9 @@ const MASK_LABEL: &[u8] = b"symbolon/v1/hedge/mask";
 const BLINDING_LABEL: &[u8] = b"symbolon/v1/hedge/blinding";
 const ENCAPSULATION_LABEL: &[u8] = b"symbolon/v1/hedge/encapsulation";
 
-/// A dealer's inputs for hedged randomness: its client secret, which is created and stored with its identity, and the
-/// number of seeds drawn in this process.
+/// The extra inputs that a writer mixes into its random values, so that a broken random number generator alone causes
+/// no repetition. They are a secret that is created and stored with the client's identity, and the number of seeds
+/// drawn in this process.
 #[derive(Debug)]
 pub struct Hedge {
     client_secret: Secret<32>,
@@ -41,7 +42,8 @@ pub struct Hedge {
 }
 
 impl Hedge {
-    /// Creates a hedge whose counter starts at zero. Each process must create only one per identity.
+    /// Creates the extra inputs for a client's random values from its secret, with a seed counter that starts at zero.
+    /// Each process must create only one `Hedge` per identity.
     #[must_use]
     pub fn new(client_secret: Secret<32>) -> Self {
         Self {
@@ -80,7 +82,8 @@ impl Hedge {
         ))
     }
 
-    /// Derives the seed for all random values of one sealing session.
+    /// Derives the seed for all random values of one sealing session, in which a writer establishes a shared secret
+    /// with each node.
     pub(crate) fn session_seed(&self, rng: &mut (impl CryptoRng + ?Sized), scope: &SessionScope) -> Seed {
         let random = Secret::<32>::random(rng);
         let counter = self.next_counter();
@@ -99,7 +102,8 @@ impl Hedge {
     }
 }
 
-/// The hedged seed from which all random values of one write or one sealing session are derived.
+/// The seed from which all random values of one write, or of one key exchange with the nodes, are derived. It stays
+/// unique even if the random number generator is broken.
 pub(crate) struct Seed(Prk);
 
 impl Seed {
@@ -107,7 +111,8 @@ impl Seed {
         *self.0.expand::<32>(&[WRITE_NONCE_LABEL]).expose()
     }
 
-    /// Derives f(0), the scalar from which the data key is derived. It is the same for every sharing of one value.
+    /// Derives the secret scalar that is split into fragments, and from which the data key is derived. It is f(0) of
+    /// the Shamir polynomial f, and is the same however one value is shared.
     pub(crate) fn secret(&self, vctx: &Hash, header_hash: &Hash) -> Zeroizing<Scalar> {
         self.scalar(&[SECRET_LABEL, vctx, header_hash])
     }
@@ -117,12 +122,14 @@ impl Seed {
         self.scalar(&[COEFFICIENT_LABEL, sctx, header_hash, &k.to_be_bytes()])
     }
 
-    /// Returns the k-th coefficient of the masking polynomial b, k ≥ 0.
+    /// Derives the k-th coefficient, for k ≥ 0, of the random polynomial b that hides the shares in a dealing's public
+    /// proof.
     pub(crate) fn mask(&self, sctx: &Hash, header_hash: &Hash, k: u16) -> Zeroizing<Scalar> {
         self.scalar(&[MASK_LABEL, sctx, header_hash, &k.to_be_bytes()])
     }
 
-    /// Returns the k-th coefficient of the blinding polynomial g, k ≥ 0.
+    /// Derives the k-th coefficient, for k ≥ 0, of the polynomial g whose values are the fragments' blinding values. A
+    /// blinding value hides the share in hashes of its fragment.
     pub(crate) fn blinding(&self, sctx: &Hash, header_hash: &Hash, k: u16) -> Zeroizing<Scalar> {
         self.scalar(&[BLINDING_LABEL, sctx, header_hash, &k.to_be_bytes()])
     }

@@ -20,7 +20,8 @@ impl Prk {
         Self::finish(extract)
     }
 
-    /// Runs HKDF-Extract on `salt` and `enc(ikm)`, without building the encoding in a buffer.
+    /// Runs HKDF-Extract on `salt` and the fields `ikm`, each prefixed with its length. The fields are not copied into
+    /// a buffer.
     pub(crate) fn extract_enc(salt: &[u8], ikm: &[&[u8]]) -> Self {
         let mut extract = HkdfExtract::<Sha256>::new(Some(salt));
         enc::encode_into(ikm, |part| extract.input_ikm(part));
@@ -53,7 +54,7 @@ impl Prk {
         Secret::fill(|out| self.0.expand_multi_info(info, out).expect("a short output"))
     }
 
-    /// Runs HKDF-Expand with `enc(info)`.
+    /// Runs HKDF-Expand with the fields `info`, each prefixed with its length.
     pub(crate) fn expand_enc<const N: usize>(&self, info: &[&[u8]]) -> Secret<N> {
         self.expand(&[&enc::enc(info)])
     }

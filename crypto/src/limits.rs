@@ -34,22 +34,23 @@ pub const HEADER_BYTES_MAX: usize = 4 * 4 + 18 + 2 + 2 + CONTENT_TYPE_BYTES_MAX;
 /// The size of a plaintext fragment, in bytes. It consists of the Shamir share s_i and the blinding factor γ_i.
 pub const FRAGMENT_BYTES: usize = 64;
 
-/// The size of a sealed fragment, in bytes: the fragment and a tag.
+/// The size of an encrypted fragment, in bytes: the fragment and an AES-GCM tag.
 pub const SEALED_FRAGMENT_BYTES: usize = FRAGMENT_BYTES + TAG_BYTES;
 
 /// The allowed numbers n of nodes that hold fragments in a roster. They are odd, so that the threshold t = ⌊n/2⌋+1 is
 /// also the smallest majority.
 pub const HOLDERS: [u16; 3] = [3, 5, 7];
 
-/// The maximum number of dealings under one sealing session. It limits how many fragments a leaked session exposes, and
-/// how much the replicated state stores for a session.
+/// The maximum number of dealings in one sealing session, which is one key exchange between a writer and the nodes. It
+/// limits how many fragments a leaked session exposes, and how much the replicated state stores for a session.
 pub const SESSION_DEALINGS_MAX: u32 = 4_096;
 
 /// The longest Merkle proof that is checked, in hashes: a tree has fewer than 2^63 leaves, and a consistency proof may
 /// have one hash more than the tree's height.
 pub const PROOF_HASHES_MAX: usize = 64;
 
-/// The longest signed note that is parsed, in bytes: a checkpoint with a few dozen cosignatures has about 8 KiB.
+/// The longest signed note that is parsed, in bytes. A note holds a log's checkpoint and its signatures; with those of
+/// a few dozen witnesses, it has about 8 KiB.
 pub const NOTE_BYTES_MAX: usize = 64 * 1024;
 
 const _: () = assert!(PADDED_BYTES_MIN > padme::LENGTH_BYTES);

@@ -27,8 +27,9 @@ const STATE_LABEL: &[u8] = b"symbolon/v1/state-key";
 /// A key of 32 bytes wrapped by another (RFC 3394).
 pub type WrappedKey = [u8; 40];
 
-/// Derives the key that encrypts one of the node's own fragments on disk from the epoch storage key E_e. The key
-/// encrypts only that fragment, because the dealing digest `dd` determines the plaintext.
+/// Derives the key that encrypts one of the node's own fragments on disk, from the node's storage key for the epoch
+/// (E_e). The key encrypts only that fragment, because `dd`, the hash of the dealing's public data, determines the
+/// plaintext.
 fn own_fragment_key(epoch_storage_key: &Secret<32>, sctx: &Hash, dd: &Hash) -> Secret<32> {
     #[cfg(feature = "sabotage")]
     let sctx = if symbolon_sabotage::Bug::OwnFragmentWithoutContext.on() {
@@ -39,7 +40,7 @@ fn own_fragment_key(epoch_storage_key: &Secret<32>, sctx: &Hash, dd: &Hash) -> S
     Prk::from_key(epoch_storage_key).expand_enc(&[OWN_FRAGMENT_LABEL, sctx, dd])
 }
 
-/// Seals a node's own fragment for storage on its disk.
+/// Encrypts a node's own fragment for storage on its disk.
 ///
 /// # Errors
 /// [`SealError`] if the library fails.
@@ -89,7 +90,8 @@ pub fn seal_unproven_fragment(
     seal_fragment(aead, &key, dd, fragment)
 }
 
-/// Opens a fragment that [`seal_unproven_fragment`] sealed.
+/// Decrypts a repaired fragment that was stored on disk without being verified against a commitment. `session` is the
+/// id of the repair session that produced it.
 ///
 /// # Errors
 /// As [`open_own_fragment`].
@@ -105,7 +107,8 @@ pub fn open_unproven_fragment(
 }
 
 /// Derives a node's key encryption key (KEK) from `k_token`, which the HSM token protects, and `y`, which the operators
-/// provide by unsealing. In the unseal mode `token`, `y` is `None` and the generation is 0.
+/// provide by unsealing. `generation` rises each time the operators generate new unseal shares. If the HSM token alone
+/// unseals the node, `y` is `None` and `generation` is 0.
 #[must_use]
 pub fn kek(k_token: &Secret<32>, y: Option<&Secret<32>>, cluster: &Id, node: u16, generation: u64) -> Secret<32> {
     let y: &[u8] = y.map_or(&[], |y| y.expose());
@@ -116,8 +119,8 @@ pub fn kek(k_token: &Secret<32>, y: Option<&Secret<32>>, cluster: &Id, node: u16
     ])
 }
 
-/// Derives a subkey from the node's state key. Each `label` and list of `fields` gives a different key. Examples are
-/// the segment keys of encrypted storage, and K_name.
+/// Derives a key for one purpose from `state_key`, such as the random key that protects a node's stored state. Each
+/// `label` and list of `fields` gives a different key.
 #[must_use]
 pub fn sub_key(state_key: &Secret<32>, label: &str, fields: &[&[u8]]) -> Secret<32> {
     let info: Vec<&[u8]> = std::iter::once(label.as_bytes())

@@ -97,9 +97,11 @@ impl SealingKeyPair {
         SealingPublicKey(Box::new(self.key.encapsulation_key().clone()))
     }
 
-    /// Recovers the secret that the dealer of a session shares with this node. This never fails: for a ciphertext that
-    /// was made for another key, it returns a secret that nobody else has (FIPS 203, 6.3), and the fragment then fails
-    /// authentication.
+    /// Recovers the shared secret that a writer encapsulated to this node, from which the keys of its fragments are
+    /// derived.
+    ///
+    /// This never fails. A ciphertext that was made for another key gives a secret that nobody else has (FIPS 203,
+    /// 6.3), and the fragment then fails authentication.
     #[must_use]
     pub fn decapsulate(&self, ciphertext: &SealingCiphertext) -> Secret<32> {
         let mut shared = self.key.decapsulate(ciphertext.into());
@@ -115,7 +117,8 @@ impl fmt::Debug for SealingKeyPair {
     }
 }
 
-/// The cluster, dealer and roster to which a sealing session is bound.
+/// The cluster, writer and roster to which a sealing session is bound. In such a session, the writer shares one secret
+/// with each node, to encrypt that node's fragments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionScope {
     /// The id of the cluster.
@@ -128,7 +131,8 @@ pub struct SessionScope {
     pub roster_hash: Hash,
 }
 
-/// Returns the id of a session. Every node computes it from the ciphertexts, in ascending order of node index.
+/// Returns the id of a sealing session, which is one key exchange between a writer and the nodes. Every node computes
+/// it from the session's X-Wing ciphertexts, in ascending order of node index.
 #[must_use]
 pub fn session_id(scope: &SessionScope, ciphertexts: &[SealingCiphertext]) -> Hash {
     let epoch = scope.epoch.to_be_bytes();
@@ -138,7 +142,8 @@ pub fn session_id(scope: &SessionScope, ciphertexts: &[SealingCiphertext]) -> Ha
     hash_enc(&fields)
 }
 
-/// Derives K_i, the key of one fragment of one dealing, from the shared secret of a session.
+/// Derives K_i, the key that encrypts the fragment of node `index` in one dealing. `shared` is the secret that the
+/// writer shares with that node in `session`, and `dd` is the hash of the dealing's public data.
 #[must_use]
 pub fn fragment_key(shared: &Secret<32>, session: &Hash, dd: &Hash, index: u16) -> Secret<32> {
     Prk::extract(FRAGMENT_SESSION_LABEL, &[shared.expose()]).expand_enc(&[
@@ -149,7 +154,7 @@ pub fn fragment_key(shared: &Secret<32>, session: &Hash, dd: &Hash, index: u16) 
     ])
 }
 
-/// The session cannot be created.
+/// The reason why a writer cannot create a [`SealingSession`] with these nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum SessionError {
     /// A node index is zero, repeated or out of order. Indices must ascend and start at 1 or above.
@@ -160,8 +165,8 @@ pub enum SessionError {
     },
 }
 
-/// The dealer's side of a sealing session, with one shared secret for each node. The dealer keeps these secrets only
-/// here, in memory.
+/// The secrets that a writer shares with the nodes, one with each, from which it derives the keys that encrypt their
+/// fragments. The writer keeps these secrets only here, in memory.
 #[derive(Debug)]
 pub struct SealingSession {
     scope: SessionScope,
@@ -172,8 +177,8 @@ pub struct SealingSession {
 }
 
 impl SealingSession {
-    /// Creates a session by encapsulating a new shared secret to each of `nodes`, which are pairs of index and sealing
-    /// key in ascending order of index.
+    /// Creates a session by encapsulating a new shared secret to each of `nodes`. They are pairs of node index and
+    /// X-Wing public key, in ascending order of index.
     ///
     /// # Errors
     /// [`SessionError`].
@@ -204,7 +209,7 @@ impl SealingSession {
         })
     }
 
-    /// Returns the scope of the session.
+    /// Returns the cluster, writer and roster to which the session is bound.
     #[must_use]
     pub fn scope(&self) -> &SessionScope {
         &self.scope
@@ -222,7 +227,8 @@ impl SealingSession {
         &self.indices
     }
 
-    /// Returns one ciphertext per node, in the order of [`SealingSession::indices`].
+    /// Returns the X-Wing ciphertexts from which the nodes recover their shared secrets, one per node in ascending
+    /// order of index.
     #[must_use]
     pub fn ciphertexts(&self) -> &[SealingCiphertext] {
         &self.ciphertexts

@@ -76,8 +76,8 @@ const HALF_ORDER: [u8; 32] = [
     0x56, 0xd3, 0x8b, 0xcf, 0x42, 0x79, 0xdc, 0xe5, 0x61, 0x7e, 0x31, 0x92, 0xa8,
 ];
 
-/// Returns whether s ≤ ⌊q/2⌋. A signature with high s is always refused: otherwise each signature would have a second
-/// valid form.
+/// Returns whether the s of an ECDSA signature (r, s) is at most half the group order. A higher s is always rejected,
+/// because each signature would otherwise have a second valid form.
 #[must_use]
 pub fn is_low_s(signature: &P256Signature) -> bool {
     let (_, s) = signature.split_at(32);
@@ -117,7 +117,7 @@ impl VerifyingKey {
         Ok(Self { spki, point })
     }
 
-    /// Builds a key from an uncompressed SEC1 point, 04 ‖ X ‖ Y, as tokens return it.
+    /// Builds a key from an uncompressed SEC1 point, 04 ‖ X ‖ Y, as HSM tokens return it.
     ///
     /// # Errors
     /// As [`VerifyingKey::parse`].
@@ -170,7 +170,7 @@ impl fmt::Debug for VerifyingKey {
     }
 }
 
-/// A P-256 signer: a key in memory, in aws-lc or in a token.
+/// A P-256 signer, whose key is in memory, in aws-lc or in an HSM token.
 pub trait Sign {
     /// Signs SHA-256 of `message`.
     ///
@@ -213,7 +213,8 @@ impl SigningKey {
             .map_err(|_| BadKey::NotPkcs8)
     }
 
-    /// Returns the private scalar, for use in an invitation, which has to be short.
+    /// Returns the private scalar. The invitation with which a machine joins carries the key in this form, because it
+    /// has to be short.
     #[must_use]
     pub fn to_scalar(&self) -> Secret<32> {
         let mut bytes = self.key.to_bytes();

@@ -13,16 +13,19 @@ pub struct TreeHead {
     pub root: Hash,
 }
 
-/// The result of comparing a log's new tree head with the one that the witness has stored.
+/// The result of comparing a log's new size and Merkle root with those that a witness, which checks that the log only
+/// grows, has stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judged {
-    /// The new tree extends the stored tree, or no head was stored yet.
+    /// The log's new Merkle tree extends the one that the witness has stored, or the witness has stored none yet.
     Extends,
-    /// The new head equals the stored head.
+    /// The log's size and Merkle root equal those that the witness has stored.
     Same,
-    /// The new tree is smaller than the stored one: the head is old, or the log was truncated.
+    /// The log's new Merkle tree is smaller than the one that the witness has stored. Either the report is old, or the
+    /// log was truncated.
     Behind,
-    /// The consistency proof does not start at the stored head. The log must send a proof that does.
+    /// The consistency proof does not start at the size and Merkle root that the witness has stored. The log must send
+    /// a proof that does.
     OtherStart,
     /// The consistency proof does not show that the new tree extends the stored one.
     Unproved,
@@ -30,8 +33,8 @@ pub enum Judged {
     Forked,
 }
 
-/// Checks whether a log's new tree head `offered` extends the stored head `known`. `start` is the head at which the log
-/// says that the consistency proof `proof` begins.
+/// Checks whether a log has only grown between `known`, its stored size and Merkle root, and `offered`, its new ones.
+/// `start` is where the log says that the consistency proof `proof` begins.
 #[must_use]
 pub fn judge(known: Option<TreeHead>, start: Option<TreeHead>, offered: TreeHead, proof: &[Hash]) -> Judged {
     let Some(known) = known else {

@@ -23,10 +23,11 @@ use crate::{LogFn, error_line, http, is_refusal, metrics, overdue, rotations};
 
 /// How long before its registration expires a gateway starts to warn, in milliseconds.
 const EXPIRY_WARNING_MS: u64 = 30 * 86_400_000;
-/// The delay between a change and the refresh. Changes come in bursts, so one refresh then sees them all.
+/// The delay before the gateway rereads its stored configuration after a change. Changes come in bursts, so one read
+/// then sees them all.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(200);
 
-/// A database and its sweeper task, which is aborted when this value is dropped.
+/// A database, and the task that revokes its expired leases. The task is aborted when this value is dropped.
 type DatabaseWithSweeper = (Arc<ServedDatabase>, JoinSet<Infallible>);
 
 /// The state that all tasks of a gateway share.
@@ -35,7 +36,8 @@ pub(crate) struct Gateway {
     pub(crate) contact: GatewayContact,
     pub(crate) log: LogFn,
     pub(crate) databases: Mutex<BTreeMap<String, DatabaseWithSweeper>>,
-    /// The TTL of each role in seconds, as last read. Renewals use it while the cluster does not answer.
+    /// The TTL in seconds that each lease role gives its leases, as last read. Renewals use it while the cluster does
+    /// not answer.
     pub(crate) role_ttls: Mutex<BTreeMap<RoleName, u64>>,
     /// The metrics of the last run of rotations.
     pub(crate) rotation_metrics: Mutex<String>,
@@ -57,8 +59,8 @@ impl GatewayContact {
     }
 }
 
-/// Runs the gateway daemon for all databases whose records `client` may read. Programs reach the listener at `address`,
-/// which is `HOST:PORT`.
+/// Runs the gateway daemon for all databases whose stored settings `client` may read. Programs reach the listener at
+/// `address`, which is `HOST:PORT`.
 ///
 /// # Errors
 /// Fails only at startup, if the cluster does not answer or rejects this identity.
@@ -164,8 +166,8 @@ impl Gateway {
         (self.log)(&format!("warning: {context}: {}", error_line(error)));
     }
 
-    /// Watches `folder` forever, and calls `on_change` with the path of each changed record. If changes may have been
-    /// missed, it calls `on_change` with the folder itself.
+    /// Watches the secrets in `folder` forever, and calls `on_change` with the path of each one that changes. If
+    /// changes may have been missed, it calls `on_change` with the folder itself.
     async fn watch(&self, folder: &str, on_change: &impl Fn(&str)) -> Infallible {
         loop {
             // If the nodes deny the request or do not answer, `refresh_continuously` reports it.
@@ -202,8 +204,8 @@ impl Gateway {
         }
     }
 
-    /// Rereads the records of databases and roles, updates the set of served databases, and adds this gateway to their
-    /// role records. An invalid record does not block the others.
+    /// Rereads the stored settings of databases and lease roles, and updates the set of served databases. Adds this
+    /// gateway to the lease roles of those databases. One invalid setting does not block the others.
     async fn refresh(self: &Arc<Self>, registered_paths: &mut BTreeSet<String>) -> Result<(), Error> {
         let client = &self.cluster.client;
         let principals = self.active_principals().await?;

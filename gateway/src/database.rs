@@ -28,12 +28,12 @@ pub(crate) struct ServedDatabase {
     pub(crate) report: Mutex<DatabaseReport>,
 }
 
-/// The current version of the database's record, which holds the managing account's credentials.
+/// The latest version of a database's stored settings, which include the credentials with which the gateway logs in.
 struct CurrentRecord {
     version: u64,
     record: Arc<Database>,
-    /// When and how the server last rejected the credentials. Each attempt brings the managing account closer to being
-    /// locked.
+    /// When and how the database server last rejected the gateway's credentials. Each attempt brings the gateway's
+    /// account closer to being locked.
     login_failure: Option<(Instant, AccountError)>,
 }
 
@@ -52,8 +52,8 @@ impl ServedDatabase {
         }
     }
 
-    /// Switches to another version of the database's record. Idle sessions are closed, because only new sessions have
-    /// the privileges that were granted with that version.
+    /// Switches to another version of the database's stored address and credentials. Idle sessions are closed, because
+    /// only new sessions have the privileges that were granted with that version.
     pub(crate) fn update(&self, version: u64, record: Database) {
         let mut current = self.current.lock();
         if current.version != version {
@@ -92,7 +92,8 @@ impl ServedDatabase {
         self.run_unqueued(deadline, arguments, call).await
     }
 
-    /// Runs `call` in a database session without waiting in the queue of requests. The sweeper calls this directly.
+    /// Runs `call` in a database session without waiting in the queue of requests. The task that revokes expired leases
+    /// calls this directly.
     pub(crate) async fn run_unqueued<A: Sync, T>(
         &self,
         deadline: Instant,

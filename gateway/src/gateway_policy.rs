@@ -22,7 +22,7 @@ pub struct GatewayPolicy {
     pub gateway: String,
     /// The names of the databases that the gateway serves.
     pub databases: BTreeSet<String>,
-    /// The secrets that the gateway rotates, each with the database or program that changes it.
+    /// Maps the path of each secret that the gateway rotates to the database or rotation program that changes it.
     pub rotations: BTreeMap<String, String>,
 }
 
@@ -43,7 +43,7 @@ impl GatewayPolicy {
         Some(policy)
     }
 
-    /// Returns the last segment of the gateway's name.
+    /// Returns the gateway's short name, which is the last path segment of its SPIFFE ID.
     #[must_use]
     pub fn name(&self) -> &str {
         self.gateway.rsplit('/').next().unwrap_or_default()

@@ -18,13 +18,13 @@ use crate::records::from_account_error;
 use crate::roles::{Role, RoleName, database_leases_path, parse_record};
 use crate::{error_line, is_outage};
 
-/// The allowed length of a password. The program chooses the password, and must not open the account to others with a
-/// weak one.
+/// The allowed length of a lease's password. The program that requests the lease chooses the password, and must not
+/// open the account to others with a weak one.
 const PASSWORD_LENGTH: std::ops::RangeInclusive<usize> = 32..=128;
 
 impl Gateway {
-    /// Creates a lease's account with the password that the program chose. `token` must be a recent voucher for the
-    /// lease's role.
+    /// Creates a lease's account with the password that the requesting program chose. `token` must be a recent voucher:
+    /// the nodes' proof that the caller may use the requested lease role.
     pub(crate) async fn create_lease(
         &self,
         token: &str,
@@ -95,8 +95,8 @@ impl Gateway {
         })
     }
 
-    /// Extends a lease by its role's TTL. While the cluster does not answer, the last known TTL is used for a limited
-    /// time.
+    /// Extends a lease by the TTL that its lease role sets. `token` is the nodes' proof that the caller may use that
+    /// role. While the cluster does not answer, the last known TTL is used for a limited time.
     pub(crate) async fn renew(&self, token: &str, lease_id: LeaseId) -> Result<LeaseResponse<()>, Error> {
         let grant = self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_mark())?;
         let database = self.served_database(&lease_id.role.database)?;
@@ -166,13 +166,15 @@ impl Gateway {
         Ok(report.listing())
     }
 
-    /// Verifies that `token` is a voucher from the nodes for `path` and `mark`. The caller must check its age.
+    /// Verifies that `token` is a voucher, the nodes' proof that a principal may read the secret at `path`. It must
+    /// carry the tag `mark`, which binds it to one use, such as one lease. The caller must check its age.
     fn verify_voucher(&self, token: &str, path: &str, mark: &str) -> Result<Vouched, Error> {
         let result = Voucher::parse(token).and_then(|voucher| self.cluster.client.check(&voucher, path, mark));
         result.map_err(|error| voucher_rejected_error(&error.to_string()))
     }
 
-    /// Checks that `token` is a recent voucher that allows the caller to list and revoke this database's leases.
+    /// Checks that `token` is a recent voucher, a proof from the nodes, that allows the caller to list and revoke this
+    /// database's leases. It must carry the tag `mark`, which binds it to this request.
     fn authorize_operator(&self, token: &str, database: &str, mark: &str) -> Result<(), Error> {
         let grant = self.verify_voucher(token, &database_leases_path(database), mark)?;
         check_voucher_age(self.voucher_age_s(&grant))
@@ -200,7 +202,8 @@ impl Gateway {
         })
     }
 
-    /// Reads the current version of a role, regardless of which version the program has read.
+    /// Reads the latest settings of the lease role `name` from the cluster, regardless of which version the requesting
+    /// program has read.
     async fn read_role(&self, name: &RoleName) -> Result<Role, Error> {
         let path = name.path();
         let timed_out =
@@ -251,8 +254,9 @@ fn check_voucher_age(age_s: u64) -> Result<(), Error> {
     }
 }
 
-/// Returns the TTL that an old voucher still grants while the cluster does not answer, or `None` if the voucher is too
-/// old.
+/// Returns the TTL, in seconds, for a lease that is renewed while the cluster does not answer. `age_s` is the age of
+/// the nodes' last proof of permission. The TTL is `ttl_s`, cut to the rest of the grace period for outages, or `None`
+/// if that period has passed.
 fn ttl_during_outage(ttl_s: u64, age_s: u64) -> Option<u64> {
     Some(ttl_s.min(OUTAGE_GRACE_S.checked_sub(age_s)?))
 }

@@ -32,7 +32,8 @@ use crate::metrics;
 
 const JSON: &str = "application/json";
 
-/// Builds the TLS acceptor. Our programs offer only X25519MLKEM768; the other groups are for metrics collectors.
+/// Builds the TLS acceptor. Symbolon's own clients offer only the key exchange X25519MLKEM768; the other groups are for
+/// metrics collectors.
 pub(crate) fn acceptor(identity: &Identity) -> Result<TlsAcceptor, Error> {
     let own_certificate = identity.certificate()?;
     let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
@@ -48,7 +49,8 @@ pub(crate) fn acceptor(identity: &Identity) -> Result<TlsAcceptor, Error> {
     Ok(Arc::new(config).into())
 }
 
-/// Accepts and serves connections. The newest connection always gets a slot, so a flood evicts its own connections.
+/// Accepts and serves connections. At the connection limit, the newest connection is still accepted and evicts another,
+/// so a flood evicts its own connections.
 pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: TlsAcceptor) -> Infallible {
     let connections = SlotPool::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
     loop {

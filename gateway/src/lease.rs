@@ -26,7 +26,8 @@ const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(3);
 /// The delays before each retry of a request for a new lease, in milliseconds. Gateways restart, and reject requests
 /// when they are overloaded.
 const RETRY_DELAYS_MS: [u64; 3] = [300, 1_000, 2_000];
-/// The number of bytes in a read's purpose text that are reserved for the tags that a renewal appends.
+/// The number of bytes that a renewal appends as tags to the purpose text, which the audit log records for a read. The
+/// caller's own text must leave this much room.
 const PURPOSE_TAGS_BYTES: usize = " [renewal] [lease 0123456789]".len();
 
 /// A temporary database account. [`Self::keep_renewed`] renews it and [`Self::revoke`] revokes it. Otherwise it expires
@@ -36,7 +37,8 @@ pub struct Lease {
     client: Client,
     lease_id: LeaseId,
     purpose: String,
-    /// The role's record, as the nodes returned it together with the current voucher.
+    /// The settings of the lease's role, as the nodes returned them with their latest proof that this client may use
+    /// it.
     role: Role,
     voucher: Voucher,
     user: String,
@@ -108,7 +110,7 @@ impl Lease {
         &self.password
     }
 
-    /// Returns the role's record, which says where the database is and how to verify it.
+    /// Returns the settings of the lease's role, which say where the database is and how to verify its certificate.
     #[must_use]
     pub fn record(&self) -> &Role {
         &self.role
@@ -158,7 +160,7 @@ impl Lease {
         }
     }
 
-    /// Renews the lease once, with the latest voucher. Returns the new TTL.
+    /// Renews the lease once, with the nodes' latest proof that this client may use its role. Returns the new TTL.
     ///
     /// # Errors
     /// Fails with [`Code::LeaseOver`] if the lease is over. After any other error, a retry may succeed.

@@ -27,7 +27,7 @@ mod sweep;
 
 use symbolon_client::{Code, Error};
 
-/// A callback that prints one line for the user. The line may quote a server.
+/// A callback that prints one line for the user. The line may contain text that a server sent.
 pub type LogFn = fn(&str);
 
 /// Returns whether the nodes denied the request, as opposed to being unreachable.
@@ -39,8 +39,8 @@ pub fn is_refusal(error: &Error) -> bool {
     )
 }
 
-/// Returns whether the error means that too few nodes answered. Only after such an error may an old voucher renew a
-/// lease.
+/// Returns whether the error means that too few nodes answered. Only after such an error may a lease be renewed with an
+/// old proof of permission from the nodes.
 fn is_outage(error: &Error) -> bool {
     matches!(
         error.code,

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// The default port of a gateway, which is the same as Vault's.
 pub const PORT: u16 = 8200;
-/// The shortest TTL of a lease, in seconds. The sweeper must see each lease before it expires.
+/// The shortest TTL of a lease, in seconds. The gateway's periodic check for expired leases must see each lease before
+/// it expires.
 pub const TTL_S_MIN: u64 = 30;
 /// The longest TTL of a lease, in seconds. A hostile program can keep its account for this long.
 pub const TTL_S_MAX: u64 = 86_400;
@@ -12,11 +13,11 @@ pub const TTL_S_MAX: u64 = 86_400;
 pub(crate) const INITIAL_TTL_S: u64 = 120;
 /// The maximum age, in seconds, of a voucher (the nodes' proof of permission) with which a lease is created or renewed.
 pub(crate) const VOUCHER_AGE_S_MAX: u64 = 60;
-/// The grace period for leases while the cluster does not answer, in seconds. It is counted from the time of a lease's
-/// latest voucher.
+/// How long a lease can still be renewed while the cluster does not answer, in seconds. It is counted from the nodes'
+/// latest proof of permission for that lease.
 pub(crate) const OUTAGE_GRACE_S: u64 = 3_600;
-/// How long an account is kept after its lease has expired or was revoked, in seconds. After this time, no voucher for
-/// the lease is valid any more.
+/// How long an account is kept after its lease has expired or was revoked, in seconds. After this time, none of the
+/// nodes' proofs of permission for that lease is valid any more.
 pub(crate) const ACCOUNT_RETENTION_S: u64 = 120;
 
 /// The interval between two sweeps of a database for leases that must be revoked. Suspended agents lose their accounts
@@ -25,17 +26,17 @@ pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between retries that may do harm or take long, such as a rejected login or an account that cannot be
 /// dropped.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval at which all records are reread. Watches report changes immediately, but not changes of the gateway's
-/// own permissions.
+/// The interval at which the gateway rereads all stored settings of databases and lease roles. Watches report changes
+/// immediately, but not changes of the gateway's own permissions.
 pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
-/// The interval between two runs of the rotations, and between two reports of the same problem.
+/// The interval between two checks for due rotations, and between two reports of the same problem.
 pub(crate) const HOURLY: Duration = Duration::from_secs(3_600);
 
 /// How long a warning is shown after a lease of a role failed or lacked privileges. A later lease of that role with all
 /// its privileges clears the warning.
 pub(crate) const ROLE_WARNING_DURATION: Duration = Duration::from_secs(86_400);
 
-/// How long a request or a sweep waits for the cluster or for a database replica.
+/// How long a request, or the periodic check for expired leases, waits for the cluster or for a database replica.
 pub(crate) const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request may take at the database.
 pub(crate) const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +45,8 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a program waits for a gateway's response, and how long the gateway keeps the connection open.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// The maximum number of sessions on each database for handling requests. The sweeper has two more.
+/// The maximum number of sessions on each database for handling requests. The task that revokes expired leases has two
+/// more.
 pub(crate) const SESSIONS_MAX: usize = 4;
 /// How long a session may be idle and still be reused. Servers close our sessions after a minute.
 pub(crate) const SESSION_IDLE_MAX: Duration = Duration::from_secs(30);

@@ -15,7 +15,8 @@ pub(crate) const REVOKE_PATH: &str = "/v1/sys/leases/revoke";
 pub(crate) const LOOKUP_PATH: &str = "/v1/sys/leases/lookup/";
 pub(crate) const HEALTH_PATH: &str = "/health";
 
-/// The tag that an operator's voucher must carry to list leases.
+/// The tag that an operator's voucher must carry to list leases. A voucher is the nodes' proof of the caller's
+/// permission.
 pub(crate) const LIST_MARK: &str = "lease list";
 
 /// The full name of a lease, such as `main/creds/orders/k3v7xw2mqa`.
@@ -27,12 +28,14 @@ pub(crate) struct LeaseId {
 }
 
 impl LeaseId {
-    /// Returns the tag that binds a voucher to this lease. The vouchers of the lease's holder must carry it.
+    /// Returns the tag that binds a voucher (the nodes' proof of a caller's permission) to this lease. The principal
+    /// that holds the lease must present vouchers with this tag.
     pub(crate) fn voucher_mark(&self) -> String {
         format!("lease {}", self.id)
     }
 
-    /// Returns the tag that an operator's voucher must carry to revoke the lease.
+    /// Returns the tag that an operator's voucher must carry to revoke this lease. A voucher is the nodes' proof of the
+    /// caller's permission.
     pub(crate) fn revocation_mark(&self) -> String {
         format!("lease revoke {}", self.id)
     }
@@ -92,15 +95,15 @@ pub(crate) struct AccountName {
 pub struct LeaseSummary {
     /// The lease's id.
     pub id: String,
-    /// The lease's role, without the database.
+    /// The name of the role that the lease was created for, such as `orders`, without the database's name.
     pub role: String,
     /// The name of the principal that holds the lease.
     pub holder: String,
-    /// The name of the account on the server.
+    /// The name of the lease's account on the database server.
     pub account: String,
     /// The seconds until the lease expires, or 0 if it has expired or was revoked.
     pub left_s: u64,
-    /// The number of open sessions.
+    /// The number of open database sessions of the lease's account.
     pub sessions: usize,
     /// The reason why the account cannot be locked or dropped.
     pub stuck: Option<String>,

@@ -8,7 +8,8 @@ use symbolon_wire::path::Path;
 use crate::daemon::Gateway;
 use crate::messages::LeaseSummary;
 
-/// The maximum number of accounts for each database that get their own time series because they cannot be dropped.
+/// The maximum number of time series, per database, for lease accounts that cannot be dropped. Each series reports one
+/// account.
 const STUCK_ACCOUNTS_LISTED_MAX: usize = 20;
 
 /// Appends one metric to `text`. Each of `rows` holds the formatted labels and the value of one time series.

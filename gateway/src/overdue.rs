@@ -18,18 +18,19 @@ const VALUE: &[u8] = b"symbolon status shows what the metadata says";
 const NEXT_DUE_KEY: &str = "next";
 /// The metadata key for the time at which the oldest password was set, in milliseconds since 1970.
 const OLDEST_PASSWORD_KEY: &str = "oldest";
-/// The prefix of the metadata keys that hold, for one database or program, when its next rotation is due and when its
-/// oldest password was set.
+/// The prefix of the metadata keys that hold the rotation times of one database or rotation program: when its next
+/// rotation is due, and when its oldest password was set.
 const TIMES_PREFIX: &str = "times:";
 /// The prefix of the metadata keys that hold gateways' warnings. The keys of rotation problems have no prefix: they are
 /// numbers.
 const NOTE_PREFIX: &str = "note:";
-/// The separator between a secret's path and the reason why it is not rotated. Released builds show each entry that
-/// contains it as a problem of a rotation.
+/// The separator in a reported rotation problem, between the secret's path and the reason why it is not rotated.
+/// Released builds show every metadata entry that contains the separator as a rotation problem.
 const SEPARATOR: &str = ": ";
 /// The replacement for [`SEPARATOR`] in gateways' warnings, so that they are not read as problems of rotations.
 const ESCAPED_SEPARATOR: &str = ":\u{a0}";
-/// The maximum number of metadata entries with rotation times, and also of entries with gateways' warnings.
+/// The maximum number of metadata entries that hold rotation times. The same limit applies separately to entries that
+/// hold gateways' warnings.
 const ENTRIES_PER_KIND_MAX: usize = (METADATA_ENTRIES_MAX - 2) / 3;
 /// The age in milliseconds at which a due rotation counts as late and a gateway's warning as stale. Rotations run every
 /// hour, and gateways repeat their warnings as often.
@@ -38,7 +39,8 @@ pub const LATE_MS: u64 = 2 * 3_600_000;
 /// The set of rotations that the caller is allowed to list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RotationScope {
-    /// The caller sees all rotations, so an entry about a rotation that it does not see is stale.
+    /// The caller may list all rotations. If the stored overdue report names a rotation that the caller does not see,
+    /// that entry is therefore stale.
     All,
     /// The caller sees only the rotations of one gateway.
     OneGateway,
@@ -49,9 +51,10 @@ pub enum RotationScope {
 pub struct OverdueReport {
     /// For each secret, the reason why its password is not rotated.
     problems: BTreeMap<String, String>,
-    /// For each metadata key, when the next rotation is due and when the oldest password was set. 0 means none.
+    /// When the next rotation is due and when the oldest password was set, for each database or rotation program. The
+    /// map key is the metadata key under which the times are stored. A time of 0 means none.
     times: BTreeMap<String, (u64, u64)>,
-    /// For each metadata key, the time and text of a gateway's warning.
+    /// The time and text of each gateway warning, by the metadata key under which it is stored.
     gateway_warnings: BTreeMap<String, (u64, String)>,
 }
 
@@ -85,7 +88,8 @@ pub(crate) async fn publish_overdue(
     change(client, |overdue| overdue.update_from(rotations, scope)).await
 }
 
-/// Sets or removes a gateway's warning about a topic.
+/// Stores a gateway's warning about `topic` in the cluster's report of overdue rotations. If `warning` is `None`,
+/// removes the stored one.
 pub(crate) async fn publish_warning(
     client: &Client,
     topic: &str,
@@ -108,8 +112,8 @@ fn metadata_key(prefix: &str, subject: &str) -> String {
     format!("{prefix}{:.16}", hex::encode(sha256(subject.as_bytes())))
 }
 
-/// Applies `update_report` to the stored report with compare-and-swap, and retries if others modify the report
-/// concurrently.
+/// Applies `update_report` to the report of overdue rotations that is stored in the cluster. Uses compare-and-swap, and
+/// retries if others modify the report concurrently.
 async fn change(client: &Client, update_report: impl Fn(&mut OverdueReport)) -> Result<(), Error> {
     for _ in 0..10 {
         let (version, before) = OverdueReport::read_with_version(client).await?.unwrap_or_default();
@@ -288,7 +292,7 @@ pub(crate) mod tests {
         )
     }
 
-    /// Applies a rotation, and returns the state as the next reader would parse it.
+    /// Updates `overdue` from one rotation record, and returns the report as the next reader would parse it.
     fn apply_and_reparse(mut overdue: OverdueReport, record: (Path, Rotation), scope: RotationScope) -> OverdueReport {
         overdue.update_from(&[record], scope);
         OverdueReport::from_entries(&overdue.to_entries())

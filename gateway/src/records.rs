@@ -8,19 +8,19 @@ use symbolon_wire::Code;
 
 use crate::gateway_policy::GatewayPolicy;
 
-/// The purpose that the audit log shows when a gateway reads a record or a rotated value.
+/// The purpose that the audit log shows when a gateway reads a rotation record or a secret that it rotates.
 const PURPOSE: &str = "rotation";
 
-/// The [`Records`] store that is backed by a cluster.
+/// A [`Records`] store that keeps rotation records, and the values that they rotate, as secrets in the cluster.
 #[derive(Debug)]
 pub struct ClusterRecords {
-    /// The client that reads and writes the records.
+    /// The cluster client that reads and writes the rotation records.
     pub client: Client,
     gateway_policies: Vec<GatewayPolicy>,
 }
 
 impl ClusterRecords {
-    /// Creates a store that does not check records against the gateways' policies.
+    /// Creates a store for rotation records that does not check whether they agree with the gateways' access policies.
     #[must_use]
     pub fn new(client: Client) -> Self {
         Self {

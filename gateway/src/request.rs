@@ -102,8 +102,8 @@ impl<B: Serialize> Request<'_, B> {
     }
 }
 
-/// Returns a connection to the first gateway that completes the handshake with its registered key. That gateway and
-/// those that failed are removed from `untried`.
+/// Connects to the gateways in `untried`, and returns the first one that completes the TLS handshake with its
+/// registered key. That gateway and those that failed are removed from `untried`.
 async fn connect_to_first<'a>(
     identity: &Identity,
     untried: &mut Vec<&'a GatewayContact>,

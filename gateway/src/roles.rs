@@ -15,7 +15,8 @@ use symbolon_wire::path::Path;
 
 use crate::records::{ClusterRecords, failed};
 
-/// The folder of secrets that holds the records of all roles.
+/// The folder of the secrets that define lease roles. A role sets the privileges, TTL and connection settings of its
+/// leases.
 pub const LEASES: &str = "leases";
 
 /// Returns the path of the secret whose readers may list and revoke a database's leases. It is also the folder of the
@@ -25,7 +26,7 @@ pub fn database_leases_path(database: &str) -> String {
     format!("{LEASES}/{database}")
 }
 
-/// The name of a role with its database, such as `main/orders`.
+/// The name of a lease role together with its database, such as `main/orders`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoleName {
     /// The database's name, as given to `database add`.
@@ -35,7 +36,7 @@ pub struct RoleName {
 }
 
 impl RoleName {
-    /// Returns the path of the role's record.
+    /// Returns the path of the secret that stores this role's definition.
     #[must_use]
     pub fn path(&self) -> String {
         format!("{LEASES}/{self}")
@@ -45,7 +46,7 @@ impl RoleName {
 impl FromStr for RoleName {
     type Err = String;
 
-    /// Parses `DATABASE/ROLE`, or the path of the role's record.
+    /// Parses `DATABASE/ROLE`, or the path of the secret that stores the role's definition.
     fn from_str(text: &str) -> Result<Self, String> {
         Path::parse(text).map_err(|error| error.to_string())?;
         match text.split('/').collect::<Vec<_>>()[..] {
@@ -64,7 +65,7 @@ impl fmt::Display for RoleName {
     }
 }
 
-/// A role's record: the permissions, TTL and connection settings of its leases.
+/// The stored definition of a lease role: the database privileges, TTL and connection settings that its leases get.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
     /// The name of the existing database account whose privileges the role's leases get.
@@ -79,7 +80,8 @@ pub struct Role {
     /// builds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
-    /// The rule for when sessions on PostgreSQL switch to the account `like` with `SET ROLE`.
+    /// The rule for when a lease's PostgreSQL sessions use `SET ROLE` to switch to the account that the field `like`
+    /// names.
     #[serde(default)]
     pub set_role: SetRole,
 }
@@ -117,17 +119,17 @@ pub struct GatewayContact {
     pub key: String,
 }
 
-/// The list of gateways in the record of a database or of a role, together with the record's other fields, which are
-/// preserved.
+/// The list of gateways in the stored JSON record of a database or of a lease role. The record's other fields are
+/// preserved, so that it can be written back.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gateways {
-    /// The gateways, each of which has added itself to the record.
+    /// The gateways that serve the database. Each has added itself to this list.
     pub gateways: Vec<GatewayContact>,
     #[serde(flatten)]
     rest: serde_json::Map<String, serde_json::Value>,
 }
 
-/// Parses the JSON of a lease record that was read from `path`.
+/// Parses the value of the secret at `path` as the JSON record of a lease role or a database.
 pub(crate) fn parse_record<T: DeserializeOwned>(path: &str, opened: &Opened) -> Result<T, Error> {
     let invalid =
         |_| Error::new(Code::Local, format!("{path} is not a lease record")).next("symbolon lease add --help");

@@ -45,7 +45,8 @@ pub(crate) async fn sweep(gateway: Arc<Gateway>, served: Arc<ServedDatabase>) ->
     tokio::select! { never = lock_loop => never, never = cleanup_loop => never }
 }
 
-/// Locks the accounts whose leases have expired or whose holders have lost access. Returns the time of the next sweep.
+/// Locks the database accounts whose leases have expired or whose principals have lost access. Returns the time at
+/// which to check again.
 async fn lock_expired(gateway: &Gateway, served: &ServedDatabase, incomplete: &mut BTreeSet<Id>) -> Instant {
     let started = Instant::now();
     let listing = served
@@ -85,8 +86,8 @@ async fn revoke_lease(served: &ServedDatabase, id: &Id) {
     served.report.lock().record_outcome(id, &result);
 }
 
-/// Returns the accounts whose holder is suspended, removed or expired, or has another key. Jobs that log in with OIDC
-/// are skipped, because they are not in the list of principals.
+/// Returns the lease accounts whose principal is suspended, removed or expired, or now has another key. Jobs that log
+/// in with OIDC are skipped, because they are not in the list of principals.
 async fn orphaned_accounts(gateway: &Gateway, database: &str, mut accounts: Vec<Account>) -> Vec<Account> {
     accounts.retain(|account| {
         account
@@ -151,8 +152,8 @@ async fn revoke_on_replicas(served: &ServedDatabase) -> Result<(), Error> {
     result
 }
 
-/// Drops the locked accounts whose retention time has passed, until the next sweep is due. Accounts that could not be
-/// dropped before come last, starting with the oldest failure.
+/// Drops the locked lease accounts whose retention time has passed. Stops when the next check for expired leases is
+/// due. Accounts that could not be dropped before come last, starting with the oldest failure.
 async fn drop_locked_accounts(served: &ServedDatabase) {
     let mut due: Vec<(Option<Instant>, u32, Id)> = {
         let database_report = served.report.lock();

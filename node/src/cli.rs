@@ -253,8 +253,8 @@ fn stop_when_stdin_closes() {
     });
 }
 
-/// Generates the node's keys and returns its public entry. The keys are generated as the service's user, which has to
-/// read them.
+/// Generates the node's keys, and returns its public entry for the roster. The keys are generated as the user of the
+/// systemd service, which has to read them.
 fn prepare_entry(path: &Path, new_token: bool) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
     let config = Config::read(path)?;
     if !service::must_run_as_service(&config) {

@@ -21,7 +21,7 @@ pub(crate) fn boot_ms() -> u64 {
     seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000)
 }
 
-/// The [`Host`] that gives a member this machine's real clocks and randomness.
+/// The [`Host`] implementation that gives the node's core logic this machine's real clocks and randomness.
 pub(crate) struct SystemHost;
 
 impl Host for SystemHost {

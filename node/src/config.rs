@@ -73,10 +73,10 @@ pub(crate) struct Config {
     pub(crate) region: String,
     /// The path of the signed genesis roster. It is unset only until the cluster is created.
     pub(crate) genesis: Option<PathBuf>,
-    /// The cluster's address. It replaces `genesis` on a node that joins a running cluster. Together with `genesis`, it
-    /// helps to find nodes that have moved.
+    /// The address of the cluster, as clients use it. A node that joins a running cluster sets this instead of
+    /// `genesis`. If both are set, its hosts are used to find nodes that have moved.
     pub(crate) cluster: Option<String>,
-    /// The audit mode, which decides when a released fragment may be sent to the client.
+    /// Whether an audit log entry must be synced to disk, or only written, before the fragment is sent to the client.
     #[serde(default)]
     pub(crate) audit: AuditMode,
     /// The archive for old audit entries. Without it, all entries stay in the database.
@@ -100,8 +100,8 @@ pub(crate) struct Config {
     /// The number of log entries between two snapshots.
     #[serde(default = "default_snapshot_entries")]
     pub(crate) snapshot_entries: u64,
-    /// The size of the log entries between two snapshots, in MiB, if it is reached before `snapshot_entries`. About as
-    /// much of the log is kept behind a snapshot.
+    /// The amount of new log data, in MiB, that triggers a snapshot even before `snapshot_entries` is reached. About
+    /// the same amount of older log data is kept after a snapshot.
     #[serde(default = "default_snapshot_mib")]
     pub(crate) snapshot_mib: u64,
     /// The free space on the data disk below which the node accepts no writes, in MiB.

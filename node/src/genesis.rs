@@ -29,7 +29,8 @@ pub(crate) enum GenesisError {
     },
 }
 
-/// Generates the node's keys, and first initializes its token if `new_token` is set. Returns the node's public entry.
+/// Generates the node's keys, and returns its entry for the roster, which holds only public data. If `new_token` is
+/// set, initializes the HSM token first.
 pub(crate) fn prepare(config: &Config, new_token: bool) -> Result<String, GenesisError> {
     if new_token {
         Token::initialize(config).map_err(RunError::from)?;
@@ -49,8 +50,8 @@ pub(crate) fn prepare(config: &Config, new_token: bool) -> Result<String, Genesi
     ))
 }
 
-/// Signs a roster for this node, after checking the operators' signatures, placement, sizes, order, and this node's
-/// entry.
+/// Signs the genesis roster as this node. First checks the operators' signatures, the nodes' placement in regions, the
+/// roster's sizes and order, and this node's own entry.
 pub(crate) fn sign(config: &Config, encoded: Bytes) -> Result<Vec<u8>, GenesisError> {
     let invalid_roster = |reason| GenesisError::InvalidRoster {
         node: config.node,

@@ -29,7 +29,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// The pause after a failed accept, which means that the process has no file descriptor left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Returns the routes of a running member.
+/// Returns the HTTP routes for the health checks and metrics of a node that is running in the cluster.
 pub(crate) fn member_routes(member: Arc<Member>) -> Router {
     Router::new()
         .route("/health", get(health))
@@ -38,9 +38,9 @@ pub(crate) fn member_routes(member: Arc<Member>) -> Router {
         .with_state(member)
 }
 
-/// Returns the routes of a node that waits for operators to unseal it or to add it to the cluster. The node reports
-/// that it is healthy, because a restart would not help, and would lose the unseal parts that operators have already
-/// submitted.
+/// Returns the HTTP routes of a node that waits for operators to unseal it or to add it to the cluster. The node
+/// reports that it is healthy, because a restart would not help, and would lose what operators have already submitted
+/// to unseal it.
 pub(crate) fn waiting_routes(node: u16, state: &'static str, wait_reason: watch::Receiver<Option<String>>) -> Router {
     let body = move || {
         let reason = wait_reason.borrow().clone().unwrap_or_default();
@@ -122,8 +122,8 @@ fn json(code: StatusCode, body: String) -> impl IntoResponse {
     (code, [(header::CONTENT_TYPE, "application/json")], body)
 }
 
-/// Responds with 200 while the process works, whether or not it serves, and with 503 once it is sealed, frozen, failed,
-/// superseded or removed.
+/// Responds with 200 while the process works, even if it does not serve requests yet. Responds with 503 once the node
+/// is sealed, has failed or was removed, other nodes contradict its log, or a newer boot of it has replaced this one.
 async fn health(State(member): State<Arc<Member>>) -> impl IntoResponse {
     let alive = member.serving_state().stopped_code().is_none() && !member.is_removed();
     json(

@@ -14,7 +14,7 @@ use std::time::Duration;
 use symbolon_http::{GetRequest, get};
 use symbolon_node_core::IssuerKeySource;
 
-/// The maximum size of a key set.
+/// The maximum size, in bytes, of the set of signing keys (JWKS) that an OIDC issuer publishes.
 const KEYS_BYTES_MAX: usize = 256 * 1024;
 /// The maximum length of the error message that is taken from the fetch process's standard error.
 const REASON_BYTES_MAX: usize = 1024;

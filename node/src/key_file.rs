@@ -18,37 +18,44 @@ pub(crate) type WrappedKey = [u8; 40];
 /// or public.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct KeyFile {
-    /// The key K_token, wrapped by the HSM token's wrapping key W_0. The key that wraps the state key is derived from
-    /// it.
+    /// The secret K_token, wrapped by the HSM token's wrapping key W_0. It is an input for deriving the key that wraps
+    /// the state key, which encrypts the node's store.
     pub(crate) k_token: Option<WrappedKey>,
-    /// The wrapped state key, if the HSM token alone can unwrap it.
+    /// The wrapped state key, which encrypts the node's store. It is set only if the HSM token alone can unwrap it,
+    /// without operators.
     pub(crate) state_key: Option<WrappedKey>,
-    /// The wrapped seed of the node's sealing key pair, until the first boot moves it into the encrypted store.
+    /// The wrapped seed of the node's sealing key pair, to which writers encrypt fragments. The first boot moves it
+    /// into the encrypted store.
     pub(crate) seed: Option<WrappedKey>,
-    /// The wrappings of the state key that also need a quorum of operators to unwrap, in ascending order of generation.
+    /// The sets of operators' unseal keys, oldest first. Each has a wrapped copy of the store's encryption key that
+    /// needs both the HSM token and a quorum of operators to unwrap.
     pub(crate) quorums: Vec<UnsealGeneration>,
 }
 
-/// One generation of the operators' unseal keys, and the state key that they unwrap.
+/// One set of the operators' unseal keys, and the store's encryption key (the state key) wrapped for that set. Each new
+/// set has a higher generation number.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct UnsealGeneration {
     /// The operators' unseal keys.
     pub(crate) keys: Keys,
-    /// The indices of the unseal key holders whose shares have been used successfully on this node.
+    /// The indices of the operators whose shares of these unseal keys have been used successfully on this node.
     pub(crate) confirmed: Vec<u32>,
-    /// The wrapped state key, or `None` until enough operators have submitted their unseal parts.
+    /// The store's encryption key, wrapped for these unseal keys. It is `None` until enough operators have submitted
+    /// the contributions from which the wrapping key is derived.
     pub(crate) state_key: Option<WrappedKey>,
-    /// The provisional wrapping that unseals the node while `state_key` is `None`.
+    /// A temporary wrapped copy of the store's encryption key, with which operators can unseal the node while
+    /// `state_key` is `None`.
     pub(crate) provisional: Option<ProvisionalWrapping>,
 }
 
-/// A provisional wrapping of the state key: a random point that this node chose, and the state key, which the key
-/// holders' unseal parts for that point unwrap.
+/// A temporary wrapped copy of the store's encryption key, which lets new unseal keys work before any operator has used
+/// them. To unwrap it, operators apply their shares to a random curve point that this node chose.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ProvisionalWrapping {
-    /// The random point that this node chose, with its proof.
+    /// The random curve point that this node chose, with its proof. Operators apply their shares of the unseal keys to
+    /// it.
     pub(crate) point: DrawnPoint,
-    /// The wrapped state key.
+    /// The store's encryption key, wrapped by a key that is derived from the operators' contributions for `point`.
     pub(crate) state_key: WrappedKey,
 }
 

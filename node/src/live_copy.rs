@@ -12,19 +12,20 @@ use symbolon_node_core::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
-/// The directory that holds a copy while a process reads it. At startup, a node removes what an earlier process left
-/// there.
+/// The directory that holds a copy of the node's database while a backup process reads it. At startup, a node removes
+/// what an earlier process left there.
 const COPY_DIR: &str = "copy";
 /// The pause after a failed accept, which means that the process has no file descriptor left.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Returns the socket's address, which is unique to the data directory.
+/// Returns the address of the abstract Unix socket on which a running node offers copies of its database. It is unique
+/// to the data directory.
 fn address(data: &Path) -> io::Result<SocketAddr> {
     let path_hash = sha256(data.canonicalize()?.as_os_str().as_encoded_bytes());
     SocketAddr::from_abstract_name(format!("symbolon/copies/{}", hex::encode(path_hash)))
 }
 
-/// Serves copies, one at a time, until the process ends.
+/// Makes copies of the node's database for local backup processes, one at a time, until this process exits.
 pub(crate) async fn serve(member: Arc<Member>, data: PathBuf) {
     let listening = remove(&data).and_then(|()| {
         let listener = std::os::unix::net::UnixListener::bind_addr(&address(&data)?)?;
@@ -73,7 +74,7 @@ async fn serve_copy(member: &Arc<Member>, data: &Path, mut stream: UnixStream) -
     result.map(|_| ())
 }
 
-/// Removes the copy, if there is one.
+/// Removes the temporary copy of the node's database, if there is one.
 fn remove(data: &Path) -> io::Result<()> {
     std::fs::remove_dir_all(data.join(COPY_DIR)).or_else(ignore_not_found)
 }

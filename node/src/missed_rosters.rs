@@ -12,7 +12,7 @@ use symbolon_node_core::Member;
 /// How often a node asks for later rosters while its log does not advance.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Polls the other nodes for later rosters until the member stops.
+/// Polls the other nodes for newer rosters that this node has missed, until `member` stops.
 pub(crate) async fn watch(member: Arc<Member>, peers: Arc<Peers>, genesis: Hash) {
     let version = member.roster.version;
     let options = Options::default();

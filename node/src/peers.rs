@@ -56,12 +56,13 @@ struct PeerState {
 pub(crate) struct Peers {
     endpoint: Endpoint,
     peers: BTreeMap<u16, Peer>,
-    /// This node's boot statement, which is sent first on every connection.
+    /// This node's boot statement: the signed announcement of its boot counter and this boot's keys. It is sent first
+    /// on every connection.
     introduction: Bytes,
     roster: Arc<Roster>,
     fences: Arc<Fences>,
-    /// The channel for the newer boot statements of this node that other nodes send when they reject this boot as
-    /// superseded.
+    /// The channel that reports evidence of a newer boot of this same node. Another node sends that boot's signed keys
+    /// when it rejects the current boot as superseded.
     newer_boot_sender: mpsc::UnboundedSender<v1::BootKeys>,
     /// The reason why another node rejects every boot of this node.
     rejection_reason: parking_lot::Mutex<Option<String>>,
@@ -141,7 +142,7 @@ impl Peers {
         std::mem::take(&mut self.unknown_peers.lock())
     }
 
-    /// Stores roster changes that lead to a later roster, for the member to take and verify.
+    /// Stores roster changes that lead to a newer roster. The node's core service later takes and verifies them.
     pub(crate) fn submit_roster_steps(&self, steps: Vec<v1::RosterStep>) {
         *self.received_roster_steps.lock() = steps;
     }
@@ -240,8 +241,8 @@ impl Peers {
         None
     }
 
-    /// Returns whether the process that answers as `node` is its newest boot, as far as this node knows. If two
-    /// processes have one identity, the older one may be at the address.
+    /// Returns whether the process at the other end of `connection` is the newest known boot of `node`. If two
+    /// processes run with the same node identity, the older one may be the one that answered.
     async fn is_newest_boot(&self, node: u16, connection: &Connection) -> bool {
         let Some(newest) = self.fences.newest(node) else {
             return true;

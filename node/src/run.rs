@@ -54,9 +54,11 @@ const CERTIFICATE_VALIDITY_S: u64 = 10 * 366 * 24 * 60 * 60;
 /// How long a node waits for its listen address to become free.
 const BIND_TIMEOUT: Duration = Duration::from_secs(15);
 const BIND_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The key prefix of the local record that holds an epoch's key E_e, wrapped by the HSM token's wrapping key W_e.
+/// The prefix of the database key under which the node stores E_e, the key that encrypts its fragments of an epoch. E_e
+/// is stored wrapped by the HSM token's wrapping key W_e.
 const EPOCH_KEY_PREFIX: u8 = 0x03;
-/// The key prefix of the local record that holds an epoch's sealing seed, wrapped by W_e.
+/// The prefix of the database key under which the node stores the seed of an epoch's sealing key pair, to which writers
+/// encrypt fragments. The seed is stored wrapped by the HSM token's wrapping key W_e.
 const EPOCH_SEED_PREFIX: u8 = 0x04;
 
 /// The reason why a node does not start, or stops running.
@@ -95,22 +97,23 @@ pub(crate) enum RunError {
         "invalid genesis roster: {0}. Every operator and node must sign it first; symbolon init check FILE shows who has not"
     )]
     Roster(#[from] RosterError),
-    /// This node's token is not the one that the roster names.
+    /// This node's HSM token does not hold the identity key that the roster lists for the node.
     #[error("the identity key in the token is not the one that the roster names for node {0}")]
     IdentityMismatch(u16),
     /// The HSM token or the key file cannot be used.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The epoch's keys cannot be used.
+    /// The keys that protect this node's fragments do not match its entry in the roster.
     #[error(transparent)]
     Holder(#[from] HolderError),
-    /// The epoch's keys are missing from the store.
+    /// The keys that protect this node's fragments of the given epoch are missing from the store.
     #[error("the keys of epoch {0} are missing from the store; restore this node from a backup")]
     EpochKeysMissing(u64),
-    /// The HSM token, or something impersonating it, unwrapped a key other than the stored epoch key E_e.
+    /// The HSM token, or something impersonating it, returned the wrong key when it unwrapped E_e, the key that
+    /// encrypts this node's stored fragments.
     #[error("the HSM token returned the wrong key for this node's fragments of epoch {0}")]
     EpochKeyMismatch(u64),
-    /// The member failed to start or to keep running.
+    /// The node's core service, [`Member`], failed to start or to keep running.
     #[error(transparent)]
     Member(#[from] StartError),
     /// The node sealed itself, and its HSM token responds again. Only a restart opens its keys.
@@ -134,8 +137,9 @@ pub(crate) enum RunError {
 }
 
 impl RunError {
-    /// Returns whether a restart could only do harm: the token counts wrong PINs, and a copy of a node may take the
-    /// first process's place once that is restarted. For a replaced node, a restart is useless.
+    /// Returns whether the node should not be restarted after this error. After a PIN error, more attempts could lock
+    /// the HSM token. If two processes run as the same node, a restart could let the copy take the original's place.
+    /// For a replaced node, a restart is useless.
     pub(crate) fn is_final(&self) -> bool {
         use symbolon_hsm::RootError::{LastTry, PinLocked, WrongPin};
         matches!(
@@ -217,8 +221,8 @@ pub(crate) fn store_options(state_key: Secret<32>) -> Result<Options, TokenError
     Ok(Options::new(state_key, Arc::new(AwsLc), Box::new(rng()?)))
 }
 
-/// Returns the holder of this node's fragments. It uses the keys of the roster that introduced the node, because no
-/// later roster changes them.
+/// Loads this node's fragment keys, and returns the [`Holder`] that checks, stores and releases its fragments. The keys
+/// are those of the roster that introduced the node, because no later roster changes them.
 pub(crate) async fn open_holder(
     config: &Config,
     store: &Store,
@@ -233,8 +237,9 @@ pub(crate) async fn open_holder(
     Ok(Holder::new(epochs, config.node, epoch_key, &seed, provider)?)
 }
 
-/// Loads the epoch key E_e and the sealing seed from the encrypted store. At the first boot, generates E_e and moves
-/// the seed from the key file into the store.
+/// Loads two secrets from the encrypted store: the key E_e that encrypts this node's stored fragments, and the seed of
+/// the key pair to which writers encrypt them. At the first boot, generates E_e and moves the seed from the key file
+/// into the store.
 pub(crate) async fn epoch_keys(
     config: &Config,
     store: &Store,
@@ -304,8 +309,9 @@ fn make_boot(roster: &Roster, token: &Token, signer: Signer) -> Result<(Boot, tl
     ))
 }
 
-/// Issues the node's certificate for this boot with its identity key. The validity dates prove nothing, but earlier
-/// builds check them. So they start at the roster's creation, and hold whatever this machine's clock shows now.
+/// Issues the node's TLS certificate for this boot, signed with its identity key. The validity dates prove nothing, but
+/// earlier builds check them. The period therefore starts at the roster's creation, and does not depend on this
+/// machine's clock.
 pub(crate) fn issue_certificate(
     roster: &Roster,
     token: &Token,
@@ -406,15 +412,15 @@ fn create_peers(
     Ok((Arc::new(peers), refusals))
 }
 
-/// The receiver of the newer boot statements of this node that other nodes send when they reject this boot as
-/// superseded.
+/// The receiver of evidence of a newer boot of this same node. Another node sends that boot's signed keys when it
+/// rejects the current boot as superseded.
 type NewerBootReceiver = mpsc::UnboundedReceiver<v1::BootKeys>;
 
 /// The number of valid signatures that are cached and not checked again: those of commands in progress, and of
 /// statements that nodes relay.
 const SIGNATURE_CACHE_SIZE: usize = 8192;
 
-/// The resources that stay open when a roster change replaces the member.
+/// The resources that stay open when a roster change restarts the node's core service, [`Member`].
 struct NodeResources {
     config: Config,
     stop: Stop,
@@ -434,10 +440,10 @@ struct MemberSetup {
     handover: Option<Handover>,
 }
 
-/// The reason why a member stopped.
+/// The reason why the node's core service, [`Member`], stopped.
 enum MemberExit {
     Stopped,
-    /// The cluster's nodes have changed, and the next member starts with this setup.
+    /// The cluster's nodes have changed, so the node's core service restarts with this setup.
     RosterChanged(Box<MemberSetup>),
 }
 
@@ -534,7 +540,7 @@ pub(crate) fn newest_rosters(store: &Store, genesis_chain: &Rosters, from_file: 
 }
 
 impl NodeResources {
-    /// Starts a member, and returns when it has stopped.
+    /// Runs the node's core service, [`Member`], for one roster, and returns when it has stopped.
     async fn run_member(&self, setup: MemberSetup) -> Result<MemberExit, RunError> {
         let config = &self.config;
         let token = self.unsealing.token();

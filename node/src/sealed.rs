@@ -30,7 +30,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time allowed, after unsealing, for sending the packets that close the remaining connections.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(10);
 
-/// Waits until enough operators have submitted their unseal parts. Returns false if the node must stop instead. The
+/// Waits until enough operators have contributed to unseal the node. Returns false if the node must stop instead. The
 /// unsealed node continues to use `socket`.
 pub(crate) async fn wait_until_unsealed(
     config: &Config,

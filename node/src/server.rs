@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 
 /// The state that all connections share.
 pub(crate) struct Server {
-    /// The member that answers requests.
+    /// The node's core service, which answers requests.
     pub(crate) member: Arc<Member>,
     /// The connections that this node has opened.
     pub(crate) peers: Arc<Peers>,
@@ -117,7 +117,8 @@ pub(crate) async fn serve(server: Arc<Server>, endpoint: Endpoint) {
     }
 }
 
-/// The slot of a handshake, and a receiver that completes when another handshake evicts it.
+/// A TLS handshake's place in the bounded pool of unfinished handshakes, and a receiver that completes when another
+/// handshake evicts it.
 type Handshake = (SlotGuard<oneshot::Sender<()>>, oneshot::Receiver<()>);
 
 async fn handle_connection(server: &Server, incoming: Incoming, (slot, evicted): Handshake) {
@@ -296,9 +297,12 @@ fn receive_error(member: &Member, cause: ReceiveError, bytes_max: usize) -> v1::
     }
 }
 
-/// Serves a connection that speaks the peer protocol. The peer must first identify itself by a boot statement whose TLS
-/// key is the connection's and whose identity key issued the certificate. A connection with a node's certificate takes
-/// one of that node's slots, so that a node that comes back during a flood of unregistered clients is let in.
+/// Serves a connection from another node. That node must first send its boot statement, the signed announcement of its
+/// current keys. The announced TLS key must be the connection's, and the node's identity key must have issued the
+/// certificate.
+///
+/// A connection with a node's certificate takes a slot reserved for that node, so that it gets in even during a flood
+/// of unregistered clients.
 async fn serve_peer(server: &Server, connection: &Connection, leaf: &Leaf) {
     let member = &server.member;
     let is_issuer = |identity| leaf.issued_by(identity, member.provider.as_ref()).is_ok();

@@ -59,7 +59,8 @@ impl ServiceError {
     }
 }
 
-/// Returns whether a command that needs the HSM token has to run as the service.
+/// Returns whether a command that needs the HSM token must be rerun as the user of the systemd service. That is the
+/// case when root runs it outside systemd, and the PIN is stored as the service's encrypted credential.
 pub(crate) fn must_run_as_service(config: &Config) -> bool {
     let uses_credential = matches!(&config.token, TokenConfig::Pkcs11 { pin_file: None, .. });
     uses_credential
@@ -77,7 +78,8 @@ pub(crate) fn owner(config: &Config) -> Result<(Uid, Gid), ServiceError> {
     Ok((user.uid, user.gid))
 }
 
-/// Runs this program as the service with other arguments. Writes `input` to it and returns its output.
+/// Runs this executable with `arguments`, as the user of the systemd service. Writes `input` to its standard input, and
+/// returns its output.
 pub(crate) fn run(
     (config, path): (&Config, &Path),
     arguments: &[&OsStr],
@@ -110,7 +112,8 @@ pub(crate) fn run_with_backup((config, path): (&Config, &Path), verb: &str, back
     send_result.map_err(file_error)
 }
 
-/// Returns a command that runs this program as the service does, and the directory with its PIN.
+/// Returns a command that runs this executable as the systemd service would, and the temporary directory that holds the
+/// HSM token's PIN for it.
 fn command(config: &Config, path: &Path) -> Result<(Command, CredentialsDirectory), ServiceError> {
     let (user, group) = owner(config)?;
     create_owned_directory(&config.data, (user, group))?;
@@ -157,7 +160,7 @@ pub(crate) fn create_owned_directory(directory: &Path, (user, group): (Uid, Gid)
     })
 }
 
-/// Stores a new PIN for the service.
+/// Stores a new HSM token PIN as the systemd service's encrypted credential.
 pub(crate) fn store_pin(pin: &[u8]) -> Result<(), ServiceError> {
     let directory = Path::new(CREDENTIAL).parent().unwrap_or(Path::new("/"));
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);

@@ -77,8 +77,8 @@ pub(crate) enum SetupError {
     Randomness(#[from] getrandom::Error),
 }
 
-/// Writes the missing files, generates the keys, and returns the node's public entry. A second run continues where the
-/// first one stopped.
+/// Sets up this machine as a node: writes the missing files, generates the keys, and returns the node's public entry
+/// for the roster. A second run continues where the first one stopped.
 pub(crate) fn setup(setup: &Setup) -> Result<Vec<u8>, SetupError> {
     if !geteuid().is_root() {
         return Err(SetupError::NotRoot);

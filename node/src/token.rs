@@ -62,7 +62,8 @@ pub(crate) enum TokenError {
         /// The key file.
         path: PathBuf,
     },
-    /// The node has run before, so its sealing seed has moved from the key file into the encrypted store.
+    /// The node has run before, so the seed of its key pair for receiving fragments has moved from the key file into
+    /// the encrypted store.
     #[error("{} is from a node that has already run: it already belongs to a cluster, and its keys stay with it", path.display())]
     HasRun {
         /// The key file.
@@ -103,7 +104,7 @@ pub(crate) struct Token {
     pub(crate) root: Arc<dyn RootOfTrust>,
     /// The label of the identity key.
     pub(crate) identity: KeyLabel,
-    /// The label of the wrapping key W_0.
+    /// The label of W_0, the key in the HSM token that wraps the secrets in the node's key file.
     pub(crate) wrapping: KeyLabel,
 }
 
@@ -216,9 +217,10 @@ impl Token {
         Ok(())
     }
 
-    /// Generates this node's keys unless they exist: the identity key and the wrapping key W_0 in the token, and the
-    /// sealing seed, wrapped, in the key file. Returns the identity key (SubjectPublicKeyInfo) and the X-Wing public
-    /// key.
+    /// Generates this node's keys unless they exist. The identity key and the wrapping key W_0 stay in the HSM token.
+    /// The seed of the X-Wing key pair, to which writers encrypt fragments, is stored wrapped in the key file.
+    ///
+    /// Returns the public identity key (SubjectPublicKeyInfo) and the X-Wing public key.
     pub(crate) fn prepare(&self, data: &Path) -> Result<(Vec<u8>, Vec<u8>), TokenError> {
         let file = KeyFile::path(data);
         if file.exists() {
@@ -247,7 +249,8 @@ impl Token {
         Ok((identity, sealing))
     }
 
-    /// Returns the X-Wing public key that `prepare` generated, while the seed is still in the key file.
+    /// Returns the X-Wing public key to which writers encrypt this node's fragments. This works only before the first
+    /// boot, while the key's seed is still in the key file.
     pub(crate) fn sealing_key(&self, data: &Path) -> Result<Vec<u8>, TokenError> {
         let wrapped = KeyFile::read(data)?.seed.ok_or(TokenError::HasRun {
             path: KeyFile::path(data),
@@ -256,7 +259,8 @@ impl Token {
         Ok(SealingKeyPair::from_seed(&seed).public_key().to_bytes().to_vec())
     }
 
-    /// Unwraps K_token from the key file.
+    /// Unwraps K_token with the HSM token. K_token is the secret in the key file from which the key that wraps the
+    /// store's encryption key is derived.
     pub(crate) fn unwrap_k_token(&self, wrapped: &WrappedKey) -> Result<Secret<32>, TokenError> {
         match self.root.unwrap(&self.wrapping, wrapped) {
             Err(RootError::WrappedRefused { .. }) => Err(TokenError::WrongToken),

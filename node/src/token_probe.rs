@@ -28,15 +28,16 @@ const CHECK_PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
 /// The number of consecutive successful probes that show that a token is back.
 const RECOVERY_PROBES: usize = 3;
 
-/// The number of bytes that the node hashes during each probe to measure CPU load. This takes about a millisecond, as
-/// long as the token does.
+/// The number of bytes that the node hashes during each health check of the HSM token, to measure CPU load. Hashing
+/// them takes about a millisecond, as long as the token needs to respond.
 const LOAD_TEST_BYTES: usize = 256 * 1024;
-/// The hashing time above which the CPUs count as busy, so that a late response says nothing about the token.
+/// The duration of the test hash above which the CPUs count as overloaded. A late response then says nothing about the
+/// HSM token's health.
 const LOAD_TEST_LIMIT: Duration = Duration::from_millis(100);
 /// The time without a response after which the token counts as failed, however busy the machine is.
 const CPU_STARVATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The result of one probe.
+/// The result of one health check of the HSM token.
 #[derive(Debug, PartialEq, Eq)]
 enum ProbeResult {
     Good,
@@ -45,8 +46,8 @@ enum ProbeResult {
     Starved,
 }
 
-/// Probes until the token fails twice in a row, then seals the node: it drops its fragment keys and leaves consensus.
-/// Returns once the token is back.
+/// Checks the HSM token repeatedly until it fails twice in a row, and then seals the node, which drops its fragment
+/// keys and leaves consensus. Returns once the token responds again.
 pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, token_timeout: Duration) {
     let timeout = probe_timeout(token_timeout);
     let Some(identity) = member

@@ -42,8 +42,8 @@ use symbolon_wire::unseal::{EXPORTER_LABEL, Keys, REQUEST_BYTES_MAX, channel_byt
 use symbolon_wire::{Code, v1};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The node's unseal state: its state key, and the parts (contributions to the unseal secret) that operators have
-/// submitted.
+/// The progress of unsealing this node. It holds the state key, which encrypts the store, and the contributions
+/// ("parts") that operators have submitted to unwrap that key.
 pub(crate) struct Unsealing {
     data_dir: PathBuf,
     mode: Unseal,
@@ -65,15 +65,17 @@ pub(crate) struct Unsealing {
 #[derive(Default)]
 struct Inner {
     state_key: Option<Secret<32>>,
-    /// The operators' parts for the node's fixed point, by ceremony and holder index. They are never written to disk.
+    /// The operators' unseal contributions for this node's fixed curve point, by the ceremony that created the unseal
+    /// keys and by operator index. They are never written to disk.
     parts: Parts,
-    /// The operators' parts for the random points that this node chose when it accepted new unseal keys.
+    /// The operators' unseal contributions for the random curve points that this node chose when it accepted new unseal
+    /// keys. They unwrap the temporary copies of the store's encryption key.
     random_point_parts: Parts,
 }
 
 type Parts = HashMap<Hash, BTreeMap<u16, Part>>;
 
-/// Returns the indices of the holders who have submitted a part for `ceremony`.
+/// Returns the indices of the operators who have submitted an unseal contribution for the keys that `ceremony` created.
 fn holder_indices(parts: &Parts, ceremony: &Hash) -> Vec<u32> {
     let parts = parts.get(ceremony).into_iter().flat_map(BTreeMap::keys);
     parts.map(|holder_index| u32::from(*holder_index)).collect()
@@ -170,20 +172,21 @@ fn internal_error(failure: &TokenError) -> v1::Error {
     error(Code::Internal, failure.to_string(), "look at the node's log")
 }
 
-/// Combines the operators' parts for `point` into the secret Y. Returns `None` until there are enough.
+/// Combines the operators' unseal contributions for `point` into the secret Y, which is needed to unwrap the store's
+/// encryption key. Returns `None` until there are enough.
 fn combine_parts(parts: &Parts, keys: &Keys, point: &NodePoint) -> Option<Secret<32>> {
     let parts = parts.get(&keys.ceremony)?.iter().take(keys.needed.into());
     let parts: Vec<(u16, &Part)> = parts.map(|(holder_index, part)| (*holder_index, part)).collect();
     (parts.len() == usize::from(keys.needed)).then(|| combine(point, &parts))
 }
 
-/// Returns whether every holder has shown that its share works on this node.
+/// Returns whether every operator with a share of these unseal keys has shown that the share works on this node.
 fn is_confirmed(quorum: &UnsealGeneration) -> bool {
     quorum.confirmed.len() == quorum.keys.holders.len()
 }
 
-/// Checks that all holders of new unseal keys are current operators, and that they are at least as many as the
-/// signatures that a change of operators needs.
+/// Checks that everyone with a share of the new unseal keys is a current operator. There must also be at least as many
+/// of them as must sign a change of operators.
 fn check_holders(keys: &Keys, operators: &Operators) -> Result<(), v1::Error> {
     let outsider = keys.holders.iter().find(|holder| !operators.has(&holder.key));
     #[cfg(feature = "sabotage")]
@@ -241,9 +244,10 @@ impl UnsealKeys for Unsealing {
     }
 }
 
-/// Returns the indices of the holders who have confirmed the unseal keys of `quorum`. The keys take effect only when
-/// enough parts are in memory together, and a restart loses the parts. Until then, only the parts in memory count, so
-/// that the other operators submit theirs again.
+/// Returns the indices of the operators who have shown that their share of the unseal keys in `quorum` works.
+///
+/// New keys take effect only when enough contributions are in memory together, and a restart loses them. Until then,
+/// only contributions in memory count, so that the other operators submit theirs again.
 fn confirmed_holders(quorum: &UnsealGeneration, inner: &Inner) -> Vec<u32> {
     match quorum.state_key {
         Some(_) => quorum.confirmed.clone(),
@@ -252,8 +256,8 @@ fn confirmed_holders(quorum: &UnsealGeneration, inner: &Inner) -> Vec<u32> {
 }
 
 impl Unsealing {
-    /// Creates the unseal state. Unwraps the state key if the HSM token alone can do so, or generates the key at the
-    /// first start.
+    /// Starts unsealing the node. Unwraps the store's encryption key if the HSM token alone can do so, or generates
+    /// that key at the first start.
     pub(crate) fn start(
         config: &Config,
         cluster: ClusterId,
@@ -346,14 +350,15 @@ impl Unsealing {
         &self.token
     }
 
-    /// Returns a copy of the state key, once the node is unsealed.
+    /// Returns a copy of the state key, which encrypts the node's store, or `None` while the node is sealed.
     pub(crate) fn state_key(&self) -> Option<Secret<32>> {
         let inner = self.inner();
         let state_key = inner.state_key.as_ref()?;
         Some(Secret::fill(|bytes| bytes.copy_from_slice(state_key.expose())))
     }
 
-    /// Returns whether `key` belongs to a current operator, or to a holder of a share of this node's keys.
+    /// Returns whether the public key `key` belongs to a current operator, or to someone with a share of this node's
+    /// unseal keys.
     pub(crate) fn is_known_key(&self, key: &VerifyingKey, operators: Option<&Operators>) -> bool {
         let is_operator = operators.is_some_and(|operators| operators.has(key));
         let holds_share = |quorum: &UnsealGeneration| quorum.keys.place(key).is_some();
@@ -434,8 +439,9 @@ impl Unsealing {
         self.accept(message, Some(operators))
     }
 
-    /// Validates and stores new unseal keys, which then wait for their holders' parts. `operators` are the current
-    /// operators, who must have created the keys, or `None` if t other nodes have already accepted the keys.
+    /// Validates and stores new unseal keys. Operators confirm them later by submitting their contributions.
+    /// `operators` are the current operators, who must have created the keys. Pass `None` if t other nodes have already
+    /// accepted the keys.
     fn accept(&self, message: &v1::UnsealKeys, operators: Option<&Operators>) -> Result<(), v1::Error> {
         let keys =
             Keys::parse(message, &AwsLc).map_err(|parse_error| error(Code::Malformed, parse_error.to_string(), ""))?;
@@ -502,7 +508,8 @@ impl Unsealing {
         Ok(())
     }
 
-    /// Verifies and stores holders' parts, then unwraps or rewraps the state key if there are enough of them.
+    /// Verifies and stores operators' unseal contributions (`parts`). Once there are enough, unwraps the store's
+    /// encryption key, or wraps it for new unseal keys.
     fn accept_parts(&self, headers: &[v1::UnsealPart], parts: &[Secret<97>]) -> Result<(), v1::Error> {
         if let (false, Some(warning)) = (headers.is_empty(), self.low_disk_warning()) {
             return Err(error(Code::DiskFull, warning, "make room there, then run it again"));
@@ -574,8 +581,8 @@ impl Unsealing {
             .map_err(|failure| internal_error(&failure))
     }
 
-    /// Returns a warning if a sealed node has too little disk space to start. Operators' parts are not accepted until
-    /// it has enough.
+    /// Returns a warning if a sealed node has too little disk space to start. Operators' unseal contributions are not
+    /// accepted until it has enough.
     pub(crate) fn low_disk_warning(&self) -> Option<String> {
         let free_bytes = free_bytes(&self.data_dir).ok()?;
         let sealed = self.inner().state_key.is_none();
@@ -587,8 +594,9 @@ impl Unsealing {
             .unwrap_k_token(file.k_token.as_ref().ok_or(TokenError::WrongToken)?)
     }
 
-    /// Wraps the state key for a new random point, so that the holders of `keys` can unseal the node before they have
-    /// submitted any part. Returns `None` if not all of them have dealt their shares.
+    /// Wraps a temporary copy of the store's encryption key, so that the new unseal keys `keys` work before any
+    /// operator has used them. The wrapping key is derived from a new random curve point. Returns `None` if some
+    /// operators have not yet taken part in creating `keys`.
     fn wrap_for_random_point(
         &self,
         keys: &Keys,
@@ -606,8 +614,8 @@ impl Unsealing {
         Ok(Some(ProvisionalWrapping { point, state_key }))
     }
 
-    /// Unwraps or rewraps the state key as far as the available parts allow, and writes the result to the key file
-    /// atomically.
+    /// Uses the operators' contributions so far to unwrap the store's encryption key, and to wrap it for new unseal
+    /// keys. Writes any change to the key file atomically.
     fn apply_parts(&self, file: &mut KeyFile, inner: &mut Inner) -> Result<(), TokenError> {
         let before = KeyFile::read(&self.data_dir)?;
         let k_token = self.unwrap_k_token(file)?;
@@ -675,7 +683,7 @@ impl Unsealing {
         Ok(())
     }
 
-    /// Publishes how many operators have submitted their parts to the subscribers of `sealed`, or `None` once the node
+    /// Tells the subscribers of `sealed` how many operators have contributed to unsealing. Sends `None` once the node
     /// is unsealed.
     fn publish_progress(&self, file: &KeyFile, inner: &Inner) {
         let wait_reason = inner.state_key.is_none().then(|| {
@@ -699,7 +707,9 @@ impl Unsealing {
         });
     }
 
-    /// Derives the key-encryption key that wraps the state key.
+    /// Derives the key-encryption key that wraps the store's encryption key. `k_token` is the HSM token's secret,
+    /// `operators_part` the operators' combined secret, and `generation` the number of their set of unseal keys.
+    /// Without operators, the last two are `None` and 0.
     fn kek(&self, k_token: &Secret<32>, operators_part: Option<&Secret<32>>, generation: u64) -> Secret<32> {
         let cluster = self.cluster.bytes();
         own::kek(k_token, operators_part, cluster, self.node.index, generation)

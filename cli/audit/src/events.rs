@@ -12,8 +12,8 @@ use symbolon_wire::v1::AuditLeaf;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// The maximum number of messages per hour about one principal's requests for approval. `symbolon approve` shows the
-/// rest.
+/// The maximum number of notifications per hour about one principal's requests for approval. `symbolon approve` shows
+/// the requests that exceed this limit.
 const MESSAGES_PER_HOUR_MAX: usize = 10;
 /// The maximum number of audit entries that are remembered to suppress duplicates. An entry that recurs after this many
 /// others is reported again.
@@ -34,7 +34,7 @@ fn digest(parts: &[&[u8]]) -> String {
     format!("{:.16}", hex::encode(sha256(&enc(parts))))
 }
 
-/// The kind of an event.
+/// What a notification from the audit log reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -44,11 +44,11 @@ pub enum Kind {
     Approval,
     /// A policy with `@alert` has decided a request.
     Alert,
-    /// Operators have signed a change.
+    /// Operators have signed an administrative change, such as one of policies or identities.
     Change,
 }
 
-/// One notification. It never contains a secret's value.
+/// A notification about activity in the audit log. It never contains a secret's value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// An identifier that stays the same if the event is sent again.
@@ -70,8 +70,8 @@ pub struct Event {
 }
 
 impl Event {
-    /// Returns a notice to send instead of this event if the receiver rejects it. The notice contains no text that a
-    /// principal has chosen.
+    /// Returns a notice to send instead of this event if the webhook's receiver rejects the event. The notice contains
+    /// no text that a principal has chosen.
     #[must_use]
     pub fn rejection_notice(&self) -> Self {
         let command = match self.kind {
@@ -94,7 +94,7 @@ impl Event {
 /// A record of the events that were already reported, used to suppress duplicates.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ReportedEvents {
-    /// The digests of the reported entries, each with its log time.
+    /// The deduplication key (a digest) and the log time of each audit entry that was reported.
     entries: BTreeSet<(String, u64)>,
     /// The log indices of the latest approval decisions, by the name of the principal who asked. A request that is
     /// repeated after a decision is reported again.
@@ -104,8 +104,8 @@ pub struct ReportedEvents {
 }
 
 impl ReportedEvents {
-    /// Returns the events in these entries that were not reported yet, and records them. Entries that differ only in
-    /// their path form one event.
+    /// Returns the events in these audit entries that were not reported yet, and records them as reported. Entries that
+    /// differ only in their secret path form one event.
     pub fn record_new_events<'a>(&mut self, leaves: impl IntoIterator<Item = &'a AuditLeaf>) -> Vec<Event> {
         let mut groups: Vec<(String, Kind, &AuditLeaf, Vec<String>)> = Vec::new();
         for (kind, leaf) in leaves.into_iter().filter_map(|leaf| Some((event_kind(leaf)?, leaf))) {
@@ -168,7 +168,8 @@ impl ReportedEvents {
         }
     }
 
-    /// Counts a new message against its principal's hourly limit. Returns false if the limit is already reached.
+    /// Counts a notification about a request for approval, or about its withdrawal, against the principal's hourly
+    /// limit. Returns false if the limit is already reached. Other notifications are not limited.
     fn try_count_message(&mut self, kind: Kind, leaf: &AuditLeaf) -> bool {
         if kind == Kind::Approval {
             let decision_indices = self.answered.entry(leaf.resource.clone()).or_default();
@@ -201,7 +202,8 @@ impl ReportedEvents {
     }
 }
 
-/// Returns the entry's policy lines that start with `prefix`, without it and joined with commas.
+/// Returns those lines of an audit entry's `policies` field that start with `prefix`. The prefix is removed, and the
+/// lines are joined with commas.
 fn policy_notes(leaf: &AuditLeaf, prefix: &str) -> String {
     leaf.policies
         .iter()

@@ -32,7 +32,7 @@ pub fn decode(node: u16, index: u64, leaf: Bytes) -> Result<AuditLeaf, Error> {
     })
 }
 
-/// The index of the next entry to read, for each node.
+/// The index of the next entry to read in each node's audit log, by node.
 pub type Cursor = BTreeMap<u16, u64>;
 
 /// The result of polling the logs once.

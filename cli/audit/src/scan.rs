@@ -34,7 +34,8 @@ pub struct ScanRange {
 pub struct ScanCounts {
     /// The number of entries that were read.
     pub entries: u64,
-    /// The number of archived entries that neither the node nor the given directories have.
+    /// The number of audit entries that were skipped, because they are archived and neither the node nor the given
+    /// archive directories have them.
     pub unavailable: u64,
 }
 

@@ -102,8 +102,8 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    /// Creates a webhook, or returns `None` if `address` is not a usable URL. Without a format, the host determines it.
-    /// With a key, each request is signed.
+    /// Creates a webhook, or returns `None` if `address` is not a usable URL. If `format` is `None`, it is inferred
+    /// from the URL's host. If `key` is given, each request is signed with it.
     #[must_use]
     pub fn new(address: &SecretBytes, format: Option<Format>, key: Option<SecretBytes>) -> Option<Self> {
         let url = Url::parse(

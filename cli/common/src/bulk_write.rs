@@ -51,7 +51,8 @@ impl ImportItem {
 pub enum Change {
     /// The secret has no readable version.
     New,
-    /// The item replaces this stored version, whose content type is kept if the source has none.
+    /// The imported value replaces a stored version of the secret. The stored content type is kept if the imported item
+    /// has none.
     Changed {
         /// The stored version.
         version: u64,

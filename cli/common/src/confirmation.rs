@@ -17,8 +17,8 @@ pub struct SigningPrompt {
     pub sign_command: String,
 }
 
-/// Confirms that the user wants to sign the content. Succeeds if `expected_hash` matches, or, without a hash, if the
-/// user sees the content on a terminal and types "yes".
+/// Confirms that the user wants to sign something. If `expected_hash` is given, it must match the hash in `signing`.
+/// Otherwise `show` displays the content on the terminal, and the user must type "yes".
 pub fn confirm_signing(
     signing: &SigningPrompt,
     expected_hash: Option<&str>,

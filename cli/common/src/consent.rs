@@ -9,15 +9,15 @@ use crate::output::say;
 use crate::session::endpoint;
 use crate::settings::{Readers, Settings, replace_file};
 
-/// The consents that the user has given, stored in a file next to the user's configuration. Each consent is one line:
-/// `GENESIS-HASH SUBJECT`.
+/// What the user has agreed to for each cluster, such as letting a `.env` file read a certain secret. The consents are
+/// stored in a file next to the user's configuration, one per line: `GENESIS-HASH SUBJECT`.
 pub struct Consents {
     file: PathBuf,
     lines: BTreeSet<String>,
     /// The genesis hash of the selected cluster, in hex. It is empty if no cluster is selected.
     cluster: String,
-    /// Whether consents without a cluster, which earlier builds wrote, are accepted. They count only for a cluster that
-    /// the user has selected, not one that a project selects.
+    /// Whether to accept consents that name no cluster, which earlier versions of this program wrote. They count only
+    /// if the user selected the cluster, and not if a project's configuration did.
     accepts_unbound: bool,
 }
 
@@ -43,8 +43,8 @@ impl Consents {
         self.lines.is_empty()
     }
 
-    /// Returns whether the user has agreed to `subject` for the selected cluster. A consent from an earlier build is bound
-    /// to the first cluster that uses it.
+    /// Returns whether the user has agreed to `subject` for the selected cluster. Earlier versions of this program
+    /// stored consents without a cluster. Such a consent is bound to the first cluster for which it is used.
     pub fn covers(&mut self, subject: &str) -> bool {
         if self.lines.contains(&self.line(subject)) {
             return true;

@@ -42,7 +42,7 @@ impl Variable {
     }
 }
 
-/// The `proxy` lines of a file: each line's number, and the text after the keyword.
+/// The `proxy API=PATH` lines of a `.env` file: each line's number, and the text after `proxy`.
 type ProxyLines<'a> = Vec<(usize, &'a str)>;
 
 /// Parses the text of a `.env` file. Errors give the line number, but never quote the line.
@@ -94,8 +94,8 @@ pub fn parse_with_preset(text: &str, preset: Vec<Variable>) -> Result<(Vec<Varia
     Ok((variables.split_off(preset_count), proxy_lines))
 }
 
-/// Returns the first name in a `${NAME}` reference of a raw value that is not defined by the variables `above` it in
-/// the file.
+/// Returns the first variable that a value refers to with `${NAME}` and that is not defined. `above` holds the
+/// variables from the earlier lines of the file.
 fn first_unset_reference((quote, raw): (&str, &str), above: &[Variable]) -> Option<String> {
     let is_name = |name: &&str| {
         name.bytes()
@@ -224,7 +224,8 @@ fn parse_quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizin
     None
 }
 
-/// Returns the text with each reference replaced by its value.
+/// Returns `text` with each `${NAME}` replaced by that variable's value. `above` holds the variables from the earlier
+/// lines of the file.
 fn expand_references(text: &str, above: &[Variable]) -> Zeroizing<String> {
     let mut value = Zeroizing::new(String::with_capacity(expanded_length_max(text, above)));
     let mut rest = text;
@@ -267,7 +268,7 @@ fn nested_reference(text: &str) -> Option<(&str, usize)> {
     Some((text.get(..=last)?, last + 1))
 }
 
-/// Returns an upper bound for the length of a text after its references are expanded.
+/// Returns an upper bound for the length of `text` after each `${NAME}` in it is expanded.
 fn expanded_length_max(text: &str, above: &[Variable]) -> usize {
     let longest = above.iter().map(|variable| variable.value.len()).max().unwrap_or(0);
     text.len() + text.matches("${").count() * longest

@@ -2,7 +2,7 @@
 //! `database_url` stands for `DATABASE_URL`. A variable with lower-case letters gets a secret whose name ends with `-`,
 //! in which `-x` stands for an upper-case letter: `http_proxy-` for `http_proxy`, and `api-key-` for `apiKey`.
 
-/// Returns the variable name for a secret of this name.
+/// Converts a secret's name into the name of its environment variable, such as `database_url` into `DATABASE_URL`.
 pub fn variable(name: &str) -> String {
     let prefix = name.starts_with(|c: char| c.is_ascii_digit()).then_some('_');
     let sanitize = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
@@ -24,8 +24,8 @@ pub fn variable(name: &str) -> String {
     variable
 }
 
-/// Returns the secret name for an environment variable. [`variable`] reverses this, unless the variable is a property
-/// name with dots.
+/// Converts the name of an environment variable into a secret's name, such as `DATABASE_URL` into `database_url`.
+/// [`variable`] reverses this, except for property names that contain dots.
 pub fn secret(variable: &str) -> String {
     // `spring.datasource.password` is SPRING_DATASOURCE_PASSWORD as a variable.
     if variable.contains('.') || !variable.contains(|c: char| c.is_ascii_lowercase()) {

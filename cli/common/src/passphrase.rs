@@ -14,7 +14,8 @@ use crate::failure::{Error, usage};
 use crate::output::say;
 use crate::values::HiddenPrompt;
 
-/// The minimum length of a passphrase, in characters. A program that has the file can guess without limit.
+/// The minimum length of an identity file's passphrase, in characters. Anyone who has the file can try passphrases
+/// without limit.
 const PASSPHRASE_CHARS_MIN: usize = 12;
 const ATTEMPTS_MAX: usize = 3;
 

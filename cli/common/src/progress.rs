@@ -37,8 +37,8 @@ pub async fn while_waiting<T>(message: &str, work: impl Future<Output = T>) -> T
     output
 }
 
-/// A progress line for an operation that continues even without this command. Without a terminal, each step is printed
-/// on its own line.
+/// A progress line for an operation that continues even if the user interrupts the command. Without a terminal, each
+/// step is printed on its own line.
 pub struct StepProgress {
     bar: Option<ProgressBar>,
     last_step: std::cell::RefCell<String>,

@@ -14,31 +14,32 @@ use crate::failure::{Error, file, usage};
 use crate::output::{printable, say};
 use crate::settings::{AGREED_REFERENCES, Settings};
 
-/// The comment line that marks a `.env` file as one with references. In a file with neither this line nor a reference,
-/// each value is the path of a secret.
+/// The comment line that marks a `.env` file in which only `symbolon:PATH` values refer to secrets. In a file with
+/// neither this line nor such a value, every value is read as the path of a secret.
 pub const MARK: &str = "# symbolon: keys are references";
 /// The prefix of a `.env` value that refers to a secret.
 pub const PREFIX: &str = "symbolon:";
 
-/// The prefix of a reference whose API key goes only to the proxy, and not to the program:
-/// `OPENAI_API_KEY=symbolon:proxy:openai=prod/shop/key`.
+/// The text after `symbolon:` in a `.env` value that sends an API key only to the credential proxy, and not to the
+/// program. Example: `OPENAI_API_KEY=symbolon:proxy:openai=prod/shop/key`.
 pub const PROXY: &str = "proxy:";
 
-/// Returns whether the text of a `.env` file contains the marker line or a reference. A reference alone is enough,
-/// because tools and people remove comments.
+/// Returns whether a `.env` file uses `symbolon:PATH` references to secrets: it contains one, or the comment line
+/// [`MARK`]. A reference alone is enough, because tools and people remove comments.
 pub fn has_references(text: &str) -> bool {
     let parsed = || crate::dotenv::parse_with_preset(text, Vec::new());
     is_marked(text)
         || parsed().is_ok_and(|(variables, _)| variables.iter().any(|variable| target(variable, text).is_some()))
 }
 
-/// Returns whether the text contains the line [`MARK`].
+/// Returns whether a `.env` file contains the comment line [`MARK`], which declares that only `symbolon:PATH` values
+/// refer to secrets.
 pub fn is_marked(text: &str) -> bool {
     text.lines().any(|line| line.trim() == MARK)
 }
 
-/// Returns the secret path that a variable in this text refers to. A value that starts with `symbolon://` is a cluster
-/// address, not a reference.
+/// Returns the secret path in a variable's `symbolon:PATH` value, or `None` for any other value. `text` is the `.env`
+/// file that defines the variable. A value that starts with `symbolon://` is a cluster address, not a reference.
 pub fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
     let is_literal = variable.raw_value(text).1.starts_with(PREFIX);
     variable
@@ -47,10 +48,11 @@ pub fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
         .filter(|path| is_literal && !path.starts_with("//"))
 }
 
-/// The `NAME=PATH` lines that the user has confirmed for one file. They are stored next to the configuration.
+/// The secrets that the user has allowed one `.env` file to read, as `NAME=PATH` lines. They are stored next to the
+/// user's configuration.
 pub struct ConfirmedReferences {
     env_file: PathBuf,
-    /// The stored consents.
+    /// The user's stored confirmations for this `.env` file.
     pub consents: Consents,
 }
 
@@ -87,8 +89,8 @@ impl ConfirmedReferences {
         }
     }
 
-    /// Asks the user to confirm the reference lines that are not yet confirmed for the selected cluster. Fails if the
-    /// user declines, or if there is no terminal.
+    /// Asks the user whether the `.env` file may read the secrets in these `NAME=PATH` lines. Skips lines that are
+    /// already confirmed for the selected cluster. Fails if the user declines, or if there is no terminal.
     pub fn confirm(&mut self, lines: impl IntoIterator<Item = String>) -> Result<(), Error> {
         let unconfirmed: Vec<String> = lines.into_iter().filter(|line| !self.consents.covers(line)).collect();
         let Some(first) = unconfirmed.first() else {

@@ -16,7 +16,8 @@ use crate::settings::{Settings, Variables};
 
 pub use symbolon_settings::session::{detect_roster_rollback, endpoint, roster_file};
 
-/// Fails inside `symbolon run --proxy`, which hides the user's identity, configuration and logs.
+/// Returns an error if this process runs inside `symbolon run --proxy`, where the user's identity, configuration and
+/// logs are hidden.
 pub fn ensure_outside_run() -> Result<(), Error> {
     session::ensure_outside_run(&Variables::of_this_process())
 }
@@ -35,8 +36,8 @@ pub async fn connect(settings: &Settings) -> Result<Client, Error> {
     connect_with_deadline(settings, Some(settings.timeout)).await
 }
 
-/// Connects like [`connect`], for operations that may take long, such as reading a log. `--timeout` limits each
-/// response.
+/// Connects to the cluster for an operation that may take long, such as reading a log. `--timeout` limits the wait for
+/// each response, and not the total time as in [`connect`].
 pub async fn connect_without_deadline(settings: &Settings) -> Result<Client, Error> {
     connect_with_deadline(settings, None).await
 }

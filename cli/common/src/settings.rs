@@ -80,7 +80,8 @@ pub fn expand_home(path: &Path) -> PathBuf {
     Variables::of_this_process().expand_home(path)
 }
 
-/// The settings of a command. It dereferences to the settings of its connection.
+/// The settings of a CLI command, combined from flags, environment variables and configuration files. It dereferences
+/// to the settings for connecting to the cluster.
 #[derive(Debug, Clone)]
 pub struct Settings {
     connection: ConnectionSettings,
@@ -99,7 +100,8 @@ impl Deref for Settings {
 }
 
 impl Settings {
-    /// Resolves the settings again, for another context of the configuration files.
+    /// Returns the settings that apply if the named context of the configuration files is selected instead of the
+    /// current one.
     pub fn for_context(&self, context: &str) -> Result<Self, Error> {
         let global = Global {
             context: Some(context.to_owned()),

@@ -60,7 +60,8 @@ impl std::fmt::Display for Expiry {
     }
 }
 
-/// Parses the same forms as [`parse_lifetime`], but keeps an absolute time as it was given.
+/// Parses an expiry: a duration, or a date such as `2027-01-15`. Unlike [`parse_lifetime`], it does not convert a date
+/// into a duration.
 pub fn parse_expiry(text: &str) -> Result<Expiry, String> {
     let lifetime = parse_lifetime(text)?;
     let text = text.trim();
@@ -128,8 +129,8 @@ pub fn now_ms() -> Result<u64, Error> {
     ms.ok_or_else(|| local("the system clock is set before 1970").next("set the clock"))
 }
 
-/// Converts a lifetime into a TTL in milliseconds, or 0 for no limit. It adds a margin, because nodes count from the
-/// last step of log time before the write.
+/// Converts a lifetime into a TTL in milliseconds, or 0 for no limit. It adds a margin so that the value does not
+/// expire early: log time advances in steps, and nodes count from the last step before the write.
 pub fn ttl_ms(lifetime: Option<Duration>) -> u64 {
     lifetime.map_or(0, |lifetime| ms(lifetime.saturating_add(LOG_TIME_STEP)))
 }

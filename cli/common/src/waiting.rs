@@ -30,7 +30,8 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Connects to the cluster in such a way that the wait does not count against `--timeout`.
+    /// Connects to the cluster so that time spent waiting for an approval (`--wait`) does not count against
+    /// `--timeout`.
     pub async fn connect(self, settings: &Settings) -> Result<Client, Error> {
         match self.wait {
             Some(_) => connect_without_deadline(settings).await,
@@ -80,8 +81,8 @@ impl Waiting {
         }
     }
 
-    /// With `--wait`, waits until reads of all these secrets are approved. It requests them together, so that one
-    /// approval can cover them. The caller's own read reports secrets that are missing or denied.
+    /// Waits until reads of all these secrets are approved, if `--wait` was given. It requests them together, so that
+    /// one approval can cover them. Missing or denied secrets are not reported here, but when the caller reads them.
     pub async fn await_read_approval(self, client: &Client, paths: &[&str], purpose: &str) -> Result<(), Error> {
         let attempt = async || {
             let failures = client
@@ -100,8 +101,8 @@ impl Waiting {
         }
     }
 
-    /// Requests permission for a change before it is made, and with `--wait` waits for its approval. This is a separate
-    /// request because the change itself carries no purpose.
+    /// Requests permission to change the secret at `path`, and waits for an approval if `--wait` was given. This is a
+    /// separate request, because the request that makes the change cannot state a purpose for approvers.
     pub async fn await_change_approval(
         self,
         client: &Client,

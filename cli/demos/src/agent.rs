@@ -82,7 +82,7 @@ pub(super) async fn run_demo() -> Result<u8, Error> {
     Ok(if succeeded { DONE } else { Exit::Failure as u8 })
 }
 
-/// Runs step 1: starts the cluster and the mock API, registers the developer, and stores the key.
+/// Runs step 1: starts the cluster and the mock API, registers the developer, and stores the API key.
 async fn set_up(mut runner: DemoRunner, root: &Path, folder: &Path, config: &Path) -> Result<DemoState, Error> {
     let write = |name: &str, text: &str| {
         let path = folder.join(name);
@@ -152,7 +152,8 @@ async fn set_up(mut runner: DemoRunner, root: &Path, folder: &Path, config: &Pat
 }
 
 impl DemoState {
-    /// Returns the arguments that run a command as the developer, with the key behind the proxy.
+    /// Returns the `symbolon` arguments that run `command` as the demo's developer, with the API key behind the
+    /// credential proxy.
     fn run_arguments<'a>(&'a self, options: &[&'a str], command: &[&'a str]) -> Vec<&'a str> {
         let run = [
             "--context",
@@ -193,7 +194,7 @@ async fn call_api(state: &DemoState) -> Result<String, Error> {
     Ok("the API saw the real key twice; the agent printed a placeholder".to_owned())
 }
 
-/// Runs step 3: searches the agent's memory, environment and files for the key.
+/// Runs step 3: searches the agent's memory, environment and files for the API key.
 async fn search(state: &DemoState) -> Result<String, Error> {
     let planted = format!("planted-{}", Alphanumeric.sample_string(&mut rand::rng(), 40));
     state
@@ -260,7 +261,7 @@ async fn search(state: &DemoState) -> Result<String, Error> {
     ))
 }
 
-/// Runs step 4: the agent tries to read the key with the developer's identity.
+/// Runs step 4: the agent tries to read the API key with the developer's identity.
 async fn try_reading_key(state: &DemoState) -> Result<String, Error> {
     state
         .runner

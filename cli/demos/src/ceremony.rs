@@ -126,7 +126,7 @@ async fn set_up(runner: DemoRunner, root: &Path) -> Result<DemoState, Error> {
 }
 
 impl DemoState {
-    /// Makes a change that two operators sign.
+    /// Runs the administrative command in `change` with the signatures of two operators.
     async fn submit_signed(&self, change: &[&str]) -> Result<(), Error> {
         const FILE: &str = "change.command";
         self.runner

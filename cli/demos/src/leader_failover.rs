@@ -22,12 +22,12 @@ const LOAD_AFTER_KILL: Duration = Duration::from_secs(3);
 const WRITERS: u64 = 4;
 /// The maximum number of writes per writer, so that checking them stays short.
 const WRITES_MAX: u64 = 500;
-/// The number of concurrent reads in the final check.
+/// The number of concurrent reads when the demo checks that no acknowledged write was lost.
 const CHECK_CONCURRENCY: usize = 16;
 /// How long the restarted node may take to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Counters of the reader's results.
+/// Statistics of the reads that run while the demo kills and restarts the leader.
 #[derive(Default)]
 struct ReadStats {
     while_up: AtomicU64,
@@ -36,7 +36,8 @@ struct ReadStats {
     longest_gap_ms: AtomicU64,
 }
 
-/// Kills and restarts the leader under load, and checks that no acknowledged write is lost. Returns the step's proof.
+/// Kills and restarts the leader under load, and checks that no acknowledged write is lost. Returns a summary of what
+/// was verified.
 pub(crate) async fn run_step(world: &mut DemoState) -> Result<String, Error> {
     let operator = client(world, "operator").await?;
     let agent = client(world, "billing-bot").await?;
@@ -161,7 +162,7 @@ async fn read_until_stopped(
     }
 }
 
-/// Waits until the restarted node has applied what the others had applied by now.
+/// Waits until the restarted node has applied all log entries that the other nodes had applied at the time of the call.
 async fn wait_for_catch_up(operator: &Client, node: u16) -> Result<(), Error> {
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     let mut target = 0;

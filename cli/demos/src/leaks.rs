@@ -18,17 +18,18 @@ use zeroize::Zeroizing;
 use super::runner::ensure;
 use super::story::{DemoState, client, secret_path};
 
-/// The size in bytes of the Shamir share s_i at the start of a fragment. The blinding value γ_i follows it.
+/// The size in bytes of the Shamir share at the start of a fragment. The rest of the fragment is its blinding value.
 const SCALAR_BYTES: usize = 32;
 
 /// The maximum number of reads to try until a given node has released its fragment.
 const READS_MAX: usize = 32;
 
-/// The name of the canary in reports.
+/// The name in the leak report for the canary: a random string that the demo plants on purpose, to prove that the
+/// search works.
 const CANARY: &str = "the canary";
 
-/// The label of the secret's name in reports. Nodes know the name, so it must be found in each core dump, or the dump
-/// would prove nothing. It must not be found on disks or in logs.
+/// The label under which the leak report lists the secret's name. Nodes know that name, so the search must find it in
+/// each core dump, or the dump would prove nothing. It must not find the name on disks or in logs.
 const SECRET_NAME_LABEL: &str = "the secret's name";
 
 /// The key material that the leak search looks for, and the dumps and metrics that it searches.
@@ -102,7 +103,7 @@ async fn read_until_released(world: &mut DemoState, agent: &Client, node: u16) -
     Err(local(format!("node {node} released no fragment in {READS_MAX} reads")))
 }
 
-/// Runs step 9: searches everything for the secret and its key material.
+/// Runs step 9: searches the cluster's files, metrics, processes and core dumps for the secret and its key material.
 pub(crate) async fn search(world: &mut DemoState) -> Result<String, Error> {
     let canary = format!("canary_{}", Alphanumeric.sample_string(&mut rand::rng(), 40));
     let needles = needles(world, &canary)?;
@@ -126,7 +127,8 @@ pub(crate) async fn search(world: &mut DemoState) -> Result<String, Error> {
     evaluate_report(world, &needles, &report, &planted)
 }
 
-/// Compiles the search patterns: everything that must not be found, and the canary.
+/// Compiles the patterns of the leak search: the secret's value and name, its data key and fragments, and the PINs.
+/// They also include `canary`, a string that is planted to prove that the search works.
 fn needles(world: &DemoState, canary: &str) -> Result<Needles, Error> {
     let mut needles = vec![
         Needle::new("the value", world.value.as_bytes()),
@@ -158,13 +160,14 @@ fn blinding_name(node: u16) -> String {
     format!("the blinding of node {node}")
 }
 
-/// The log file and the core dump in which the canary was planted.
+/// The log file and the core dump in which the demo planted its canary, a random string that the leak search must find.
 struct CanaryLocations {
     file: PathBuf,
     core: PathBuf,
 }
 
-/// Plants the canary among the logs, and in the memory of a process that is dumped like the nodes.
+/// Plants `canary`, a string that the leak search must find, to prove that the search works. It goes among the logs,
+/// and into the memory of a process that is dumped like the nodes.
 async fn plant_canary(world: &DemoState, canary: &str) -> Result<CanaryLocations, Error> {
     let to_error = |error: std::io::Error| local(format!("the canary could not be planted: {error}"));
     let log_file = world.cluster.root().join("logs/canary.log");
@@ -190,8 +193,8 @@ async fn plant_canary(world: &DemoState, canary: &str) -> Result<CanaryLocations
     })
 }
 
-/// Returns whether a hit is expected. A node's memory may hold its own fragment and the names that it serves, and the
-/// canary may be where it was planted.
+/// Returns whether a match of the leak search is harmless. A node's memory may hold its own fragment and the names of
+/// the secrets that it serves. The canary, a test string, may be where the demo planted it.
 fn is_expected(hit: &Hit, cores: &BTreeMap<u16, PathBuf>, planted: &CanaryLocations) -> bool {
     let Location::File(path) = &hit.location else {
         return false;
@@ -204,8 +207,8 @@ fn is_expected(hit: &Hit, cores: &BTreeMap<u16, PathBuf>, planted: &CanaryLocati
     cores.iter().any(|(node, core)| core == path && may_hold(*node))
 }
 
-/// Prints the number of hits for each search pattern, and returns the step's proof. Fails if anything has leaked, or if
-/// the search missed something that it must find.
+/// Prints the number of matches for each pattern of the leak search, and returns a summary of what was verified. Fails
+/// if anything has leaked, or if the search missed something that it must find.
 fn evaluate_report(
     world: &DemoState,
     needles: &Needles,

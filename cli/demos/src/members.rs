@@ -26,11 +26,12 @@ const SECRET_COUNT: usize = 1_000;
 /// The number of secrets that are read or written concurrently.
 const CONCURRENCY: usize = 16;
 const PROGRAM_COUNT: usize = 8;
-/// How long the programs run undisturbed, before the nodes are lost and after they are replaced.
+/// How long the demo's readers and writers run undisturbed, before the nodes are lost and again after they are
+/// replaced.
 const STEADY_PERIOD: Duration = Duration::from_secs(2);
 /// The longest time that one read or write may take.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// The time within which a watch must report the last change.
+/// The time within which a watch on a secret must report the last write to it.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One scenario: the size of the cluster, the nodes that are destroyed, and the nodes that replace them.
@@ -259,7 +260,7 @@ where
     futures::future::try_join_all(lanes).await.map(drop)
 }
 
-/// The number of operations that one program completed, and the duration of its slowest one.
+/// The number of reads and writes that one of the demo's workers completed, and the duration of its slowest one.
 #[derive(Default)]
 struct WorkerResult {
     operations: u64,

@@ -17,7 +17,7 @@ const LINES_SHOWN: usize = 40;
 /// The result of one finished step.
 struct Step {
     title: &'static str,
-    /// The proof that the step succeeded, or the reason why it failed.
+    /// A summary of what the step verified, or the reason why it failed.
     outcome: Result<String, String>,
     duration: Duration,
 }
@@ -146,7 +146,7 @@ impl DemoRunner {
         Ok(output)
     }
 
-    /// Runs `symbolon` like [`DemoRunner::run_symbolon`], without printing anything.
+    /// Runs `symbolon` in a new process, with `input` on its stdin. Prints neither the command nor its output.
     pub(crate) async fn run_quietly(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
         let mut child = self.start(arguments, input.is_some())?;
         if let (Some(mut stdin), Some(input)) = (child.stdin.take(), input) {
@@ -180,14 +180,14 @@ impl DemoRunner {
         command.spawn().map_err(spawn_error)
     }
 
-    /// Runs `symbolon` like [`DemoRunner::run_symbolon`], and fails unless it succeeds.
+    /// Runs `symbolon` in a new process, and prints the command and its output. Fails unless the command succeeds.
     pub(crate) async fn run_checked(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<CommandOutput, Error> {
         let output = self.run_symbolon(arguments, input).await?;
         expect_code(&output, 0, arguments)?;
         Ok(output)
     }
 
-    /// Runs `symbolon` like [`DemoRunner::run_checked`], without printing anything.
+    /// Runs `symbolon` in a new process without printing anything. Fails unless the command succeeds.
     pub(crate) async fn run_checked_quietly(&self, arguments: &[&str]) -> Result<(), Error> {
         expect_code(&self.run_quietly(arguments, None).await?, 0, arguments)
     }

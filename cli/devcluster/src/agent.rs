@@ -69,7 +69,8 @@ impl Cluster {
         .await
     }
 
-    /// Creates and registers a person, like [`Cluster::register_agent`]. A person is their own owner.
+    /// Creates an identity for a person, saves it, and registers it in the name of `operator`. Unlike an agent, a
+    /// person is registered as their own owner.
     ///
     /// # Errors
     /// As [`Cluster::register_agent`].

@@ -43,7 +43,8 @@ impl Binaries {
         })
     }
 
-    /// Finds the build of the node daemon that can misbehave on purpose, where `make sabotaged` puts it.
+    /// Finds the test build of `symbolon-node` that can misbehave on purpose, in the place where `make sabotaged` puts
+    /// it.
     ///
     /// # Errors
     /// [`NotFound`].

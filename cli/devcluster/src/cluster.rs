@@ -28,10 +28,10 @@ use crate::token::SOFTHSM_VARIABLE;
 /// The reason why a directory cannot be opened as a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A program is missing.
+    /// The executable `symbolon` or `symbolon-node` was not found.
     #[error(transparent)]
     NotFound(#[from] NotFound),
-    /// The cluster's description cannot be read.
+    /// The cluster's description file, `cluster.toml`, cannot be read.
     #[error("{}: {source}", path.display())]
     File {
         /// The file.
@@ -39,7 +39,7 @@ pub enum OpenError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// The cluster's description is invalid.
+    /// The cluster's description file, `cluster.toml`, is invalid.
     #[error("{} is not a valid cluster description: {source}", path.display())]
     Description {
         /// The file.
@@ -60,7 +60,7 @@ pub enum OpenError {
 /// An error in an operation on a local cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// A program is missing.
+    /// An executable that the cluster needs, such as `symbolon-node`, was not found.
     #[error(transparent)]
     NotFound(#[from] NotFound),
     /// A new node could not be created.
@@ -114,7 +114,7 @@ pub enum ClusterError {
     /// The client library could not connect, or its request was rejected.
     #[error(transparent)]
     Client(#[from] symbolon_client::Error),
-    /// A relay in front of a node failed.
+    /// A relay failed. Relays sit in front of the nodes and delay their traffic, to simulate distant regions.
     #[error("cross-region relay error: {0}")]
     Relay(io::Error),
     /// No node reports a leader.
@@ -125,8 +125,8 @@ pub enum ClusterError {
 /// The environment variable that selects how a node misbehaves. Only the sabotaged build, which tests use to inject
 /// faults, reads it.
 const SABOTAGE_VARIABLE: &str = "SYMBOLON_SABOTAGE";
-/// The environment variable that makes a node of the sabotaged build simulate a future release, with one more feature
-/// level (`testing/sabotage/src/next.rs`).
+/// The environment variable that makes a node simulate a future version with one more feature level
+/// (`testing/sabotage/src/next.rs`). Only the test build for fault injection reads it.
 const NEXT_BUILD_VARIABLE: &str = "SYMBOLON_NEXT_BUILD";
 
 /// A local cluster. Its processes are killed when it is dropped.
@@ -200,7 +200,7 @@ impl Cluster {
         Ok(self.paths.entry(node))
     }
 
-    /// Destroys a node: kills its process, and deletes its data and its token.
+    /// Destroys a node: kills its process, and deletes its data and its HSM token.
     ///
     /// # Errors
     /// [`ClusterError`].
@@ -246,7 +246,7 @@ impl Cluster {
         &self.paths
     }
 
-    /// Returns the programs that the cluster runs.
+    /// Returns the paths of the `symbolon` and `symbolon-node` executables that the cluster uses.
     pub fn binaries(&self) -> &Binaries {
         &self.binaries
     }
@@ -589,15 +589,17 @@ impl Cluster {
         Ok(dump::core_dump(self.pid(node)?, &folder.join(format!("node-{node}"))).await?)
     }
 
-    /// Returns the paths to scan for leaks, and the paths to exclude. The scan covers the nodes' media and logs. It
-    /// excludes the PIN files (where PINs belong), the clients' identities, and the core dumps, which are searched one
-    /// by one because each node may hold its own fragment.
+    /// Returns the paths to scan for leaked secrets, and the paths to exclude. The scan covers the cluster's directory,
+    /// with the nodes' data, HSM tokens and logs. It excludes the PIN files (where PINs belong) and the clients'
+    /// identities. It also excludes the core dumps, which are searched one by one because each node may hold its own
+    /// fragment.
     pub fn leak_scan_paths(&self) -> (Vec<PathBuf>, Vec<PathBuf>) {
         let except = [self.paths.pins(), self.paths.people(), self.paths.cores()];
         (vec![self.paths.root().to_path_buf()], except.to_vec())
     }
 
-    /// Searches the environment and command line of every running node for `needles`, and adds the results to `report`.
+    /// Searches the environment and command line of every running node for the secrets in `needles`, and adds the
+    /// results to `report`.
     ///
     /// # Errors
     /// [`ProcessError`].

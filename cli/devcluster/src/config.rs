@@ -14,7 +14,8 @@ use crate::token;
 pub(crate) struct Ports {
     /// The address on which the node listens for QUIC.
     pub(crate) quic: SocketAddr,
-    /// The address of the node's relay, if it has one. Other nodes and clients then reach the node at this address.
+    /// The address of the relay that delays the node's traffic to simulate distance, if there is one. Other nodes and
+    /// clients then reach the node at this address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) relay: Option<SocketAddr>,
     /// The address on which the node serves health and metrics.
@@ -77,8 +78,8 @@ pub(crate) fn region(node: u16, regions: &[&str]) -> String {
 }
 
 impl NodeConfig {
-    /// Builds a node's configuration. If no regions are given, each node has its own: the placement rule allows only
-    /// one node of three in a region.
+    /// Builds a node's configuration. If `spec` names no regions, each node gets its own, because a region may hold
+    /// only one node of a three-node cluster.
     pub(crate) fn new(paths: &Paths, node: u16, ports: Ports, spec: Spec) -> Result<Self, token::TokenError> {
         let token = match spec.token {
             TokenKind::SoftHsm => Token::Pkcs11 {

@@ -38,8 +38,8 @@ pub struct Spec {
     pub signatures_needed: u16,
     /// The kind of HSM token that the nodes use.
     pub token: TokenKind,
-    /// The nodes' unseal mode: `"token"` or `"quorum"`. The latter takes effect once the operators have created their
-    /// keys.
+    /// How the nodes are unsealed: `"token"` (by their own HSM token) or `"quorum"` (by operators). `"quorum"` takes
+    /// effect once the operators have created their keys.
     pub unseal: &'static str,
     /// The nodes' regions, assigned in turn; if empty, each node has its own.
     pub regions: &'static [&'static str],
@@ -83,7 +83,7 @@ pub enum CreateError {
     /// The directory already holds a cluster.
     #[error("{} already contains a cluster", .0.display())]
     Exists(PathBuf),
-    /// A program is missing.
+    /// The executable `symbolon` or `symbolon-node` was not found.
     #[error(transparent)]
     NotFound(#[from] NotFound),
     /// A file or port could not be used.
@@ -179,7 +179,7 @@ pub(crate) async fn create(
     Ok((description, steps))
 }
 
-/// Prepares a node that can join a running cluster: its token, configuration, keys and roster entry.
+/// Prepares a node that can join a running cluster: its HSM token, configuration, keys and roster entry.
 pub(crate) async fn prepare_joining_node(
     paths: &Paths,
     cluster: &Description,

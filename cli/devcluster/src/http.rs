@@ -16,9 +16,9 @@ pub enum HttpError {
     /// The connection failed, which it does until the node listens.
     #[error("http://{address}{path}: {source}")]
     Io {
-        /// The address.
+        /// The address to which the request was sent.
         address: SocketAddr,
-        /// The path.
+        /// The URL path of the request.
         path: String,
         /// The underlying I/O error.
         source: io::Error,
@@ -26,17 +26,17 @@ pub enum HttpError {
     /// The request timed out.
     #[error("http://{address}{path}: no answer within {} s", HTTP_TIMEOUT.as_secs())]
     TimedOut {
-        /// The address.
+        /// The address to which the request was sent.
         address: SocketAddr,
-        /// The path.
+        /// The URL path of the request.
         path: String,
     },
     /// The response is not HTTP.
     #[error("http://{address}{path}: the response is not valid HTTP")]
     NotHttp {
-        /// The address.
+        /// The address to which the request was sent.
         address: SocketAddr,
-        /// The path.
+        /// The URL path of the request.
         path: String,
     },
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Poll interval for conditions: short compared with a node's start (some 300 ms), long compared with the cost of a
-/// check.
+/// The interval at which to poll while waiting for something, such as a node to become ready. It is short compared with
+/// a node's start (about 300 ms), and long compared with the cost of a check.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The time limit for a node to become ready. A cold start takes under a second on two busy cores, so a node that
@@ -41,8 +41,8 @@ pub const NEEDLE_BYTES_SEARCHED: usize = 64;
 /// overwrite the first bytes of freed memory.
 pub const HALF_SEARCH_BYTES_MIN: usize = 32;
 
-/// The minimum length in bytes of a secret whose parts the leak scan also searches for separately. Only one page or
-/// packet of such a secret may leak.
+/// The minimum length in bytes of a secret whose parts the leak scan also searches for separately. A leak of such a
+/// long secret might consist of only one memory page or packet.
 pub const PART_SEARCH_BYTES_MIN: usize = 4 * 1024;
 
 /// The number of evenly spaced samples that the leak scan takes from a long secret. Each is [`NEEDLE_BYTES_SEARCHED`]
@@ -63,6 +63,7 @@ pub const HITS_LISTED_PER_LOCATION: usize = 16;
 pub const FOLDER_DEPTH_MAX: usize = 32;
 
 const _: () = assert!(NEEDLE_BYTES_MIN * 2 <= HALF_SEARCH_BYTES_MIN);
-// A form is at most four times as long as its needle and must fit into one chunk.
+// Each encoding of a secret that the leak scan searches for must fit into one chunk. It is at most four times as long
+// as the raw bytes.
 const _: () = assert!(NEEDLE_BYTES_SEARCHED * 4 < CHUNK_BYTES);
 const _: () = assert!(PART_SEARCH_BYTES_MIN >= PARTS_SEARCHED as usize * NEEDLE_BYTES_SEARCHED);

@@ -77,7 +77,7 @@ impl Paths {
         self.root.join(format!("tokens/node-{node}.conf"))
     }
 
-    /// Returns the path of the PIN file for a node's token.
+    /// Returns the path of the PIN file for a node's HSM token.
     pub fn pin(&self, node: u16) -> PathBuf {
         self.root.join(format!("pins/node-{node}.pin"))
     }

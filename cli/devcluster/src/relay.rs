@@ -27,7 +27,8 @@ pub(crate) struct RelayedNode {
 /// A function that returns the one-way delay between two regions.
 pub type OneWayDelay = fn(&str, &str) -> Duration;
 
-/// The relays in front of all nodes of a cluster. Dropping this stops them.
+/// The UDP relays in front of all nodes of a cluster, which delay traffic to simulate distant regions. Dropping this
+/// stops them.
 #[derive(Debug)]
 pub struct Relays {
     stopped: Arc<AtomicBool>,

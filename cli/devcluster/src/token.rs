@@ -75,12 +75,12 @@ pub fn softhsm_installed() -> bool {
     std::env::var_os(MODULE_VARIABLE).is_some() || (has_utility && module().is_ok())
 }
 
-/// Returns the label of a node's token.
+/// Returns the PKCS#11 label of a node's HSM token.
 pub(crate) fn label(node: u16) -> String {
     format!("symbolon-node-{node}")
 }
 
-/// Creates a node's token, its configuration and its PIN file.
+/// Creates a node's HSM token, with its SoftHSM configuration and its PIN file.
 pub(crate) async fn initialise(paths: &Paths, node: u16) -> Result<(), TokenError> {
     let folder = paths.token(node);
     fs::create_dir_all(&folder).map_err(|source| TokenError::File {

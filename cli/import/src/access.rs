@@ -9,7 +9,8 @@ use symbolon_client::{Client, v1};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 
-/// The policies, issuers and agents to import: those that the source cluster has and the destination cluster lacks.
+/// The policies, OIDC issuers and agents to import: those that the source cluster has and the destination cluster
+/// lacks.
 pub(super) struct AccessImport {
     policies: Vec<v1::PolicySource>,
     issuers: Vec<v1::SetIssuer>,
@@ -154,7 +155,8 @@ fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
     }
 }
 
-/// Returns the issuers that only the old cluster has. They keep their ids, from which the ids of their jobs derive.
+/// Returns the OIDC issuers that the source cluster `old` has and the destination cluster `new` lacks. They keep their
+/// ids, because the ids of the jobs that log in through an issuer derive from its id.
 async fn missing_issuers(old: &Client, new: &Client) -> Result<Vec<v1::SetIssuer>, Error> {
     let issuers = async |client: &Client| match while_waiting("comparing the issuers", client.issuers()).await {
         Ok(reply) => Ok(reply

@@ -25,8 +25,8 @@ use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use crate::source::{NameCase, items_from_text};
 
-/// One JSON object of a batch file, as `get PATH PATH -o json` prints it. Version, author and nodes are accepted and
-/// ignored.
+/// One secret in a file for `put --batch`, as a JSON object in the form that `get PATH PATH -o json` prints. The fields
+/// for version, author and nodes are accepted and ignored.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Entry {

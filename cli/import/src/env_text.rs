@@ -52,8 +52,8 @@ impl EnvText {
         if self.text.contains("\r\n") { "\r\n" } else { "\n" }
     }
 
-    /// Returns the file's text with these values replaced, and with `header` inserted at the top, after any `#!` line.
-    /// The values must already be quoted.
+    /// Returns the `.env` file's text with a new value for each variable in `changes`. The values must already be
+    /// quoted. `header` is inserted at the top, after any `#!` line.
     pub(super) fn with_changes(&self, header: &str, changes: &[(&Variable, Zeroizing<String>)]) -> Zeroizing<String> {
         let shebang = self
             .text
@@ -188,7 +188,8 @@ impl EnvText {
         .next(advice))
     }
 
-    /// Returns a note for the user about a line that libraries read differently, but whose intent is clear.
+    /// Returns a note for the user if dotenv libraries read the line of `variable` differently, although its intent is
+    /// clear. `is_moved` says whether the value moves to the cluster.
     pub(super) fn compatibility_note(&self, variable: &Variable, is_moved: bool) -> Option<&'static str> {
         let (quote, raw_value) = variable.raw_value(&self.text);
         match (quote, raw_value.contains("${")) {
@@ -202,7 +203,7 @@ impl EnvText {
         }
     }
 
-    /// Quotes a value so that all libraries read it alike, if possible with the quotes that the variable already has.
+    /// Quotes a value so that all dotenv libraries read it alike. Keeps the quote style of `variable` if possible.
     pub(super) fn quoted(&self, variable: &Variable, value: &str) -> Zeroizing<String> {
         let fits = |quote: &&str| match *quote {
             "" => {

@@ -28,11 +28,11 @@ const IGNORED_NAME_PARTS: [&str; 12] = [
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct LoadOrder {
     pub(super) files: Vec<String>,
-    /// A description of the loader that uses this order, for the user.
+    /// A description, for the user, of the framework or library that loads the `.env` files in this order.
     pub(super) loader: String,
 }
 
-/// The sources of a project that may load `.env` files.
+/// A project's source files, which are searched to find out how it loads its `.env` files.
 pub(super) struct Project {
     /// Each source file's path within the project, and its text.
     sources: Vec<(String, String)>,
@@ -82,7 +82,8 @@ impl Project {
         self.source("package.json").contains(&format!("\"{package}\":")) || self.names.iter().any(is_config)
     }
 
-    /// Returns each order in which the project loads `file` with others, the usual one first.
+    /// Returns each sequence of `.env` files that the project may load and that includes `file`. The usual one comes
+    /// first.
     pub(super) fn load_orders(&self, file: &str) -> Vec<LoadOrder> {
         let mut candidates = self.framework_orders();
         candidates.extend(
@@ -106,7 +107,7 @@ impl Project {
         orders
     }
 
-    /// Returns the names of the `.env.*` files that a loader may read, sorted.
+    /// Returns the sorted names of the project's `.env.*` files that a framework or dotenv library may load.
     fn loadable_files(&self) -> BTreeSet<&str> {
         let is_loaded = |name: &&str| {
             !IGNORED_NAME_PARTS
@@ -133,8 +134,8 @@ impl Project {
         modes
     }
 
-    /// Returns the `.env.*` files that appear in none of `orders`, although a program may load them together with the
-    /// file whose secrets are moved.
+    /// Returns the project's `.env.*` files that appear in none of the known load `orders`. A program may still load
+    /// them together with the file whose secrets are being imported.
     pub(super) fn files_without_order(&self, orders: &[LoadOrder]) -> BTreeSet<&str> {
         let mut names = self.loadable_files();
         let has = |order: &LoadOrder, name: &str| order.files.iter().any(|file| file == name);
@@ -185,8 +186,8 @@ impl Project {
     }
 }
 
-/// Returns the load order for each mode: `.env`, the two files whose suffixes `middle_suffixes` returns, and
-/// `.env.MODE.local`.
+/// Returns the order in which a framework loads `.env` files in each mode, such as `production`. The order is `.env`,
+/// the two files whose suffixes `middle_suffixes` returns, and `.env.MODE.local`.
 fn orders_for_modes(loader: &str, modes: &[&str], middle_suffixes: impl Fn(&str) -> [String; 2]) -> Vec<LoadOrder> {
     let order = |mode: &str| {
         let endings = [String::new()]
@@ -215,8 +216,8 @@ fn env_files(line: &str) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Returns the load orders that a source file specifies, with Node's `--env-file` option or with calls to a dotenv
-/// library.
+/// Returns the orders in which a source file loads `.env` files, with Node's `--env-file` option or with calls to a
+/// dotenv library.
 fn orders_in_source(path: &str, text: &str) -> Vec<LoadOrder> {
     let order = |files| LoadOrder {
         files,

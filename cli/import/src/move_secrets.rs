@@ -45,7 +45,8 @@ const OTHER_STORE_PREFIXES: [&str; 8] = [
 ];
 /// The prefixes of values that dotenvx and SOPS have encrypted.
 const ENCRYPTED_PREFIXES: [&str; 2] = ["encrypted:", "ENC["];
-/// The minimum length of a key that is searched for in the git history. Shorter values occur in any history by chance.
+/// The minimum length in bytes of a secret value that is searched for in the git history. Shorter values occur in any
+/// history by chance.
 const HISTORY_SEARCH_BYTES_MIN: usize = 16;
 
 /// Moves the secrets of a `.env` file into the cluster, and replaces them in the file with references.
@@ -277,7 +278,7 @@ fn keys_to_move<'a>(
     Ok(keys)
 }
 
-/// Returns, for each key, the reason why others could have seen it, if there is one.
+/// Returns, for each secret value in `keys`, the reason why others could have seen it, if there is one.
 fn leak_reasons(file: &EnvText, keys: &[(&Variable, KeyMatch)]) -> Vec<Option<&'static str>> {
     if history::was_ever_committed(&file.path) {
         return vec![Some("its file has been committed to git"); keys.len()];
@@ -317,8 +318,8 @@ async fn mark_leaked(client: &Client, item: &ImportItem, version: u64) -> Result
     Ok(())
 }
 
-/// Returns an error unless two versions of a `.env` file give a program the same variables: `with_values`, and
-/// `with_references` when its references resolve to `secrets`.
+/// Checks that moving secrets out of a `.env` file does not change the variables that a program gets. `with_values` is
+/// the file with plain values. `with_references` is the file with references, which resolve to `secrets`.
 fn check_same_variables(with_values: &str, with_references: &str, secrets: Vec<Variable>) -> Result<(), Error> {
     let by_name = |variables: &[Variable]| {
         variables

@@ -16,9 +16,12 @@ use symbolon_wire::Code;
 use super::env_text::EnvText;
 use super::loaders::LoadOrder;
 
-/// Warns about lines in the project's `.env` files that `symbolon run` may read differently than their loader. Returns
-/// the files that need the marker line, because all their values look like paths of secrets (`MODEL=openai/gpt-5`)
-/// although the cluster has none of these secrets.
+/// Warns about lines in the project's `.env` files that `symbolon run` may read differently than the project's dotenv
+/// library.
+///
+/// Returns the files that `run` would mistake for lists of secret paths: all their values look like paths
+/// (`MODEL=openai/gpt-5`), but the cluster has none of these secrets. Such files need the comment line that marks their
+/// values as literal.
 pub(super) async fn check(client: &Client, env_path: &Path, orders: &[LoadOrder]) -> Result<Vec<EnvText>, Error> {
     let names: BTreeSet<&String> = orders.iter().flat_map(|order| &order.files).collect();
     let warn = |path: &Path, error: Error| {
@@ -92,7 +95,8 @@ pub(super) fn record_plain_value_files(
         .try_for_each(|path| ConfirmedReferences::load(&path, settings)?.record_literal_values())
 }
 
-/// Returns the `symbolon run` commands that start the program after the move, one for each load order.
+/// Returns the `symbolon run` commands that start the user's program once its secrets are in the cluster. There is one
+/// for each order in which the project loads its `.env` files.
 pub(super) fn run_commands(env_path: &Path, orders: &[LoadOrder]) -> Vec<String> {
     let option = |path: &Path| format!("--env-file {} ", shell_quote(&printable(&path.to_string_lossy())));
     if orders.iter().all(|order| order.files.len() == 1) {

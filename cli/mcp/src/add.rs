@@ -88,8 +88,8 @@ pub(crate) async fn add(add: Add, settings: &Settings) -> Result<(), Error> {
     Ok(())
 }
 
-/// Makes an argument absolute if it is the path of a file or directory, because clients start servers in other
-/// directories.
+/// Makes an argument absolute if it is the path of a file or directory, because MCP clients start their servers in
+/// other directories.
 fn absolute_if_path(word: &str) -> String {
     let path = Path::new(word);
     // Other arguments are programs, packages and plain values, even if this directory has an entry of that name.

@@ -11,8 +11,8 @@ use symbolon_scan::credential_files::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJEC
 use super::json::Json;
 use super::toml::Toml;
 
-/// Returns the environment variables that a client's settings pass to `server`, an MCP server that symbolon starts.
-/// Many servers need such settings in addition to a key.
+/// Returns the environment variables that an MCP client's settings pass to `server`, an MCP server that symbolon
+/// starts. Many servers need such settings in addition to an API key.
 pub(super) fn server_variables(server: &str) -> Vec<(String, String)> {
     let files = settings_files().unwrap_or_default();
     let entries = files
@@ -24,7 +24,7 @@ pub(super) fn server_variables(server: &str) -> Vec<(String, String)> {
     matching.next().map(|entry| entry.variables).unwrap_or_default()
 }
 
-/// Returns the clients' settings files that exist on this machine, those in the home directory first.
+/// Returns the settings files of MCP clients that exist on this machine, those in the home directory first.
 pub(super) fn settings_files() -> Result<Vec<PathBuf>, Error> {
     let current_dir = std::env::current_dir().map_err(|error| local(format!("the current directory: {error}")))?;
     let home = home();
@@ -39,7 +39,7 @@ pub(super) fn settings_files() -> Result<Vec<PathBuf>, Error> {
     Ok(paths)
 }
 
-/// A client's settings file. Edits change only the entries of servers, and leave the rest as it is.
+/// An MCP client's settings file. Edits change only the entries of MCP servers, and leave the rest as it is.
 pub(super) trait Document {
     /// Returns the local servers, which the client starts itself.
     fn entries(&self) -> Vec<Entry>;
@@ -47,7 +47,8 @@ pub(super) trait Document {
     /// Returns the remote servers.
     fn remote_servers(&self) -> Vec<RemoteServer>;
 
-    /// Replaces the command of the entry at this index of `entries()`, and removes the given variables from it.
+    /// Replaces the command of the MCP server at `index` in `entries()`, and removes the given environment variables
+    /// from that server.
     fn replace(&mut self, index: usize, command: &[String], removed_variables: &[String]);
 
     /// Returns the command of the server `name` in the table `key`, if the server exists. The command of a remote
@@ -64,7 +65,7 @@ pub(super) trait Document {
     fn text(&self) -> String;
 }
 
-/// The entry of a local server in a client's settings.
+/// An MCP server that an MCP client starts locally, as the client's settings file describes it.
 #[derive(PartialEq)]
 pub(super) struct Entry {
     pub(super) name: String,
@@ -84,8 +85,8 @@ impl Entry {
     }
 }
 
-/// Expands references to this process's environment variables. References that only the client can resolve stay
-/// unchanged.
+/// Expands references such as `${NAME}` in `value` from this process's environment. References that only the MCP client
+/// can resolve stay unchanged.
 fn expand_references(value: &str) -> String {
     let lookup = |name: &str| std::env::var(name.trim_start_matches("env:")).ok();
     if let Some(expansion) = value
@@ -113,7 +114,7 @@ fn expand_references(value: &str) -> String {
     text + rest
 }
 
-/// A remote server in a client's settings.
+/// An MCP server that an MCP client reaches over HTTP, as the client's settings file describes it.
 pub(super) struct RemoteServer {
     pub(super) name: String,
     pub(super) url: String,
@@ -155,7 +156,7 @@ fn parse_document(path: &Path, text: &str) -> Result<Box<dyn Document>, Error> {
 /// The byte-order mark of UTF-8.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Replaces a client's file, and preserves its permissions and its byte-order mark.
+/// Replaces an MCP client's settings file, and preserves its permissions and its byte-order mark.
 pub(super) fn write(path: &Path, text: &str) -> Result<(), Error> {
     let mode = std::fs::metadata(path).map(|metadata| metadata.permissions().mode() & 0o777);
     let readers = mode.map_or(Readers::Owner, Readers::Same);
@@ -164,7 +165,7 @@ pub(super) fn write(path: &Path, text: &str) -> Result<(), Error> {
     replace_file(path, &[mark, text.as_bytes()].concat(), readers)
 }
 
-/// Returns whether a file belongs to a project, and may therefore have other users.
+/// Returns whether an MCP client's settings file belongs to a project, so that other people may use it too.
 pub(super) fn is_shared(path: &Path) -> bool {
     let Ok(path) = std::path::absolute(path) else {
         return false;
@@ -173,9 +174,11 @@ pub(super) fn is_shared(path: &Path) -> bool {
     !is_in_home && MCP_CONFIGS_IN_PROJECT.iter().any(|name| path.ends_with(name))
 }
 
-/// Returns the `symbolon mcp serve` command to write into `settings_file` for `server`. A project's file must work on
-/// other machines too, so it gets no absolute paths. Other files do, because GUI clients may have no `PATH`, and other
-/// clients pass on too few variables to find a configuration in an unusual place.
+/// Returns the `symbolon mcp serve` command to write into an MCP client's `settings_file` for `server`.
+///
+/// In a project's file, the command has no absolute paths, because it must work on other machines too. In other files
+/// it has them: GUI clients may have no `PATH`, and other clients pass on too few variables to find a configuration in
+/// an unusual place.
 pub(super) fn serve_command(settings_file: &Path, server: &str, settings: &Settings) -> Result<Vec<String>, Error> {
     let mut command = vec!["symbolon".to_owned()];
     if !is_shared(settings_file) {

@@ -46,7 +46,7 @@ pub struct Import {
     yes: bool,
 }
 
-/// The maximum number of lines that are reported for a file that may still hold keys.
+/// The maximum number of lines that are reported for a settings file that may still hold API keys after the import.
 const REPORTED_LINES_MAX: usize = 10;
 /// The number of servers that are test-started concurrently.
 const CONCURRENT_TRIALS: usize = 4;
@@ -208,7 +208,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
     Ok(DONE)
 }
 
-/// Reports the lines that may still hold keys, in whatever form.
+/// Reports the lines of MCP clients' settings files that may still hold API keys or passwords, in whatever form.
 fn report_remaining_keys(files: &[PathBuf], settings: &Settings) {
     for path in files {
         // Unreadable files were reported earlier.
@@ -292,8 +292,8 @@ fn report_broken_servers(
     broken
 }
 
-/// Searches clients' settings files for MCP servers with keys. Returns the names of the files that were read, and the
-/// servers. Warns about keys that cannot be imported.
+/// Searches MCP clients' settings files for servers with API keys or passwords. Returns the names of the files that
+/// were read, and the servers. Warns about keys that cannot be imported.
 fn find_servers_with_keys(
     import: &Import,
     files: &[PathBuf],
@@ -433,8 +433,8 @@ fn print_plan<'a>(
     settings.output.list(&rows.collect::<Vec<_>>(), "")
 }
 
-/// Rewrites a client's settings file so that `servers` start through symbolon, without their keys. Reads the file again
-/// first, because a client may have written it in the meantime.
+/// Rewrites an MCP client's settings file so that `servers` start through symbolon, and removes their API keys from it.
+/// Reads the file again first, because the client may have written it in the meantime.
 fn rewrite_settings<'a>(
     path: &FilePath,
     servers: impl Iterator<Item = &'a ServerToImport>,

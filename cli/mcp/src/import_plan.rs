@@ -50,10 +50,10 @@ impl Key {
     }
 }
 
-/// A server whose keys will be moved out of a client's settings file.
+/// An MCP server whose API keys and passwords will be moved from an MCP client's settings file into the cluster.
 pub(super) struct ServerToImport {
     pub(super) file: PathBuf,
-    /// The server's entry in the file.
+    /// The server's entry in the MCP client's settings file.
     pub(super) entry: Entry,
     /// The name under which symbolon registers the server.
     pub(super) name: String,
@@ -63,8 +63,8 @@ pub(super) struct ServerToImport {
     pub(super) keys: Vec<Key>,
 }
 
-/// Renames each imported server whose name this user has already registered with different keys, for example in another
-/// project. Otherwise the existing server would get the new keys.
+/// Renames each imported MCP server whose name this user has already registered with different API keys, for example in
+/// another project. Otherwise the existing server would get the new keys.
 pub(super) async fn rename_on_conflict(
     client: &Client,
     folder: &Path,
@@ -114,8 +114,8 @@ pub(super) async fn rename_on_conflict(
     Ok(())
 }
 
-/// Returns whether the cluster holds different values for the keys of `imported`. Checks the paths that the registered
-/// `server` already uses, or else the keys' target paths.
+/// Returns whether the cluster already holds different values for the API keys of `imported`. Checks the secret paths
+/// that the registered `server` uses, or else the paths to which the import would write.
 async fn has_conflicting_values(
     client: &Client,
     imported: &ServerToImport,
@@ -136,8 +136,8 @@ async fn has_conflicting_values(
     Ok(changes.iter().any(|change| matches!(change, Change::Changed { .. })))
 }
 
-/// Chooses a separate folder for each new server whose default folder already holds a colleague's keys. Otherwise those
-/// keys would be replaced, and the colleague's agents would act as this user.
+/// Chooses a separate folder of secrets for each new MCP server whose default folder already holds a colleague's API
+/// keys. Otherwise those keys would be replaced, and the colleague's agents would act as this user.
 pub(super) async fn choose_free_folders(
     client: &Client,
     folder: &Path,
@@ -164,7 +164,8 @@ pub(super) async fn choose_free_folders(
     Ok(())
 }
 
-/// Finds the keys in a server's variables and arguments. Their paths are assigned later, once the server has a name.
+/// Finds the API keys and passwords in an MCP server's variables and arguments. Their secret paths are assigned later,
+/// once the server has a name.
 pub(super) fn find_keys(entry: &Entry, apis: &Apis, folder: &Path) -> Vec<Key> {
     let key = |variable: &str, value: &str, delivery, word| Key {
         variable: variable.to_owned(),
@@ -205,8 +206,9 @@ pub(super) fn find_keys(entry: &Entry, apis: &Apis, folder: &Path) -> Vec<Key> {
     found_keys
 }
 
-/// Returns whether the argument `word` works without the MCP client expanding references in it. A server can expand its
-/// own variables, as `mcp-remote` and shells do.
+/// Returns whether the argument `word` of an MCP server still works if the MCP client no longer expands references such
+/// as `${NAME}` in it. References to the server's own variables do, because servers such as `mcp-remote` and shells
+/// expand them.
 pub(super) fn works_without_client_expansion(entry: &Entry, word: &str) -> bool {
     let is_shell = package::program(&entry.command).is_some_and(|(_, program)| program.ends_with("sh"));
     let is_variable = |after: &str| after.starts_with(|first: char| first.is_ascii_uppercase());
@@ -261,8 +263,8 @@ fn has_custom_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
 }
 
 impl ServerToImport {
-    /// Assigns the secret paths of the keys. They go into a folder named after the server, with `number` as a suffix
-    /// unless it is 1.
+    /// Assigns a secret path to each of the server's API keys. The paths are in a folder named after the server, with
+    /// `number` as a suffix unless it is 1.
     pub(super) fn assign_paths(&mut self, folder: &Path, number: u32) -> Result<(), Error> {
         let name = match number {
             1 => self.name.to_ascii_lowercase(),
@@ -285,8 +287,9 @@ impl ServerToImport {
             && self.remaining_variables() == other.remaining_variables()
     }
 
-    /// Returns the entry's name, with a number appended if another server has it. Clients with the same server and keys
-    /// share one name.
+    /// Returns the name under which to register this MCP server: its name in the client's settings, with a number
+    /// appended if another server has that name. Identical servers with the same API keys share one name, even across
+    /// MCP clients.
     pub(super) fn choose_name(&self, servers: &[Self], registered: &BTreeMap<String, Server>) -> String {
         let sanitize = |letter: char| match letter.is_ascii_alphanumeric() || "-_.".contains(letter) {
             true => letter,
@@ -313,8 +316,8 @@ impl ServerToImport {
         names.find(is_free).unwrap_or_default()
     }
 
-    /// Returns the server's variables that are not keys, and so stay in the client's settings file. References in them
-    /// are expanded.
+    /// Returns the server's environment variables that hold no API key, and so stay in the MCP client's settings file.
+    /// References such as `${NAME}` in them are expanded.
     pub(super) fn remaining_variables(&self) -> Vec<(String, String)> {
         let is_key = |name: &String| self.keys.iter().any(|key| key.variable == *name);
         let remaining = self.entry.variables.iter().filter(|(name, _)| !is_key(name));
@@ -351,8 +354,8 @@ impl ServerToImport {
         addresses.chain(from_variable_pairs).collect()
     }
 
-    /// Returns the server's command. If keys were among its arguments, the command is wrapped in a shell that fills
-    /// them in.
+    /// Returns the command that starts the server after the import. If its arguments contained API keys, the command is
+    /// wrapped in a shell that fills them in from environment variables.
     fn command(&self) -> Vec<String> {
         if self.keys.iter().all(|key| key.argument_position.is_none()) {
             return self.entry.command.clone();

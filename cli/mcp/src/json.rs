@@ -11,7 +11,7 @@ pub(super) struct Json {
 }
 
 impl Json {
-    /// Parses the settings, or returns the byte offset of the first error.
+    /// Parses an MCP client's JSON settings, or returns the byte offset of the first error.
     pub(super) fn parse(text: &str) -> Result<Self, usize> {
         let root = CstRootNode::parse(text, &ParseOptions::default());
         root.map(|root| Self { root }).map_err(|error| error.range().start)
@@ -53,7 +53,7 @@ impl Json {
         servers
     }
 
-    /// Returns the object of servers under this key, and creates it if it is missing.
+    /// Returns the JSON object that lists MCP servers under the member name `key`, and creates it if it is missing.
     fn servers_under(&self, key: &str) -> Option<CstObject> {
         self.root.object_value_or_create()?.object_value_or_create(key)
     }
@@ -153,7 +153,8 @@ impl Document for Json {
     }
 }
 
-/// The key under which opencode lists its servers. It writes their commands as arrays.
+/// The JSON key under which the MCP client opencode lists its servers. opencode writes each server's command as an
+/// array.
 const OPENCODE_KEY: &str = "mcp";
 
 /// The layout in which a client stores a server's command and variables.

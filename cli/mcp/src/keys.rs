@@ -6,7 +6,7 @@ use symbolon_proxy::apis::{Apis, KeyPlacement};
 use symbolon_proxy::forms::is_ordinary_text;
 use symbolon_proxy::forms::variables::{KEY_CHARS_MIN, holds_key, is_key_by_name, looks_like_key, name_value_pairs};
 
-/// How a server gets a key after it has been removed from a client's settings.
+/// How an MCP server gets an API key after the key has moved from the MCP client's settings into the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KeyDelivery {
     /// The server gets a placeholder, and the proxy adds the key to requests to the named API.
@@ -18,13 +18,14 @@ pub(super) enum KeyDelivery {
 /// Variables that shells set themselves or depend on.
 const SHELL_VARIABLES: [&str; 8] = ["PWD", "OLDPWD", "PATH", "HOME", "USER", "SHELL", "UID", "IFS"];
 
-/// Returns how a server should get the value of the variable `name` after an import, or `None` if it is an ordinary
-/// setting and not a key.
+/// Returns how an MCP server should get the value of the variable `name` after an import. Returns `None` if the value
+/// is an ordinary setting, and not an API key or password.
 pub(super) fn delivery(name: &str, value: &str, apis: &Apis) -> Option<KeyDelivery> {
     holds_key(name, value, apis).then(|| api_for_variable(name, apis).map_or(KeyDelivery::Variable, KeyDelivery::Proxy))
 }
 
-/// Returns the API whose clients read their key from this variable, provided that they need nothing else.
+/// Returns the name of the known API whose clients read their API key from this environment variable. APIs with AWS
+/// signatures are excluded, because their clients need more than one variable.
 fn api_for_variable(variable: &str, apis: &Apis) -> Option<String> {
     // Google has one name for the keys of many APIs.
     if variable == "GOOGLE_API_KEY" {
@@ -51,7 +52,7 @@ pub(super) struct KeyInArgument {
     pub(super) range: Range<usize>,
 }
 
-/// Finds the keys in a command-line argument. `previous` is the argument before it.
+/// Finds the API keys and passwords in the command-line argument `word`. `previous` is the argument before it.
 pub(super) fn find_in_argument(previous: &str, word: &str, apis: &Apis) -> Vec<KeyInArgument> {
     let single_key = |name: &str, range| {
         vec![KeyInArgument {
@@ -116,7 +117,7 @@ fn is_bare_key(word: &str) -> bool {
         && !is_ordinary_text(word.as_bytes())
 }
 
-/// Returns the numbers of the lines that may contain a key.
+/// Returns the numbers of the lines in `text` that may contain an API key or password.
 pub(super) fn lines_with_keys(text: &str, apis: &Apis) -> Vec<usize> {
     let has_key = |line: &str| {
         let line = line.replace(" = ", "=").replace(" : ", ": ");

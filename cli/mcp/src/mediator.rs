@@ -16,10 +16,10 @@ use super::reviewed_tools::INSTRUCTIONS;
 use super::rules::Rules;
 use super::server_message::{parse_tools_or_instructions, repair_json};
 
-/// The filter between an MCP client and its server, which enforces the tool rules and reviews and records each tool
-/// call.
+/// The filter between an MCP client and its server. It enforces the user's rules for tools, blocks tools that the user
+/// has not reviewed, and records each tool call.
 pub(super) struct Mediator {
-    /// The tool rules. `None` allows all tools.
+    /// The rules for which tools the MCP client may call, and with which arguments. `None` allows all tools.
     pub(super) rules: Option<Rules>,
     pub(super) pins: PinnedTools,
     pub(super) log: Arc<RunLog>,
@@ -107,7 +107,8 @@ fn truncated(mut text: String, max_bytes: usize) -> String {
 }
 
 impl Mediator {
-    /// Removes blocked tools and unreviewed instructions from a message. Returns `None` if nothing has changed.
+    /// Filters an MCP server's message: removes blocked tools, and instructions for the agent that the user has not
+    /// reviewed. Returns `None` if nothing has changed.
     fn filter_tools_and_instructions(&self, mut message: Value) -> Option<Value> {
         let result = message.get_mut("result")?.as_object_mut()?;
         let mut has_changed = false;

@@ -42,7 +42,7 @@ impl Package {
         Some(package)
     }
 
-    /// Pins the newest version in the server's arguments, and returns that version.
+    /// Looks up the package's newest version, writes it into the MCP server's command, and returns it.
     pub(super) async fn pin_newest(&self, server: &mut Server) -> Result<String, String> {
         let version = while_waiting("finding the newest version", self.newest_version()).await?;
         if let Some(word) = server.run.get_mut(self.argument_index) {
@@ -115,7 +115,7 @@ pub(super) fn program(command: &[String]) -> Option<(usize, &str)> {
     Some((start, Path::new(command.get(start)?).file_name()?.to_str()?))
 }
 
-/// Returns the command without the version of its package.
+/// Returns an MCP server's command without the version of the npm or PyPI package that it runs.
 pub(super) fn without_version(command: &[String]) -> Vec<String> {
     let mut words = command.to_vec();
     if let Some(package) = find_package(command)

@@ -10,7 +10,8 @@ use symbolon_run::child::print_or_defer;
 
 use super::reviewed_tools::{self, INSTRUCTIONS, Tools};
 
-/// The reviewed tool definitions of one server, against which its tool lists and calls are checked.
+/// The tool definitions of one MCP server that the user has reviewed. The server's tool lists and the calls to it are
+/// checked against them.
 pub(super) struct PinnedTools {
     user_file: PathBuf,
     server: String,
@@ -21,7 +22,8 @@ pub(super) struct PinnedTools {
 
 struct State {
     tools: Tools,
-    /// Whether the server's first tool list is still incomplete. The tools of that list count as reviewed.
+    /// Whether the MCP server is still sending the first tool list that was ever requested from it. The tools of that
+    /// list count as reviewed.
     is_first_list: bool,
     /// Whether saving the tool definitions failed, so that only this process knows about the latest changes.
     is_unsaved: bool,
@@ -66,8 +68,9 @@ impl PinnedTools {
         format!("{reason}: symbolon mcp review {server}")
     }
 
-    /// Filters one page of the server's tool list for the client. Changed tools stay in the list, without their new
-    /// description, so that the agent can tell the user what to do.
+    /// Filters one page of an MCP server's tool list before the client sees it. New tools that the user has not
+    /// reviewed are removed. Changed tools stay in the list, without their new description, so that the agent can tell
+    /// the user what to do.
     pub(super) fn filter_page(&self, page: Vec<Value>, is_last: bool) -> Vec<Value> {
         let mut state = self.state.lock();
         self.reload(&mut state);
@@ -149,7 +152,8 @@ fn is_equivalent(reviewed: &Value, tool: &Value) -> bool {
     reviewed == tool || normalize(reviewed, with_meta) == normalize(tool, with_meta)
 }
 
-/// Returns a copy of a definition in which the sets are sorted, so that their order does not matter.
+/// Returns a copy of a tool definition in which arrays that represent sets, such as `required` and `enum`, are sorted.
+/// `_meta` members are removed unless `with_meta` is set.
 fn normalize(value: &Value, with_meta: bool) -> Value {
     const SET_KEYS: [&str; 4] = ["required", "enum", "type", "tags"];
     match value {

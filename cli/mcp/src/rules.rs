@@ -67,7 +67,8 @@ impl Rules {
     }
 }
 
-/// Checks one argument of a call. If it violates the rule, returns a description of the allowed values.
+/// Checks the argument `name` of a tool call against `patterns`. Returns a description of the allowed values if it does
+/// not match, and otherwise `None`.
 fn violation<'a>(name: &str, patterns: &Patterns, arguments: &'a Map<String, Value>) -> Option<String> {
     let is_allowed = |value: &Value| {
         let text = match value {
@@ -109,8 +110,8 @@ pub(super) fn format_restriction(name: &str, patterns: &Patterns) -> String {
     format!("{name}={}", patterns.0.join(" or "))
 }
 
-/// Returns whether a `*` may match this text. It must not let a path leave its directory, or a value become an option
-/// of a program.
+/// Returns whether a `*` in a rule for a tool's argument may match `text`. A wildcard must not let a path leave its
+/// directory, or let a value become a command-line option.
 fn is_safe_for_wildcard(text: &str) -> bool {
     let text = ["%2e", "%2E"]
         .iter()
@@ -125,7 +126,7 @@ fn is_safe_for_wildcard(text: &str) -> bool {
 const SQL_KEYWORDS: [&str; 12] = [
     "SELECT", "WITH", "SHOW", "EXPLAIN", "DESCRIBE", "DESC", "TABLE", "VALUES", "INSERT", "UPDATE", "DELETE", "PRAGMA",
 ];
-/// The names of arguments that a shell interprets.
+/// The names of MCP tool arguments whose values are treated as shell commands.
 const SHELL_ARGUMENTS: [&str; 6] = ["command", "cmd", "script", "shell", "bash", "commands"];
 
 /// Returns whether the pattern for a tool's argument is the start of an SQL statement. If its first word is not in

@@ -67,7 +67,8 @@ fn reexec_with_path(folder: &str) -> Result<(), Error> {
     Err(local(format!("the server failed to start: {error}")))
 }
 
-/// Parses a server's arguments for `symbolon run`. A server with proxied keys gets its own network namespace.
+/// Parses the `symbolon run` arguments that start an MCP server. A server whose API keys are behind the credential
+/// proxy gets its own network namespace.
 pub(super) fn parse_run_arguments(server: &Server) -> Result<Run, Error> {
     let words = ["symbolon run"]
         .into_iter()

@@ -18,15 +18,16 @@ use symbolon_wire::Code;
 use super::package::program;
 use super::rules::{Patterns, Rules};
 
-/// The definition of one server: how it is started, and which tools are allowed.
+/// The definition of one MCP server in `mcp.toml`: how it is started, and which tools are allowed.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Server {
-    /// The configuration context of the cluster that stores the server's keys, if the user chose one.
+    /// The name of the context in the user's configuration that selects the cluster with this server's API keys, if the
+    /// user chose one.
     #[serde(default)]
     pub(super) context: Option<String>,
-    /// The directory of the server's program, if only a shell's `PATH` includes it. GUI clients have a different
-    /// `PATH`.
+    /// The directory to add to `PATH` so that the server's executable is found, unless it is a standard directory. GUI
+    /// clients do not have the `PATH` of the user's shell.
     #[serde(default)]
     pub(super) path: Option<String>,
     /// The arguments of `symbolon run`: options, `--`, and the server's command.
@@ -34,7 +35,8 @@ pub(super) struct Server {
     /// The rules for the tools that clients may use. `None` allows all tools.
     #[serde(default)]
     pub(super) tools: Option<Rules>,
-    /// Whether new and changed tools wait for a review. Only the user changes this, by hand.
+    /// Whether new and changed tools are blocked until the user reviews them. This setting changes only if the user
+    /// edits the file.
     #[serde(default = "yes")]
     pub(super) review: bool,
 }
@@ -90,13 +92,13 @@ fn file_path(user_file: &Path) -> PathBuf {
     user_file.with_file_name(MCP_SERVERS)
 }
 
-/// Loads all servers, by name.
+/// Loads all MCP servers that are defined in the user's `mcp.toml`, by name.
 pub(super) fn load_all(user_file: &Path) -> Result<BTreeMap<String, Server>, Error> {
     let file: ServersFile = read(Some(&file_path(user_file)), &mut Vec::new(), false)?;
     Ok(file.servers)
 }
 
-/// Loads the server with this name.
+/// Loads the definition of the MCP server `name` from the user's `mcp.toml`.
 pub(super) fn load(user_file: &Path, name: &str) -> Result<Server, Error> {
     let mut servers = load_all(user_file)?;
     servers.remove(name).ok_or_else(|| {

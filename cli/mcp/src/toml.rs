@@ -11,7 +11,7 @@ const SERVERS_KEY: &str = "mcp_servers";
 pub(super) struct Toml(DocumentMut);
 
 impl Toml {
-    /// Parses the settings, or returns the byte offset of the first error.
+    /// Parses an MCP client's TOML settings, or returns the byte offset of the first error.
     pub(super) fn parse(text: &str) -> Result<Self, usize> {
         let parsed = text.parse::<DocumentMut>();
         parsed

@@ -40,7 +40,7 @@ pub(super) struct Trial<'a> {
     review_handling: ReviewedToolsHandling,
 }
 
-/// How a trial treats the tools that the user has already reviewed.
+/// How a test start of an MCP server treats the tools that the user has already reviewed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReviewedToolsHandling {
     /// The earlier review still applies, and new tools wait for a review.
@@ -80,7 +80,8 @@ impl<'a> Trial<'a> {
         self.folder.path().join("config.toml")
     }
 
-    /// Commits the named servers and their tools to the user's files.
+    /// Saves the definitions of the named MCP servers, and their tool lists, from this test run to the user's real
+    /// files.
     pub(super) fn commit(&self, names: &BTreeSet<String>, settings: &Settings) -> Result<(), Error> {
         let selected = self.servers.iter().filter(|(name, _)| names.contains(*name));
         let selected = selected.map(|(name, server)| (name.clone(), Some(server.clone())));
@@ -147,7 +148,7 @@ pub(super) async fn test_and_save(
     }
 }
 
-/// The failure reason of a trial that the user interrupted with Ctrl-C.
+/// The failure reason for a test start of an MCP server that the user interrupted with Ctrl-C.
 const INTERRUPTED: &str = "interrupted";
 
 /// The names of a server's tools.

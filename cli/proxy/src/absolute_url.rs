@@ -16,8 +16,8 @@ use crate::request;
 use crate::tunnel::handle_tunneled;
 use crate::upstream::connect_to_proxy;
 
-/// Forwards `GET http://host/…` without a key. Handles `GET https://host/…` like a request in a tunnel, which some
-/// clients do not open.
+/// Handles a proxy request that names an absolute URL. `GET http://host/…` is forwarded without an API key.
+/// `GET https://host/…` is treated as if it had arrived in a `CONNECT` tunnel, because some clients do not open one.
 pub(crate) async fn handle_absolute_url(
     shared: &Arc<ProxyState>,
     request: Request<Incoming>,

@@ -15,8 +15,8 @@ use crate::host::{HTTPS_PORT, Host, Target};
 /// The built-in table of APIs, as TOML.
 const BUILT_IN_APIS: &str = include_str!("apis.toml");
 
-/// The minimum number of characters after the prefix in a key format. A shorter placeholder could occur in other text
-/// by chance.
+/// The minimum number of characters that must follow the prefix in the format of an API key. Placeholders imitate that
+/// format, and a shorter one could occur in other text by chance.
 const KEY_CHARS_MIN: usize = 16;
 
 /// Length of a placeholder for an API whose keys have no known form.
@@ -33,7 +33,7 @@ pub enum KeyPlacement {
     Basic(String),
     /// An AWS signature, which the proxy adds if the program has signed the request with the placeholder.
     Aws,
-    /// The key is sent only where the program has put the placeholder, because such hosts also accept other
+    /// The API key is sent only where the program has put the placeholder. This is for hosts that also accept other
     /// credentials.
     Placeholder,
 }
@@ -46,7 +46,7 @@ pub struct Site {
     pub host: String,
     /// The TCP port.
     pub port: u16,
-    /// The position of the key in a request.
+    /// The part of an HTTP request that carries the API key.
     pub placement: KeyPlacement,
 }
 
@@ -141,16 +141,17 @@ pub struct Service {
     pub key_forms: Vec<(String, usize)>,
 }
 
-/// Why a value of `--proxy`, or an entry of the table, is invalid.
+/// The reason why a `--proxy` argument, or the description of an API in `apis.toml` or a configuration file, is
+/// invalid.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BadService {
-    /// The argument has no `=`, and so no path.
+    /// The `--proxy` argument has no `=`, and so names no secret path.
     #[error("write it as SERVICE=path/of/secret, or NAME=path/of/secret@host")]
     NoPath,
     /// An invalid service name.
     #[error("a service name may contain only lowercase letters, digits and '-'")]
     Name,
-    /// An unknown service without a host.
+    /// The `--proxy` argument names an unknown API and no host. The fields are that name and the list of known APIs.
     #[error("'{0}' is not one of {1}; for another API write {0}=path/of/secret@host")]
     Unknown(String, String),
     /// No valid host after the `@`.
@@ -165,7 +166,7 @@ pub enum BadService {
     /// A key format is so short that its placeholders could not be recognized reliably.
     #[error("keys of the form '{0}' are too short: at least {KEY_CHARS_MIN} characters must follow the prefix")]
     KeyFormatTooShort(String),
-    /// An entry without a host.
+    /// The description of the named API lists no host.
     #[error("'{0}' has no hosts")]
     NoHosts(String),
     /// The argument names no host, but each customer of this API has a separate one.
@@ -214,7 +215,8 @@ impl Apis {
         self.0.keys().map(String::as_str)
     }
 
-    /// Looks up the API that a `--proxy` argument names, and applies the argument's host.
+    /// Returns the API that a `--proxy` argument names. If the argument gives a host, that host replaces the API's
+    /// usual ones.
     ///
     /// # Errors
     /// The name is unknown, and no host was given.
@@ -296,9 +298,10 @@ fn service(name: &str, entry: &Entry) -> Result<Service, BadService> {
 pub struct ApiSpec {
     /// The API's name.
     pub name: String,
-    /// The path of the secret that holds its key.
+    /// The path of the secret that holds the API key.
     pub path: String,
-    /// The host that the argument names, and whether the argument also sets the key's placement.
+    /// The host after the `@`, if there is one. The flag says whether the argument also specifies how requests carry
+    /// the API key, with `header=` or `user=`.
     pub site: Option<(Site, bool)>,
 }
 
@@ -335,7 +338,8 @@ impl Service {
         Some(Target { host, port: site.port })
     }
 
-    /// Returns the defaults for an API that is not in the table. Most APIs accept a bearer token, so that is assumed.
+    /// Returns the defaults for an API that is neither built in nor defined by the user. Most APIs accept a bearer
+    /// token, so that is assumed.
     fn unknown(name: &str) -> Self {
         let variable = name.to_ascii_uppercase().replace('-', "_");
         Self {

@@ -70,7 +70,7 @@ impl Authority {
         })
     }
 
-    /// Returns the CA certificate as PEM, which the program must trust.
+    /// Returns the CA certificate as PEM. The program behind the proxy must trust it.
     #[must_use]
     pub fn pem(&self) -> &str {
         &self.pem

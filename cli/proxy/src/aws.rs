@@ -24,7 +24,8 @@ const CONTENT_HASH: &str = "x-amz-content-sha256";
 
 const UNSIGNED_BODY: &str = "UNSIGNED-PAYLOAD";
 
-/// Header fields of the program's signature, which the new signature replaces.
+/// The header fields of the AWS signature that the proxied program made with its placeholder. The proxy replaces them
+/// when it signs with the real credentials.
 const SIGNATURE_HEADERS: [&str; 4] = ["x-amz-date", "x-amz-security-token", "x-amz-region-set", CONTENT_HASH];
 
 /// The URL parameters of a presigned URL.
@@ -93,8 +94,8 @@ enum Regions {
 }
 
 impl Scope {
-    /// Reads the scope from a signature that the program made with this placeholder, in a header field or a presigned
-    /// URL.
+    /// Reads the scope from the AWS signature of a request, in a header field or a presigned URL. Returns `None` unless
+    /// the proxied program signed with `placeholder`.
     pub(crate) fn of(parts: &Parts, placeholder: &str) -> Option<Self> {
         let field = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
         let parameter = |name: &str| {
@@ -289,7 +290,7 @@ fn signing_settings(scope: &Scope) -> SigningSettings {
     settings
 }
 
-/// Denies an STS request that would give the program credentials equivalent to the key.
+/// Denies an AWS STS request that would give the proxied program credentials equivalent to the stored AWS key.
 fn deny_key_export(parameters: &[u8]) -> Result<(), Refusal> {
     let mut actions = form_urlencoded::parse(parameters).filter(|(name, _)| name == "Action");
     match actions.find_map(|(_, action)| KEY_EXPORTING_ACTIONS.into_iter().find(|name| action == *name)) {

@@ -22,7 +22,7 @@ use crate::mask::{MASKED_BYTES_MIN, Mask, MaskedValues};
 use crate::refusal::Refusal;
 use crate::rules::Rules;
 
-/// The reason why a key cannot be sent in a request.
+/// The reason why a stored API key cannot be sent in an HTTP request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadKey {
     /// The key is empty.
@@ -36,12 +36,13 @@ pub enum BadKey {
     NotAwsCredentials,
 }
 
-/// The error for a text that contains a key in an encoding that cannot be replaced.
+/// The error for a text that contains an API key in an encoding such as base64, where it cannot be replaced with the
+/// placeholder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("it holds the key in another form")]
 pub struct EncodedKeyFound;
 
-/// How a request carries the key.
+/// How a request that the proxy forwards carries the API key.
 #[derive(Debug, Clone)]
 pub(crate) enum AuthMethod {
     /// A header field.
@@ -57,7 +58,7 @@ pub(crate) struct ActiveKey {
     pub(crate) key: SecretBytes,
     /// The parts of the key that are secret.
     secrets: Vec<SecretBytes>,
-    /// The authentication method for each of the service's sites.
+    /// How requests carry the API key, for each of the API's hosts in the order of `Service::sites`.
     auth_methods: Vec<AuthMethod>,
     pub(crate) masked: Arc<MaskedValues>,
     pub(crate) withdrawn: CancellationToken,
@@ -107,13 +108,14 @@ impl ActiveKey {
         })
     }
 
-    /// Returns how requests to one of the service's sites carry the key.
+    /// Returns how requests to one of the API's hosts carry the API key. `site` is an index into `Service::sites`.
     pub(crate) fn auth_method(&self, site: usize) -> Option<&AuthMethod> {
         self.auth_methods.get(site)
     }
 }
 
-/// Returns the secret parts of a stored key. For AWS, the access key id is left out.
+/// Returns the secret parts of a stored API key. That is the whole key, except for AWS, where the access key id is left
+/// out.
 fn secrets(service: &Service, key: &[u8]) -> Vec<SecretBytes> {
     let is_aws = service.sites.iter().any(|site| site.placement == KeyPlacement::Aws);
     match aws::parse_credentials(key).filter(|_| is_aws) {
@@ -139,7 +141,7 @@ pub struct BoundService {
     block_reason: ArcSwap<BlockReason>,
 }
 
-/// The reason why a service is blocked for the program.
+/// The reason why the proxy rejects a program's requests to an API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BlockReason {
     /// The nodes deny access to the key.
@@ -149,7 +151,7 @@ pub enum BlockReason {
 }
 
 impl BoundService {
-    /// Binds a key to the hosts of a service.
+    /// Creates the proxy's state for one API, so that requests to its hosts get the API key `key`.
     ///
     /// # Errors
     /// Fails if the key cannot be sent in a request.
@@ -164,7 +166,7 @@ impl BoundService {
         })
     }
 
-    /// Replaces the key, and unblocks the service if it was blocked. Requests in flight continue.
+    /// Replaces the API key, and unblocks the API if it was blocked. Requests in flight continue.
     ///
     /// # Errors
     /// Fails if the key cannot be sent in a request. The previous key then stays in use.
@@ -175,8 +177,8 @@ impl BoundService {
         Ok(())
     }
 
-    /// Blocks the service: wipes the key, and aborts all requests in flight that use it. The program gets `reason` as
-    /// the error.
+    /// Blocks the API: wipes its key, and aborts all requests in flight that use it. The proxied program gets `reason`
+    /// as the error.
     pub fn close(&self, reason: BlockReason) {
         self.block_reason.store(Arc::new(reason));
         if let Some(active_key) = self.active_key.swap(None) {
@@ -184,25 +186,25 @@ impl BoundService {
         }
     }
 
-    /// Blocks the service at the end of the run, with [`close`](Self::close).
+    /// Blocks the API because `symbolon run` is finishing: wipes its key, and aborts the requests that use it.
     pub fn withdraw(&self) {
         self.close(BlockReason::Denied("the run has ended".to_owned()));
     }
 
-    /// Returns whether the service is already blocked for a reason of the same kind.
+    /// Returns whether the API is already blocked, with the same variant of [`BlockReason`] as `reason`.
     #[must_use]
     pub fn is_closed_for_same_reason(&self, reason: &BlockReason) -> bool {
         !self.is_open() && std::mem::discriminant(reason) == std::mem::discriminant(&**self.block_reason.load())
     }
 
-    /// Returns whether the service currently has a key.
+    /// Returns whether the proxy currently holds the API key, which means that the API is not blocked.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.active_key.load().is_some()
     }
 
-    /// Replaces the key with the placeholder in a text for the program. Returns `None` if the text does not contain the
-    /// key.
+    /// Replaces the API key with the placeholder in a text that the proxied program will see. Returns `None` if the
+    /// text does not contain the key.
     ///
     /// # Errors
     /// Fails if the text contains the key in another encoding, such as base64.
@@ -243,7 +245,7 @@ impl BoundService {
         }
     }
 
-    /// Returns the index of the service's site that covers the target.
+    /// Returns the index in `Service::sites` of the API's host that matches `target`, if there is one.
     pub(crate) fn site_index(&self, target: &Target) -> Option<usize> {
         self.service.sites.iter().position(|site| site.covers(target))
     }
@@ -257,8 +259,9 @@ pub(crate) fn abort_refusal(services: &[Arc<BoundService>]) -> Refusal {
     })
 }
 
-/// Returns a placeholder that looks like the key, because some programs check the format, and that contains `symbolon`.
-/// It is the same in each run, because some programs ask their user about each new key.
+/// Returns the placeholder for an API key. It contains `symbolon`, and imitates the key's format because some programs
+/// check it. It is the same each time that `symbolon run` starts, because some programs ask their user about each new
+/// key.
 fn placeholder(service: &Service, key: &SecretBytes) -> String {
     let forms = || service.key_forms.iter();
     let matching = forms().find(|(prefix, _)| key.expose().starts_with(prefix.as_bytes()));

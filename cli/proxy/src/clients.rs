@@ -13,8 +13,9 @@ use crate::proxy::Proxy;
 /// The variables in which clients look for the proxy. curl reads only the lower-case `http_proxy`.
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
 
-/// Proxy variables that override a tool's own settings. They are set only if those settings name another proxy, because
-/// a sandbox within the run may change [`PROXY_VARIABLES`] but not these.
+/// The proxy variables that override the configuration files of cargo and npm. They are set only if those files name
+/// another proxy. The reason is that a sandbox inside `symbolon run` may change [`PROXY_VARIABLES`], but would not
+/// change these.
 const OVERRIDING_PROXY_VARIABLES: [&str; 2] = ["CARGO_HTTP_PROXY", "npm_config_https_proxy"];
 
 /// The variables in which clients look for CA certificates. Most ignore all other sources once the variable is set.
@@ -40,7 +41,8 @@ const CA_VARIABLES: [&str; 15] = [
 /// out, because some clients parse it as a host with a port and fail. The proxy forwards such requests instead.
 const DIRECT_HOSTS: &str = "localhost,127.0.0.1";
 
-/// The files to which the program's environment variables point, so that its clients trust and use the proxy.
+/// The files that make the proxied program's HTTP clients trust and use the proxy. The program's environment variables
+/// point to them.
 #[derive(Debug, Clone)]
 pub struct ClientFiles {
     /// The path of the trusted certificates in PEM format.
@@ -53,9 +55,9 @@ pub struct ClientFiles {
     pub has_other_proxy: bool,
     /// The path of a copy of the user's npm configuration, with the placeholder as the registry token ([`npm_config`]).
     pub npm: Option<PathBuf>,
-    /// The path of the script [`NODE_PRELOAD_SCRIPT`].
+    /// The path of [`NODE_PRELOAD_SCRIPT`], which makes Node.js processes connect through the proxy.
     pub node: PathBuf,
-    /// The directory that contains the module [`PYTHON_PRELOAD_MODULE`].
+    /// The directory that contains [`PYTHON_PRELOAD_MODULE`], which makes Python processes connect through the proxy.
     pub python: PathBuf,
 }
 
@@ -67,8 +69,9 @@ pub const NODE_PRELOAD_SCRIPT: &str = include_str!("preloaded/node.cjs");
 /// through the proxy. It expects the run's CA certificate next to it, as `authority.pem`.
 pub const PYTHON_PRELOAD_MODULE: (&str, &str) = ("sitecustomize.py", include_str!("preloaded/sitecustomize.py"));
 
-/// The variable that gives the preloaded modules the proxy's address and the hosts to redirect, such as
-/// `127.0.0.1:8080 api.openai.com:443`. It also marks the environment of a run.
+/// The environment variable that gives the proxy's Node.js and Python preload scripts its address and the hosts to
+/// redirect, such as `127.0.0.1:8080 api.openai.com:443`. Its presence also shows that a process runs under
+/// `symbolon run`.
 pub const RUN_VARIABLE: &str = "SYMBOLON_RUN";
 
 /// Returns the user's wget settings, plus the certificates that wget must trust.
@@ -77,8 +80,9 @@ pub fn wget_config(user_settings: &str, pem: &Path) -> String {
     format!("{user_settings}\nca_certificate = {}\n", pem.display())
 }
 
-/// Returns the user's npm settings with the placeholder as the registry's token, or `None` if there is no key for the
-/// registry. A variable cannot hold the token, because some shells drop names with such characters.
+/// Returns the user's npm settings with the placeholder as the registry's auth token, or `None` if the proxy has no API
+/// key for the registry. An environment variable cannot hold the token, because its name would contain characters for
+/// which some shells drop it.
 #[must_use]
 pub fn npm_config(user_settings: &str, proxy: &Proxy) -> Option<String> {
     const REGISTRY: &str = "registry.npmjs.org";
@@ -177,7 +181,8 @@ pub fn variables(
     result
 }
 
-/// Returns the value of `NO_PROXY`: loopback and the user's entries, except those that cover a host with a key.
+/// Returns the value of `NO_PROXY`: the loopback hosts and the entries of `user_value`. Entries that match one of
+/// `proxied_hosts` are left out, because the proxy must add an API key to those requests.
 fn no_proxy<'a>(user_value: &str, proxied_hosts: impl Iterator<Item = &'a str> + Clone) -> String {
     let covers = |entry: &str| {
         let domain = entry
@@ -207,7 +212,9 @@ fn no_proxy<'a>(user_value: &str, proxied_hosts: impl Iterator<Item = &'a str> +
         .join(",")
 }
 
-/// Returns the base URL variable for an API that is not at its usual host, unless the user has set it to a third host.
+/// Returns the name and value of the variable that points an API's clients to the proxy as their base URL. It is only
+/// needed for an API that is not at its usual host. Returns `None` if the user has already set the variable to a host
+/// other than the API's.
 fn base_url_variable(
     proxy: &Proxy,
     bound: &BoundService,
@@ -242,8 +249,8 @@ fn java_options(proxy: &Proxy, store: &Path, user_options: Option<String>) -> St
         .join(" ")
 }
 
-/// Returns variables that override the user's git configuration. Git then reaches the hosts with a key over HTTPS,
-/// where the proxy sets the key, even if a remote uses SSH. `count` is the inherited `GIT_CONFIG_COUNT`.
+/// Returns environment variables that override the user's git configuration. For hosts with an API key, git then uses
+/// HTTPS even if a remote uses SSH, so that the proxy can add the key. `count` is the inherited `GIT_CONFIG_COUNT`.
 fn git_variables(proxy: &Proxy, other_proxy: bool, count: Option<String>) -> Vec<(String, String)> {
     let mut settings = Vec::new();
     if other_proxy {

@@ -9,7 +9,8 @@ use tokio::net::UdpSocket;
 use crate::host::Host;
 use crate::limits::{DNS_NAMES_MAX, DNS_QUERY_BYTES_MAX};
 
-/// The first address that is assigned, from 198.18.0.0/15, which no public host uses (RFC 2544).
+/// The first fake IP address that the proxy's DNS server assigns to a host name. It is in 198.18.0.0/15, which no
+/// public host uses (RFC 2544).
 const FIRST_ADDRESS: u32 = u32::from_be_bytes([198, 18, 0, 1]);
 
 /// Length of a DNS header in bytes.
@@ -18,12 +19,14 @@ const HEADER_BYTES: usize = 12;
 /// The type and class of a query for an IPv4 address.
 const TYPE_A_CLASS_IN: [u8; 4] = [0, 1, 0, 1];
 
-/// A DNS server, with the names that the program has looked up. A name's index determines its address.
+/// A DNS server that gives each host name its own fake IP address, from which the proxy later learns the requested
+/// host. It lists the names that the proxied program has looked up, and a name's index determines its address.
 #[derive(Default)]
 pub(crate) struct FakeDns(Mutex<Vec<Host>>);
 
 impl FakeDns {
-    /// Returns the host to which an address is assigned, or else the address itself.
+    /// Returns the host name to which this fake IP address was assigned. Any other address is itself returned as the
+    /// host.
     pub(crate) fn host(&self, address: IpAddr) -> Option<Host> {
         let index = match address {
             IpAddr::V4(address) => u32::from(address).checked_sub(FIRST_ADDRESS),

@@ -43,7 +43,7 @@ impl Exchange {
         self.status.store(status.as_u16(), Ordering::Relaxed);
     }
 
-    /// Reports to the user why the response is aborted, because the program cannot see the reason.
+    /// Reports to the user why the proxy aborts a response, because the proxied program cannot see the reason.
     pub(crate) fn report_abort(&self, refusal: Refusal) -> Refusal {
         self.journal.report_failure(&refusal);
         refusal

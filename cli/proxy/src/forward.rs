@@ -163,7 +163,7 @@ pub(crate) async fn forward(
     Ok(Response::from_parts(head, body.boxed_unsync()))
 }
 
-/// The keys of a request that is ready to be sent.
+/// The API keys that were selected for a request, once the request is ready to be sent upstream.
 struct PreparedKeys {
     active_keys: Vec<Arc<ActiveKey>>,
     /// The credentials and scope for the AWS signature, if the request still needs one.

@@ -9,9 +9,9 @@ use crate::refusal::Refusal;
 /// A request that is about to be sent or refused.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestStart<'a> {
-    /// The request's number in this run, starting at 1.
+    /// The request's sequence number within this `symbolon run`, starting at 1.
     pub number: u64,
-    /// The service whose key the request carries.
+    /// The name of the proxied API whose key the request carries, if any.
     pub service: Option<&'a str>,
     /// The HTTP method, or `CONNECT` for a connection that is forwarded unmodified.
     pub method: &'a str,
@@ -26,7 +26,7 @@ pub struct RequestStart<'a> {
 /// The outcome of a request that was sent.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestEnd {
-    /// The request's number in this run.
+    /// The request's sequence number within this `symbolon run`.
     pub number: u64,
     /// The HTTP status, if a response arrived.
     pub status: Option<u16>,
@@ -50,7 +50,7 @@ impl Journal for NullJournal {
     fn log_end(&self, _: &RequestEnd) {}
 }
 
-/// A log of requests.
+/// A log of the HTTP requests that pass through the credential proxy.
 pub trait Journal: Send + Sync + 'static {
     /// Logs a request before it is sent.
     ///
@@ -61,7 +61,8 @@ pub trait Journal: Send + Sync + 'static {
     /// Logs how a request ended.
     fn log_end(&self, end: &RequestEnd);
 
-    /// Shows the user a note about something that the program cannot know. The same note may be passed several times.
+    /// Shows the user a note from the proxy, about something that the proxied program cannot know. The same note may be
+    /// passed several times.
     fn note(&self, _: &str) {}
 
     /// Reports to the user why a request got no response from its host. The same reason may be passed several times.

@@ -17,8 +17,8 @@ use crate::aws::Scope;
 use crate::bound_service::{ActiveKey, AuthMethod, BoundService, secret_value};
 use crate::refusal::Refusal;
 
-/// The header fields in which APIs accept credentials. With its own credentials, a program could send data to another
-/// account.
+/// The header fields in which APIs accept credentials. The proxy removes a program's own credentials from them, because
+/// the program could use those to send data to another account.
 const CREDENTIAL_HEADERS: [HeaderName; 13] = [
     header::AUTHORIZATION,
     header::COOKIE,
@@ -38,20 +38,22 @@ const CREDENTIAL_HEADERS: [HeaderName; 13] = [
 /// A header field in which some APIs accept a key, because WebSocket clients in browsers cannot set other fields.
 const WEBSOCKET_PROTOCOL_HEADER: HeaderName = header::SEC_WEBSOCKET_PROTOCOL;
 
-/// A key that was selected for a request.
+/// An API key that the proxy has selected to insert into a request.
 pub(crate) struct SelectedKey {
     pub(crate) bound: Arc<BoundService>,
-    /// The index of the site that covers the request's host, among the service's sites.
+    /// The index of the entry that matches the request's host, in the API's list of hosts (`sites`).
     site_index: usize,
     /// The scope of the request's AWS signature.
     scope: Option<Scope>,
 }
 
-/// The services that have a key for a host, each with the index of its site that covers the host.
+/// The proxied APIs that have a key for one host. Each comes with the index of the matching entry in its list of hosts
+/// (`sites`).
 pub(crate) type Candidates = Vec<(Arc<BoundService>, usize)>;
 
-/// Selects the keys whose placeholders the request contains, or else the host's default key. A host that also accepts
-/// other credentials has no default key, so the request then passes unchanged.
+/// Selects the API keys to insert into a request: those whose placeholders it contains. Without a placeholder, the
+/// host's default key is selected. A host that also accepts other credentials has no default key, so the request then
+/// passes unchanged.
 pub(crate) fn select(candidates: Candidates, parts: &Parts) -> Vec<SelectedKey> {
     let mut referenced = Vec::new();
     let mut default_key = None;
@@ -87,7 +89,8 @@ pub(crate) fn select(candidates: Candidates, parts: &Parts) -> Vec<SelectedKey> 
     }
 }
 
-/// Returns the header fields for credentials, including the service's own.
+/// Returns the names of the header fields that may carry credentials: the common ones, and the API's own if `placement`
+/// names one.
 fn credential_headers(placement: &KeyPlacement) -> impl Iterator<Item = HeaderName> {
     let service_header = match placement {
         KeyPlacement::Header(name) => Some(name.clone()),
@@ -104,7 +107,8 @@ fn header_has_placeholder(headers: &HeaderMap, name: &HeaderName, placeholder: &
     values.any(|value| substitute_key(value.as_bytes(), placeholder, b"").is_some())
 }
 
-/// Returns whether a URL parameter for keys contains the placeholder.
+/// Returns whether the request has the API's placeholder in one of the query parameters in which that API accepts a
+/// key.
 fn has_placeholder_parameter(parts: &Parts, bound: &BoundService) -> bool {
     let pairs = parts.uri.query().unwrap_or_default().split('&');
     let mut pairs = pairs.filter_map(|pair| pair.split_once('='));

@@ -10,10 +10,12 @@ pub(crate) const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 /// Timeout for a connection, and for its TLS handshake. A working host answers sooner.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The TLS handshake timeout for a server on this machine. A server without TLS may be waiting for the end of a line.
+/// The TLS handshake timeout for a server on this machine. It is short because a server without TLS may never answer,
+/// while it waits for the end of a line.
 pub(crate) const LOCAL_TLS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause in a stream after which the proxy releases the few bytes that it held back as the possible start of a key.
+/// How long a stream must be idle before the proxy forwards the few bytes that it held back because they might begin an
+/// API key.
 pub(crate) const FLUSH_DELAY: Duration = Duration::from_millis(20);
 
 /// Buffer size for copying a connection.
@@ -30,7 +32,7 @@ pub(crate) const SIGNED_BYTES_MAX: usize = 72 * 1024 * 1024;
 /// that moment is lost, and only some requests can be retried.
 pub(crate) const POOL_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a run's certificates are valid.
+/// The validity, in days, of the TLS certificates that the proxy creates for one `symbolon run`.
 pub(crate) const CERTIFICATE_DAYS: i64 = 398;
 
 /// Interval between the events that the mock API streams. It is long enough to see each one arrive.

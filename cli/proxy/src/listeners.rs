@@ -47,7 +47,8 @@ pub(crate) async fn serve_proxy_clients(listener: TcpListener, shared: Arc<Proxy
     }
 }
 
-/// Serves clients that try to reach another host directly.
+/// Serves connections that a sandboxed program opens directly to another host, ignoring the proxy settings. `dns` maps
+/// each connection's destination address back to the host name.
 pub(crate) async fn intercept(listener: TcpListener, shared: Arc<ProxyState>, dns: Arc<FakeDns>) {
     loop {
         let (stream, _) = accept_next(&listener).await;
@@ -163,7 +164,8 @@ async fn handle_request(
     }
 }
 
-/// Handles `/TOKEN/service/path…`, where the client treats the proxy as the API.
+/// Handles a request from a client that uses the proxy as its API's base URL. The path is `/TOKEN/service/path…`, where
+/// `TOKEN` is the proxy's random password and `service` names the API.
 async fn handle_base_url(
     shared: &Arc<ProxyState>,
     mut request: Request<Incoming>,

@@ -26,13 +26,13 @@ use crate::listeners;
 use crate::refusal::Refusal;
 use crate::upstream::Upstream;
 
-/// The length of a run's token in characters, which gives 190 bits.
+/// The length in characters of the random password with which a program authenticates to the proxy. It gives 190 bits.
 const TOKEN_CHARS: usize = 32;
 
 /// The proxy's own name in certificates.
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
-/// The program's user name at the proxy.
+/// The user name with which the proxied program authenticates to the proxy.
 const USER: &str = "run";
 
 /// The reason why a proxy cannot start.
@@ -59,9 +59,10 @@ pub(crate) struct ProxyState {
     pub(crate) authority: Authority,
     /// The address on which the proxy listens.
     pub(crate) address: SocketAddr,
-    /// The run's random token, which is the first path segment of base URLs.
+    /// The random password with which the program authenticates to the proxy. It is also the first path segment of the
+    /// API base URLs that point to the proxy.
     pub(crate) token: SecretBytes,
-    /// The expected `Proxy-Authorization` field, made from the token.
+    /// The value that the `Proxy-Authorization` header must have. It contains the proxy's random password.
     pub(crate) proxy_authorization: SecretBytes,
     pub(crate) upstream: Arc<Upstream>,
     pub(crate) pools: ConnectionPools,
@@ -69,7 +70,8 @@ pub(crate) struct ProxyState {
     request_count: AtomicU64,
 }
 
-/// The credential proxy of one run. It listens on loopback until it is dropped.
+/// The credential proxy of one `symbolon run`, which replaces placeholders in a program's requests with real API keys.
+/// It listens on loopback until it is dropped.
 pub struct Proxy {
     shared: Arc<ProxyState>,
     token: String,
@@ -170,7 +172,8 @@ impl Proxy {
         format!("http://{USER}:{}@{}", self.token, self.address())
     }
 
-    /// Returns the base URL of a service's API, without a path.
+    /// Returns the URL on the proxy that a client can use as the base URL of the API named `service`. It does not
+    /// include the API's own path.
     #[must_use]
     pub fn base_url(&self, service: &str) -> String {
         format!("http://{}/{}/{service}", self.address(), self.token)
@@ -182,7 +185,7 @@ impl Proxy {
         &self.shared.authority
     }
 
-    /// Returns the services, with their keys.
+    /// Returns the proxied APIs, with their keys.
     #[must_use]
     pub fn bound(&self) -> &[Arc<BoundService>] {
         &self.shared.bound
@@ -206,7 +209,8 @@ impl ProxyState {
         self.bound.iter().filter_map(covers).collect()
     }
 
-    /// Returns the target with a key that has this host name, for a client that gives no port.
+    /// Finds a port at which the proxy has an API key for `host`, and returns the host with that port. This serves
+    /// clients that name no port.
     pub(crate) fn target_for_host(&self, host: &Host) -> Option<Target> {
         let sites = self.bound.iter().flat_map(|bound| &bound.service.sites);
         let mut targets = sites.map(|site| Target {

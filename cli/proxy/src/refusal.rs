@@ -31,10 +31,10 @@ pub enum Refusal {
     /// The HTTP method is unknown, or would echo the request with its key.
     #[error("the method {0} is not allowed with a key")]
     MethodNotAllowed(Method),
-    /// No service of this name has a key.
+    /// The proxy has no key for an API of this name.
     #[error("this run has no key for '{0}'")]
     UnknownService(String),
-    /// No rule allows the request.
+    /// No `--allow` rule permits the request's method and path.
     #[error("no --allow of {service} covers {method} {path}")]
     NotAllowed {
         /// The name of the service.
@@ -60,7 +60,7 @@ pub enum Refusal {
         /// The maximum number of bytes.
         limit: u64,
     },
-    /// The service has no key at the moment.
+    /// The API's key has been withdrawn from the program, so the API is blocked for now.
     #[error("the proxy blocks {service}: {reason}")]
     Withdrawn {
         /// The name of the service.
@@ -76,7 +76,8 @@ pub enum Refusal {
         /// The reason why the key is unavailable, and since when.
         reason: String,
     },
-    /// The named AWS action would return credentials that are equivalent to the real key and work outside the run.
+    /// The named AWS action would return credentials that are equivalent to the real key, and would work outside this
+    /// `symbolon run`.
     #[error("{0} would give the command keys equivalent to yours; it may assume a role (AssumeRole)")]
     EquivalentCredentials(&'static str),
     /// The request holds a placeholder where the API expects no key.
@@ -116,7 +117,7 @@ pub enum Refusal {
         /// The description of the error.
         error: String,
     },
-    /// The program does not trust the run's certificates, or does not use TLS.
+    /// The program does not trust the certificates that the proxy has created, or does not use TLS.
     #[error(
         "the program did not accept the certificate of this run for {target} ({error}); \
          configure its client to trust the file in SSL_CERT_FILE (PHP: curl.cainfo)"

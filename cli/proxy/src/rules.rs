@@ -51,7 +51,8 @@ impl FromStr for AllowRule {
     }
 }
 
-/// The rules of one service, and how much of its limits is used.
+/// The restrictions on one proxied API: the allowed requests, the limits on requests and bytes, and how much of each
+/// limit is used.
 #[derive(Debug, Default)]
 pub struct Rules {
     /// The allowed requests. An empty list allows any request.

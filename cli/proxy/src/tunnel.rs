@@ -30,7 +30,8 @@ use crate::request;
 pub(crate) enum TunnelEnd {
     /// The proxy, which terminates TLS in place of an API for which it has a key.
     Proxy,
-    /// A connection to the real host, through which bytes pass unmodified, and the exchange that counts them.
+    /// A connection to the real host, through which bytes pass unmodified. The `Exchange` counts these bytes for the
+    /// request log.
     Host(TcpStream, Arc<Exchange>),
 }
 
@@ -79,7 +80,8 @@ impl TunnelEnd {
     }
 }
 
-/// Answers with a certificate for the API's host, and forwards each request.
+/// Impersonates the API at `target` inside a client's tunnel: accepts TLS with a certificate for that host, and
+/// forwards each request.
 async fn serve_as_api<S>(shared: Arc<ProxyState>, target: Target, client: S)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -114,8 +116,9 @@ where
     }
 }
 
-/// Serves a client that starts TLS without opening a tunnel. Either a preloaded module has redirected its connection to
-/// an API here, or it encrypts the connection to a base URL.
+/// Serves a client that starts TLS without first sending `CONNECT`. There are two cases. A module preloaded into the
+/// client may have redirected a connection for an API to the proxy. Or the client uses the proxy as its API's base URL,
+/// over HTTPS.
 pub(crate) async fn serve_direct_tls(shared: Arc<ProxyState>, stream: TcpStream, client: Option<SocketAddr>) {
     let Ok(hello) = LazyConfigAcceptor::new(Acceptor::default(), stream).await else {
         return;

@@ -13,14 +13,16 @@ use symbolon_wire::rights::EXTENSION_MARK;
 
 use crate::child::print_or_defer;
 
-/// The longest pause between two checks of the approvals. Nodes report a new approval immediately.
+/// The longest pause between two checks for access approvals that are about to expire. It can be long, because nodes
+/// report a new approval immediately.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
-/// The pause after the nodes did not answer.
+/// The pause before access approvals are checked again, after the nodes did not answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The time added to a wait, because this machine knows the cluster's time only approximately.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
-/// Watches the approvals that cover `paths`, and requests an extension of each once before it expires.
+/// Watches the temporary access approvals that cover `paths`. Before an approval expires, asks the approvers once to
+/// extend it.
 pub(super) async fn request_before_expiry(
     client: &Client,
     permissions: Option<&Rights>,

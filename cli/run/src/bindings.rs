@@ -26,7 +26,8 @@ pub struct Binding {
     pub name: String,
     /// The path of the secret.
     pub path: Path,
-    /// The name of the part of the value to use, or `None` for the whole value.
+    /// The part of the secret's value to use, such as a JSON member or the host of a URL. `None` selects the whole
+    /// value.
     pub(super) part: Option<String>,
 }
 
@@ -85,9 +86,10 @@ pub struct EnvFileBindings {
     pub(super) apis: Vec<ProxySpec>,
     /// The variables that refer to a proxied API, each with the path of its key.
     pub proxied: Vec<Binding>,
-    /// The text of the file, if it is a `.env` file with references.
+    /// The text of the file, if it is a `.env` file with references to secrets, such as `KEY=symbolon:prod/key`.
     pub text: Option<Zeroizing<String>>,
-    /// The names of the variables that have literal values, in a file with references.
+    /// The names of the variables with literal values, in a `.env` file that also has `symbolon:` references to
+    /// secrets.
     pub(super) literal_names: Vec<String>,
 }
 
@@ -105,9 +107,11 @@ pub(super) fn read_env_file(path: &FilePath) -> Result<Zeroizing<String>, Error>
     Ok(text)
 }
 
-/// Reads the bindings from a file with lines `NAME=path` or `proxy API=path`. Lines may have `export` and quotes as in
-/// a shell, and `#` starts a comment. A file that has the marker line or a reference is parsed as a `.env` file with
-/// values instead.
+/// Reads an `--env-file` with lines `NAME=path` or `proxy API=path`. Lines may have `export` and quotes as in a shell,
+/// and `#` starts a comment.
+///
+/// The file is parsed as a `.env` file with literal values instead if it has a reference such as
+/// `KEY=symbolon:prod/key`, or the line `# symbolon: keys are references`.
 pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
     let text = read_env_file(path)?;
     if has_references(&text) {
@@ -144,7 +148,7 @@ pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
     Ok(bindings)
 }
 
-/// Parses the bindings from the text of a `.env` file with references.
+/// Parses the text of a `.env` file in which values such as `symbolon:prod/key` refer to secrets.
 pub fn from_dotenv_text(text: &str, path: &FilePath) -> Result<EnvFileBindings, Error> {
     let file_error = |reason: String| {
         local(format!("{}: {reason}", path.display()))

@@ -20,12 +20,12 @@ use super::guard::KeyGuard;
 /// The `--env-file` files of a run, in order. A later file overrides an earlier one.
 pub(super) struct EnvFiles(Vec<(EnvFileBindings, ConfirmedReferences)>);
 
-/// The plain variables of the `.env` files that contain references.
+/// The variables with literal values, from the `.env` files that also have `symbolon:` references to secrets.
 #[derive(Default)]
 pub(super) struct PlainVariables {
     texts: Vec<Zeroizing<String>>,
-    /// The names of the variables that are references. Each must be set for the command, which might otherwise load the
-    /// file itself and use the reference as its key.
+    /// The names of the variables whose values are `symbolon:` references to secrets. Each must be set for the command,
+    /// which might otherwise load the `.env` file itself and mistake the reference for the secret.
     pub(super) reference_names: BTreeSet<String>,
 }
 
@@ -78,8 +78,8 @@ impl EnvFiles {
         self.have_apis() || self.0.iter().any(|(bindings, _)| !bindings.variables.is_empty())
     }
 
-    /// Returns the secrets and plain variables that the files add, after the user has confirmed them. Anything that the
-    /// user sets in another way takes precedence over a reference.
+    /// Returns the secrets and literal variables that the files add, after the user has confirmed the files'
+    /// `symbolon:` references to secrets. Anything that the user sets in another way takes precedence over a reference.
     pub(super) fn confirm(
         self,
         run: &Run,
@@ -171,8 +171,8 @@ fn warn_about_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
     }
 }
 
-/// Returns whether an inherited value contains no reference. A shell that has sourced the file has its references, even
-/// inside other values.
+/// Returns whether an inherited environment value contains no `symbolon:` reference to a secret. If the shell has
+/// sourced the `.env` file, its variables contain such references, even inside other values.
 fn has_no_reference(value: &OsString) -> bool {
     let is_path = |rest: &str| {
         rest.split_once('/')

@@ -115,8 +115,9 @@ impl TempFiles {
         })
     }
 
-    /// Copies the system's CA bundles and appends the run's CA, because libraries such as libcurl read no variable.
-    /// Returns pairs of the copy's path and the original path.
+    /// Copies the system's CA bundles, and appends the proxy's CA certificate to each copy. Libraries such as libcurl
+    /// need this, because they read no environment variable for the CA. Returns pairs of the copy's path and the
+    /// original path.
     pub(super) fn copy_system_certificates(&mut self, proxy: &RunningProxy) -> Result<Vec<(PathBuf, PathBuf)>, Error> {
         let bundles: BTreeSet<PathBuf> = SYSTEM_CA_BUNDLES
             .iter()

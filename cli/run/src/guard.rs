@@ -30,7 +30,8 @@ impl KeyGuard {
         names.any(|name| name == variable)
     }
 
-    /// Returns the value with placeholders in place of keys. Fails if it contains a key in another encoding.
+    /// Replaces the proxied API keys in a secret's value with their placeholders. Fails if the value contains such a
+    /// key in encoded form. `label` names the value in the error.
     pub(super) fn replace_keys_in_secret(&self, label: &str, value: SecretBytes) -> Result<SecretBytes, Error> {
         let replaced = self.replace_keys(value.expose()).map_err(|api| {
             local(format!(
@@ -60,7 +61,8 @@ impl KeyGuard {
         }
     }
 
-    /// Returns a variable of this process with its keys replaced, or `None` if the command must not have it.
+    /// Returns an environment variable of this process, with placeholders in place of proxied API keys. Returns `None`
+    /// if it is unset, or contains such a key in encoded form.
     pub(super) fn sanitized_variable(&self, name: &str) -> Option<OsString> {
         let value = std::env::var_os(name)?;
         match self.replace_keys(value.as_bytes()) {
@@ -70,7 +72,8 @@ impl KeyGuard {
         }
     }
 
-    /// Returns the text with its keys replaced, or an empty string if it contains a key in another encoding.
+    /// Returns the text with placeholders in place of proxied API keys. Returns an empty string if the text contains
+    /// such a key in encoded form.
     pub(super) fn text(&self, sanitize_text: String) -> String {
         match self.replace_keys(sanitize_text.as_bytes()) {
             Ok(None) => sanitize_text,
@@ -101,8 +104,8 @@ impl KeyGuard {
         self.0.iter().any(|bound| bound.placeholder.as_bytes() == value)
     }
 
-    /// Returns the text with its keys replaced, or `None` if it contains no key. The error is the name of an API whose
-    /// key appears in another encoding.
+    /// Returns the text with placeholders in place of proxied API keys, or `None` if it contains no key. Fails with the
+    /// API's name if a key appears in encoded form.
     fn replace_keys(&self, text: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, &str> {
         self.0
             .iter()

@@ -21,7 +21,7 @@ use super::files::TempFiles;
 use crate::child::print_or_defer;
 use crate::lease_tls::{certificates_for, unverified_warning};
 
-/// The lease name that sets the variables that `psql` reads, such as `PGUSER`.
+/// The special `NAME` in `--lease NAME=DATABASE/ROLE` that sets the variables that `psql` reads, such as `PGUSER`.
 const LIBPQ: &str = "PG";
 
 /// An argument of `--lease`, written as `NAME=DATABASE/ROLE`.
@@ -163,8 +163,8 @@ impl Leases {
         self.0.iter().flat_map(NamedLease::variables).collect()
     }
 
-    /// Renews each lease for as long as access is allowed. Then revokes it, and sends the path of its role to
-    /// `lost_roles`.
+    /// Renews each lease for as long as access is allowed. When access ends, revokes the lease and sends the path of
+    /// its database role to `lost_roles`.
     pub(super) async fn keep_renewed(
         &mut self,
         permissions: Option<&Rights>,

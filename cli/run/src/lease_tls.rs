@@ -10,7 +10,8 @@ pub fn to_pem<'a>(certificates: impl Iterator<Item = &'a [u8]>) -> Result<String
     pem.map_err(|error| local(format!("cannot write a CA certificate: {error}")))
 }
 
-/// Returns the certificates that a program on this machine should trust, as PEM.
+/// Returns, as PEM, the CA certificates against which a program on this machine should verify a lease's database
+/// server.
 pub fn certificates_for(verification: &Verification) -> Result<String, Error> {
     let mut pem = verification.ca.clone().unwrap_or_default();
     if !verification.only_ca {
@@ -25,7 +26,8 @@ pub fn certificates_for(verification: &Verification) -> Result<String, Error> {
     Ok(pem)
 }
 
-/// Returns a warning if an earlier build has added this role, so that programs do not verify its database.
+/// Returns a warning if programs that lease this database role will not verify the database's TLS certificate. That is
+/// the case for roles that an earlier version of Symbolon added.
 pub fn unverified_warning(name: &RoleName, role: &Role) -> Option<String> {
     (role.address.tls && role.verification.is_none()).then(|| {
         format!(

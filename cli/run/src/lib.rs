@@ -489,8 +489,8 @@ async fn run_without_cluster(
     Ok(code)
 }
 
-/// Returns how to isolate the command, if at all. A proxied command must not reach this program's credentials. Neither
-/// may an MCP server, because it could enable its own tools.
+/// Returns the sandbox settings for the command, or `None` if it gets no sandbox. A proxied command must not reach the
+/// credentials of `symbolon` itself. Neither may an MCP server, because it could enable its own tools.
 fn isolation_for(run: &Run, must_hide: bool, settings: &Settings) -> Result<Option<Isolation>, Error> {
     // Any command could try to guess an approver's passphrase.
     let private_files = settings
@@ -550,7 +550,8 @@ fn remove_oidc_tokens(command: &mut Command) {
     }
 }
 
-/// Removes variables that locate this program's credentials, hold a key, or point clients to the user's other keys.
+/// Removes from the command's environment the variables that locate Symbolon's own credentials, hold an API key, or
+/// point API clients to the user's other keys.
 fn remove_other_credentials(command: &mut Command, keys: &[ProxiedKey], guard: &KeyGuard) {
     for (name, value) in guard.environment_overrides() {
         match value {

@@ -56,8 +56,8 @@ impl RunningProxy {
         Ok(())
     }
 
-    /// Returns the settings of the command's network, and starts a task that serves it once the launcher has created
-    /// it.
+    /// Returns the settings of the command's network namespace. Also starts a task that serves the namespace's sockets,
+    /// once the process that launches the sandbox has created them.
     fn prepare_network(&self, options: &Options, files: &mut TempFiles) -> Result<Network, Error> {
         let handover_socket = files.private_dir()?.join("doors");
         let launcher = UnixListener::bind(&handover_socket).map_err(|error| file(&handover_socket, &error))?;

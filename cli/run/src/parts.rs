@@ -109,7 +109,7 @@ fn credentials_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
     }
 }
 
-/// Returns a part of the first URL in the value.
+/// Returns the `host`, `port` or `database` of the first URL in `text`, as `name` selects.
 fn url_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
     let colon = text.find("://")?;
     let before = text.get(..colon)?;
@@ -125,7 +125,8 @@ fn url_part(text: &str, name: &str) -> Option<Zeroizing<String>> {
     (!part.is_empty()).then(|| Zeroizing::new(part))
 }
 
-/// Returns the only value whose name has one of the part's suffixes, such as `PGHOST` for `host`.
+/// Finds the `host`, `port` or `database` among name-value pairs by the suffix of a name, such as `PGHOST` for `host`.
+/// The match must be unique.
 fn find_by_suffix(pairs: &[(String, Zeroizing<String>)], name: &str) -> Option<Zeroizing<String>> {
     let (_, suffixes) = NAME_SUFFIXES.iter().find(|(part, _)| *part == name)?;
     let has_suffix = |pair: &&(String, Zeroizing<String>)| {

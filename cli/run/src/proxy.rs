@@ -77,7 +77,7 @@ impl ProxySpec {
 pub(super) struct Api {
     pub(super) service: Service,
     pub(super) path: Path,
-    /// Whether the argument named the API's host, after `@`.
+    /// Whether the `--proxy` argument named the API's host, after `@`.
     pub(super) has_explicit_host: bool,
     /// Whether the user has defined the API in a configuration file.
     is_user_defined: bool,
@@ -350,7 +350,7 @@ impl Options {
         })
     }
 
-    /// Binds a key to its API, with the limits for it.
+    /// Pairs an API with its key, and with the `--allow`, `--requests` and `--bytes` restrictions for that API.
     pub(super) fn bind(&self, api: Api, key: &SecretBytes) -> Result<ProxiedKey, Error> {
         let name = &api.service.name;
         let allowed = self

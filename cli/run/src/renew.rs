@@ -76,7 +76,8 @@ async fn renew_key(
     }
 }
 
-/// Replaces the key with its current value. Returns the reason if that value cannot be used.
+/// Replaces the API key that the proxy holds with `value`, which was just read from the cluster. Returns the reason if
+/// that value cannot be used.
 fn apply_new_value(key: &ProxiedKey, value: &SecretBytes) -> Option<BlockReason> {
     let was_open = key.bound.is_open();
     if let Err(error) = key.bound.renew(value) {

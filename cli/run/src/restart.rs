@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::child::descendants::Descendants;
 use crate::child::{SELF_EXE, signals};
 
-/// How long to wait for the notification of a change after the command has already failed.
+/// How long to wait, after the command has failed, for a notification that one of its secrets has changed.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The metadata key that marks a leak. Its value is a version number: all earlier versions have leaked, and programs
@@ -73,7 +73,7 @@ impl Watches {
         })
     }
 
-    /// Returns a sender for the path of each role whose lease has ended.
+    /// Returns the channel on which to report that a lease has ended, by sending the path of its database role.
     pub(super) fn lost_roles_sender(&self) -> UnboundedSender<String> {
         self.lost_roles.0.clone()
     }
@@ -90,7 +90,8 @@ impl Watches {
     }
 }
 
-/// Reports changes of values without restarting the command, because a restart would end its client's session.
+/// Tells the user when a secret at one of `paths` gets a new value. The command, an MCP server, is not restarted,
+/// because that would end its client's session.
 pub(super) async fn report_changes(client: &Client, paths: Vec<String>) -> Infallible {
     let mut path_watches = Vec::new();
     for path in paths {
@@ -126,7 +127,8 @@ async fn wait_until_readable(client: &Client, path: &str, purpose: &str) {
     }
 }
 
-/// Returns whether the secret's latest version is the first or second one after a leak.
+/// Returns whether the secret's latest version is the first or second one after the versions that its metadata marks as
+/// leaked.
 async fn follows_a_leak(client: &Client, path: &str) -> bool {
     // A program that may not read the metadata restarts with the usual delay.
     let Ok(metadata) = client.metadata(path).await else {
@@ -171,8 +173,8 @@ async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut wa
     }
 }
 
-/// Runs the command until it exits, and decides whether to restart it. After a change, this function stops the command,
-/// unless it has already failed because its old value no longer works, as after a leak.
+/// Runs the command until it exits, and decides whether to restart it. When a watched secret changes, this function
+/// stops the command. The command may also have failed already because the old value no longer works, as after a leak.
 pub(super) async fn run_until_change(
     command: impl Future<Output = Result<u8, Error>>,
     watches: Option<Watches>,

@@ -77,7 +77,7 @@ pub struct RunLog {
     file: Option<Mutex<File>>,
     /// The APIs that the command has called.
     used_apis: Mutex<HashSet<String>>,
-    /// Subjects of messages that the user has already seen.
+    /// The keys that identify the messages already shown to the user, so that each is shown only once.
     shown_subjects: Mutex<HashSet<String>>,
 }
 

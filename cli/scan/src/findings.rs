@@ -64,7 +64,7 @@ struct Finding {
     first_commit: Option<(Commit, Location)>,
     /// Whether the key is in source code or in a shell's history.
     is_in_code_or_shell_history: bool,
-    /// Whether the project has accepted that git contains this key.
+    /// Whether a `.symbolonignore` file accepts that the git history contains this key.
     is_accepted_in_git: bool,
 }
 
@@ -323,8 +323,8 @@ impl Findings {
         (record, next)
     }
 
-    /// Prints the findings and a summary. Returns whether everything was read and no key was found, apart from accepted
-    /// ones.
+    /// Prints the findings and a summary. Returns true if everything was read and no secret key was found. Keys that
+    /// `.symbolonignore` accepts do not count.
     pub(super) fn show(&self, settings: &Settings) -> Result<bool, Error> {
         self.progress_bar.finish_and_clear();
         let state = self.state();

@@ -13,7 +13,8 @@ pub(super) const IGNORE_FILE: &str = ".symbolonignore";
 /// The minimum length of a commit hash. Git abbreviates hashes to more digits as a repository grows.
 const HASH_DIGITS_MIN: usize = 7;
 
-/// The locations of accepted findings: file, line and commit. The commit is empty for the working copy.
+/// The scan findings that `.symbolonignore` files accept, each as file, line and commit. The commit is empty for the
+/// working copy.
 #[derive(Default)]
 pub(super) struct IgnoreList(BTreeSet<(PathBuf, usize, String)>);
 

@@ -54,7 +54,7 @@ pub(super) fn action_parser() -> impl TypedValueParser<Value = Action> {
     })
 }
 
-/// Runs `access`.
+/// Runs `symbolon access`, which shows what the policies allow.
 pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, Error> {
     let path = access.path.as_deref().map(secret_path).transpose()?;
     if path.is_none() && access.agent.is_none() {
@@ -194,7 +194,8 @@ pub(super) fn applicable_rules(
         .map_err(|error| Error::new(Code::BadPolicy, error.to_string()))
 }
 
-/// Returns the groups of jobs that policies name, as `PLATFORM:CLAIM=VALUE`.
+/// Returns the groups of OIDC jobs that policies name. Each is written as `PLATFORM:CLAIM=VALUE`, and stands for the
+/// jobs of one identity provider that have this claim.
 fn job_groups(set: &PolicySet) -> BTreeSet<String> {
     let groups = set.names().filter(|name| name.kind == "Group" && name.id.contains(':'));
     groups.map(|name| name.id).collect()

@@ -127,7 +127,7 @@ enum Kind {
 }
 
 impl Kind {
-    /// Returns the number of this kind in the wire protocol.
+    /// Returns the number that represents this kind of principal in the wire protocol.
     fn number(self) -> u32 {
         match self {
             Self::Agent => PrincipalKind::Agent as u32,

@@ -214,7 +214,8 @@ async fn find_changeable_agent(client: &Client, agent: &str) -> Result<v1::Princ
     Ok(principal)
 }
 
-/// Returns an empty change to the agent's current revision. Nodes reject it if another change is applied first.
+/// Returns a request to change the agent in which no field is changed yet. It names the current revision of the agent's
+/// registration, so nodes reject it if another change is applied first.
 fn empty_change(principal: &v1::Principal) -> v1::ChangePrincipal {
     v1::ChangePrincipal {
         id: principal.id.clone(),
@@ -255,7 +256,8 @@ fn updated_groups(principal: &v1::Principal, join: &[String], leave: &[String]) 
     Ok(groups)
 }
 
-/// Returns the keys that replace the agent's current keys. Fails if the agent could not use them.
+/// Returns the public keys of `public_identities`, which are to replace the agent's current keys. Fails if the agent
+/// has expired, a key was made for another principal, or the keys are unchanged.
 fn replacement_keys(
     principal: &v1::Principal,
     public_identities: &[PublicIdentity],

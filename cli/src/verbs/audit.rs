@@ -296,8 +296,9 @@ fn verification_record(result: &Audited) -> Record {
         .with("root", hex::encode(result.root))
 }
 
-/// Returns the nodes of [`selected_nodes`], and the replaced nodes whose saved logs are needed. Warns about the logs of
-/// lost nodes, which are omitted.
+/// Returns the nodes whose audit logs to read, as two lists: current nodes, and replaced nodes, whose logs must be read
+/// from saved copies. `node` limits the result to one node. Otherwise nodes that operators declared lost are omitted,
+/// with a warning.
 pub(super) async fn current_and_replaced_nodes(
     client: &Client,
     node: Option<u16>,

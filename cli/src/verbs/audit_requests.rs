@@ -11,7 +11,8 @@ use symbolon_wire::v1::AuditLeaf;
 /// The maximum time between the audit entries of one request. It allows for network delay and clock differences.
 const REQUEST_WINDOW_MS: u64 = 2_000;
 
-/// The maximum time between a client's path lookup and the application of the change that the lookup prepares.
+/// The maximum time between a write and the path lookup with which the client prepared it. Within this time, their
+/// audit entries count as one request.
 const LOOKUP_WINDOW_MS: u64 = 60_000;
 
 /// The audit entries of one request, from each node that the request reached.
@@ -58,7 +59,8 @@ pub(super) fn is_lookup(leaf: &AuditLeaf) -> bool {
     leaf.allowed && !leaf.source.is_empty() && is_change(leaf)
 }
 
-/// Adds a lookup to the change that followed it; returns false if they are too far apart.
+/// Adds the audit entry of a path lookup to the entries of the write that the lookup prepared. Returns false, and adds
+/// nothing, if they are too far apart in time.
 fn add_lookup(change: &mut Request, lookup: &Entry) -> bool {
     let is_near = |first: &&mut Entry| first.leaf.log_time_ms.abs_diff(lookup.leaf.log_time_ms) <= LOOKUP_WINDOW_MS;
     let Some(Entry { leaf, .. }) = change.first_mut().filter(is_near) else {
@@ -74,11 +76,11 @@ fn add_lookup(change: &mut Request, lookup: &Entry) -> bool {
     true
 }
 
-/// Groups the decisions that several nodes have made on one request.
+/// Groups the audit entries in which several nodes recorded their decisions on the same request.
 ///
-/// No entry names its request. Equal request bytes do not identify it either, because one node is also asked for the
-/// ciphertext and so receives different bytes. A read therefore collects consecutive releases until it has enough for a
-/// value. No request has two entries from the same node.
+/// Entries have no request id. Equal request bytes do not identify a request either, because one node is also asked for
+/// the ciphertext and so receives different bytes. Consecutive releases are therefore grouped into one read until they
+/// are enough to decrypt the value. No request has two entries from the same node.
 fn group_decisions(mut entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
     entries.sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
     let mut requests: Vec<Request> = Vec::new();
@@ -135,8 +137,8 @@ fn group_decisions(mut entries: Vec<Entry>, nodes: usize, threshold: usize) -> V
     merge_extra_releases(requests, threshold)
 }
 
-/// Merges extra releases into their read. If nodes are slow, the client asks an additional node, whose release alone is
-/// not enough for a value.
+/// Merges the audit entries of surplus releases into the read that they belong to. If nodes are slow, the client asks
+/// an additional node, whose release would otherwise look like a separate, incomplete read.
 fn merge_extra_releases(requests: Vec<Request>, threshold: usize) -> Vec<Request> {
     let mut merged: Vec<Request> = Vec::new();
     for request in requests {

@@ -19,7 +19,7 @@ use symbolon_wire::framed::read_framed;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::rosters::Rosters;
 
-/// Returns the directory for the saved log of a node.
+/// Returns the local directory for the copy of a node's audit log that is saved before the node leaves the cluster.
 pub(super) fn log_directory(client: &Client, node: u16, settings: &Settings) -> PathBuf {
     let name = format!("{}-node-{node}", client.roster().cluster);
     settings.user_file.with_file_name("audit-logs").join(name)

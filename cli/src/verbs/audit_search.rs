@@ -74,7 +74,7 @@ impl TimeRange {
         }
     }
 
-    /// Returns whether any of these options was given.
+    /// Returns whether the user gave any of the options in this group, such as `--since` or `--until`.
     pub(super) fn is_given(&self) -> bool {
         self.since.is_some() || self.until.is_some() || !self.archives.is_empty()
     }
@@ -149,7 +149,8 @@ const NO_MATCH_MESSAGE: &str =
 #[derive(Default)]
 struct NewestMatches {
     decisions: VecDeque<Entry>,
-    /// Path lookups, which are kept separately because most belong to a change that has its own entry.
+    /// The audit entries of the path lookups with which clients prepare writes. They are kept separately, because most
+    /// belong to a write that has its own entry.
     lookups: VecDeque<Entry>,
 }
 
@@ -305,7 +306,8 @@ fn describe_decisions(request: &Request) -> String {
     descriptions.collect::<Vec<_>>().join("; ")
 }
 
-/// Returns one record for each group of similar requests, the most recent last.
+/// Returns one output record for each group of requests with the same client key, action, resource, purpose and
+/// decision. The most recent group comes last.
 fn records_by_purpose(requests: &[Request], output: &Output) -> Result<Vec<Record>, Error> {
     let now_ms = now_ms()?;
     let mut groups: HashMap<_, (usize, &AuditLeaf, &AuditLeaf)> = HashMap::new();

@@ -66,7 +66,7 @@ pub(crate) struct SignedChange {
     pub(crate) next_step: String,
 }
 
-/// Runs a subcommand of `command`.
+/// Runs a subcommand of `symbolon command`, with which operators review, sign and submit a saved change to the cluster.
 pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Command::Show { file } => {
@@ -173,8 +173,9 @@ async fn check_not_expired(command: &ParsedCommand, settings: &Settings) -> Resu
     Err(Error::new(Code::Expired, message).next(next))
 }
 
-/// Rejects a command that declares nodes lost, or continues without them, if these nodes have come back since it was
-/// created. If the cluster is unreachable from here, the check is left to the nodes.
+/// Rejects an operator command that assumes that some nodes are down, if they have come back since it was created. Such
+/// a command declares nodes lost, or lets the cluster continue without them. If the cluster is unreachable from here,
+/// the check is left to the nodes.
 async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Result<(), Error> {
     let nodes: Vec<u16> = match payload {
         Payload::LoseNode(lose) => u16::try_from(lose.node).into_iter().collect(),
@@ -215,7 +216,8 @@ async fn print_operator_changes(command: &ParsedCommand, settings: &Settings) {
     }
 }
 
-/// Shows a command. In human-readable output, the full text of its policies follows.
+/// Prints the contents of an operator command, which is a change to the cluster that operators sign. In human-readable
+/// output, the full text of its policies follows.
 fn show(command: &ParsedCommand, settings: &Settings) -> Result<(), Error> {
     let for_people = settings.output.is_human_readable();
     settings.output.one(&command_record(command, for_people))?;
@@ -284,7 +286,8 @@ pub(crate) async fn submit_or_save(
     Ok(DONE)
 }
 
-/// Submits a command to the log. A command that lets waiting nodes continue is sent to these nodes first.
+/// Submits a signed operator command to the replicated log. Restarted nodes may be waiting for lost ones; a command
+/// that lets them continue is sent directly to them first.
 pub(super) async fn send(client: &Client, message: v1::Command) -> Result<Submitted, Error> {
     let needs_wake = match parse(&message.encode_to_vec().into())?.payload {
         Payload::GoOn(_) => true,
@@ -473,7 +476,7 @@ fn describe_metadata_change(change: &v1::SetMetadata) -> String {
     )
 }
 
-/// Returns the kind of a command and a description of its target.
+/// Returns the type of change that an operator command makes, and a description of what it changes.
 fn describe_command(command: &ParsedCommand) -> (&'static str, String) {
     match &command.payload {
         Payload::Put(put) => ("put", format!("version {} of {}", put.version, put.path)),
@@ -575,7 +578,7 @@ fn describe_command(command: &ParsedCommand) -> (&'static str, String) {
     }
 }
 
-/// Describes each field that a change of an agent sets.
+/// Describes each field of an agent's registration that this change sets.
 fn describe_changes(change: &v1::ChangePrincipal) -> Vec<String> {
     let text = |field, text: &String| (!text.is_empty()).then(|| format!("{field} {text:?}"));
     let keys = (!change.keys.is_empty()).then(|| format!("keys {}", fingerprints(&change.keys).join(", ")));

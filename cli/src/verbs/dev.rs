@@ -22,7 +22,7 @@ use crate::verbs::status;
 /// first try.
 const INITIAL_POLICIES: &str = include_str!("dev.cedar");
 
-/// The name of the context that `dev` writes.
+/// The name of the context, a named set of connection settings in the CLI's configuration, that `symbolon dev` writes.
 const CONTEXT: &str = "dev";
 
 #[derive(Debug, Args)]
@@ -47,7 +47,7 @@ pub(crate) struct Dev {
     software_token: bool,
 }
 
-/// Runs `dev`.
+/// Runs `symbolon dev`, which starts a local development cluster.
 pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     if !matches!(dev.nodes, 3 | 5 | 7) {
         return Err(usage(format!("a cluster must have 3, 5 or 7 nodes, not {}", dev.nodes)));

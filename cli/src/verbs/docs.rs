@@ -36,7 +36,7 @@ pub(crate) struct Man {
     folder: PathBuf,
 }
 
-/// Runs `explain`.
+/// Runs `symbolon explain`, which explains error codes.
 pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
     let Some(text) = &explain.code else {
         match output.is_human_readable() {
@@ -78,7 +78,7 @@ fn parse_code(text: &str) -> Option<Code> {
     Code::from_number(digits.parse().ok()?)
 }
 
-/// Runs `completions`.
+/// Runs `symbolon completions`, which prints a shell completion script.
 pub(crate) fn completions(completions: &Completions, mut command: clap::Command) -> Result<u8, Error> {
     let mut script = Vec::new();
     clap_complete::generate(completions.shell, &mut command, "symbolon", &mut script);
@@ -86,7 +86,7 @@ pub(crate) fn completions(completions: &Completions, mut command: clap::Command)
     Ok(DONE)
 }
 
-/// Runs `man`.
+/// Runs `symbolon man`, which generates the manual pages.
 pub(crate) fn man(man: &Man, command: clap::Command) -> Result<u8, Error> {
     let write_error = |error: std::io::Error| file(&man.folder, &error);
     std::fs::create_dir_all(&man.folder).map_err(write_error)?;

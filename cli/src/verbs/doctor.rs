@@ -90,7 +90,7 @@ impl CheckResults {
     }
 }
 
-/// Runs `doctor`.
+/// Runs `symbolon doctor`, which checks the local setup and the cluster for problems.
 pub(crate) async fn doctor(settings: &Settings) -> Result<u8, Error> {
     let mut results = CheckResults::default();
     check_configuration(settings, &mut results);

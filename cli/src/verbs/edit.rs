@@ -34,7 +34,7 @@ pub(crate) struct Edit {
     path: String,
 }
 
-/// Runs `edit`.
+/// Runs `symbolon edit`, which lets the user change a secret's value in an editor.
 pub(crate) async fn edit(edit: &Edit, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&edit.path)?;
     if !std::io::stdin().is_terminal() {

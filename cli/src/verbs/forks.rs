@@ -8,8 +8,8 @@ use symbolon_wire::v1;
 
 use crate::platforms::{ForkIdentity, PLATFORMS, Platform};
 
-/// Rejects a policy for an issuer's jobs that would admit builds of forks, or warns if no claim distinguishes such
-/// builds.
+/// Checks that a policy with these `claims` excludes CI builds of forked repositories. Fails if it lacks the claim that
+/// would exclude them. Only warns if the OIDC issuer has no such claim.
 pub(crate) fn check_excludes_forks(issuer: &v1::SetIssuer, claims: &[String]) -> Result<(), Error> {
     let Some(platform) = Platform::for_issuer(issuer) else {
         return Ok(());
@@ -56,8 +56,9 @@ pub(crate) fn policies_admitting_forks(sources: &[v1::PolicySource]) -> Vec<&str
     admitting_sources.map(|source| source.name.as_str()).collect()
 }
 
-/// Returns, as a comma-separated list, the events that outside contributors can trigger but that the issuer's stored
-/// settings do not list, because an earlier build wrote the settings. Returns `None` if none is missing.
+/// Returns the CI events that outside contributors can trigger, but that the OIDC issuer's stored settings do not list,
+/// separated by commas. Events are missing if an earlier version of Symbolon wrote the settings. Returns `None` if none
+/// is missing.
 pub(crate) fn missing_outsider_events(issuer: &v1::SetIssuer) -> Option<String> {
     let mut missing = Platform::for_issuer(issuer)?.issuer_settings().outside;
     missing.retain(|event| !issuer.outside.contains(event));

@@ -14,7 +14,7 @@ use super::policy::{compile, differences};
 
 /// A pending change to the active policies, in which some files are added or replaced.
 pub(super) struct PolicyChange {
-    /// The team's policy directory.
+    /// The local directory in which the team keeps its policy files.
     directory: PathBuf,
     /// The policies that are active now.
     current: v1::PoliciesReply,
@@ -25,8 +25,8 @@ pub(super) struct PolicyChange {
 }
 
 impl PolicyChange {
-    /// Prepares a change. `files` are file names within `folder`, with their contents. Fails if nodes would reject the
-    /// resulting set.
+    /// Prepares a change that adds or replaces policy files in the directory `folder`. `files` holds the name and
+    /// contents of each. Fails if nodes would reject the resulting policy set.
     pub(super) fn new(folder: &Path, current: v1::PoliciesReply, files: Vec<(String, String)>) -> Result<Self, Error> {
         let is_unchanged = |source: &&v1::PolicySource| {
             files
@@ -69,7 +69,7 @@ impl PolicyChange {
             .join(", ")
     }
 
-    /// Returns the next step to suggest after the change.
+    /// Returns the advice to commit the new policy files, so that the next `policy apply` keeps them.
     pub(super) fn next_step(&self) -> String {
         format!(
             "commit {}, so that the next symbolon policy apply keeps it",
@@ -91,8 +91,8 @@ impl PolicyChange {
         Ok(())
     }
 
-    /// Writes the files, and then submits the change. The files come first, because an active policy that is in
-    /// nobody's directory would be lost with the next change.
+    /// Writes the policy files to the local directory, and then submits the new policy set. The files come first,
+    /// because the next `policy apply` would drop an active policy that is in nobody's directory.
     pub(super) async fn write_and_submit<T>(
         self,
         submit: impl AsyncFnOnce(Payload) -> Result<T, Error>,
@@ -130,7 +130,8 @@ impl PolicyChange {
     }
 }
 
-/// Returns the name that `policy apply FOLDER` would give the file.
+/// Returns the name under which `policy apply FOLDER` would store the policy file `name` in the cluster: the last
+/// component of `folder`, a slash, and `name`.
 fn source_name(folder: &Path, name: &str) -> Result<String, Error> {
     let absolute = std::path::absolute(folder).map_err(|error| file(folder, &error))?;
     let directory_name = absolute.file_name().and_then(std::ffi::OsStr::to_str);

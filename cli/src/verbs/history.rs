@@ -79,8 +79,8 @@ fn max_value_bytes(ciphertext_bytes: u32) -> u64 {
     u64::from(ciphertext_bytes).saturating_sub((TAG_BYTES + LENGTH_BYTES) as u64)
 }
 
-/// Returns the state of a version. Expiry is judged by this machine's clock, because users compare expiry times with
-/// it.
+/// Returns the state of a secret's version: `destroyed`, `hidden`, `expired` or `live`. Expiry is judged by this
+/// machine's clock, because users compare expiry times with that clock.
 fn version_state(version: &v1::VersionInfo, now_ms: u64) -> &'static str {
     match version {
         version if version.destroyed => "destroyed",

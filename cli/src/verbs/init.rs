@@ -83,7 +83,8 @@ enum Step {
     },
 }
 
-/// A node's entry file, which `symbolon-node prepare` writes.
+/// The contents of the file that `symbolon-node prepare` writes to describe a node for the roster: its index, region,
+/// address and public keys.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NodeEntry {

@@ -244,7 +244,8 @@ async fn key_fetch_errors(client: &Client, name: &str) -> Vec<String> {
     faults.map(|fault| fault.why).collect()
 }
 
-/// Returns the audience of each token that a job needs, if jobs of this issuer cannot choose the audience themselves.
+/// Returns the `aud` values of the OIDC tokens that a job needs, one for each node. The list is empty if jobs of this
+/// issuer can choose the audience themselves.
 fn audiences(client: &Client, set: &v1::SetIssuer) -> Vec<String> {
     let roster = client.roster();
     let nodes = roster.nodes.iter().filter(|_| set.for_nodes);
@@ -259,7 +260,7 @@ fn read_keys(json: &[u8]) -> Result<Vec<v1::IssuerKey>, Error> {
         .map_err(|error| local(error.to_string()).next("use the document at the issuer's jwks_uri"))
 }
 
-/// Returns the issuer with this name.
+/// Fetches the settings of the OIDC issuer that is registered in the cluster under `name`.
 pub(super) async fn find(client: &Client, name: &str) -> Result<v1::Issuer, Error> {
     let issuers = while_waiting("fetching issuers", client.issuers())
         .await?

@@ -120,11 +120,13 @@ pub(crate) struct Join {
 pub(super) struct Joined {
     /// The path of the machine's identity file.
     pub(super) file: PathBuf,
-    /// Whether the machine's new context is the current context.
+    /// Whether the machine's new context (a named cluster address and identity in the user's configuration) is the
+    /// selected one.
     is_current_context: bool,
 }
 
-/// Returns the name of the context for an invited machine.
+/// Returns the name under which an invited machine's cluster address and identity are saved in the user's
+/// configuration. It is the last segment of the invited principal's name.
 fn context_name(invitation: &Invitation) -> &str {
     invitation.name().rsplit('/').next().unwrap_or_default()
 }
@@ -135,7 +137,8 @@ pub(super) fn default_identity_file(invitation: &Invitation, settings: &Settings
         .with_file_name(format!("{}.identity", context_name(invitation)))
 }
 
-/// Redeems the invitation, and saves the new identity in a file and in a context.
+/// Redeems the invitation, and saves the machine's new identity in a file. Also adds a context (a named cluster address
+/// and identity) to the user's configuration.
 pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings: &Settings) -> Result<Joined, Error> {
     let out = out.map_or_else(|| default_identity_file(invitation, settings), Path::to_owned);
     let out = std::path::absolute(&out).map_err(|error| symbolon_cli_common::failure::file(&out, &error))?;
@@ -168,8 +171,8 @@ pub(super) async fn accept(invitation: &Invitation, out: Option<&Path>, settings
     save_context(invitation, out, settings)
 }
 
-/// Returns whether the cluster knows the key in this file. An earlier attempt may have been interrupted before the key
-/// arrived.
+/// Returns whether the cluster has registered the key in the identity file `file`. An earlier attempt to join may have
+/// been interrupted after it saved the file, but before the key reached the cluster.
 async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -> Result<bool, Error> {
     let identity = std::sync::Arc::new(Identity::load(file)?);
     let options = Options {
@@ -187,7 +190,8 @@ async fn has_joined(invitation: &Invitation, file: &Path, settings: &Settings) -
     }
 }
 
-/// Writes a context for the machine's identity file `out` to the user's configuration.
+/// Adds a context to the user's configuration: a named entry with the cluster's address and the machine's identity file
+/// `out`.
 fn save_context(invitation: &Invitation, out: PathBuf, settings: &Settings) -> Result<Joined, Error> {
     let address = invitation.endpoint().to_string();
     let context_update = write_context(&settings.user_file, context_name(invitation), &address, &out)?;

@@ -108,7 +108,8 @@ fn tls_verification() -> Result<Verification, Error> {
     })
 }
 
-/// Returns the existing accounts whose permissions the lease roles of this database copy (`--like`).
+/// Returns the existing database accounts that serve as templates for this database's leases. A lease role that was
+/// added with `--like ACCOUNT` gives its leases the permissions of that account.
 pub(super) async fn template_accounts(cluster: &ClusterRecords, database: &str) -> Result<Vec<String>, Error> {
     let roles = roles(cluster, &database_leases_path(database)).await?;
     Ok(roles.into_iter().map(|(_, role)| role.like).collect())
@@ -216,7 +217,8 @@ async fn add(cluster: &ClusterRecords, args: &Add) -> Result<(), Error> {
     Ok(())
 }
 
-/// Tests a role with a trial account on the database, and returns warnings.
+/// Tests a lease role (the permissions and TTL that its leases get) by creating a trial account on the database.
+/// Returns warnings.
 async fn test_role(client: &Client, name: &RoleName, role: &Role, record: &Database) -> Result<Vec<String>, Error> {
     let mut session = LeaseSession::log_in(&name.database, record, &record.address)
         .await
@@ -249,7 +251,8 @@ fn no_gateway_error(database: &str) -> Error {
     .next("symbolon database add NAME URL --gateway gw-1")
 }
 
-/// Returns the roles below a folder.
+/// Returns the lease roles that are stored below `folder`. A role defines the permissions, TTL and connection settings
+/// of its leases.
 async fn roles(cluster: &ClusterRecords, folder: &str) -> Result<Vec<(RoleName, Role)>, Error> {
     let mut roles = Vec::new();
     for path in while_waiting("listing", cluster.client.secrets_below(folder)).await? {

@@ -108,8 +108,8 @@ pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> 
     Ok(DONE)
 }
 
-/// Returns a record for each version of the secrets at `paths` that was written since `since_ms`. The versions come
-/// from the replicated state, so none is missing for a secret that the caller may list.
+/// Returns an output row for each version of the secrets at `paths` that was written since `since_ms`. The versions
+/// come from the replicated state, so none is missing for a secret that the caller may list.
 async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Result<Vec<Record>, Error> {
     let lookups = iter(paths).map(|path| async move {
         match client.metadata(path.as_str()).await {
@@ -141,7 +141,8 @@ async fn written_since(client: &Client, paths: Vec<Path>, since_ms: u64) -> Resu
     Ok(lookups.iter().flatten().flat_map(records_for_secret).collect())
 }
 
-/// Lists the versions for which a node has lost its fragment, or holds an unproven one.
+/// Lists the secret versions for which a node has lost its fragment. With `unproven`, lists those for which a node has
+/// a repaired fragment that cannot be checked against the dealing's hashes.
 async fn list_damaged_fragments(settings: &Settings, unproven: bool) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let request = async {

@@ -54,8 +54,8 @@ use crate::args::{Arguments, Verb};
 use crate::unknown_key::explain_unknown_key;
 use symbolon_cli_common::error_advice::advice;
 
-/// Runs the verbs that need neither settings nor a cluster, so that a broken configuration file cannot stop them.
-/// Returns `None` for other verbs.
+/// Runs `verb` if it is a subcommand that needs neither settings nor a cluster, so that a broken configuration file
+/// cannot stop it. Returns its exit code, or `None` for any other subcommand.
 pub(crate) fn run_offline(verb: &Verb, global: &Global, variables: &Variables) -> Result<Option<u8>, Error> {
     match verb {
         Verb::Explain(explain) => docs::explain(explain, &global.output(variables)?).map(Some),
@@ -65,7 +65,8 @@ pub(crate) fn run_offline(verb: &Verb, global: &Global, variables: &Variables) -
     }
 }
 
-/// Runs a verb that needs the settings, and adds advice on the next step to its error if it fails.
+/// Runs a subcommand that needs the settings, and returns its exit code. If it fails, adds advice on the next step to
+/// the error.
 pub(crate) async fn run(verb: Verb, settings: Settings) -> Result<u8, Error> {
     // A machine that is joining has no identity yet.
     let may_be_joining = matches!(verb, Verb::Join(_) | Verb::Gateway(_));
@@ -82,7 +83,7 @@ pub(crate) async fn run(verb: Verb, settings: Settings) -> Result<u8, Error> {
         .map_err(with_default_advice)
 }
 
-/// Adds the default next step of its code to an error that has none.
+/// Gives an error the default advice for its error code, unless it already says what to do next.
 fn with_default_advice(error: Error) -> Error {
     match error.code {
         // The messages of these errors say everything already.
@@ -92,7 +93,7 @@ fn with_default_advice(error: Error) -> Error {
     }
 }
 
-/// Dispatches a verb that needs the settings to its module.
+/// Calls the function that implements the subcommand `verb`, for subcommands that need the settings.
 async fn dispatch(verb: Verb, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Verb::Dev(dev) => dev::dev(&dev, settings).await,

@@ -23,7 +23,7 @@ use super::status::Answer;
 use super::{audit_saved_logs, init, unseal_keys};
 use crate::genesis::Draft;
 
-/// The interval at which the nodes are polled for their progress.
+/// The interval at which the nodes are polled while the command waits for a change of nodes to complete.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
@@ -216,7 +216,7 @@ async fn move_nodes(args: &SigningOptions, settings: &Settings) -> Result<u8, Er
     }
 }
 
-/// Splits the arguments into the numbers of the lost nodes and the entries of the new nodes.
+/// Splits the arguments of `node replace` into the numbers of the lost nodes and the roster entries of the new nodes.
 fn parse_replace_arguments(arguments: &[String]) -> Result<(BTreeSet<u16>, Vec<v1::RosterNode>), Error> {
     let mut leaving = BTreeSet::new();
     let mut entries = Vec::new();
@@ -232,7 +232,7 @@ fn parse_replace_arguments(arguments: &[String]) -> Result<(BTreeSet<u16>, Vec<v
     }
 }
 
-/// Prints the instructions for setting up the new machines.
+/// Prints the instructions for setting up the machines that will replace the nodes in `leaving`.
 fn print_setup_instructions(client: &Client, answers: &[Answer], leaving: &BTreeSet<u16>) -> Result<u8, Error> {
     let first = client.free_index();
     let roster = client.roster();
@@ -420,7 +420,8 @@ async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8
     submit(&client, &change, settings).await
 }
 
-/// Saves the audit logs of the leaving nodes, submits the change, and waits until it is complete.
+/// Saves the audit logs of the nodes that leave the cluster, submits the new roster, and waits until the change of
+/// nodes is complete.
 async fn submit(client: &Client, change: &RosterChange, settings: &Settings) -> Result<u8, Error> {
     let leaving = node_checks::leaving_nodes(client, &change.draft.body().nodes);
     if !leaving.is_empty() {

@@ -43,7 +43,8 @@ pub(super) fn leaving_nodes(client: &Client, next: &[v1::RosterNode]) -> BTreeSe
         .collect()
 }
 
-/// Refuses to remove a working node while the staying nodes may depend on it.
+/// Fails if a working node would leave the cluster while it may still be needed. That is the case if a staying node
+/// does not answer, or if fewer than `threshold` staying nodes have all their fragments.
 fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: usize) -> Result<(), Error> {
     let (leaving, staying): (Vec<&Answer>, Vec<&Answer>) = answers.iter().partition(|(node, _)| leaving.contains(node));
     let Some((working_node, _)) = leaving.iter().find(|(_, answer)| answer.is_ok()) else {
@@ -82,7 +83,7 @@ fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: u
     }
 }
 
-/// Fails unless a node that moves answers at its new address, where programs will look for it.
+/// Fails unless `node` answers at its new `address`, where clients will look for it after the move.
 async fn check_new_address(client: &Client, node: u16, address: &str) -> Result<(), Error> {
     let result = while_waiting("checking the new addresses", client.reaches(node, address)).await;
     result.map_err(|error| {

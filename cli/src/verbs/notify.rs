@@ -29,9 +29,11 @@ use super::notify_files;
 use crate::upgrade;
 use symbolon_cli_common::systemd::{Sandbox, Systemd, absolute, connection_arguments};
 
-/// The polling interval. Nodes announce new entries, so polling is only needed for nodes of earlier builds.
+/// The interval at which `notify` polls the audit logs. Nodes announce new audit entries, so polling is only needed for
+/// nodes that run an older version.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum time that a slow node may delay a message. A buffered audit log has also written its entries by then.
+/// The maximum time that `notify` waits for a slow node's audit entries before it continues without them. This is also
+/// long enough for a node that buffers its audit log to write the entries.
 const SLOW_NODE_TIMEOUT: Duration = Duration::from_millis(150);
 /// The upper limit for the pause after a failure, which doubles each time.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -96,13 +98,13 @@ struct Receiver {
 /// The state that `notify` persists between runs.
 #[derive(Default, Serialize, Deserialize)]
 struct NotifyState {
-    /// The log time of the first start. Earlier entries are not reported.
+    /// The log time at which `notify` first started. Earlier audit entries are not reported.
     since_ms: u64,
     /// The position up to which the audit logs have been read.
     cursor: Cursor,
     /// The events that have already been reported.
     told: ReportedEvents,
-    /// The events that the receiver has not accepted yet.
+    /// The events that the webhook or the `--run` program has not accepted yet.
     unsent: VecDeque<Event>,
 }
 
@@ -200,7 +202,8 @@ pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, E
     }
 }
 
-/// Sends all new events from the logs. It reads further only once the receiver has accepted the events so far.
+/// Sends all new events from the nodes' audit logs to `receiver`, a webhook or a program. It reads more audit entries
+/// only once the receiver has accepted the events so far.
 async fn catch_up(
     client: &Client,
     receiver: &Receiver,

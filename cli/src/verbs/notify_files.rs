@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use symbolon_cli_common::failure::{Error, file};
 use symbolon_cli_common::settings::{Readers, replace_file};
 
-/// Returns the path of a sandboxed service's copy of the progress file.
+/// Returns the path at which the sandboxed `notify` service keeps its copy of the progress file. That file holds the
+/// position in the audit logs and the unsent events.
 fn sandboxed_path(state_folder: &Path, progress: &Path) -> PathBuf {
     let name = progress.file_name().unwrap_or_default();
     state_folder.join("symbolon").join(name)
@@ -17,8 +18,8 @@ fn copy(from: &Path, to: &Path) -> Result<(), Error> {
     replace_file(to, &bytes, Readers::Owner)
 }
 
-/// Copies the sandboxed service's progress file to `progress` if it is newer. Does not follow a symbolic link that the
-/// service has put in its place.
+/// Copies the sandboxed `notify` service's progress file (its position in the audit logs, and its unsent events) to
+/// `progress`, if the service's file is newer. Does not follow a symbolic link that the service has put in its place.
 pub(super) fn move_out_of_sandbox(state_folder: &Path, progress: &Path) -> Result<(), Error> {
     let modified = |path: &Path| {
         let metadata = path.symlink_metadata().ok().filter(|metadata| metadata.is_file());
@@ -31,8 +32,9 @@ pub(super) fn move_out_of_sandbox(state_folder: &Path, progress: &Path) -> Resul
     copy(&sandboxed, progress)
 }
 
-/// Copies the progress file into the service's state directory if that does not exist yet, and makes `metrics` a
-/// symbolic link into it. Returns the paths of both files in that directory.
+/// Prepares the state directory of the sandboxed `notify` service. If the directory does not exist yet, copies the file
+/// `progress` (the position in the audit logs, and the unsent events) into it. Makes `metrics` a symbolic link into the
+/// directory. Returns the paths of both files there.
 pub(super) fn move_into_sandbox(
     state_folder: &Path,
     progress: &Path,

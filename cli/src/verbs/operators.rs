@@ -24,8 +24,8 @@ use super::identity::{New, PublicIdentity, new_operator};
 use super::status::{Answer, lost_nodes};
 use super::unseal_keys;
 
-/// The first feature level at which nodes check the lost node's last clock reading (see [`last_reading`]) in an
-/// `operator lost` command.
+/// The first feature level at which an `operator lost` command may include the last clock reading that the lost node
+/// reported. Nodes then accept the command only if that node has reported no newer reading.
 const LAST_READING_LEVEL: u32 = 7;
 
 #[derive(Debug, Subcommand)]
@@ -271,8 +271,9 @@ async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings
     }
 }
 
-/// Returns the node's last clock reading, so that the command is valid only while there is no newer one. Earlier builds
-/// reject commands that include a reading.
+/// Returns the last clock reading that `node` reported to the cluster. An `operator lost` command includes it, so that
+/// the command is valid only while the node has reported no newer one. Returns `None` at older feature levels, because
+/// older versions reject such a command.
 fn last_reading(answers: &[Answer], node: u16) -> Option<v1::ClockReading> {
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let statuses = statuses.filter(|status| status.feature_level >= LAST_READING_LEVEL);
@@ -283,7 +284,7 @@ fn last_reading(answers: &[Answer], node: u16) -> Option<v1::ClockReading> {
         .copied()
 }
 
-/// Runs `operator override`, which lets waiting nodes start without the unreachable ones.
+/// Runs `operator override`. It lets restarted nodes that are waiting for unreachable nodes start without them.
 async fn override_unreachable(client: &Client, args: &OverrideArgs, settings: &Settings) -> Result<u8, Error> {
     let answers = while_waiting("querying every node", client.status()).await;
     check_unreachable(&args.nodes, &answers)?;
@@ -321,8 +322,8 @@ pub(super) async fn any_node_waiting(client: &Client) -> bool {
     answers.iter().any(is_waiting)
 }
 
-/// Sends an `operator override` or `operator lost` command to the waiting nodes, and waits until enough nodes are
-/// serving to append it to the log.
+/// Sends an `operator override` or `operator lost` command to the restarted nodes that are waiting for other nodes.
+/// Then waits until enough nodes are serving to append the command to the replicated log.
 pub(super) async fn resume_waiting_nodes(client: &Client, command: &v1::Command) -> Result<(), Error> {
     let answers = client.go_on(command).await;
     if answers.iter().all(|(_, answer)| answer.is_err()) {

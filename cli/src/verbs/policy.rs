@@ -283,8 +283,8 @@ fn lockout_warning(set: &PolicySet) -> Result<Option<String>, Error> {
     Ok(None)
 }
 
-/// Fails if a policy uses a name that no request can have, because a `forbid` on it would protect nothing. The error
-/// suggests the nearest valid name.
+/// Fails if a policy refers to something by a name that can never occur in a request. A `forbid` rule with such a name
+/// would protect nothing. The error suggests the nearest valid name.
 fn check_names_can_match(set: &PolicySet) -> Result<(), Error> {
     let name_errors = set.names().filter_map(|name| {
         let reason = match name.kind {

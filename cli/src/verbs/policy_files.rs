@@ -23,15 +23,16 @@ pub(super) struct CollectedSources {
     pub(super) skipped: Vec<PathBuf>,
 }
 
-/// A policy file, with the minimum number of trailing path components that form its name.
+/// A policy file on disk. Its name in the cluster's policy set is formed from the last components of its path.
 struct PolicyFile {
     path: PathBuf,
-    /// The number of trailing path components that form the file's name.
+    /// The minimum number of trailing path components that form the file's name in the policy set.
     name_components: usize,
 }
 
-/// Reads the policy files. A source's name is its path as given, or its path starting at the given directory. If two
-/// names are equal, both get more components of their paths.
+/// Reads the policy files at `paths`, which may be files or directories, and names each one for the policy set. A file
+/// is named by its path as given, or by its path starting at the given directory. If two names are equal, both get more
+/// components of their paths.
 pub(super) fn collect(paths: &[PathBuf]) -> Result<CollectedSources, Error> {
     let mut policy_files = Vec::new();
     let mut skipped = Vec::new();
@@ -64,8 +65,8 @@ pub(super) fn collect(paths: &[PathBuf]) -> Result<CollectedSources, Error> {
     Ok(CollectedSources { sources, skipped })
 }
 
-/// Returns how many trailing path components name a file: all that were given, or only the last if the path is absolute
-/// or contains `..`.
+/// Returns how many trailing components of `path` form a policy file's name in the policy set. All of them do, unless
+/// the path is absolute or contains `..`; then only the last does.
 fn count_name_components(path: &Path) -> usize {
     let parts = path.components().filter(|part| *part != Component::CurDir);
     let is_plain_relative = parts.clone().all(|part| matches!(part, Component::Normal(_)));
@@ -159,7 +160,7 @@ fn assign_unique_names(mut policy_files: Vec<PolicyFile>) -> Result<BTreeMap<Str
         .collect()
 }
 
-/// Returns the source name of a policy file.
+/// Returns the name of a policy file in the cluster's policy set, which consists of the last components of its path.
 fn source_name(policy_file: &PolicyFile) -> Result<String, Error> {
     let parts: Vec<&OsStr> = policy_file
         .path

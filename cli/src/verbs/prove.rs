@@ -29,7 +29,8 @@ pub(crate) struct Prove {
     to: Option<PathBuf>,
 }
 
-/// An audit entry or a receipt file that the user wants proven.
+/// The subject of `audit prove`: one entry of an audit log, or a file of receipts (the nodes' signed replies to a
+/// read).
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Target {
     Entry { node: u16, entry: u64 },
@@ -174,7 +175,8 @@ fn parse_json<T: serde::de::DeserializeOwned>(path: &Path, text: &str, next: &st
     })
 }
 
-/// Saves the nodes' signed receipts for a read.
+/// Writes the receipts of a read to the file `to`. A receipt is a node's signed reply, which names the audit entry that
+/// the node wrote for the read.
 pub(crate) fn save_receipt(
     to: &Path,
     genesis: &symbolon_crypto::Hash,
@@ -205,7 +207,8 @@ pub(crate) fn save_receipt(
     Ok(())
 }
 
-/// Reads a receipt file, and returns its receipts. Fails if it belongs to another cluster.
+/// Reads a file of receipts (the nodes' signed replies to a read), and returns them as the audit entries to prove.
+/// Fails if the file belongs to another cluster.
 fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error> {
     let next = "symbolon get PATH --receipt FILE, or NODE:ENTRY as shown in errors and by symbolon audit tail";
     let receipt_file: ReceiptFile = parse_json(path, &read_limited(path)?, next)?;

@@ -37,7 +37,8 @@ impl SaveOptions {
         self.save.is_some()
     }
 
-    /// Returns how long the saved command is valid, which is never longer than nodes accept.
+    /// Returns how long a command that is saved for other operators to sign stays valid. This is never longer than
+    /// nodes accept.
     pub(super) fn validity(&self, signatures_needed: u32) -> Result<Duration, Error> {
         let (limit_ms, limit_text) = match signatures_needed {
             0 | 1 => (EXPIRY_AHEAD_MS_MAX, "10m"),
@@ -54,7 +55,8 @@ impl SaveOptions {
         Ok(self.sign_within.unwrap_or(DEFAULT_SIGNING_PERIOD).min(limit))
     }
 
-    /// Returns the options for a second command, which is saved as `FILE.extension`.
+    /// Returns a copy of these options with `.extension` appended to the file name, so that a second command can be
+    /// saved next to the first.
     pub(super) fn with_added_extension(&self, extension: &str) -> Self {
         Self {
             save: self.save.as_ref().map(|path| path.with_added_extension(extension)),
@@ -62,8 +64,9 @@ impl SaveOptions {
         }
     }
 
-    /// Fails if the change could be neither submitted nor saved. An existing file is replaced only with `--force`,
-    /// because it may hold signatures.
+    /// Checks that a change can be submitted, or saved to a file for other operators to sign. A change that needs
+    /// several signatures must be saved. An existing file is replaced only with `--force`, because it may hold
+    /// signatures.
     pub(super) fn check(&self, signatures_needed: u32) -> Result<(), Error> {
         match &self.save {
             Some(path) if path.exists() && !self.force => Err(local(format!("{} exists already", path.display()))

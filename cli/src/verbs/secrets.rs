@@ -89,9 +89,10 @@ pub(crate) struct Put {
 /// The condition that a write waits for.
 #[derive(Debug, Clone, Copy)]
 enum Wait {
-    /// A durability level; see docs/specs/submit.md.
+    /// Waits until the write reaches this durability level, such as being committed to the replicated log.
+    /// docs/specs/submit.md defines the levels.
     Level(Level),
-    /// An approval, for at most this long.
+    /// Waits at most this long for an approver to allow the write.
     Approval(std::time::Duration),
 }
 
@@ -425,8 +426,8 @@ async fn get_as_env(get: &Get, settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Returns the strings inside a JSON object, except for everyday words. They need their own masks in logs, because
-/// programs read them individually.
+/// Returns the strings inside a secret that is a JSON object, except for everyday words. Each must be masked separately
+/// in logs, because programs read the strings individually.
 fn json_strings(value: &str) -> Vec<Zeroizing<String>> {
     fn add(value: Value, strings: &mut Vec<Zeroizing<String>>) {
         match value {
@@ -504,7 +505,7 @@ pub(super) fn with_not_found_hint(error: Error, path: &Path) -> Error {
     ))
 }
 
-/// Writes the raw value for people and pipes, or a record if a structured format was requested.
+/// Prints a secret's raw value, or an output record if a structured format such as JSON was requested.
 fn write_value(opened: &Opened, path: &str, settings: &Settings) -> Result<(), Error> {
     let bytes = opened.value.expose();
     if settings.output.is_human_readable() {

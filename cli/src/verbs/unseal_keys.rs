@@ -11,7 +11,8 @@ use symbolon_wire::v1::{StatusReply, UnsealStatus};
 
 use super::status::Answer;
 
-/// The feature level from which builds report their unseal keys. Nothing is known about the keys of an earlier build.
+/// The first feature level whose builds report their unseal keys (the keys with which operators unseal a node) in their
+/// status. Nothing is known about the keys of an earlier build.
 const UNSEAL_REPORT_LEVEL: u32 = 9;
 
 /// Prints warnings about the unseal keys, after a command that changed operators or keys.
@@ -22,7 +23,8 @@ pub(crate) async fn print_warnings(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns warnings about the unseal keys. There are none if the nodes are unsealed by their HSM tokens alone.
+/// Returns warnings if the current operators might be unable to unseal the nodes with their unseal keys. There are none
+/// if the nodes are unsealed by their HSM tokens alone.
 pub(crate) async fn check(client: &Client, answers: &[Answer]) -> Result<Vec<String>, Error> {
     let nodes = unseal_statuses(answers);
     if nodes.is_empty() {
@@ -41,12 +43,14 @@ pub(crate) async fn check(client: &Client, answers: &[Answer]) -> Result<Vec<Str
     Ok(messages)
 }
 
-/// Returns whether a node is known to be set up without unseal keys.
+/// Returns whether a node is known to start without being unsealed by operators. Older builds do not report this, so
+/// the result is `false` for them.
 fn needs_no_operator(status: &StatusReply) -> bool {
     status.unseal.is_none() && status.build_level >= UNSEAL_REPORT_LEVEL
 }
 
-/// Returns the nodes that are configured to need operators, but that their HSM tokens alone can still unseal.
+/// Returns the numbers of the nodes that are configured to be unsealed by operators, but can still be unsealed by their
+/// HSM token alone.
 pub(super) fn nodes_unsealed_by_token(answers: &[Answer]) -> Vec<String> {
     let nodes = unseal_statuses(answers)
         .into_iter()
@@ -59,8 +63,8 @@ fn is_unsealed_by_token(keys: &UnsealStatus) -> bool {
     keys.token_alone || keys.holders.is_empty()
 }
 
-/// Returns the comma-separated names of the operators who have not confirmed their unseal share on at least one of
-/// `nodes`.
+/// Returns the comma-separated names of the operators who have not yet confirmed, for at least one of `nodes`, that
+/// their share for unsealing it works.
 fn unconfirmed_holders<'a>(nodes: impl Iterator<Item = &'a UnsealStatus>) -> String {
     let holders = nodes.flat_map(|keys| &keys.holders).filter(|holder| !holder.confirmed);
     let names: BTreeSet<&str> = holders.map(|holder| holder.name.as_str()).collect();
@@ -144,7 +148,8 @@ fn warnings(nodes: &UnsealStatuses<'_>, operators: &Operators) -> Vec<String> {
 /// The hint that explains how operators replace the unseal keys.
 const REKEY_HINT: &str = "make new unseal keys: each operator runs symbolon ceremony rekey FILE, with the same file";
 
-/// Returns a warning if the holders of the newest unseal keys are not the current operators.
+/// Returns a warning if the operators for whom the newest unseal keys were made are not the cluster's current
+/// operators.
 fn holder_mismatch(newest: &UnsealStatus, operators: &Operators) -> Option<String> {
     let has_share = |key: &[u8; 32]| newest.holders.iter().any(|holder| holder.key == key.as_slice());
     let without_share = operators

@@ -14,7 +14,8 @@ use super::status::{Answer, lost_nodes};
 /// A node's number with the status that it reported.
 type NodeStatus<'a> = (u16, &'a StatusReply);
 
-/// Returns all warnings. `now_ms` is the time on this machine's clock.
+/// Returns all warnings about the cluster's health that follow from the nodes' status replies. `now_ms` is the time on
+/// this machine's clock.
 pub(crate) fn warnings(answers: &[Answer], now_ms: u64) -> Vec<String> {
     let statuses: Vec<NodeStatus<'_>> = answers
         .iter()
@@ -80,9 +81,9 @@ fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<
     warnings
 }
 
-/// Returns advice about the nodes that a restarted node is waiting for, which `reason` names, as in "waiting for an
-/// answer of node 1 and 3". The least drastic remedy comes first. It never suggests declaring a node lost if that node
-/// has answered this client.
+/// Returns advice for when a restarted node is waiting for other nodes. `reason` names those nodes, as in "waiting for
+/// an answer of node 1 and 3". The least drastic remedy comes first. The advice never suggests declaring a node lost
+/// that has answered this client.
 fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     let awaited = parse_awaited_nodes(reason);
     let is_unreachable = |node: &&u16| {
@@ -116,7 +117,8 @@ fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     }
 }
 
-/// Extracts the numbers of the awaited nodes from a booting node's reason.
+/// Returns the numbers of the nodes that a starting node is waiting for. `reason` is the text from its status, such as
+/// "waiting for an answer of node 1 and 3".
 fn parse_awaited_nodes(reason: &str) -> Vec<u16> {
     let nodes = reason
         .strip_prefix("waiting for ")
@@ -263,7 +265,8 @@ fn node_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     warnings
 }
 
-/// Returns warnings about fragments that a node lacks or cannot prove.
+/// Returns warnings about a node's fragments: missing ones, repaired ones that cannot be checked against their dealing,
+/// and wrong data that other nodes sent for a repair.
 fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     let mut warnings = Vec::new();
     let total = status.fragments;

@@ -75,7 +75,8 @@ pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Erro
     outcome.map(|_| DONE)
 }
 
-/// Rejects a position that the log has not reached, because nothing would be reported until then.
+/// Fails if `after`, the index from `--after`, is beyond the end of the replicated log. The watch would report nothing
+/// until the log reached it.
 async fn check_position_reached(client: &Client, after: u64) -> Result<(), Error> {
     let answers = client.status().await;
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
@@ -101,7 +102,9 @@ async fn is_folder(client: &Client, path: &str) -> bool {
             .is_ok_and(|page| !page.entries.is_empty())
 }
 
-/// Prints changes until the reader closes the pipe. Returns the position before the first line that was not read.
+/// Prints changes of secrets until standard output is closed, and runs the shell command `run` after each new version.
+/// Returns the log position from which a later watch can resume: the one before the first change that could not be
+/// printed.
 async fn print_changes(watching: &mut Watching, run: Option<&str>, settings: &Settings) -> Result<u64, Error> {
     loop {
         let previous_position = watching.position();
@@ -118,8 +121,8 @@ async fn print_changes(watching: &mut Watching, run: Option<&str>, settings: &Se
     }
 }
 
-/// Runs the user's command, whose output goes to standard error because standard output belongs to the watch. A failure
-/// is only a warning, because the next run may succeed.
+/// Runs the shell command that the user gave to `watch`. Its output goes to standard error, because standard output is
+/// reserved for the list of changes. A failure is only a warning, because the next run may succeed.
 async fn run_shell_command(command: &str) -> Result<(), Error> {
     let mut shell = tokio::process::Command::new("/bin/sh");
     let status = shell

@@ -8,16 +8,17 @@ use crate::errors::{file, local};
 use crate::files::{Readers, replace_file};
 use crate::settings::dev_folder;
 
-/// The result of writing a context into the configuration file.
+/// The result of writing a context (a named cluster address and identity) into the user's configuration file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct WrittenContext {
-    /// Whether the written context is now the selected one.
+    /// Whether the written context (a named cluster address and identity) is now the one that commands use by default.
     pub is_selected: bool,
     /// The cluster that the context named before, if that was a different cluster.
     pub previous_cluster: Option<PreviousCluster>,
 }
 
-/// The cluster that a context named before it was overwritten.
+/// The cluster that a context (a named cluster address and identity in the configuration file) pointed to before it was
+/// overwritten.
 #[derive(Debug, PartialEq, Eq)]
 pub enum PreviousCluster {
     /// A development cluster of `symbolon dev`, identified by its directory.
@@ -26,8 +27,8 @@ pub enum PreviousCluster {
     Endpoint(String),
 }
 
-/// Writes a context into the user's configuration file, and preserves the rest of the file, including comments. The
-/// context is selected only if no context is selected yet.
+/// Writes a context, which is a named cluster address and identity, into the user's configuration file. The rest of the
+/// file is preserved, including comments. The context is selected only if no context is selected yet.
 pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Path) -> Result<WrittenContext, Error> {
     let text = match std::fs::read(user_file) {
         Ok(bytes) => crate::text::decode(&bytes)
@@ -70,7 +71,8 @@ pub fn write_context(user_file: &Path, name: &str, endpoint: &str, identity: &Pa
     })
 }
 
-/// Returns the cluster that the previous entry named, if it differs from the new cluster.
+/// Returns the cluster that an overwritten entry of the configuration file pointed to, if it differs from the new
+/// entry's cluster.
 fn previous_cluster(previous_entry: &toml_edit::Item, endpoint: &str, identity: &str) -> Option<PreviousCluster> {
     let text = |key: &str| previous_entry.get(key).and_then(toml_edit::Item::as_str);
     let old_endpoint = text("endpoint")?;

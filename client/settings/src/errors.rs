@@ -20,7 +20,8 @@ pub fn file(path: &std::path::Path, error: &io::Error) -> Error {
     local(format!("{}: {error}", path.display()))
 }
 
-/// Returns an error if the content of a file is empty, as after a full disk or an interrupted transfer.
+/// Fails if `bytes`, the content of the file at `path`, is empty. A full disk or an interrupted transfer can leave such
+/// a file.
 pub fn ensure_not_empty(path: &std::path::Path, bytes: &[u8]) -> Result<(), Error> {
     match bytes.is_empty() {
         true => Err(usage(format!("{} is empty", path.display())).next("ask for it to be sent again as a file")),

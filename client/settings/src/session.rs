@@ -116,8 +116,8 @@ pub async fn connect(
     Ok(Connection { client, warning })
 }
 
-/// Detects a rollback of the roster: returns the cached rosters and the cluster's rosters if the cluster lacks the
-/// newest cached one.
+/// Detects whether the cluster has gone back to an earlier roster. If the cluster lacks the newest roster that this
+/// machine has cached, returns the cached rosters and the cluster's rosters.
 pub async fn detect_roster_rollback(
     settings: &Settings,
     endpoint: &Endpoint,
@@ -146,8 +146,8 @@ pub async fn detect_roster_rollback(
         .then_some((cached_rosters, cluster_rosters)))
 }
 
-/// Replaces the error about nodes that fail to prove their identity with a clearer one, if the cause is that the
-/// cluster shows an earlier roster.
+/// Replaces `error` with a clearer one if nodes failed to prove their identity because the cluster has gone back to an
+/// earlier roster than this machine has cached.
 async fn explain_roster_rollback(error: Error, settings: &Settings, endpoint: &Endpoint) -> Error {
     let Ok(Some((cached_rosters, cluster_rosters))) = detect_roster_rollback(settings, endpoint).await else {
         return error;

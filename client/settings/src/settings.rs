@@ -38,7 +38,7 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum size of a configuration file, in bytes.
 pub const CONFIG_BYTES_MAX: u64 = 256 * 1024;
 
-/// The name of project files.
+/// The name of a project's settings file, which is searched in the working directory and its parents.
 const PROJECT_FILE: &str = ".symbolon.toml";
 
 /// The file that marks a directory as a cluster of `symbolon dev`.
@@ -47,7 +47,7 @@ const DEV_CLUSTER_FILE: &str = "cluster.toml";
 /// Settings that the caller gives directly, such as command-line flags.
 #[derive(Debug, Clone, Default)]
 pub struct Overrides {
-    /// The name of a context in the configuration files.
+    /// The name of the context to use. A context is a named cluster address and identity in a configuration file.
     pub context: Option<String>,
     /// The address of the cluster.
     pub endpoint: Option<String>,
@@ -62,7 +62,7 @@ pub struct Overrides {
 /// The settings that a connection needs.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The name of the selected context.
+    /// The name of the selected context, which is a named cluster address and identity in a configuration file.
     pub context: Option<String>,
     /// The address of the cluster.
     pub endpoint: Option<String>,
@@ -90,11 +90,12 @@ pub struct Settings {
 pub struct ProgramSettings<Format, Api> {
     /// The output format, from the `output` key.
     pub output: Option<Format>,
-    /// The path and the `[apis]` table of the system file, then those of the user file.
+    /// The `[apis]` table of each configuration file, with the file's path. The machine's file comes first, then the
+    /// user's.
     pub apis: [(PathBuf, BTreeMap<String, Api>); 2],
 }
 
-/// The content of user and system files.
+/// The content of the user's or the machine's configuration file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct ConfigFile<Format, Api> {
@@ -118,7 +119,7 @@ impl<Format, Api> Default for ConfigFile<Format, Api> {
     }
 }
 
-/// The content of a project file.
+/// The content of a project's settings file, `.symbolon.toml`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct ProjectFile<Format> {
@@ -146,9 +147,9 @@ struct ContextEntry {
 }
 
 impl Settings {
-    /// Resolves the settings field by field: `overrides` come first, then the environment, then the files. A context
-    /// provides both an address and an identity. If `overrides` name the context, both take precedence over the
-    /// environment.
+    /// Resolves the settings field by field: `overrides` come first, then the environment, then the configuration
+    /// files. A context is a named entry in those files that provides both a cluster address and an identity. If
+    /// `overrides` name a context, both take precedence over the environment.
     pub fn resolve<Format: DeserializeOwned, Api: DeserializeOwned>(
         overrides: Overrides,
         variables: &Variables,
@@ -252,7 +253,8 @@ fn timeout_variable(variables: &Variables) -> Result<Option<Duration>, Error> {
     variables.text("SYMBOLON_TIMEOUT")?.map(parse).transpose()
 }
 
-/// Returns the override, or else the value of the variable. If there is an override, an invalid variable is ignored.
+/// Returns `override_value` if there is one, or else the value of the environment variable that `variable` reads. With
+/// an override, an invalid variable is ignored.
 fn override_or_variable<T>(
     override_value: Option<T>,
     variable: impl FnOnce() -> Result<Option<T>, Error>,
@@ -263,18 +265,21 @@ fn override_or_variable<T>(
     }
 }
 
-/// The file, next to the user's configuration, that lists the references in `.env` files that the user has confirmed.
+/// The name of the directory, next to the user's configuration, that records which references to secrets the user has
+/// confirmed for each `.env` file.
 pub const AGREED_REFERENCES: &str = "agreed-references";
 /// The file, next to the user's configuration, that lists the hosts to which the user has agreed to send API keys.
 pub const AGREED_HOSTS: &str = "agreed-hosts";
 /// The file, next to the user's configuration, that lists the MCP servers.
 pub const MCP_SERVERS: &str = "mcp.toml";
-/// The directory, next to the user's configuration, that holds the tools of MCP servers.
+/// The name of the directory, next to the user's configuration, that holds the saved tool definitions of each MCP
+/// server.
 pub const MCP_TOOLS: &str = "mcp";
-/// The directory, next to the user's configuration, that holds the logs of runs.
+/// The name of the directory, next to the user's configuration, that holds the request logs of `symbolon run`.
 pub const RUN_LOGS: &str = "runs";
 
-/// Returns the paths of the user's configuration and of our files next to it.
+/// Returns the paths that must be kept private: the user's configuration file, and the files that Symbolon stores next
+/// to it.
 fn private_files(user_file: &Path) -> Vec<PathBuf> {
     let directory = user_file.parent().unwrap_or_else(|| Path::new("."));
     if user_file.ends_with("symbolon/config.toml") {
@@ -321,7 +326,7 @@ pub fn dev_folder(identity: &Path) -> Option<PathBuf> {
         .then(|| directory.to_path_buf())
 }
 
-/// Returns the project file in this directory or in the nearest parent that has one.
+/// Returns the path of `.symbolon.toml` in `start_directory`, or in the nearest parent that has one.
 fn find_project(start_directory: &Path) -> Option<PathBuf> {
     start_directory
         .ancestors()
@@ -374,7 +379,8 @@ fn add_project_file_hint(error: Error) -> Error {
     ))
 }
 
-/// Looks up a context by name, and resolves its identity path relative to the file that defines it.
+/// Looks up a context (a named cluster address and identity) in the user's and the machine's configuration files.
+/// Resolves its identity path relative to the file that defines it.
 fn find_context<Format, Api>(
     name: &str,
     user: &ConfigFile<Format, Api>,

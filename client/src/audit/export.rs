@@ -37,17 +37,18 @@ const CHECKPOINT_FILE: &str = "checkpoint";
 const LEAVES_FILE: &str = "leaves";
 const HASHES_FILE: &str = "hashes";
 
-/// The maximum size of a boot statement, in bytes.
+/// The maximum size, in bytes, of a boot statement: the signed message that certifies the public keys of one boot.
 const BOOT_BYTES_MAX: usize = 1024;
 
-/// The maximum number of boot statements in an export: enough for one boot a minute for two years.
+/// The maximum number of boot statements (the certified public keys of one boot) in an exported audit log. It is enough
+/// for one boot a minute for two years.
 const BOOTS_MAX: usize = 1 << 20;
 
 fn io_error(path: &Path, error: &io::Error) -> Error {
     Error::new(Code::Local, format!("{}: {error}", path.display()))
 }
 
-/// Returns the error for a file of an export that cannot be read. An incomplete export proves nothing.
+/// Returns the error for an unreadable file of an exported audit log. An incomplete export proves nothing.
 fn damaged_export_error(path: &Path, error: &io::Error) -> Error {
     let problem = match error.kind() {
         ErrorKind::NotFound => "is missing",
@@ -223,7 +224,8 @@ fn read_rosters(path: &Path, genesis: Roster) -> Result<Rosters, Error> {
     Ok(rosters)
 }
 
-/// Reads and verifies the boot statements, which must all belong to one node. Returns the node's index and its boots.
+/// Reads and verifies the boot statements of an exported audit log. Each certifies the public keys of one boot, and all
+/// must belong to one node. Returns the node's index and its boots.
 fn read_boots(path: &Path, rosters: &Rosters) -> Result<(u16, Vec<Boot>), Error> {
     let invalid = |reason: String| Error::new(Code::NotTheNode, format!("{BOOTS_FILE}: {reason}"));
     let mut file = open(path)?;

@@ -31,13 +31,13 @@ use symbolon_wire::{Code, audit};
 /// A reason why an audit log fails verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Defect {
-    /// An invalid leaf.
+    /// An entry of the audit log is malformed.
     #[error("entry {index} is malformed")]
     Form {
         /// The index of the leaf.
         index: u64,
     },
-    /// A leaf of another node.
+    /// An entry of the audit log names a different node than the one that owns the log.
     #[error("entry {index} belongs to node {found}")]
     OtherNode {
         /// The index of the leaf.
@@ -45,7 +45,7 @@ pub enum Defect {
         /// The node that the leaf names.
         found: u32,
     },
-    /// A leaf from a boot for which there is no boot statement.
+    /// An entry of the audit log names a boot for which there are no certified keys.
     #[error("entry {index} belongs to boot {found}, which the node's identity key has not certified")]
     UnknownBoot {
         /// The index of the leaf.
@@ -53,7 +53,7 @@ pub enum Defect {
         /// The boot counter in the leaf.
         found: u64,
     },
-    /// A leaf whose boot counter is lower than that of the previous leaf.
+    /// An entry of the audit log has a lower boot counter than the previous entry.
     #[error("entry {index} belongs to boot {found} but follows an entry of boot {before}")]
     BootWentBack {
         /// The index of the leaf.
@@ -63,16 +63,17 @@ pub enum Defect {
         /// The boot counter in the previous leaf.
         before: u64,
     },
-    /// A leaf that was changed: it does not match the Merkle tree.
+    /// An entry of the audit log was changed: it does not match the log's Merkle tree.
     #[error("entry {index} was changed")]
     Changed {
         /// The index of the leaf.
         index: u64,
     },
-    /// The checkpoint does not verify.
+    /// The audit log's checkpoint (its size and Merkle root, signed by the node) does not verify.
     #[error("the checkpoint does not verify: {0}")]
     Checkpoint(BadCheckpoint),
-    /// The log does not begin with the tree that the anchor in the replicated log covers.
+    /// The first entries of the audit log do not match its anchor in the replicated log. At least one was changed, or
+    /// the log was truncated.
     #[error(
         "the log does not begin with the {size} entries that are anchored: at least one was changed, or the log was \
          truncated"
@@ -81,19 +82,19 @@ pub enum Defect {
         /// The number of leaves that the anchor covers.
         size: u64,
     },
-    /// The log has fewer leaves than the checkpoint covers.
+    /// The audit log has fewer entries than its checkpoint (the size and Merkle root that the node signed) states.
     #[error("the log ends at entry {found}; its checkpoint covers {size}")]
     CutShort {
         /// The number of leaves in the log.
         found: u64,
-        /// The number of leaves that the checkpoint covers.
+        /// The number of entries that the audit log should have, according to the checkpoint that the node signed.
         size: u64,
     },
-    /// The leaves hash to a different root than the checkpoint's. The leaves alone do not show which of them was
-    /// changed.
+    /// The audit log's entries hash to a different Merkle root than the one in the checkpoint that the node signed. The
+    /// entries alone do not show which of them was changed.
     #[error("the {size} entries do not hash to the root of the checkpoint: at least one was changed")]
     Root {
-        /// The number of leaves that the checkpoint covers.
+        /// The number of entries that the audit log has, according to the checkpoint that the node signed.
         size: u64,
     },
 }
@@ -136,21 +137,21 @@ impl Defect {
 pub struct Audited {
     /// The node that wrote the log.
     pub node: u16,
-    /// The number of entries that the checkpoint covers.
+    /// The number of verified entries, as stated in the node's checkpoint (the signed size and Merkle root of its log).
     pub size: u64,
-    /// The Merkle root over the entries that the checkpoint covers.
+    /// The Merkle root over the verified entries, which the node has signed.
     pub root: Hash,
     /// The number of the node's boots (runs of its process) that wrote the entries.
     pub boots: usize,
-    /// The number of entries in archives that the node does not currently have. Only their hashes are known, and these
-    /// lead to the root.
+    /// The number of entries that were moved to archives which the node does not currently have. Only their hashes were
+    /// verified against the Merkle root.
     pub archived: u64,
-    /// The number of entries that an anchor in the replicated log covers, according to t nodes. `None` offline, or if
-    /// fewer nodes answer.
+    /// The number of entries that an anchor in the replicated log covers, according to t nodes. `None` if the log was
+    /// verified offline, or if fewer than t nodes answered.
     pub anchored: Option<u64>,
 }
 
-/// A verifier that checks one node's audit log, leaf by leaf.
+/// A verifier that checks one node's audit log entry by entry. Each entry is a leaf of the log's Merkle tree.
 #[derive(Debug)]
 pub struct Verifier {
     cluster: ClusterId,
@@ -176,8 +177,8 @@ impl Verifier {
         }
     }
 
-    /// Adds verified boots of the log's node to the trusted ones. Leaves and checkpoints of any other boot are
-    /// rejected.
+    /// Trusts `boots`, which are verified boots of the node that wrote the audit log. The verifier rejects entries and
+    /// signatures from any other boot.
     pub fn vouch(&mut self, boots: &[Boot]) {
         for boot in boots {
             let counter = boot.signer.boot_counter;
@@ -227,7 +228,8 @@ impl Verifier {
         self.frontier.append(hash, |_, _, _| {});
     }
 
-    /// Verifies and parses a checkpoint. One of the boots added with [`Self::vouch`] must have signed it.
+    /// Verifies and parses a checkpoint: the audit log's size and Merkle root, in the signed text `note`. One of the
+    /// boots added with [`Self::vouch`] must have signed it.
     ///
     /// # Errors
     /// [`Defect::Checkpoint`].
@@ -269,8 +271,9 @@ impl Verifier {
     }
 }
 
-/// Fetches a node's whole audit log, and verifies it up to the checkpoint that comes with the first page. Also checks
-/// the log against its anchor, because a node can sign a rewritten log itself, but the other nodes have not signed it.
+/// Fetches a node's whole audit log, and verifies it against the size and Merkle root that the node has signed. Also
+/// checks the log against its anchor: a node could rewrite its log and sign it again, but the other nodes would not
+/// have signed that version.
 ///
 /// # Errors
 /// [`Code::AuditBroken`], with the first bad entry if it is known; the node's own errors.
@@ -280,9 +283,9 @@ pub async fn verify(client: &Client, node: u16) -> Result<Audited, Error> {
         .map(|fetched_log| fetched_log.audited)
 }
 
-/// Fetches the anchors of a node's audit log. Returns the anchored size if t nodes agree on it, and, by log size, every
-/// root that `node` has signed, whichever node reports it. The nodes are asked several times, because the anchor may be
-/// advancing.
+/// Fetches the anchors of `node`'s audit log from all nodes. Returns the anchored log size, if t nodes agree on it.
+/// Also returns every Merkle root that `node` has signed and any node reports, keyed by log size. The nodes are asked
+/// several times, because the anchor may be advancing.
 async fn fetch_anchored_roots(client: &Client, node: u16) -> (Option<u64>, BTreeMap<u64, BTreeSet<Hash>>) {
     let mut signed_roots: BTreeMap<u64, BTreeSet<Hash>> = BTreeMap::new();
     for _ in 0..ANCHOR_ATTEMPTS {
@@ -305,7 +308,8 @@ async fn fetch_anchored_roots(client: &Client, node: u16) -> (Option<u64>, BTree
 /// An audit log that was fetched and verified.
 struct VerifiedLog {
     audited: Audited,
-    /// The page whose checkpoint the log was verified against.
+    /// The first page of entries that the node sent. The whole log was verified against the signed size and Merkle root
+    /// in this page.
     first_page: AuditPage,
 }
 
@@ -315,8 +319,8 @@ enum Entry<'a> {
     Archived(&'a Hash),
 }
 
-/// Fetches and verifies a log. `on_leaf` is called with every leaf and its hash, or with the hash alone for an archived
-/// leaf.
+/// Fetches and verifies `node`'s audit log. `on_leaf` is called with every encoded entry and its hash, or with the hash
+/// alone if the entry is archived.
 async fn fetch_and_verify(
     client: &Client,
     node: u16,

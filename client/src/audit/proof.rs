@@ -26,7 +26,8 @@ pub const PROOF_FORMAT: &str = "symbolon/v1/audit-proof";
 /// The value of the `format` field in a file of receipts.
 pub const RECEIPT_FORMAT: &str = "symbolon/v1/receipt";
 
-/// The receipts of one read: the replies that nodes signed. All bytes are lower-case hex.
+/// A file with the receipts of one read. A receipt is a node's signed reply, which names the audit entry that the node
+/// wrote for the read. All bytes are lower-case hex.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReceiptFile {
@@ -48,17 +49,17 @@ pub struct ReceiptFile {
 pub struct SignedReply {
     /// The node that signed the reply.
     pub node: u16,
-    /// The decision's index in the node's audit log.
+    /// The index of the entry in which the node's audit log records the read.
     pub entry: u64,
     /// The hash of the decision's leaf in the node's audit log.
     pub leaf_hash: String,
-    /// The encoded [`v1::ReadReply`], without its body.
+    /// The encoded [`v1::ReadReply`], without the encrypted value.
     pub reply: String,
     /// SHA-256 of the request.
     pub request_hash: String,
     /// The fingerprint of the client key for which the node signed the reply.
     pub client_key: String,
-    /// The encoded statement of the boot that signed the reply.
+    /// The encoded statement that certifies the public keys of the boot that signed the reply.
     pub boot: String,
 }
 
@@ -114,11 +115,11 @@ pub struct ProofFile {
     /// The encoded genesis roster, or all rosters ([`crate::Client::rosters`]) if the nodes have changed. It is
     /// accepted only if the genesis roster has the hash that the verifier knows.
     pub roster: String,
-    /// One proof for each decision.
+    /// One proof for each access decision, showing that a node's audit log contains it.
     pub proofs: Vec<Proof>,
 }
 
-/// The proof of one decision.
+/// A proof that a node's audit log contains one access decision, and that other nodes have confirmed that log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Proof {
@@ -128,13 +129,15 @@ pub struct Proof {
     pub entry: u64,
     /// The encoded audit leaf, in hex.
     pub leaf: String,
-    /// The log's checkpoint, as a signed note with the cosignatures of t other nodes.
+    /// The audit log's checkpoint (its size and Merkle root) as a signed note, which t other nodes have cosigned.
     pub cosigned: String,
-    /// The checkpoint in the replicated log, and the nodes that confirm it.
+    /// The audit log's anchor in the replicated log, with the signed statements of the nodes that confirm it.
     pub anchored: Anchored,
-    /// The Merkle inclusion proof of the leaf in the cosigned or the anchored tree, whichever is smaller.
+    /// The Merkle inclusion proof of `leaf`. It refers to the smaller of the two trees that `cosigned` and `anchored`
+    /// describe.
     pub inclusion: Vec<String>,
-    /// The Merkle consistency proof between the cosigned and the anchored tree, from the smaller to the larger.
+    /// The Merkle consistency proof between the two trees that `cosigned` and `anchored` describe. It shows that the
+    /// larger extends the smaller.
     pub consistency: Vec<String>,
     /// The encoded boot statements that certify the signing keys used in this proof.
     pub boots: Vec<String>,
@@ -147,7 +150,7 @@ pub struct Proof {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Anchored {
-    /// The anchored checkpoint, as a signed note.
+    /// The anchored size and Merkle root of the audit log, as a note that the log's node has signed.
     pub checkpoint: String,
     /// The anchor's index in the replicated log.
     pub log_index: u64,
@@ -167,7 +170,7 @@ pub struct Statement {
     pub signature: String,
 }
 
-/// The facts that a verified audit proof establishes about one decision.
+/// The facts that a verified audit proof establishes about one access decision in a node's audit log.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Proven {
     /// The node whose audit log holds the decision.
@@ -176,9 +179,9 @@ pub struct Proven {
     pub entry: u64,
     /// The decoded audit leaf.
     pub leaf: AuditLeaf,
-    /// Size of the cosigned tree, and the nodes that cosigned it.
+    /// The size of the audit log that other nodes have cosigned, and the indices of those nodes.
     pub cosigned: (u64, Vec<u16>),
-    /// Size of the anchored tree, and the nodes that confirm the anchor.
+    /// The size of the audit log that its anchor records, and the indices of the nodes that confirm the anchor.
     pub anchored: (u64, Vec<u16>),
     /// Index of the anchor in the replicated log.
     pub log_index: u64,
@@ -207,16 +210,17 @@ pub enum BadProof {
         /// The name of the field.
         field: &'static str,
     },
-    /// The roster does not verify against the known hash.
+    /// The roster in the proof file does not verify against the trusted genesis hash.
     #[error("the roster is invalid: {0}")]
     Roster(RosterError),
     /// The roster has no such node.
     #[error("the roster has no node {0}")]
     NoNode(u16),
-    /// A boot statement does not verify.
+    /// A statement that certifies the public keys of a boot does not verify.
     #[error("a boot statement is invalid: {0}")]
     Boot(BadBoot),
-    /// The leaf is malformed, belongs to another node, or belongs to a boot without a valid statement.
+    /// The audit entry is malformed, belongs to another node, or comes from a boot whose keys the proof does not
+    /// certify.
     #[error("the entry does not belong to node {node}: {why}")]
     Leaf {
         /// The node to which the leaf should belong.
@@ -224,15 +228,16 @@ pub enum BadProof {
         /// A description of the defect.
         why: &'static str,
     },
-    /// A checkpoint that the log's node did not sign.
+    /// A checkpoint (the audit log's size and Merkle root) is not signed by the node that owns the log.
     #[error("the {which} checkpoint does not verify: {why}")]
     Checkpoint {
-        /// The kind of checkpoint: "cosigned" or "anchored".
+        /// The field of the proof that holds the bad checkpoint (a signed log size and Merkle root): "cosigned" or
+        /// "anchored".
         which: &'static str,
         /// The reason why the checkpoint does not verify.
         why: BadCheckpoint,
     },
-    /// Too few other nodes have cosigned the checkpoint.
+    /// Too few other nodes have cosigned the audit log's checkpoint (its size and Merkle root).
     #[error("{found} other nodes cosigned the checkpoint; {needed} are needed")]
     Cosigners {
         /// The number of other nodes that cosigned.
@@ -240,7 +245,7 @@ pub enum BadProof {
         /// The number that is required: the threshold t.
         needed: u16,
     },
-    /// Too few nodes say that the checkpoint is anchored.
+    /// Too few nodes confirm the audit log's anchor.
     #[error("{found} nodes say that the checkpoint is anchored; {needed} are needed")]
     Anchor {
         /// The number of nodes that confirm the anchor.
@@ -248,13 +253,15 @@ pub enum BadProof {
         /// The number that is required: the threshold t.
         needed: u16,
     },
-    /// The leaf is not in the tree.
+    /// The Merkle inclusion proof does not show that the entry is in the audit log.
     #[error("the entry is not in the tree: {0}")]
     Inclusion(merkle::BadProof),
-    /// The cosigned tree and the anchored tree do not belong to the same log.
+    /// The Merkle tree that other nodes cosigned and the one that the anchor records do not belong to the same audit
+    /// log.
     #[error("the cosigned and the anchored tree do not belong to the same log: {0}")]
     Consistency(merkle::BadProof),
-    /// The node did not sign the reply, or signed it for another decision.
+    /// The read reply that the proof includes as a receipt is not signed by the node, or is signed for another audit
+    /// entry.
     #[error("the receipt does not belong to this decision: {0}")]
     Receipt(&'static str),
 }
@@ -395,7 +402,8 @@ fn verify_leaf(encoded: Bytes, node: u16, boots: &[Boot]) -> Result<AuditLeaf, B
         .ok_or_else(|| invalid("there is no valid statement for its boot"))
 }
 
-/// Verifies that a boot of `node` signed the checkpoint in `note`.
+/// Verifies that one of `node`'s `boots` signed `note`, which states the size and Merkle root of its audit log. Returns
+/// the parsed note.
 fn verify_checkpoint(
     checkpoint_kind: &'static str,
     note: &[u8],
@@ -418,7 +426,8 @@ fn verify_checkpoint(
     })
 }
 
-/// Returns the nodes, other than the log's own, whose cosignature is valid.
+/// Returns the nodes other than `log_node` that have validly cosigned `note`, the signed size and Merkle root of
+/// `log_node`'s audit log.
 fn valid_cosigners(note: &[u8], roster: &Roster, log_node: u16, boots: &[Boot]) -> BTreeSet<u16> {
     let has_cosigned = |boot: &&Boot| {
         let name = audit::witness(roster.cluster, boot.signer.node);
@@ -458,7 +467,8 @@ fn nodes_confirming_anchor(
     Ok(nodes)
 }
 
-/// Checks that the node signed the receipt for exactly the entry and leaf of the proof.
+/// Checks that `receipt`, a node's reply to a read, is signed for exactly the audit entry that `proof` is about: the
+/// same index and the same hash `leaf`.
 fn check_receipt(receipt: &SignedReply, proof: &Proof, leaf: &Hash, rosters: &Rosters) -> Result<(), BadProof> {
     let (entry, signed_leaf) = receipt.verify_under(rosters)?;
     if receipt.node != proof.node || entry != proof.entry {

@@ -30,11 +30,11 @@ pub enum Wanted {
         /// The index of the entry in that log.
         entry: u64,
     },
-    /// An entry identified by a receipt that the node signed.
+    /// The audit entry that a node named in its signed reply to a read.
     Receipt(SignedReply),
 }
 
-/// A log's anchor, and the nodes that confirm it.
+/// The anchor of one node's audit log, and the nodes that confirm it.
 pub(super) struct ConfirmedAnchor {
     note: Bytes,
     pub(super) size: u64,
@@ -44,7 +44,8 @@ pub(super) struct ConfirmedAnchor {
     boots: Vec<v1::BootKeys>,
 }
 
-/// Gets the proof of one decision and verifies it. Waits at most `within` for the log to be cosigned and anchored.
+/// Fetches and verifies the proof that a node's audit log contains the entry `wanted`. Waits at most `within` for other
+/// nodes to cosign the log, and for an anchor to cover the entry.
 ///
 /// # Errors
 /// [`Code::AuditBroken`], which names the node, if its log lacks the decision or has another in its place;
@@ -186,9 +187,11 @@ impl ProofFetcher<'_> {
         }
     }
 
-    /// Blames the node if it denies a client the proof of the client's own read, and returns other errors unchanged. A
-    /// client may have the proof of any decision on its own requests. So if a node signed that an entry is about this
-    /// client, and now denies it, it has replaced the entry.
+    /// Turns a node's denial of a proof into an error that blames the node, if the entry is about this client's own
+    /// read. Returns other errors unchanged.
+    ///
+    /// A client may have the proof of any decision on its own requests. So if a node signed that an entry is about this
+    /// client, and now denies access to it, the node has replaced the entry.
     fn explain_denial(&self, error: Error) -> Error {
         let is_own_receipt = |receipt: &&SignedReply| {
             receipt.client_key == hex::encode(self.client.identity().fingerprint())
@@ -204,8 +207,8 @@ impl ProofFetcher<'_> {
         }
     }
 
-    /// Checks that the leaf is the one that the node signed for. The signature is checked first, so that no node is
-    /// blamed for a forged receipt.
+    /// Checks that the audit entry in `reply` is the one that the node named in its receipt, its signed reply to the
+    /// read. The receipt's signature is checked first, so that no node is blamed for a forged receipt.
     fn check_leaf_matches_receipt(&self, reply: &v1::ProofReply) -> Result<(), Error> {
         let Some(receipt) = self.receipt else { return Ok(()) };
         let (entry, signed_hash) = self.verify_receipt(receipt)?;
@@ -284,8 +287,8 @@ pub(super) async fn fetch_confirmed_anchor(client: &Client, log_node: u16) -> Re
 pub(super) struct Anchors {
     /// The newest anchor that t nodes confirm, as [`fetch_confirmed_anchor`] returns it.
     pub(super) confirmed: Result<Option<ConfirmedAnchor>, Error>,
-    /// The sizes and roots of the checkpoints that the log's own node has signed. The node is bound by its signature,
-    /// whichever node reports the checkpoint.
+    /// The sizes and Merkle roots of the audit log that its own node has signed. The signature binds that node,
+    /// whichever node reports it.
     pub(super) signed_heads: Vec<TreeHead>,
 }
 
@@ -353,7 +356,8 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
     }
 }
 
-/// Returns whether the node signed its statement about the anchor, and the log's own node signed the note.
+/// Returns whether both signatures in `reply` are valid: `node`'s on its statement that it has applied the anchor, and
+/// `log_node`'s on the anchored size and Merkle root of its audit log.
 fn is_anchor_reply_signed(
     rosters: &Rosters,
     log_node: u16,

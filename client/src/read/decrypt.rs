@@ -18,7 +18,7 @@ use symbolon_wire::{Code, v1};
 /// The result of an attempt to decrypt the value from replies that agree.
 pub(super) enum DecryptOutcome {
     Opened(Box<Opened>),
-    /// No agreeing node has sent a body that matches the record hash.
+    /// None of the agreeing nodes has sent an encrypted value that matches the hash on which they agree.
     NoBody,
     /// The fragments of the listed nodes do not decrypt the value. More fragments are needed to find out whose are
     /// wrong.
@@ -28,8 +28,8 @@ pub(super) enum DecryptOutcome {
 }
 
 impl ReadOperation<'_> {
-    /// Checks the body, combines the fragments and decrypts the value. `members` are the positions of the agreeing
-    /// replies in `collected`.
+    /// Checks the encrypted value against the hash that the nodes signed, combines their fragments into the data key,
+    /// and decrypts the value. `members` are the positions of the agreeing replies in `collected`.
     pub(super) fn decrypt(
         &mut self,
         collected: &mut CollectedReplies,
@@ -177,7 +177,9 @@ impl ReadOperation<'_> {
         })))
     }
 
-    /// Removes the replies with wrong fragments. The body is valid, so it moves to a reply that still counts.
+    /// Removes the replies of `faulty_nodes`, which sent wrong fragments, and excludes those nodes from the read.
+    /// `body`, the encrypted value from the reply at position `sender`, is valid, so it is attached to a remaining
+    /// reply.
     fn drop_wrong_fragments(
         &mut self,
         collected: &mut CollectedReplies,
@@ -201,7 +203,8 @@ impl ReadOperation<'_> {
         }
     }
 
-    /// Blames the nodes that reported a different record for the version and epoch on which t nodes agree.
+    /// Blames the nodes that signed a different hash for the secret's `version` than the t agreeing nodes did, in the
+    /// same epoch.
     fn blame_contradicting_nodes(&mut self, replies: &[Reply], agreeing_replies: &[&Reply], version: u64) {
         let Some(first) = agreeing_replies.first() else { return };
         let contradicts = |reply: &&Reply| {
@@ -265,8 +268,9 @@ impl BodyFields {
         })
     }
 
-    /// Returns the dealing, with contexts and digests computed here. Epoch, roster hash, n and t come from the roster,
-    /// not from the body.
+    /// Reconstructs the dealing of the stored version `body`, or returns `None` if it is malformed. The client computes
+    /// the hashes that bind the dealing to its secret itself. It takes the epoch, roster hash, n and t from the roster,
+    /// not from `body`.
     fn dealing<'a>(&self, roster: &Roster, sharing: &'a Sharing, body: &'a v1::StoredVersion) -> Option<Dealing<'a>> {
         let value = ValueContext {
             cluster: roster.cluster.bytes(),

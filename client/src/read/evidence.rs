@@ -14,7 +14,8 @@ use symbolon_wire::Code;
 pub struct KeyMaterial {
     /// The AES-256-GCM key of the value.
     pub data_key: Secret<32>,
-    /// The fragments of all n nodes, each as the node's index and the bytes s_i ‖ γ_i.
+    /// The fragments of all n nodes, each with the node's index. A fragment has 64 bytes: the Shamir share s_i,
+    /// followed by the value γ_i that is hashed with it in the dealing.
     pub fragments: Vec<(u16, SecretBytes)>,
 }
 

@@ -56,7 +56,8 @@ pub struct Opened {
     pub record_index: u64,
     /// The lowest applied log index among the nodes that confirmed the value.
     pub state_index: u64,
-    /// The receipts of the t nodes that confirmed the value.
+    /// The signed replies of the t nodes that confirmed the value, each with the audit entry in which the node logged
+    /// the read.
     pub receipts: Vec<Receipt>,
     /// Parties that were found at fault during the read.
     pub culprits: Vec<Culprit>,
@@ -76,9 +77,9 @@ pub struct Receipt {
     pub audit_leaf: Option<Hash>,
     /// The fingerprint of the client key for which the node signed the reply.
     pub client_key: Hash,
-    /// The statement of the boot that answered, as an encoded [`v1::BootKeys`].
+    /// The statement that certifies the public keys of the boot that answered, as an encoded [`v1::BootKeys`].
     pub boot: Bytes,
-    /// The signed reply: an encoded [`v1::ReadReply`], without its body.
+    /// The signed reply: an encoded [`v1::ReadReply`], without the encrypted value.
     pub reply: Bytes,
     /// The SHA-256 hash of the request that the reply answers.
     pub request_hash: Hash,
@@ -115,7 +116,7 @@ impl Client {
     }
 }
 
-/// The state of one call of `get`, across its rounds.
+/// The state of one call of [`Client::get`]. The call may take several rounds of requests until t nodes agree.
 struct ReadOperation<'a> {
     client: &'a Arc<Inner>,
     request: v1::ReadRequest,
@@ -129,7 +130,8 @@ struct ReadOperation<'a> {
     excluded: Vec<u16>,
     /// A description of the nodes' answers in the last round without agreement.
     last_disagreement: String,
-    /// Whether a divergence has already been reported to all nodes.
+    /// Whether this read has already reported to all nodes that two of them have contradicting copies of the replicated
+    /// log.
     divergence_reported: bool,
     /// The data key of the value, once the value has been decrypted.
     #[cfg(feature = "evidence")]
@@ -144,16 +146,19 @@ enum TargetVersion {
     /// The newest version that t nodes have shown during this read. Nodes at different distances from the leader may
     /// never have the same latest version of a busy secret, but they all get this one.
     Pinned,
-    /// The version that the caller has named, or the latest one after the pinned version has disappeared.
+    /// A version that the read never changes again. Either the caller named it, or the read fell back to the latest
+    /// version because the one that it had chosen was removed.
     Fixed,
 }
 
 /// The result of one round of a read.
 enum RoundResult {
     Opened(Box<Opened>),
-    /// Too few nodes have a fragment that a commitment proves. Repaired fragments may be enough.
+    /// Too few nodes have a fragment that they can check against the dealing's hashes. The read may still succeed if it
+    /// also asks for repaired fragments that cannot be checked.
     Unproven,
-    /// The nodes answered from different states. `highest_state_index` is the highest index that they reported.
+    /// The nodes disagree, because some have applied more of the replicated log than others. `highest_state_index` is
+    /// the highest applied index that they reported.
     Lagging {
         highest_state_index: u64,
         disagreement: String,

@@ -15,14 +15,14 @@ use std::time::Duration;
 use symbolon_wire::{Code, v1};
 use tokio::task::JoinSet;
 
-/// The replies and failures that one round has collected so far.
+/// The replies and failures that a read has collected so far in one round of requests to the nodes.
 #[derive(Default)]
 pub(super) struct CollectedReplies {
     pub(super) replies: Vec<Reply>,
     pub(super) failures: Vec<(u16, Failure)>,
-    /// The nodes that were asked for the body.
+    /// The nodes that were asked to send the encrypted value along with their fragment.
     nodes_asked_for_body: Vec<u16>,
-    /// The nodes that were asked for the body and have not answered yet.
+    /// The nodes that were asked to send the encrypted value and have not answered yet.
     nodes_with_body_pending: Vec<u16>,
 }
 
@@ -198,7 +198,9 @@ impl ReadOperation<'_> {
         should_pin
     }
 
-    /// Returns whether a node has no proven fragment, and unproven fragments have not been requested yet.
+    /// Returns whether the read should ask again, and also accept repaired fragments that nodes cannot check against
+    /// the dealing. It should if a node has reported that it has no valid fragment, and the read has not asked that way
+    /// yet.
     fn should_request_unproven(&self, collected: &CollectedReplies) -> bool {
         let lacks_fragment = |(_, failure): &(u16, Failure)| failure.error().code == Code::NoValidFragment;
         !self.request.unproven && collected.failures.iter().any(lacks_fragment)
@@ -228,7 +230,8 @@ impl ReadOperation<'_> {
             .next("symbolon status, then try again once all nodes answer")
     }
 
-    /// Returns the result of a round in which nodes answered from different states.
+    /// Returns the result for a round of requests in which nodes disagree because some lag behind in the replicated
+    /// log. It describes what each node answered.
     fn lagging_result(&self, collected: &CollectedReplies) -> RoundResult {
         let reply_lines = collected.replies.iter().map(|reply| {
             format!(
@@ -347,9 +350,9 @@ impl ReadOperation<'_> {
         Err(error)
     }
 
-    /// Compares chain values, and reports a difference to all nodes. If so many nodes contradict one node that at least
-    /// one of them is honest, that node is blamed and excluded. Returns `false` while it is undecided which history is
-    /// right.
+    /// Compares the hashes of the replicated log in the nodes' replies, and reports a difference to all nodes. If so
+    /// many nodes contradict one node that at least one of them is honest, that node is blamed and excluded. Returns
+    /// `false` while it is undecided whose log is right.
     async fn resolve_divergence(&mut self, collected: &mut CollectedReplies) -> bool {
         if let (Some((_, first, second)), false) = (find_divergence(&collected.replies), self.divergence_reported) {
             self.divergence_reported = true;
@@ -372,7 +375,8 @@ impl ReadOperation<'_> {
         find_divergence(&collected.replies).is_none()
     }
 
-    /// Returns the error for when no node is left to show which of two histories is right.
+    /// Returns the error for when nodes have contradicting copies of the replicated log, and no other node is left to
+    /// show which is right.
     fn divergence_error(&mut self, collected: &CollectedReplies) -> Error {
         let mut error = Error::new(
             Code::Diverged,
@@ -393,7 +397,7 @@ impl ReadOperation<'_> {
     }
 }
 
-/// Returns the highest state index that any node showed.
+/// Returns the highest index of the replicated log that any answering node has applied.
 fn highest_state_index(collected: &CollectedReplies) -> u64 {
     let reply_indices = collected.replies.iter().map(|reply| reply.state_index);
     let refusal_indices = collected
@@ -404,7 +408,8 @@ fn highest_state_index(collected: &CollectedReplies) -> u64 {
     reply_indices.chain(refusal_indices).max().unwrap_or_default()
 }
 
-/// Sends one node the read request, with or without asking for the body, and verifies its signed reply.
+/// Sends one node the read request, and verifies its signed reply. With `include_body`, the node is also asked for the
+/// encrypted value.
 pub(super) fn request_reply(
     node: Arc<Node>,
     requests: &EncodedRequests,

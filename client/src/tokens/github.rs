@@ -18,7 +18,8 @@ use crate::error::Error;
 pub(super) const URL_VARIABLE: &str = "ACTIONS_ID_TOKEN_REQUEST_URL";
 pub(super) const TOKEN_VARIABLE: &str = "ACTIONS_ID_TOKEN_REQUEST_TOKEN";
 
-/// How long a token is reused for connections to further nodes. The token itself is valid for five minutes.
+/// How long an OIDC token from GitHub is reused for connections to further nodes. The token itself is valid for five
+/// minutes.
 const TOKEN_REUSE_TIME: Duration = Duration::from_secs(60);
 /// The maximum size of GitHub's answer, in bytes.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;

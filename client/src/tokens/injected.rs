@@ -9,8 +9,8 @@ use symbolon_wire::Code;
 use super::{PlatformToken, Tokens, Wanted};
 use crate::error::Error;
 
-/// The prefix of the variable that holds a node's token. The node's index follows it. GitLab's `id_tokens` sets these
-/// variables.
+/// The prefix of the environment variables that hold one OIDC token for each node, as in `SYMBOLON_TOKEN_1` for node 1.
+/// GitLab's `id_tokens` sets these variables.
 pub(super) const VARIABLE_PREFIX: &str = "SYMBOLON_TOKEN_";
 /// The environment variable that overrides the default directory of a Kubernetes pod's token files.
 pub(super) const DIRECTORY_VARIABLE: &str = "SYMBOLON_TOKENS";

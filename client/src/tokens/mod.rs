@@ -37,20 +37,20 @@ impl fmt::Debug for PlatformToken {
     }
 }
 
-/// The audience and the node for which a token is requested.
+/// A request for an OIDC token: the audience that it should have, and the node that will receive it.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
-    /// The audience of a token that is valid on all nodes. It contains this client's key, so the token is useless to
-    /// others.
+    /// The audience (`aud` claim) of an OIDC token that is valid on all nodes. It names this client's key, so the token
+    /// is useless to others.
     pub audience: &'a str,
-    /// The index of the node that will see the token. It selects the token if the issuer does not let the job choose
-    /// the audience.
+    /// The index of the node that will receive the OIDC token. If the issuer does not let the job choose the audience,
+    /// each node has its own token, and this index selects it.
     pub node: u16,
 }
 
 /// A source of OIDC tokens.
 pub trait Tokens: Send + Sync + fmt::Debug + 'static {
-    /// Returns a token that is currently valid.
+    /// Returns an OIDC token for `wanted` that is currently valid.
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>>;
 
     /// Returns the name of the source, for messages.
@@ -75,7 +75,7 @@ pub fn is_variable(name: &str) -> bool {
             .is_some_and(|node| node.parse::<u16>().is_ok())
 }
 
-/// Returns advice on how a job gets tokens, if it runs in a CI system that could issue them.
+/// Returns advice on how to enable OIDC tokens, if this process runs in a CI system that could issue them.
 #[must_use]
 pub fn missing() -> Option<&'static str> {
     let runs_in = |name: &str| std::env::var_os(name).is_some();
@@ -85,8 +85,9 @@ pub fn missing() -> Option<&'static str> {
     runs_in("GITLAB_CI").then_some("add id_tokens to the job: SYMBOLON_TOKEN_1 and so on, one for each node")
 }
 
-/// Returns the source of tokens for this process, if there is one: `SYMBOLON_TOKEN_COMMAND`, `SYMBOLON_TOKEN_1` and so
-/// on, the files that a pod gets, or GitHub Actions.
+/// Detects where this process can get OIDC tokens, if anywhere. The sources are the command in
+/// `SYMBOLON_TOKEN_COMMAND`, the variables `SYMBOLON_TOKEN_1` and so on, a Kubernetes pod's token files, and GitHub
+/// Actions.
 #[must_use]
 pub fn of_this_job() -> Option<Arc<dyn Tokens>> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());

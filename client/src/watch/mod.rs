@@ -61,7 +61,7 @@ pub struct Watch {
     answer_immediately: bool,
     /// The index of the log entry on which the nodes disagree, and the time at which the disagreement began.
     disagreement: Option<(u64, Instant)>,
-    /// The time at which the position last advanced.
+    /// The time at which the watch last advanced in the log.
     advanced_at: Instant,
     /// The time at which a caller last waited for a change.
     last_waited_at: Instant,
@@ -74,8 +74,8 @@ struct NodeWatchState {
     paused_until: Instant,
     /// The failure of the last request, or `None` after an answer.
     failure: Option<Failure>,
-    /// The requested position and the node's own position, if the node's history does not reach back to the requested
-    /// one.
+    /// Set if the node's history of changes does not reach back far enough. Holds the log index that the watch asked
+    /// for, and the node's own position in the log.
     history_gap: Option<(u64, u64)>,
 }
 

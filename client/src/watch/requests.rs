@@ -31,7 +31,8 @@ pub(super) fn parse_target(path: &str) -> Result<Target, Error> {
     })
 }
 
-/// Builds and encodes a watch request for the changes after the log index `after`.
+/// Builds and encodes a watch request for the changes after the log index `after`. The node may wait up to `wait` for a
+/// change, unless `now` asks for an immediate answer.
 pub(super) fn encode_watch_request(target: &Target, after: u64, wait: Duration, now: bool) -> Bytes {
     let nonce: [u8; 32] = random::bytes();
     encode(Kind::Watch(v1::WatchRequest {
@@ -45,8 +46,8 @@ pub(super) fn encode_watch_request(target: &Target, after: u64, wait: Duration, 
 }
 
 impl Inner {
-    /// Returns the position at which a watch begins: the lowest that t nodes report, which at least one honest node has
-    /// reached.
+    /// Returns the log index at which a new watch begins. It is the lowest of the indices that t nodes report, so at
+    /// least one honest node has reached it.
     pub(super) async fn start_position(self: &Arc<Self>, operation: &str, target: &Target) -> Result<u64, Error> {
         self.with_retries(|inner| async move { inner.start_position_once(operation, target).await })
             .await

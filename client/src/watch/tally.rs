@@ -9,7 +9,8 @@ use symbolon_wire::limits::PATH_BYTES_MAX;
 use symbolon_wire::limits::{DELETE_VERSIONS_MAX, VERSIONS_MAX};
 use symbolon_wire::v1;
 
-/// One change may name every version of a secret, so the limit that `record` checks must allow that many.
+/// Asserts that one reported change may list every version of a secret without exceeding the limit that `Tally::record`
+/// checks.
 const _: () = assert!(DELETE_VERSIONS_MAX as u64 >= VERSIONS_MAX);
 
 /// The changes that one node has reported.
@@ -30,7 +31,7 @@ pub(crate) struct Tally {
     reports: BTreeMap<u16, NodeReport>,
 }
 
-/// The result of merging the reports.
+/// The result of trying to advance a watch by comparing the changes that the nodes have reported.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
     /// The next change, which t nodes report identically.
@@ -58,7 +59,7 @@ impl Tally {
         self.position
     }
 
-    /// Returns the position after which to ask `node` for changes.
+    /// Returns the log index after which to ask `node` for changes.
     pub(crate) fn request_position(&self, node: u16) -> u64 {
         self.reports
             .get(&node)
@@ -77,7 +78,7 @@ impl Tally {
             .for_each(|report| *report = NodeReport::default());
     }
 
-    /// Records a node's answer about changes at `target` after `after`.
+    /// Records a node's `reply` to a request for the changes to `target` after the log index `after`.
     ///
     /// # Errors
     /// [`Misdeed::NotAnAnswer`] if the answer does not match the request.
@@ -115,7 +116,8 @@ impl Tally {
         Ok(())
     }
 
-    /// Advances the position as far as t nodes agree. Returns the next change, or the reason why there is none yet.
+    /// Advances the watch through the log as far as t nodes agree. Returns the next change, or the reason why there is
+    /// none yet.
     pub(crate) fn step(&mut self) -> Step {
         loop {
             let upto = self.reported_by_quorum_up_to();

@@ -8,12 +8,12 @@
 
 use std::fmt;
 
-/// Buckets for each power of two.
+/// The number of buckets into which the range between two consecutive powers of two is divided.
 const STEPS: u64 = 4;
-/// One bucket for each value below [`STEPS`], and four for each of the 62 higher powers of two.
+/// The total number of buckets: one for each value below [`STEPS`], and four for each of the 62 higher powers of two.
 const BUCKETS: usize = 4 + 62 * 4;
 
-/// Counts values by their size.
+/// A histogram of `u64` values, with buckets that grow logarithmically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Box<[u64; BUCKETS]>,
@@ -24,23 +24,23 @@ pub struct Histogram<T = ()> {
 /// Percentiles of the recorded values, each rounded down to the lower end of its bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PercentileStats {
-    /// Values recorded.
+    /// The number of recorded values.
     pub samples: u64,
-    /// 0.1 %.
+    /// The 0.1th percentile.
     pub p0_1: u64,
-    /// 1 %.
+    /// The 1st percentile.
     pub p1: u64,
-    /// 5 %.
+    /// The 5th percentile.
     pub p5: u64,
-    /// 10 %.
+    /// The 10th percentile.
     pub p10: u64,
     /// The median.
     pub p50: u64,
-    /// 90 %.
+    /// The 90th percentile.
     pub p90: u64,
-    /// 99 %.
+    /// The 99th percentile.
     pub p99: u64,
-    /// 99.9 %.
+    /// The 99.9th percentile.
     pub p99_9: u64,
 }
 
@@ -79,7 +79,7 @@ impl<T> Histogram<T> {
         self.record_n(value, 1);
     }
 
-    /// Counts a value that occurred `times`.
+    /// Records `times` occurrences of `value`.
     pub fn record_n(&mut self, value: u64, times: u64) {
         if let Some(count) = self.counts.get_mut(bucket(value)) {
             *count += times;
@@ -87,13 +87,14 @@ impl<T> Histogram<T> {
         }
     }
 
-    /// Values recorded.
+    /// Returns the number of recorded values.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.total
     }
 
-    /// The percentile, rounded down to the lower end of its bucket; 0 if nothing was recorded.
+    /// Returns the percentile given in thousandths (500 is the median), rounded down to the lower end of its bucket.
+    /// Returns 0 if nothing was recorded.
     fn percentile(&self, per_mille: u64) -> u64 {
         let wanted = (u128::from(self.total) * u128::from(per_mille)).div_ceil(1000).max(1);
         let mut seen = 0_u128;
@@ -106,7 +107,7 @@ impl<T> Histogram<T> {
         0
     }
 
-    /// The percentiles.
+    /// Returns the number of recorded values and their percentiles, from the 0.1th to the 99.9th.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
@@ -139,7 +140,7 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Several histograms, one line each.
+/// A text summary of several histograms, which prints one line for each.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart {
     series: Vec<(String, PercentileStats)>,
@@ -160,7 +161,7 @@ impl AsciiChart {
         self
     }
 
-    /// The chart in printable form.
+    /// Returns the chart itself, which can be printed with `Display`.
     #[must_use]
     pub fn detailed(&self) -> &Self {
         self

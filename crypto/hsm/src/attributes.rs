@@ -40,7 +40,7 @@ pub enum Flag {
     Sensitive,
     /// [`Flag::Sensitive`] has always been true.
     AlwaysSensitive,
-    /// Another key can wrap this one, so that it leaves the token.
+    /// Another key can wrap this one, so that it can be exported from the HSM token.
     Extractable,
     /// [`Flag::Extractable`] has never been true.
     NeverExtractable,
@@ -157,8 +157,8 @@ impl Purpose {
     }
 }
 
-/// Returns whether a token may leave `flag` out when it reports a key's attributes. It may omit usage flags that do not
-/// exist for a class of keys, but not the flags that protect a key.
+/// Returns whether an HSM token may leave `flag` out when it reports a key's attributes. It may omit usage flags that
+/// do not exist for a class of keys, but not the flags that protect a key.
 fn may_be_absent(flag: Flag) -> bool {
     !matches!(
         flag,
@@ -173,7 +173,7 @@ fn may_be_absent(flag: Flag) -> bool {
     )
 }
 
-/// The attributes that a root of trust reports for one key.
+/// The attributes that a root of trust (an HSM token or its development substitute) reports for one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyAttributes {
     /// The kind of the key.
@@ -192,8 +192,8 @@ impl KeyAttributes {
         }
     }
 
-    /// Returns the purpose for which a wrapping key was created: [`Purpose::BlockWrapping`] if its token wraps block by
-    /// block.
+    /// Returns the purpose for which a wrapping key was created: [`Purpose::BlockWrapping`] if the key can encrypt but
+    /// not wrap, and [`Purpose::Wrapping`] otherwise.
     #[must_use]
     pub fn wrapping_purpose(&self) -> Purpose {
         let has_flag = |flag| self.flags.get(&flag) == Some(&true);

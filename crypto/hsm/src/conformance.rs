@@ -24,7 +24,7 @@ use crate::{
 /// A conformance test: the name of a property, which is a sentence, and the function that checks it.
 pub type Property = (&'static str, fn(&dyn RootOfTrust));
 
-/// All properties that a root of trust must have.
+/// All conformance tests that an implementation of [`RootOfTrust`] must pass.
 pub const PROPERTIES: [Property; 16] = [
     (
         "an_identity_key_signs_and_its_public_key_verifies",
@@ -129,7 +129,8 @@ pub fn an_identity_key_signs_and_its_public_key_verifies(root: &dyn RootOfTrust)
     key.destroy();
 }
 
-/// Checks that signatures are normalised. Otherwise half of them would have a high s.
+/// Checks that every ECDSA signature uses the lower of the two possible values of s. Without normalisation, half of
+/// them would not.
 pub fn every_signature_has_a_low_s(root: &dyn RootOfTrust) {
     let (key, public) = TestKey::identity(root);
     for count in 0..64_u8 {
@@ -187,7 +188,7 @@ fn assert_refused(root: &dyn RootOfTrust, label: &KeyLabel, wrapped: &[u8]) {
     }
 }
 
-/// Checks that a wrong length is rejected before the token gets the bytes.
+/// Checks that a wrapped secret of the wrong length is rejected before the HSM token gets the bytes.
 pub fn a_wrapped_secret_of_another_length_is_refused(root: &dyn RootOfTrust) {
     let key = TestKey::wrapping(root);
     let wrapped = root.wrap(&key.label, &secret(4)).expect("a wrapped secret").to_vec();
@@ -206,7 +207,7 @@ pub fn a_wrapped_secret_of_another_length_is_refused(root: &dyn RootOfTrust) {
     key.destroy();
 }
 
-/// Checks that one key cannot unwrap what another key of the same root wrapped.
+/// Checks that a wrapping key cannot unwrap a secret that another key in the same root of trust wrapped.
 pub fn a_secret_wrapped_by_another_key_is_refused(root: &dyn RootOfTrust) {
     let key = TestKey::wrapping(root);
     let other = TestKey::wrapping(root);
@@ -344,8 +345,8 @@ pub fn a_destroyed_wrapping_key_takes_its_secrets_with_it(root: &dyn RootOfTrust
     key.destroy();
 }
 
-/// Checks that a probe passes with the correct key, and fails with another key of the same root, an invalid key, or a
-/// missing key.
+/// Checks that a probe (a test signature that is verified against an expected public key) passes with the correct key.
+/// It must fail with another key of the same root of trust, an invalid key, or a missing key.
 pub fn a_probe_passes_with_the_right_key_only(root: &dyn RootOfTrust) {
     let ((key, public), (other, other_public)) = (TestKey::identity(root), TestKey::identity(root));
     let nonce = [9; 32];

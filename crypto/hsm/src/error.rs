@@ -14,7 +14,7 @@ use crate::{
     pkcs11::TokenSelector,
 };
 
-/// The operation during which a root of trust failed.
+/// The operation during which a root of trust (an HSM token or its development substitute) failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// Opening the root of trust.
@@ -56,7 +56,8 @@ impl fmt::Display for Operation {
     }
 }
 
-/// An operation of a root of trust failed. No variant contains a PIN or key material.
+/// An error from a root of trust, which is the HSM token or development substitute that holds a node's keys. No variant
+/// contains a PIN or key material.
 #[derive(Debug, Error)]
 pub enum RootError {
     /// The PKCS#11 module cannot be loaded or initialised.
@@ -90,7 +91,7 @@ pub enum RootError {
         /// The token's label.
         label: String,
     },
-    /// PKCS#11 cannot store this token label, or tokens may encode it differently.
+    /// The HSM token's label is invalid: PKCS#11 cannot store it, or tokens may encode it differently.
     #[error("a token label needs 1 to {TOKEN_LABEL_BYTES_MAX} printable ASCII characters and no outer spaces")]
     BadTokenLabel,
     /// No slot is free for a new token.
@@ -188,13 +189,13 @@ pub enum RootError {
         /// The label of the key that should have signed.
         label: KeyLabel,
     },
-    /// The public key against which a probe's signature is to be verified is invalid.
+    /// The public key that the caller gave for verifying the HSM token's test signature is invalid.
     #[error("the public key that belongs to {label} is not a P-256 key in SubjectPublicKeyInfo form")]
     BadExpectedKey {
         /// The label of the key that was to be probed.
         label: KeyLabel,
     },
-    /// The token lacks mechanisms that its keys need.
+    /// The HSM token lacks PKCS#11 mechanisms (algorithms) that a node's keys need.
     #[error("the token lacks {}; it needs CKM_EC_KEY_PAIR_GEN, CKM_ECDSA, CKM_AES_KEY_GEN, and CKM_AES_KEY_WRAP or CKM_AES_ECB", missing.join(", "))]
     MechanismsMissing {
         /// The missing mechanisms.
@@ -230,10 +231,10 @@ pub enum RootError {
         /// The actual length in bytes.
         found: usize,
     },
-    /// The software root was requested outside dev mode.
+    /// The software root of trust, which keeps keys in plain files, was requested outside dev mode.
     #[error("the software root keeps keys in plain files and is refused outside dev mode; configure a PKCS#11 token")]
     DevelopmentOnly,
-    /// A file or directory of the software root cannot be read or written.
+    /// A key file or the key directory of the software root of trust cannot be read or written.
     #[error("{}: {source}", path.display())]
     KeyFile {
         /// The path of the file or directory.
@@ -241,7 +242,7 @@ pub enum RootError {
         /// The I/O error.
         source: io::Error,
     },
-    /// The group or other users have permissions on a file or directory of the software root.
+    /// The group or other users have permissions on a key file or the key directory of the software root of trust.
     #[error("{} has mode {mode:03o}; remove all permissions from group and others (chmod go=)", path.display())]
     KeyFileOpenToOthers {
         /// The path of the file or directory.
@@ -249,7 +250,7 @@ pub enum RootError {
         /// The permission bits of the file or directory.
         mode: u32,
     },
-    /// A key file of the software root has no valid key.
+    /// A key file of the software root of trust contains no valid key.
     #[error("{} does not contain a valid key", path.display())]
     KeyFileDamaged {
         /// The path of the key file.

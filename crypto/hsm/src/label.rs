@@ -6,8 +6,8 @@ use thiserror::Error;
 
 use crate::limits::KEY_LABEL_BYTES_MAX;
 
-/// The label of one key in a root: 1 to 64 characters from `a–z`, `0–9`, `-`, `_` and `.`; the first is a letter or
-/// digit.
+/// The name of one key in an HSM token or other root of trust. It has 1 to 64 characters from `a–z`, `0–9`, `-`, `_`
+/// and `.`, and starts with a letter or digit.
 ///
 /// ```
 /// use symbolon_hsm::KeyLabel;
@@ -18,7 +18,7 @@ use crate::limits::KEY_LABEL_BYTES_MAX;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyLabel(String);
 
-/// The label is invalid.
+/// The reason why a string is not a valid [`KeyLabel`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum BadLabel {
     /// The label is empty.

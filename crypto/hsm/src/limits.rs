@@ -1,7 +1,8 @@
 //! Every limit of this crate, with its reason.
 
-/// The size of a secret that a wrapping key wraps, in bytes. The token's part of the key encryption key (K_token),
-/// epoch storage keys (E_e) and X-Wing seeds all have this size (docs/specs/sealing.md).
+/// The size of a secret that a wrapping key in the HSM token protects, in bytes. All such secrets have this size: the
+/// token's contribution to the node's key encryption key, the storage key of each epoch, and X-Wing seeds
+/// (docs/specs/sealing.md).
 pub const SECRET_BYTES: usize = 32;
 
 /// The size of a wrapped secret, in bytes: RFC 3394 adds one 64-bit integrity block.
@@ -17,7 +18,8 @@ pub const KEY_LABEL_BYTES_MAX: usize = 64;
 /// The longest token label, in bytes: the fixed width of `CK_TOKEN_INFO.label`.
 pub const TOKEN_LABEL_BYTES_MAX: usize = 32;
 
-/// The longest key file of the software root, in bytes: a P-256 key in PKCS#8 PEM has about 240.
+/// The maximum size of a key file of the software root of trust (for development), in bytes. A P-256 key in PKCS#8 PEM
+/// has about 240.
 pub const KEY_FILE_BYTES_MAX: u64 = 1024;
 
 const _: () = assert!(

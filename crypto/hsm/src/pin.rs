@@ -5,7 +5,7 @@ use std::fmt;
 use cryptoki::types::AuthPin;
 use zeroize::Zeroize;
 
-/// The PIN of a token's user or security officer. The token decides which lengths are valid.
+/// The PIN of an HSM token's user or security officer. The token decides which lengths are valid.
 pub struct Pin(AuthPin);
 
 impl Pin {

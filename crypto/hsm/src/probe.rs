@@ -5,13 +5,15 @@ use symbolon_crypto::enc::enc;
 
 use crate::{ecdsa, error::RootError, label::KeyLabel, root::RootOfTrust};
 
-/// The domain separation label at the start of the message that a probe signs. No other message that an identity key
-/// signs begins with it.
+/// The domain separation label at the start of the test message that [`probe`] has the HSM token sign. No other message
+/// that a node's identity key signs begins with it.
 pub const PROBE_LABEL: &[u8] = b"symbolon/v1/probe";
 
-/// Asks the root to sign `enc("symbolon/v1/probe", nonce)` with the identity key `label`, and verifies the signature
-/// under `public_key`, the node's key in the roster (DER SubjectPublicKeyInfo). So the probe also fails for a token
-/// with another key. `nonce` must be 32 fresh random bytes, so that no old signature can be replayed.
+/// Tests that the HSM token works and holds the node's identity key. It has the key `label` sign
+/// `enc("symbolon/v1/probe", nonce)`, and verifies the signature under `public_key`, the node's key in the roster (DER
+/// SubjectPublicKeyInfo).
+///
+/// `nonce` must be 32 fresh random bytes, so that no old signature can be replayed.
 ///
 /// # Errors
 /// [`RootError::TokenGone`] and the others of [`RootOfTrust::sign`]; [`RootError::BadSignature`] if another key signed;

@@ -15,7 +15,7 @@ use crate::{
 /// A secret wrapped by RFC 3394 under a wrapping key.
 pub type Wrapped = [u8; WRAPPED_BYTES];
 
-/// The kind of a root of trust.
+/// The kind of root of trust, which is the store for a node's long-lived keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RootKind {
     /// A token behind a PKCS#11 module.
@@ -25,7 +25,8 @@ pub enum RootKind {
 }
 
 impl RootKind {
-    /// Returns the warning to show at startup and in the status of a node with this kind of root, if there is one.
+    /// Returns the warning to show at startup and in the status of a node that stores its keys this way, if there is
+    /// one.
     #[must_use]
     pub fn warning(self) -> Option<&'static str> {
         match self {
@@ -44,10 +45,10 @@ impl fmt::Display for RootKind {
     }
 }
 
-/// The description of a root of trust, for status displays.
+/// The description of a root of trust (the HSM token or directory that holds a node's keys), for status displays.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootInfo {
-    /// The kind of root.
+    /// Whether the keys are in a PKCS#11 token or in files.
     pub kind: RootKind,
     /// The token's label.
     pub label: String,
@@ -69,7 +70,7 @@ pub struct RootInfo {
 /// Every method fails with [`RootError::TokenGone`] if the token is missing, [`RootError::KeyMissing`] if it has no
 /// such key, and [`RootError::Refused`] if it refuses for any other reason.
 pub trait RootOfTrust: Send + Sync + fmt::Debug {
-    /// Returns the kind of this root.
+    /// Returns whether the keys are in a PKCS#11 token or in files.
     fn kind(&self) -> RootKind;
 
     /// Reads the token's current description.
@@ -98,7 +99,8 @@ pub trait RootOfTrust: Send + Sync + fmt::Debug {
     /// [`RootError::BadPublicKey`].
     fn public_key(&self, label: &KeyLabel) -> Result<Vec<u8>, RootError>;
 
-    /// Signs `message` by ECDSA over its SHA-256: r‖s, with the lower of the two possible s.
+    /// Signs the SHA-256 hash of `message` with the ECDSA key `label`. Returns r‖s, with the lower of the two possible
+    /// values of s.
     ///
     /// # Errors
     /// [`RootError::WrongAttributes`] if the key is not a signing key; [`RootError::BadSignature`].

@@ -10,13 +10,14 @@ use std::{
 
 use thiserror::Error;
 
-/// The environment variable with the path of the configuration file; SoftHSM defines it.
+/// The environment variable from which SoftHSM reads the path of its configuration file.
 pub const CONFIGURATION_VARIABLE: &str = "SOFTHSM2_CONF";
 
-/// The environment variable with the path of the module, if that is not in one of the usual locations.
+/// The environment variable with the path of SoftHSM's PKCS#11 library, for when that is not in one of the usual
+/// locations.
 pub const MODULE_VARIABLE: &str = "SOFTHSM2_MODULE";
 
-/// The paths where distributions install the module.
+/// The paths where distributions install SoftHSM's PKCS#11 library.
 const DEFAULT_MODULE_PATHS: [&str; 6] = [
     "/usr/lib/softhsm/libsofthsm2.so",
     "/usr/lib/x86_64-linux-gnu/softhsm/libsofthsm2.so",

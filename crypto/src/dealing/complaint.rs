@@ -7,19 +7,20 @@ use crate::{provider::Aead, secret::Secret};
 /// The verdict on a node's complaint that its fragment is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// The fragment opens under the revealed key but does not match its commitment: the author is at fault.
+    /// The fragment decrypts with the key that the node revealed, but does not match its hash commitment. The value's
+    /// author is at fault.
     AuthorAtFault,
-    /// The sealed fragment fails authentication under the revealed key. Either side may have lied, so nobody is blamed;
-    /// the author must write the value again.
+    /// The encrypted fragment fails authentication with the key that the node revealed. The node or the value's author
+    /// may have lied, so nobody is blamed. The author must write the value again.
     NobodyToBlame,
-    /// The fragment opens and matches its commitment: the complaint is wrong.
+    /// The fragment decrypts and matches its hash commitment, so the node's complaint is wrong.
     Unfounded,
     /// The dealing has no node of this index.
     NoSuchNode,
 }
 
-/// Judges the complaint of node `index` that its sealed fragment is invalid, using the fragment key that the node has
-/// revealed.
+/// Decides who is at fault when node `index` complains that its encrypted fragment is invalid. `revealed_key` is the
+/// key that encrypts this one fragment, which the node has disclosed as evidence.
 #[must_use]
 pub fn judge_complaint(
     aead: &(impl Aead + ?Sized),

@@ -43,7 +43,8 @@ pub struct Write<'a> {
 /// The result of dealing one write, ready to be signed and sent. None of its fields is secret.
 #[derive(Debug, Clone)]
 pub struct Dealt {
-    /// The write nonce, which becomes the command's nonce.
+    /// The random value that makes this write unique. It becomes the nonce of the signed command that carries the
+    /// write.
     pub write_nonce: [u8; 32],
     /// The value's header, which names its content type.
     pub header: Vec<u8>,
@@ -53,13 +54,14 @@ pub struct Dealt {
     pub key_commitment: Hash,
     /// The hash commitments C_i to the fragments, one per node in ascending order of index.
     pub commitments: Vec<Hash>,
-    /// The coefficients of the masked polynomial z, lowest degree first. It proves that the key was split correctly.
+    /// The coefficients of the public polynomial z, lowest degree first. z is the polynomial that splits the data key,
+    /// hidden by a random one. It proves that the key was split correctly.
     pub z: Vec<[u8; 32]>,
-    /// The sealed fragments, one per node in ascending index.
+    /// The fragments, each encrypted to its node, in ascending order of node index.
     pub sealed: Vec<SealedFragment>,
-    /// The hash of the value context (vctx).
+    /// The hash of the identifiers to which the value is bound, such as its secret, version and author.
     pub vctx: Hash,
-    /// The hash of the sharing context (sctx).
+    /// The hash of the parameters to which the fragments are bound, such as their epoch, roster and threshold.
     pub sctx: Hash,
     /// The dealing digest (dd): the hash over all public data of the dealing.
     pub dd: Hash,
@@ -79,21 +81,24 @@ pub enum DealError {
         /// The content type's length in bytes.
         found: usize,
     },
-    /// The sealing session belongs to another cluster.
+    /// The sealing session, which holds the secrets for encrypting fragments to the nodes, belongs to another cluster.
     #[error("the sealing session belongs to another cluster")]
     SessionOfAnotherCluster,
-    /// The sealing session belongs to another dealer.
+    /// The sealing session, which holds the secrets for encrypting fragments to the nodes, was not created by the
+    /// value's author.
     #[error("the sealing session belongs to another dealer")]
     SessionOfAnotherDealer,
-    /// The sealing session belongs to another epoch or roster.
+    /// The sealing session, which holds the secrets for encrypting fragments to the nodes, belongs to another epoch or
+    /// roster.
     #[error("the sealing session is of epoch {session}, the roster of epoch {roster}")]
     SessionOfAnotherEpoch {
-        /// The session's epoch.
+        /// The epoch for which the writer's session with the nodes was created.
         session: u64,
-        /// The epoch of the sharing.
+        /// The epoch of the roster whose nodes are to receive the fragments.
         roster: u64,
     },
-    /// The sealing session is for other nodes than those of the sharing.
+    /// The sealing session, which holds the secrets for encrypting fragments, is for other nodes than those that are to
+    /// receive the fragments.
     #[error("the sealing session is for different nodes than those in the roster")]
     SessionOfOtherNodes,
     /// The encryption library failed.
@@ -101,8 +106,9 @@ pub enum DealError {
     Seal(#[from] SealError),
 }
 
-/// Deals one version of a secret: draws hedged randomness, encrypts `value`, splits its key, and seals the fragments to
-/// the nodes of `sharing` under `session`.
+/// Encrypts `value` as one version of a secret, and splits its data key into one fragment for each node of `sharing`.
+/// Each fragment is encrypted to its node with the secret that `session` shares with that node. `hedge` protects the
+/// random values against a broken `rng`.
 ///
 /// To retry a write, send the same bytes again; a second call creates a new write.
 ///
@@ -158,7 +164,8 @@ fn check_session(write: &Write<'_>, sharing: &Sharing, session: &SealingSession)
     Ok(())
 }
 
-/// The contexts and the header to which a write is bound.
+/// The data to which a write is cryptographically bound: its nonce, the value's header, and the hashes of its
+/// `ValueContext` and `SharingContext`.
 pub(super) struct WriteBinding {
     write_nonce: [u8; 32],
     header: Vec<u8>,
@@ -205,12 +212,14 @@ impl WriteBinding {
 
 /// The random values from which one dealing is computed.
 pub(super) struct DealingRandomness {
-    /// The polynomial f: t coefficients, the secret scalar first.
+    /// The polynomial f whose values are the nodes' Shamir shares. It has t coefficients, and the data key is derived
+    /// from the first.
     pub(super) f: Polynomial,
-    /// The masking polynomial b: t coefficients.
+    /// The random polynomial b, with t coefficients. It hides the secret polynomial f in the public proof that the key
+    /// was split correctly.
     pub(super) b: Polynomial,
-    /// The blinding value γ_i of each node. The values of one write lie on one polynomial, so that t nodes can compute
-    /// another node's value.
+    /// The blinding value γ_i of each node, which hides the node's share in hashes of its fragment. The values of one
+    /// write lie on one polynomial, so that t nodes can compute another node's value.
     pub(super) gamma: Vec<Secret<32>>,
 }
 

@@ -98,8 +98,8 @@ impl Fragment {
         self.0.expose().last_chunk().expect("32 bytes of 64")
     }
 
-    /// Returns the blinding value γ_i as a scalar. An older client may have dealt any 32 bytes, so the value is reduced
-    /// mod q.
+    /// Returns, as a scalar, the blinding value γ_i that hides the share in hashes of this fragment. An older client
+    /// may have dealt any 32 bytes, so the value is reduced modulo the group order q.
     pub(super) fn blinding(&self) -> Zeroizing<Scalar> {
         let wide = Secret::fill(|wide: &mut [u8; 48]| wide[16..].copy_from_slice(self.gamma()));
         scalar::reduce_wide(&wide)
@@ -117,8 +117,8 @@ impl fmt::Debug for Fragment {
     }
 }
 
-/// Computes the hash commitment C_i to the fragment of node `index`. `b_i` is the value of the masking polynomial at
-/// `index`.
+/// Computes the hash commitment C_i, against which the fragment of node `index` is later checked. `b_i` is the value at
+/// `index` of the random polynomial that hides the shares in the dealing's public proof.
 pub(super) fn commitment(sctx: &Hash, index: u16, fragment: &Fragment, b_i: &Scalar) -> Hash {
     let mut hasher = Sha256::new();
     hasher.update(COMMITMENT_LABEL);
@@ -147,7 +147,7 @@ pub fn seal_fragment(
     Ok(sealed)
 }
 
-/// The reason why a sealed fragment cannot be decrypted.
+/// The reason why an encrypted fragment cannot be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum OpenFragmentError {
     /// The authentication tag is invalid: the key, session, dealing or node is wrong, or the bytes are damaged. Nobody
@@ -159,7 +159,8 @@ pub enum OpenFragmentError {
     Content(#[from] BadFragment),
 }
 
-/// Decrypts a sealed fragment with its fragment key K_i. The caller must still check it with [`check_fragment`].
+/// Decrypts a fragment with `key`, which encrypts only this fragment. `dd` is the hash of the dealing's public data.
+/// The caller must still check the result with [`check_fragment`].
 ///
 /// # Errors
 /// [`OpenFragmentError`].
@@ -206,7 +207,10 @@ impl WrongFragment {
 }
 
 impl Dealing<'_> {
-    /// Checks that a fragment is the one dealt to the node `index`: with b_i = z(i) − d·s_i it must match C_i.
+    /// Checks that a fragment is the one that was dealt to the node `index`, by recomputing its hash commitment C_i.
+    ///
+    /// The commitment also covers the mask b_i = z(i) − d·s_i, where s_i is the fragment's share, and z and d are the
+    /// dealing's public polynomial and challenge.
     ///
     /// # Errors
     /// [`WrongFragment`], which names the node.
@@ -253,7 +257,7 @@ impl CheckedFragment {
     }
 }
 
-/// Verifies a fragment as [`Dealing::verify_fragment`] does, and returns it as a [`CheckedFragment`].
+/// Checks that a fragment is the one that was dealt to the node `index`, and returns it as a [`CheckedFragment`].
 ///
 /// # Errors
 /// [`WrongFragment`], which names the node.

@@ -46,7 +46,7 @@ impl Lagrange {
         }
     }
 
-    /// Returns the indices, ascending.
+    /// Returns the indices of the nodes whose shares these coefficients combine, in ascending order.
     #[must_use]
     pub fn indices(&self) -> &[u16] {
         &self.indices
@@ -67,7 +67,8 @@ impl Lagrange {
         sum
     }
 
-    /// Interpolates as [`Lagrange::combine`] does, for values that are known only as multiples of a point.
+    /// Computes f(x)·P from the values f(i)·P for some curve point P. The values are given in the order of the node
+    /// indices.
     pub(crate) fn combine_points(&self, values: impl IntoIterator<Item = ProjectivePoint>) -> ProjectivePoint {
         let terms = self.weights.iter().zip(values);
         terms.map(|(lambda, value)| value * lambda).sum()
@@ -96,7 +97,8 @@ impl LagrangeTable {
         self.subsets.iter().find(|subset| subset.indices == indices)
     }
 
-    /// Returns every t-subset. A reader tries them one by one if fragments disagree and no culprit can be identified.
+    /// Returns the node indices of every subset of t nodes. A reader tries the subsets one by one if fragments disagree
+    /// and it cannot tell which is wrong.
     pub fn subsets(&self) -> impl Iterator<Item = &[u16]> {
         self.subsets.iter().map(Lagrange::indices)
     }

@@ -149,7 +149,8 @@ impl Sharing {
         &self.indices
     }
 
-    /// Returns the position of a node among the indices. Its commitment and its sealed fragment have the same position.
+    /// Returns the position of the node `index` in the ascending list of node indices. A dealing lists that node's
+    /// commitment and encrypted fragment at the same position.
     #[must_use]
     pub fn place(&self, index: u16) -> Option<usize> {
         self.indices.binary_search(&index).ok()

@@ -51,15 +51,15 @@ pub enum UnlockError {
         /// The number of fragments given.
         found: usize,
     },
-    /// The fragments do not come from t different nodes of the dealing's sharing, or the Lagrange table belongs to
-    /// another sharing.
+    /// The fragments do not come from t different nodes of this dealing, or the Lagrange table was computed for other
+    /// nodes.
     #[error("nodes {indices:?} are not {} different holders of this dealing", indices.len())]
     Nodes {
         /// The indices of the given nodes.
         indices: Vec<u16>,
     },
-    /// The combined key is not the committed one: a fragment is wrong, or, if each matches its commitment, the author
-    /// is at fault.
+    /// The recovered data key does not match the dealing's commitment to it. Either a fragment is wrong, or the value's
+    /// author is at fault. It is the author if each fragment matches its own commitment.
     #[error("the fragments of nodes {indices:?} do not combine to the committed key")]
     KeyCommitment {
         /// The nodes whose fragments were combined.
@@ -111,17 +111,19 @@ impl<'a> Dealing<'a> {
         }
     }
 
-    /// Recovers the data key as [`Self::unlock`] does, but tries every subset of t fragments. Returns `None` if no
-    /// subset gives the committed key. This is for repaired fragments, which cannot be checked against a commitment.
+    /// Recovers the data key by trying every subset of t fragments. Returns `None` if no subset gives a key that
+    /// matches the key commitment. This is for repaired fragments that cannot be checked one by one.
     #[must_use]
     pub fn unlock_any<'d>(&'d self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Option<DataKey<'d, 'a>> {
         let mut sets = combinations(fragments, usize::from(self.sharing().t())).into_iter();
         sets.find_map(|subset| self.unlock(table, &subset).ok())
     }
 
-    /// Returns the nodes whose fragments are not the ones that were dealt. If the key commitment failed and this list
-    /// is empty, the author is at fault. If the dealing [`Self::is_reshared`], an empty list instead means that there
-    /// are too few correct fragments to identify the wrong ones.
+    /// Returns the indices of the nodes whose fragments are not the ones that were dealt.
+    ///
+    /// If the fragments gave a wrong data key and this list is empty, the value's author is at fault. The exception is
+    /// a dealing whose fragments were derived from an earlier epoch's ([`Self::is_reshared`]). There, an empty list
+    /// means that too few fragments are correct to identify the wrong ones.
     #[must_use]
     pub fn culprits(&self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Vec<u16> {
         if self.is_reshared() {
@@ -131,8 +133,9 @@ impl<'a> Dealing<'a> {
         fragments.iter().filter(is_wrong).map(|(index, _)| *index).collect()
     }
 
-    /// Returns the nodes whose fragments do not lie on the polynomial of t others that give the committed key. The list
-    /// is empty if no t fragments give that key.
+    /// Returns the nodes with wrong fragments, for a dealing that has no commitments to single fragments. It finds t
+    /// fragments that give the correct data key, and reports those that do not lie on their polynomial. The list is
+    /// empty if no t fragments give that key.
     fn culprits_after_resharing(&self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Vec<u16> {
         let t = usize::from(self.sharing().t());
         let unlocks = |subset: &[(u16, &Fragment)]| self.unlock(table, subset).is_ok();

@@ -13,16 +13,16 @@ use crate::{
     padme,
 };
 
-/// The public half of a dealing as received, unchecked.
+/// The public data of a dealing, which is everything except its fragments, as received and not yet validated.
 #[derive(Debug, Clone, Copy)]
 pub struct Unchecked<'a, B> {
     /// The encoded header, which names the suite, the padding rule and the content type.
     pub header: &'a [u8],
     /// The encrypted value, with its tag.
     pub ciphertext: &'a [u8],
-    /// The key commitment (KC).
+    /// The commitment to the data key (KC), against which a reader checks the key before it decrypts.
     pub key_commitment: &'a [u8],
-    /// The commitments C_i, one per node in ascending index.
+    /// The hash commitments C_i to the fragments, one per node in ascending order of index.
     pub commitments: &'a [B],
     /// The coefficients of the masked polynomial z, with which fragments are verified, lowest degree first.
     pub z: &'a [B],
@@ -68,8 +68,8 @@ pub enum BadDealing {
         /// The commitment's length in bytes.
         found: usize,
     },
-    /// The polynomial z does not have t coefficients. With more, it has a higher degree, and t fragments do not
-    /// determine it.
+    /// The public polynomial z, with which fragments are verified, does not have t coefficients. With more, it has a
+    /// higher degree, and t fragments do not determine it.
     #[error("z has {found} coefficients, not {expected}")]
     CoefficientCount {
         /// The required number of coefficients, which is the threshold t.
@@ -77,7 +77,7 @@ pub enum BadDealing {
         /// The number of coefficients that were received.
         found: usize,
     },
-    /// A coefficient must have 32 bytes.
+    /// A coefficient of the public polynomial z, with which fragments are verified, does not have 32 bytes.
     #[error("coefficient {place} of z has {found} bytes, not 32")]
     CoefficientLength {
         /// The position of the coefficient, from 0.
@@ -85,26 +85,27 @@ pub enum BadDealing {
         /// The coefficient's length in bytes.
         found: usize,
     },
-    /// A coefficient of the polynomial z is not below q, the order of the P-256 group.
+    /// A coefficient of the public polynomial z, with which fragments are verified, is not below the order of the P-256
+    /// group.
     #[error("coefficient {place} of z is not canonical")]
     CoefficientNotCanonical {
         /// The position of the coefficient, from 0.
         place: usize,
     },
-    /// There must be one sealed fragment per node.
+    /// The dealing does not have exactly one encrypted fragment per node.
     #[error("{found} sealed fragments for {expected} nodes")]
     SealedCount {
-        /// The required number of sealed fragments, which is one for each node.
+        /// The required number of encrypted fragments, which is one for each node.
         expected: usize,
-        /// The number of sealed fragments that were received.
+        /// The number of encrypted fragments that were received.
         found: usize,
     },
-    /// A sealed fragment must have 80 bytes.
+    /// An encrypted fragment does not have 80 bytes.
     #[error("the sealed fragment of node {index} has {found} bytes, not {SEALED_FRAGMENT_BYTES}")]
     SealedLength {
-        /// The index of the node that the fragment is sealed to.
+        /// The index of the node that the fragment is encrypted to.
         index: u16,
-        /// The sealed fragment's length in bytes.
+        /// The encrypted fragment's length in bytes.
         found: usize,
     },
 }
@@ -117,7 +118,8 @@ struct FragmentProof {
     challenge: Scalar,
 }
 
-/// The checked public half of a dealing, with all hashes over it.
+/// The validated public data of a dealing, which is everything except its fragments, with the hashes that are computed
+/// over it.
 #[derive(Debug, Clone)]
 pub struct Dealing<'a> {
     sharing: &'a Sharing,
@@ -125,7 +127,8 @@ pub struct Dealing<'a> {
     content_type: &'a str,
     ciphertext: &'a [u8],
     key_commitment: Hash,
-    /// The public data for verifying single fragments, or `None` if a resharing created the fragments.
+    /// The public data for verifying single fragments. It is `None` if nodes derived the fragments from those of an
+    /// earlier epoch.
     proof: Option<FragmentProof>,
     vctx: Hash,
     sctx: Hash,
@@ -134,8 +137,8 @@ pub struct Dealing<'a> {
 }
 
 impl<'a> Dealing<'a> {
-    /// Parses and checks the public half of a dealing. `value` identifies the secret version, and `dealer` the
-    /// principal that split its key.
+    /// Parses and validates the public data of a dealing, which is everything except its fragments. `value` identifies
+    /// the secret version, and `dealer` the principal that split its data key.
     ///
     /// # Errors
     /// [`BadDealing`], one variant per defect.
@@ -157,8 +160,8 @@ impl<'a> Dealing<'a> {
         Ok(dealing)
     }
 
-    /// Checks the public half of a value whose fragments were created by a resharing. Such fragments cannot be verified
-    /// one by one, only t of them together.
+    /// Validates the public data of a value whose fragments were reshared, that is, derived by nodes from the fragments
+    /// of an earlier epoch. Such fragments cannot be verified one by one, only t of them together.
     ///
     /// # Errors
     /// [`BadDealing`], one variant per defect.
@@ -242,43 +245,46 @@ impl<'a> Dealing<'a> {
         self.ciphertext
     }
 
-    /// Returns the key commitment (KC).
+    /// Returns the commitment to the data key (KC), against which a reader checks the key before it decrypts.
     #[must_use]
     pub fn key_commitment(&self) -> &Hash {
         &self.key_commitment
     }
 
-    /// Returns the hash of the value context (vctx).
+    /// Returns the hash of the identifiers to which the value is bound, such as its secret, version and author.
     #[must_use]
     pub fn vctx(&self) -> &Hash {
         &self.vctx
     }
 
-    /// Returns the hash of the sharing context (sctx).
+    /// Returns the hash of the parameters to which the fragments are bound, such as their epoch, roster and threshold.
     #[must_use]
     pub fn sctx(&self) -> &Hash {
         &self.sctx
     }
 
-    /// Returns the dealing digest (dd).
+    /// Returns the dealing digest (dd): the hash over all public data of the dealing.
     #[must_use]
     pub fn dd(&self) -> &Hash {
         &self.dd
     }
 
-    /// Returns the hash over the value context, the sharing context and the dealing digest.
+    /// Returns the hash that identifies this stored version of the secret. It covers [`Self::vctx`], [`Self::sctx`] and
+    /// [`Self::dd`].
     #[must_use]
     pub fn record_hash(&self) -> &Hash {
         &self.record_hash
     }
 
-    /// Returns whether a resharing created the dealing's fragments.
+    /// Returns whether nodes derived the fragments from those of an earlier epoch, instead of receiving them from the
+    /// value's author.
     #[must_use]
     pub fn is_reshared(&self) -> bool {
         self.proof.is_none()
     }
 
-    /// Returns the commitment to one node's fragment, the polynomial z, and the challenge.
+    /// Returns the public data that verifies the fragment of node `index`: its hash commitment, the coefficients of the
+    /// polynomial z, and the proof's challenge.
     pub(super) fn proof_of(&self, index: u16) -> Option<(&Hash, &[Scalar], &Scalar)> {
         let proof = self.proof.as_ref()?;
         let commitment = proof.commitments.get(self.sharing.place(index)?)?;
@@ -332,7 +338,7 @@ fn parse_z<B: AsRef<[u8]>>(sharing: &Sharing, z: &[B]) -> Result<Coefficients, B
     z.iter().enumerate().map(parse).collect()
 }
 
-/// Checks the sealed fragments of a dealing: one per node, 80 bytes each.
+/// Checks that a dealing has one encrypted fragment per node, each of 80 bytes, and returns them.
 ///
 /// # Errors
 /// [`BadDealing::SealedCount`] or [`BadDealing::SealedLength`].

@@ -27,7 +27,8 @@ pub struct Helper {
     pub boot: u64,
 }
 
-/// A repair session: its random id, the node that receives the repaired fragments, and the helpers.
+/// A session in which t nodes, the helpers, recompute the lost fragments of another node, the receiver. It has a random
+/// id.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Repair {
     session: Hash,
@@ -38,13 +39,15 @@ pub struct Repair {
 /// The reason why a set of nodes cannot repair a fragment together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadRepair {
-    /// The helpers are not distinct and in ascending order.
+    /// The helping nodes are not distinct and in ascending order of index.
     #[error("the helpers are not in ascending order")]
     Order,
-    /// The receiver is among the helpers. A helper knows mask keys, and could remove them from another helper's term.
+    /// The node to be repaired is itself among the helping nodes. A helper knows keys that mask the other helpers'
+    /// contributions, and could remove those masks.
     #[error("node {0} cannot help to repair its own fragment")]
     HelpsItself(u16),
-    /// The number of helpers is not the threshold. With fewer helpers, a term would hide less than a fragment.
+    /// The number of helping nodes is not the threshold t. With fewer, a helper's masked contribution would hide less
+    /// than a fragment does.
     #[error("{found} helpers, not {needed}")]
     Count {
         /// The required number of helpers, which is the threshold t.
@@ -55,13 +58,14 @@ pub enum BadRepair {
     /// The node holds no fragment of this dealing.
     #[error("node {0} holds no fragment of this dealing")]
     NoHolder(u16),
-    /// The mask key that these two helpers share is missing.
+    /// The key that these two helping nodes share to mask their contributions is missing.
     #[error("the mask key between node {0} and node {1} is missing")]
     NoKey(u16, u16),
 }
 
 impl Repair {
-    /// Creates a repair session. The receiver chooses `session` at random.
+    /// Creates a session in which the nodes `helpers` recompute the lost fragments of the node `receiver`. The receiver
+    /// chooses the id `session` at random.
     ///
     /// # Errors
     /// [`BadRepair::Order`] or [`BadRepair::HelpsItself`].
@@ -82,7 +86,7 @@ impl Repair {
         })
     }
 
-    /// Returns the session id, which the receiver chose at random.
+    /// Returns the session id, which the node under repair chose at random.
     #[must_use]
     pub fn session(&self) -> &Hash {
         &self.session
@@ -94,7 +98,7 @@ impl Repair {
         self.receiver
     }
 
-    /// Returns the helpers, in ascending order.
+    /// Returns the nodes that help to recompute the lost fragments, in ascending order of index.
     #[must_use]
     pub fn helpers(&self) -> &[Helper] {
         &self.helpers
@@ -112,7 +116,8 @@ impl Repair {
         self.helpers.iter().flat_map(encoded).collect()
     }
 
-    /// Prepares the state with which the helper `node` computes its repair terms for dealings of `sharing`.
+    /// Prepares the helping node `node` to compute its masked contributions to the lost fragments, for all dealings
+    /// with the parameters `sharing`.
     ///
     /// `point` returns the index at which a node holds its fragment: its own index, or that of the node whose seat it
     /// took. `keys` are the mask keys that `node` shares with each other helper.
@@ -158,8 +163,8 @@ impl Repair {
     }
 }
 
-/// The secret from which a node derives the mask keys that it shares with the helpers of higher index. It is kept only
-/// until the node restarts.
+/// The secret from which a node derives the keys that mask its contributions to a fragment repair. It shares one such
+/// key with each helping node of higher index. The seed is kept only until the node restarts.
 #[derive(Debug)]
 pub struct MaskSeed(Secret<32>);
 
@@ -176,7 +181,8 @@ impl MaskSeed {
         Self(bytes)
     }
 
-    /// Returns the mask key that this node shares with helper `other`. Nobody else may learn it.
+    /// Returns the key that this node shares with the helping node `other`, to mask their contributions to `repair`.
+    /// Nobody else may learn it.
     #[must_use]
     pub fn key(&self, repair: &Repair, other: u16) -> Secret<32> {
         #[cfg(feature = "sabotage")]
@@ -195,8 +201,8 @@ impl MaskSeed {
     }
 }
 
-/// One helper's Lagrange weight and mask keys in a repair session. The helper uses them to compute its masked term for
-/// any number of dealings of one sharing.
+/// The state of a node that helps to repair another node's fragments: its Lagrange weight, and the keys that mask its
+/// contributions. It serves any number of dealings with the same nodes and threshold.
 pub struct Helping {
     node: u16,
     weight: Scalar,
@@ -212,8 +218,8 @@ impl fmt::Debug for Helping {
 }
 
 impl Helping {
-    /// Computes this helper's masked term for the repair of a lost fragment. `dd` is the dealing's digest, and
-    /// `fragment` is the helper's own fragment of that dealing.
+    /// Computes this node's masked contribution to the repair of another node's lost fragment. `dd` is the hash of the
+    /// dealing's public data, and `fragment` is this node's own fragment of that dealing.
     #[must_use]
     pub fn part(&self, dd: &Hash, fragment: &Fragment) -> RepairPart {
         let mut s = Zeroizing::new(self.weight * *fragment.scalar());
@@ -249,8 +255,8 @@ impl Helping {
 pub struct RepairPart(Secret<64>);
 
 impl RepairPart {
-    /// Parses the masked term that a helper sent. Returns `None` unless the bytes are two scalars below the group order
-    /// q.
+    /// Parses the masked contribution that a helping node sent. Returns `None` unless the bytes are two scalars below
+    /// the group order q.
     #[must_use]
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         let part = Self(Secret::copy_from(bytes).ok()?);
@@ -258,7 +264,7 @@ impl RepairPart {
         Some(part)
     }
 
-    /// Returns the bytes of the term, which only the node that is being repaired may see.
+    /// Returns the bytes of this contribution, which only the node that is being repaired may see.
     #[must_use]
     pub fn expose(&self) -> &[u8; 64] {
         self.0.expose()
@@ -270,8 +276,8 @@ impl RepairPart {
         Some([parse(s)?, parse(gamma)?])
     }
 
-    /// Computes the repaired fragment by adding up the masked terms of all helpers. The fragment's commitment shows
-    /// whether the result is the fragment that was dealt.
+    /// Computes the repaired fragment by adding up the masked contributions of all helping nodes. The fragment's
+    /// commitment shows whether the result is the fragment that was dealt.
     #[must_use]
     pub fn sum<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Fragment {
         let mut s = Zeroizing::new(Scalar::ZERO);
@@ -285,7 +291,8 @@ impl RepairPart {
     }
 }
 
-/// Returns every set of `threshold` helpers among `nodes`, which must be in ascending order.
+/// Returns every set of `threshold` nodes among `nodes` that could repair a fragment together. `nodes` must be in
+/// ascending order.
 #[must_use]
 pub fn helper_sets(nodes: &[u16], threshold: u16) -> Vec<Vec<u16>> {
     subsets(nodes, usize::from(threshold))

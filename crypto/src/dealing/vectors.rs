@@ -240,7 +240,8 @@ fn every_refused_case_is_refused_for_its_defect() {
     assert_eq!(defects, expected);
 }
 
-/// The associated data of a value includes its header. No invalid case of the file tests this alone.
+/// Checks that a value does not decrypt under another header, because the header is part of the associated data. No
+/// invalid case in the file of test vectors tests this alone.
 #[test]
 fn a_value_does_not_open_under_another_header() {
     let case = &cases()[0];

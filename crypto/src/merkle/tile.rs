@@ -4,17 +4,17 @@
 use super::{NodeReader, node_hash};
 use crate::Hash;
 
-/// The number of tree levels per tile.
+/// The number of Merkle tree levels that one tile covers. A tile is a block of up to 256 hashes (C2SP tlog-tiles).
 pub const TILE_HEIGHT: u8 = 8;
 
-/// The number of hashes in a full tile.
+/// The number of hashes in a full tile, the block in which a Merkle tree's hashes are stored (C2SP tlog-tiles).
 pub const TILE_WIDTH: u64 = 1 << TILE_HEIGHT;
 
-/// The position of a tile, which holds the hashes from `index`·256 up to `index`·256 + `width` of the tile level
-/// `level`.
+/// The position of a tile: a block of up to 256 adjacent hashes from one level of a Merkle tree (C2SP tlog-tiles). It
+/// holds `width` hashes, starting at hash `index`·256.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tile {
-    /// The tile level, 0 for leaf hashes.
+    /// The tile's level. Tile level L holds hashes of tree level 8·L, so level 0 holds leaf hashes.
     pub level: u8,
     /// The index of the tile within its level.
     pub index: u64,
@@ -45,14 +45,15 @@ impl Tile {
         ))
     }
 
-    /// Returns the path of the hash tile: `tile/L/N` with N in groups of three digits, all but the last with an `x`,
-    /// and `.p/W` for a partial tile.
+    /// Returns the tile's path, `tile/LEVEL/INDEX`, with the suffix `.p/WIDTH` if the tile is not full. The index is
+    /// split into groups of three digits, and all groups but the last start with `x`.
     #[must_use]
     pub fn path(&self) -> String {
         format!("tile/{}/{}", self.level, self.name())
     }
 
-    /// Returns the path of the entry bundle that belongs to a tile of level 0: `tile/entries/N`.
+    /// Returns the path, `tile/entries/INDEX`, of the log entries whose hashes this tile holds. The tile must be of
+    /// level 0.
     #[must_use]
     pub fn entries_path(&self) -> String {
         format!("tile/entries/{}", self.name())

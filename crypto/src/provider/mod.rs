@@ -104,7 +104,8 @@ pub trait Aead {
 
 /// A verifier of signatures.
 pub trait Verify {
-    /// Checks an ECDSA signature over SHA-256 of `message`. A high s is always refused.
+    /// Checks an ECDSA signature over SHA-256 of `message`. A signature whose s is above half the group order is always
+    /// rejected.
     ///
     /// # Errors
     /// [`BadSignature`].

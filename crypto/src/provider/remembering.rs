@@ -11,9 +11,9 @@ use crate::{
     sign::{BadSignature, Ed25519Signature, Ed25519VerifyingKey, P256Signature, VerifyingKey},
 };
 
-/// A provider that caches valid signatures, to avoid checking one twice within a short time: a command is checked
-/// before it is logged and again when it is applied, and whenever another node forwards it. The cache holds hashes of
-/// key, message and signature.
+/// A wrapper around a cryptography provider that caches valid signatures, so that they are not verified twice within a
+/// short time. A signed command is checked before it is logged, when it is applied, and whenever another node forwards
+/// it. The cache holds hashes of key, message and signature.
 #[derive(Debug)]
 pub struct Remembering<P> {
     inner: P,

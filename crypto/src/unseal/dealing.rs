@@ -19,46 +19,52 @@ use crate::{
 const KNOWLEDGE_LABEL: &[u8] = b"symbolon/v1/unseal/knowledge";
 const SEALED_LABEL: &[u8] = b"symbolon/v1/unseal/share";
 
-/// One share holder's contribution to the distributed key generation. It is public, because the value for each holder
-/// is encrypted to that holder.
+/// One operator's contribution to generating the joint secret that unseals nodes. The operator splits a random secret
+/// among all share holders, the operators who will be able to unseal. The contribution is public, because each holder's
+/// value is encrypted to that holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dealing {
-    /// The commitments to the dealer's polynomial: each coefficient times the generator. Their number is the threshold
-    /// of holders that unsealing needs.
+    /// The commitments to the polynomial of the operator who made this dealing: each coefficient times the generator.
+    /// There are as many as the number of operators that unsealing needs.
     pub commitments: Vec<Point>,
-    /// The proof that the dealer knows the constant term of its polynomial. Without it, a dealer could choose that term
-    /// to cancel those of other dealers.
+    /// The proof that the operator who made this dealing knows the constant term of its polynomial. Without it, an
+    /// operator could choose that term to cancel those of the others.
     pub knowledge: Proof,
-    /// For each holder, an ephemeral public key and the encrypted value of the polynomial at the holder's index.
+    /// For each operator who receives a share: an ephemeral public key, and the encrypted value of the polynomial at
+    /// that operator's index.
     pub sealed: Vec<(Point, Vec<u8>)>,
 }
 
-/// The dealing is invalid and must not be used.
+/// The reason why an operator's contribution to generating the joint unseal secret is invalid. It must not be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadDealing {
-    /// The number of commitments or of encrypted shares does not match the threshold or the number of holders.
+    /// The number of commitments is not the threshold, or the number of encrypted shares is not the number of operators
+    /// who hold shares.
     #[error("it has another size than this ceremony asks for")]
     Size,
     /// A commitment is not a point of the curve.
     #[error("it holds something that is no point of the curve")]
     Point,
-    /// The proof of knowledge fails.
+    /// The proof that the contributing operator knows the constant term of its polynomial is invalid.
     #[error("its dealer does not prove to know what was dealt")]
     Knowledge,
 }
 
-/// A dealer gave this holder a share that does not match the dealer's commitments.
+/// While generating the joint unseal secret, one operator sent a value that does not match that operator's own
+/// commitments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("holder {dealer} dealt an invalid share to this holder")]
 pub struct WrongShare {
-    /// The dealer's position among the holders, from 1.
+    /// The position of the operator at fault among the share holders, counted from 1.
     pub dealer: u16,
 }
 
 impl Dealing {
-    /// Splits a new random secret among `holders`, which are in the order of their indices, so that any `needed` of
-    /// them can use it. `ceremony` is the hash of the parameters that all holders agreed on, and `dealer` is the
-    /// dealer's own index.
+    /// Creates one operator's contribution to the joint unseal secret: splits a new random secret so that any `needed`
+    /// operators can use it.
+    ///
+    /// `holders` are the public keys of the operators who receive shares, in the order of their indices. `ceremony` is
+    /// the hash of the parameters that they all agreed on, and `dealer` is the contributing operator's own index.
     ///
     /// # Errors
     /// [`SealError`] if the library fails.
@@ -104,7 +110,8 @@ impl Dealing {
         })
     }
 
-    /// Checks the public parts of the dealing.
+    /// Checks what anyone can verify about an operator's contribution to the joint unseal secret: its sizes, its
+    /// commitments and its proof of knowledge.
     ///
     /// # Errors
     /// [`BadDealing`].
@@ -129,7 +136,8 @@ impl Dealing {
         is_valid.then_some(()).ok_or(BadDealing::Knowledge)
     }
 
-    /// Evaluates the commitments at a holder's index. The result is the polynomial's value there, times the generator.
+    /// Computes, from the commitments alone, the value that this dealing gives the operator with the index `place`,
+    /// times the generator.
     fn evaluate_commitments(&self, place: u16) -> Option<ProjectivePoint> {
         let x = Scalar::from(u64::from(place));
         self.commitments
@@ -141,7 +149,8 @@ impl Dealing {
     }
 }
 
-/// Returns the public share of the holder with the index `place`, which is its secret share times the generator.
+/// Returns the public share of the operator with the index `place`: its share of the joint unseal secret, times the
+/// generator.
 #[must_use]
 pub fn public_share(dealings: &[Dealing], place: u16) -> Option<Point> {
     let sum = dealings.iter().try_fold(ProjectivePoint::IDENTITY, |sum, dealing| {
@@ -150,21 +159,22 @@ pub fn public_share(dealings: &[Dealing], place: u16) -> Option<Point> {
     Some(encode_point(&sum))
 }
 
-/// Returns the joint public key of all holders, which is their joint secret u times the generator.
+/// Returns the operators' joint public key: the joint secret with which they unseal nodes, times the generator.
 #[must_use]
 pub fn public_key(dealings: &[Dealing]) -> Option<Point> {
     public_share(dealings, 0)
 }
 
-/// One holder's Shamir share of the joint secret u, with which operators unseal nodes.
+/// One operator's Shamir share of the joint secret u, with which operators unseal nodes.
 pub struct Share {
     pub(super) place: u16,
     pub(super) scalar: Zeroizing<Scalar>,
 }
 
 impl Share {
-    /// Computes a holder's share: decrypts the value that each dealer encrypted to it, checks that value against the
-    /// dealer's commitments, and adds the values up. `place` is the holder's index and `key` its private key.
+    /// Computes an operator's share of the joint unseal secret. It decrypts the operator's value in each of `dealings`,
+    /// checks it against that dealing's commitments, and adds the values up. `place` is the operator's index and `key`
+    /// its private key.
     ///
     /// # Errors
     /// [`WrongShare`] names the dealer at fault.
@@ -185,14 +195,14 @@ impl Share {
         Ok(Self { place, scalar: sum })
     }
 
-    /// Returns the share as 32 bytes, for its holder to keep on paper.
+    /// Returns the share as 32 bytes, for the operator to keep on paper.
     #[must_use]
     pub fn to_bytes(&self) -> Secret<32> {
         Secret::fill(|bytes| bytes.copy_from_slice(scalar::to_bytes(&self.scalar).as_slice()))
     }
 
-    /// Restores a share from `bytes`, and finds the index of its holder. Returns `None` if it does not belong to any
-    /// holder of these dealings.
+    /// Restores an operator's unseal share from `bytes`, and finds that operator's index. Returns `None` if `dealings`
+    /// give this share to none of the `holders` operators.
     #[must_use]
     pub fn find(bytes: &Secret<32>, dealings: &[Dealing], holders: u16) -> Option<Self> {
         let scalar = Zeroizing::new(scalar::parse(bytes.expose())?);
@@ -201,7 +211,7 @@ impl Share {
         Some(Self { place, scalar })
     }
 
-    /// Returns the holder's position among the holders, from 1.
+    /// Returns the position of this share's operator among all operators who hold shares, counted from 1.
     #[must_use]
     pub fn place(&self) -> u16 {
         self.place
@@ -242,8 +252,8 @@ fn knowledge_challenge(ceremony: &Hash, dealer: u16, first_commitment: &Point, n
     )
 }
 
-/// Derives the key that encrypts one dealer's value for one holder. It encrypts nothing else, because the ephemeral key
-/// `point` is generated for this value only.
+/// Derives the key that encrypts the value that operator `dealer` sends to operator `place` while they generate the
+/// joint unseal secret. It encrypts nothing else, because the ephemeral key `point` is generated for this value only.
 fn sealing_key(shared: &ProjectivePoint, ceremony: &Hash, (dealer, place): (u16, u16), point: &Point) -> Secret<32> {
     let shared = Zeroizing::new(encode_point(shared));
     Prk::extract(SEALED_LABEL, &[&*shared]).expand_enc(&[ceremony, &dealer.to_be_bytes(), &place.to_be_bytes(), point])

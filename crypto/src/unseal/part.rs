@@ -16,11 +16,12 @@ const KEY_LABEL: &[u8] = b"symbolon/v1/unseal-key";
 const PROOF_LABEL: &[u8] = b"symbolon/v1/unseal/part";
 const DRAWN_LABEL: &[u8] = b"symbolon/v1/unseal/drawn";
 
-/// A random curve point that a node generated, followed by the proof that the node knows its discrete logarithm.
+/// A random curve point that a node generated for operators to unseal it with, followed by the proof that the node
+/// knows its discrete logarithm.
 pub type DrawnPoint = [u8; 97];
 
-/// The curve point that share holders multiply by their shares to unseal one node. It differs for each node and for
-/// each generation of the operators' keys.
+/// The curve point that operators multiply by their secret shares to unseal one node. It differs for each node, and
+/// changes whenever the operators generate new shares.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodePoint {
     pub(super) point: ProjectivePoint,
@@ -29,7 +30,7 @@ pub struct NodePoint {
 
 impl NodePoint {
     /// Derives a node's point by hashing its entry in the signed roster to the curve. `identity` is the hash of the
-    /// node's identity key.
+    /// node's identity key. `generation` rises each time the operators generate new unseal shares.
     #[must_use]
     pub fn new(cluster: &Id, node: u16, identity: &Hash, generation: u64) -> Self {
         #[cfg(feature = "sabotage")]
@@ -52,9 +53,9 @@ impl NodePoint {
         }
     }
 
-    /// Generates a new random point for this node, and derives the unseal key for it from the holders' joint public key
-    /// `public`, without their help. The holders' parts for the new point later yield the same key. Returns `None` if
-    /// `public` is not a valid point.
+    /// Generates a new random point for this node, and derives the unseal key for that point from the operators' joint
+    /// public key `public`, without their help. The operators can later reproduce that key by applying their shares to
+    /// the new point. Returns `None` if `public` is not a valid point.
     #[must_use]
     pub fn draw(&self, rng: &mut (impl CryptoRng + ?Sized), public: &Point) -> Option<(DrawnPoint, Secret<32>)> {
         let (secret, nonce) = (random_scalar(rng), random_scalar(rng));
@@ -69,8 +70,8 @@ impl NodePoint {
     }
 
     /// Parses a random point that this node generated with [`Self::draw`], and verifies the proof that the node knows
-    /// its discrete logarithm. Returns `None` if the proof is invalid. Without the proof, a node could request parts of
-    /// another node's key.
+    /// its discrete logarithm. Returns `None` if the proof is invalid. Without the proof, a node could get operators to
+    /// compute another node's unseal key.
     #[must_use]
     pub fn drawn(&self, drawn: &DrawnPoint) -> Option<Self> {
         let encoded = drawn.first_chunk()?;
@@ -95,20 +96,21 @@ impl NodePoint {
     }
 }
 
-/// A holder's part of one node's key, with a proof that it was computed from the holder's share. Only that node may see
-/// it.
+/// One operator's contribution to one node's unseal key: the node's curve point times the operator's secret share, with
+/// a proof that it was computed correctly. Only that node may see it.
 pub struct Part {
     value: Zeroizing<Point>,
     proof: Proof,
 }
 
-/// The part does not match its holder's share, or is for another node.
+/// An operator's contribution to a node's unseal key was not computed from that operator's share, or is for another
+/// node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the part was not made of its holder's share for this node")]
 pub struct WrongPart;
 
 impl Share {
-    /// Returns this holder's part of the key of the node with the point `node`.
+    /// Computes this operator's contribution to the unseal key of the node whose curve point is `node`.
     #[must_use]
     pub fn part(&self, rng: &mut (impl CryptoRng + ?Sized), node: &NodePoint) -> Part {
         let value = Zeroizing::new(encode_point(&(node.point * *self.scalar)));
@@ -124,7 +126,8 @@ impl Share {
 }
 
 impl Part {
-    /// Returns the bytes that are sent to the node: value ‖ proof.
+    /// Returns the bytes that an operator sends to the node to unseal it: the contribution's curve point, followed by
+    /// its proof.
     #[must_use]
     pub fn to_bytes(&self) -> Secret<97> {
         Secret::fill(|bytes| {
@@ -134,7 +137,8 @@ impl Part {
         })
     }
 
-    /// Parses a part, and verifies its proof that the holder of `public_share` computed it for this node.
+    /// Parses an operator's contribution to a node's unseal key. Verifies its proof that the operator with
+    /// `public_share` computed it for this node.
     ///
     /// # Errors
     /// [`WrongPart`].
@@ -167,8 +171,8 @@ impl std::fmt::Debug for Part {
     }
 }
 
-/// Combines the holders' parts into Y, the operators' contribution to a node's key. `parts` must hold exactly the
-/// threshold number of verified parts, each with its holder's index, and the indices must be distinct and ascending.
+/// Combines the operators' contributions into a node's unseal key Y. `parts` must hold exactly the threshold number of
+/// verified contributions, each with its operator's index. The indices must be distinct and ascending.
 #[must_use]
 pub fn combine(node: &NodePoint, parts: &[(u16, &Part)]) -> Secret<32> {
     let lagrange = Lagrange::new(parts.iter().map(|(place, _)| *place).collect());

@@ -42,7 +42,7 @@ pub(crate) enum ErrorCategory {
     Login,
     /// The account is locked.
     Locked,
-    /// The server rejected the managing account's credentials.
+    /// The server rejected the credentials of the managing account, with which Symbolon changes other accounts.
     ManagerLogin,
     /// The server is unreachable or does not answer.
     Unreachable,
@@ -54,7 +54,7 @@ pub(crate) enum ErrorCategory {
     PermissionDenied,
     /// The statement refers to an object that has been dropped.
     ObjectDropped,
-    /// The lease has expired or was revoked, or belongs to another holder.
+    /// The lease has expired or was revoked, or belongs to another principal.
     LeaseOver,
     Other,
 }
@@ -87,7 +87,8 @@ impl AccountError {
         }
     }
 
-    /// Returns whether the server rejected the managing account's credentials. More attempts might lock that account.
+    /// Returns whether the server rejected the credentials of the managing account, with which Symbolon changes other
+    /// accounts. More attempts might lock that account.
     #[must_use]
     pub fn is_manager_login_rejected(&self) -> bool {
         self.category == ErrorCategory::ManagerLogin
@@ -99,7 +100,8 @@ impl AccountError {
         self.category == ErrorCategory::Unreachable
     }
 
-    /// Returns whether the lease has expired, was revoked or belongs to another holder, so that no retry can succeed.
+    /// Returns whether no retry can succeed, because the lease has expired, was revoked or belongs to another
+    /// principal.
     #[must_use]
     pub fn is_final(&self) -> bool {
         self.category == ErrorCategory::LeaseOver

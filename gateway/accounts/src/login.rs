@@ -12,9 +12,11 @@ use crate::AccountError;
 use crate::address::{Address, Kind};
 use crate::password::Password;
 
-/// The suffixes of keys that hold a user name, in lowercase and without punctuation.
+/// The suffixes by which a setting in a secret's value is recognized as a user name, as in `PGUSER=…`. They are in
+/// lowercase and without punctuation.
 const USER_KEY_SUFFIXES: [&str; 6] = ["username", "userid", "user", "login", "uid", "usr"];
-/// The suffixes of keys that hold a password, in the same form.
+/// The suffixes by which a setting in a secret's value is recognized as a password, as in `PGPASSWORD=…`. They are in
+/// lowercase and without punctuation.
 const PASSWORD_KEY_SUFFIXES: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
 
 /// The credentials found in a secret's value: a user and a password, with each position at which one of them appears.
@@ -212,8 +214,8 @@ fn users_without_password(value: &str, kind: Kind, user: &str) -> Vec<Occurrence
     occurrences
 }
 
-/// Returns whether `text` assigns `credential`, a user or password, to a key with one of `suffixes`, as `password=…`
-/// does.
+/// Returns whether `text` assigns `credential`, a user name or password, to a setting whose name ends in one of
+/// `suffixes`, as `password=…` does.
 fn is_assigned(text: &str, credential: &str, suffixes: &[&str]) -> bool {
     text.match_indices(credential).any(|(at, _)| {
         let after = text.get(at + credential.len()..).and_then(|after| after.chars().next());

@@ -56,8 +56,8 @@ impl ManagedServers {
         Ok(())
     }
 
-    /// Terminates an account's sessions and invalidates its password. Returns the error that prevented this on a
-    /// replica, if any.
+    /// Terminates an account's sessions and invalidates its password. Returns `Ok(Some(error))` if this failed only on
+    /// a replica.
     pub(crate) async fn revoke_access(&mut self, account: &str) -> Result<Option<AccountError>, AccountError> {
         let password = Password::random();
         self.primary.revoke_access(account, &password).await?;
@@ -108,8 +108,8 @@ fn replica_unavailable_error(error: &AccountError) -> AccountError {
     .because("programs may use the account on this replica")
 }
 
-/// Logs in to `address` as the database's managing account. If its password is rejected, tries its pending next
-/// password.
+/// Logs in to `address` as the database's managing account, with which Symbolon changes other accounts. If the password
+/// is rejected, tries the new one from an unfinished password change.
 pub(crate) async fn log_in_as_manager(
     name: &str,
     database: &Database,

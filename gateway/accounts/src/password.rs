@@ -34,7 +34,7 @@ impl Password {
         Self(Zeroizing::new(text.to_owned()))
     }
 
-    /// Returns the plaintext, for logging in or for publishing it.
+    /// Returns the plaintext, for logging in or for writing it to a secret.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0

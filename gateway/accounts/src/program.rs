@@ -26,16 +26,16 @@ use crate::records::{
 use crate::rotation::{Outcome, RotationRequest, Step};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The maximum size of a value that a program may print, in bytes.
+/// The maximum size, in bytes, of the new secret value that a user-supplied rotation program may print.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
 
-/// The location and time limit of this machine's rotation programs. Records refer to programs by name, and so can
-/// choose only among these.
+/// The location and time limit of this machine's rotation programs: user-supplied executables that change a secret at
+/// its service. A rotation's settings refer to a program by name, and so can choose only among these.
 #[derive(Debug)]
 pub struct Programs {
     /// The directories to search. The first that contains the program is used.
     pub directories: Vec<PathBuf>,
-    /// How long a program may run.
+    /// How long one call of a rotation program may run.
     pub timeout: Duration,
 }
 
@@ -49,7 +49,7 @@ impl Default for Programs {
 }
 
 impl Programs {
-    /// Returns the path of the program with this name.
+    /// Returns the path of the rotation program with this name.
     ///
     /// # Errors
     /// Fails if the program is missing, or others could modify it.
@@ -86,8 +86,8 @@ impl Programs {
     }
 }
 
-/// Runs one rotation with a program, like [`crate::read_rotation::run`]. After a leak, the program is called twice,
-/// because it may leave the previous value valid.
+/// Rotates the secret at `path` by calling the user-supplied rotation program `name`. If the current value has leaked,
+/// the program is called twice, because one call may leave the previous value valid.
 pub(crate) async fn rotate<R: Records>(
     records: &R,
     path: &str,
@@ -113,7 +113,8 @@ pub(crate) async fn rotate<R: Records>(
     result.map(|()| Outcome::Replaced)
 }
 
-/// Claims the rotation record as soon as no other process can be working on it. Another process's claim expires after
+/// Reserves the rotation of the secret at `path` for the process `id`, by writing a claim to the rotation's stored
+/// state. It first waits until no other process can be working on it: another process's claim expires after
 /// `claim_ttl`. If no rotation is due, claims nothing and returns the time at which the next one is due.
 async fn claim<R: Records>(
     records: &R,
@@ -162,8 +163,8 @@ async fn claim<R: Records>(
     }
 }
 
-/// Calls the program and publishes the new value. Each step starts from the record, so this also finishes what a killed
-/// process began.
+/// Calls the user-supplied rotation program, and writes the new value to the secret at `path`. Each step starts from
+/// the rotation's stored state, so this also finishes what a killed process began.
 async fn run_until_published<R: Records>(
     records: &R,
     path: &str,
@@ -230,7 +231,8 @@ async fn run_until_published<R: Records>(
     }
 }
 
-/// Applies `modify` to the rotation record. Fails if the record is no longer claimed by the process `id`.
+/// Applies `modify` to the stored rotation state of the secret at `path`. Fails if that rotation is no longer reserved
+/// for the process `id`.
 async fn update<R: Records>(
     records: &R,
     path: &str,
@@ -249,8 +251,8 @@ async fn update<R: Records>(
     }
 }
 
-/// Calls the program with the new value. Returns the value that the program generated instead, if any. All its other
-/// output goes to the user.
+/// Runs a user-supplied rotation program once, with `proposed_value` on its standard input. If `prints_value` is set,
+/// the program generates the new value itself, and that value is returned. All its other output goes to the user.
 async fn run(
     (program, time_limit): (&Path, Duration),
     path: &str,
@@ -352,7 +354,8 @@ const HTTP_ERROR_PHRASES: [&str; 8] = [
     "bad gateway",
     "service unavailable",
 ];
-/// The keys of a JSON response that only reports an error.
+/// The member names that a JSON error response typically has. They show that a rotation program printed an error
+/// instead of a new value.
 const ERROR_RESPONSE_KEYS: [&str; 14] = [
     "error",
     "errors",
@@ -380,8 +383,8 @@ fn is_empty(value: &serde_json::Value) -> bool {
     }
 }
 
-/// Checks a program's output against the form of the current value. Returns a description of the problem if the output
-/// is not a plausible value, such as an error response or a value mixed with messages.
+/// Checks that the output of a rotation program has the same form as the secret's current value. Returns a description
+/// of the problem if it is not a plausible value, such as an error response or a value mixed with messages.
 fn diagnose_bad_output(new_value: &str, current: &str) -> Option<&'static str> {
     const PLACEHOLDER_WORDS: [&str; 8] = ["null", "undefined", "none", "nil", "nan", "true", "false", "error"];
     let json = |text: &str| serde_json::from_str::<serde_json::Value>(text.trim_start_matches('\u{feff}')).ok();

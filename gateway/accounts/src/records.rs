@@ -11,17 +11,19 @@ use crate::AccountError;
 use crate::address::Address;
 use crate::password::Password;
 
-/// The folder of the database records.
+/// The folder of the secrets that store each database's address and the credentials with which Symbolon manages its
+/// accounts.
 pub const DATABASES_FOLDER: &str = "rotation/databases";
-/// The folder of the rotation records, each of which is stored under its secret's path.
+/// The folder of the secrets that store each rotation's settings and progress, under the path of the rotated secret.
 pub const ROTATIONS_FOLDER: &str = "rotation/secrets";
 
-/// A versioned store for the records and for the secrets that are rotated.
+/// A versioned store of secrets. It holds the secrets that are rotated, and the records: JSON secrets that describe
+/// databases and rotations.
 pub trait Records: Sync {
     /// The store's error type.
     type Error: fmt::Display + Send;
 
-    /// Formats an error as one line, to be saved in a record.
+    /// Formats an error of this store as one line, to be saved with a rotation's state.
     fn summarize_error(error: &Self::Error) -> String {
         error.to_string()
     }
@@ -51,10 +53,10 @@ pub struct SecretVersion {
     pub content_type: String,
 }
 
-/// An error of the record store, or of the accounts that the records describe.
+/// An error of the store that holds secrets and rotation settings, or an error in changing an account.
 #[derive(Debug, thiserror::Error)]
 pub enum OperationError<E> {
-    /// The records cannot be read or written.
+    /// The store that holds secrets and rotation settings cannot be read or written.
     #[error("{0}")]
     Records(E),
     /// Any other error, such as an error of a database server.
@@ -74,12 +76,12 @@ impl<E> From<AccountError> for OperationError<E> {
 pub struct Database {
     /// The address of the primary.
     pub address: Address,
-    /// The managing account's name.
+    /// The name of the managing account, with which Symbolon changes the database's other accounts.
     pub user: String,
-    /// The managing account's password.
+    /// The password of the managing account, with which Symbolon changes the database's other accounts.
     pub password: Password,
-    /// The managing account's pending new password. Until it has been used to log in, either password may be the valid
-    /// one.
+    /// The new password of the account `user` while its password is being changed. Until the new one has been used to
+    /// log in, either password may be the valid one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Password>,
     /// The read replicas that the primary does not report itself.
@@ -96,7 +98,7 @@ pub struct Rotation {
     pub by: RotationMethod,
     /// The interval between two rotations, in seconds.
     pub every_s: u64,
-    /// When the active account was published, in milliseconds since 1970.
+    /// When the current credentials were written to the secret, in milliseconds since 1970.
     pub since_ms: u64,
     /// Whether rotations happen only on request.
     #[serde(default)]
@@ -107,10 +109,11 @@ pub struct Rotation {
     /// The database rotation that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<PendingRotation>,
-    /// The call of a rotation program that is in progress.
+    /// The call of a user-supplied rotation program that is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub call: Option<ProgramCall>,
-    /// When a program was last seen using the idle account, in milliseconds since 1970, and which program it was.
+    /// When a database client was last seen using the account that the secret does not currently name, in milliseconds
+    /// since 1970, and which client it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<(u64, String)>,
     /// The reason why the last rotation attempt changed nothing.
@@ -130,14 +133,16 @@ pub enum RotationMethod {
     Database {
         /// The database's name.
         name: String,
-        /// The program's original account, and the second account that alternates with it.
+        /// The two accounts that take turns: the one that the secret originally named, and the one that Symbolon
+        /// created.
         accounts: [String; 2],
     },
     /// Rotation by a user-supplied program on the machine that runs the rotation.
     Program {
-        /// The program's name.
+        /// The name of the executable that performs the rotation.
         name: String,
-        /// Whether the program generates the new value and prints it.
+        /// Whether the rotation program generates the new value and prints it, instead of applying a value that it is
+        /// given.
         #[serde(default)]
         prints_value: bool,
     },
@@ -153,7 +158,8 @@ impl fmt::Display for RotationMethod {
 }
 
 impl RotationMethod {
-    /// Returns the database's name, or `None` for a program.
+    /// Returns the name of the database whose credentials are rotated, or `None` if a user-supplied program rotates the
+    /// secret.
     #[must_use]
     pub fn database(&self) -> Option<&str> {
         match self {
@@ -169,16 +175,19 @@ impl RotationMethod {
 pub struct ProgramCall {
     /// The new value.
     pub value: Password,
-    /// Whether the program has applied or generated the new value, so that it only remains to be published.
+    /// Whether the rotation program has applied or generated the new value, so that it only remains to be written to
+    /// the secret.
     #[serde(default)]
     pub is_taken: bool,
-    /// Whether the previous value has leaked, so that a second call follows.
+    /// Whether the secret's previous value has leaked. The rotation program is then called a second time, because one
+    /// call may leave that value valid.
     #[serde(default)]
     pub leaked: bool,
     /// The random id of the process that has claimed the call and is working on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<u64>,
-    /// Whether this call is a retry after an interrupted one, so that the service may already have the new value.
+    /// Whether this call is a retry after an interrupted one, so that the service that accepts the secret may already
+    /// have the new value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_again: bool,
 }
@@ -200,9 +209,9 @@ impl ProgramCall {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PendingRotation {
-    /// The account that becomes active next.
+    /// The database account that the secret will name after this rotation.
     pub account: String,
-    /// The new password of the account that becomes active next.
+    /// The new password of the database account that the secret will name after this rotation.
     pub password: Password,
     /// Whether the old credentials have leaked, and must be revoked immediately.
     #[serde(default)]
@@ -245,7 +254,8 @@ impl Rotation {
     }
 }
 
-/// Reads a record and its version, if the record exists.
+/// Reads the secret at `path` and parses its JSON as a `T`. Returns it with its version, or `None` if the secret does
+/// not exist.
 pub async fn find<R: Records, T: DeserializeOwned>(
     records: &R,
     path: &str,
@@ -264,7 +274,7 @@ pub async fn find<R: Records, T: DeserializeOwned>(
     Ok(Some((stored.version, record)))
 }
 
-/// Writes a record. Returns false if `expected_version` is not the latest version.
+/// Writes `record` as JSON to the secret at `path`. Returns false if `expected_version` is not the latest version.
 pub async fn write<R: Records>(
     records: &R,
     path: &str,
@@ -277,20 +287,20 @@ pub async fn write<R: Records>(
     written.map_err(OperationError::Records)
 }
 
-/// Returns the path of the rotation record for the secret at `path`.
+/// Returns the path at which the rotation settings and progress of the secret at `path` are stored.
 #[must_use]
 pub fn rotation_path(path: &str) -> String {
     format!("{ROTATIONS_FOLDER}/{path}")
 }
 
-/// Reads the rotation record for the secret at `path`, and its version.
+/// Reads the rotation settings and progress of the secret at `path`, and the version of that stored state.
 pub async fn read_rotation<R: Records>(records: &R, path: &str) -> Result<(u64, Rotation), OperationError<R::Error>> {
     let record = find(records, &rotation_path(path)).await?;
     let next = || format!("symbolon rotation add {path} --database NAME --every 30d");
     Ok(record.ok_or_else(|| AccountError::new(format!("{path} has no rotation"), next()))?)
 }
 
-/// Reads the record of the database with this name.
+/// Reads the stored address and managing credentials of the database with this name.
 pub async fn read_database<R: Records>(records: &R, name: &str) -> Result<Database, OperationError<R::Error>> {
     let record: Option<(u64, Database)> = find(records, &format!("{DATABASES_FOLDER}/{name}")).await?;
     let next = || format!("symbolon database add {name} postgres://ADMIN@HOST/DATABASE");
@@ -313,7 +323,8 @@ pub(crate) fn value_as_text(stored: &SecretVersion) -> Result<&str, AccountError
         .map_err(|_| AccountError::new("the value is not UTF-8 text", "symbolon put PATH @FILE --text"))
 }
 
-/// Modifies a rotation record, and retries if others modify it concurrently.
+/// Applies `modify` to the stored rotation settings and progress of the secret at `path`. Retries if others modify them
+/// concurrently.
 pub async fn update_rotation<R: Records>(
     records: &R,
     path: &str,

@@ -31,8 +31,8 @@ const SESSION_CHECKS: usize = 15;
 /// How many new passwords are tried if a server keeps rejecting them.
 const PASSWORD_ATTEMPTS_MAX: usize = 3;
 
-/// Returns how long a new password must stay valid: until the other account takes over, and while programs switch to
-/// it.
+/// Returns how long a new password must stay valid, which is twice the rotation interval `every_s`. Rotation alternates
+/// between two accounts, so the password must last until the other one takes over, and while programs switch to it.
 fn password_lifetime(every_s: u64) -> Duration {
     Duration::from_secs(every_s.saturating_mul(2))
 }
@@ -57,7 +57,7 @@ pub struct RotationRequest {
 /// The step that a rotation has just completed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The new password is stored in the record.
+    /// The new password is saved in the rotation's stored state, so that a crash cannot lose it.
     Recorded,
     /// The database has the new password.
     Changed,
@@ -79,7 +79,7 @@ impl Step {
 /// The result of running a rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The rotation succeeded, and this account is now active.
+    /// The rotation succeeded, and the secret now holds the credentials of this database account.
     Rotated(String),
     /// A rotation program has replaced the secret's value.
     Replaced,
@@ -97,8 +97,8 @@ pub enum Outcome {
     },
 }
 
-/// A set of credentials that already has a rotation: the path of its secret, its server, and the account that owns the
-/// tables.
+/// Database credentials that are already being rotated: the path of their secret, the address of their server, and the
+/// name of the original account, which owns the tables.
 pub type RotatingLogin = (String, Address, String);
 
 /// Sets up rotation for the credentials at `path`, or changes its settings.
@@ -188,7 +188,8 @@ pub async fn add<R: Records>(
     save_rotation(records, path, method, (every_s, now_ms)).await
 }
 
-/// Fails if other credentials in the value are already rotated, because each secret has only one rotation.
+/// Fails if the secret at `path` already has a rotation for other credentials in its value, because each secret has
+/// only one rotation.
 async fn reject_second_rotation<R: Records>(
     records: &R,
     path: &str,
@@ -213,8 +214,8 @@ async fn reject_second_rotation<R: Records>(
     Ok(())
 }
 
-/// Sets up rotation of the secret at `path` by this program, or changes its interval. If `programs` is `None`, the
-/// program runs on another machine.
+/// Sets up rotation of the secret at `path` by the user-supplied program `name`, or changes its interval. If `programs`
+/// is `None`, the program runs on another machine.
 ///
 /// # Errors
 /// Fails if the program or the secret does not exist.
@@ -249,8 +250,8 @@ fn is_structured(value: &str) -> bool {
         || value.contains('\n') && value.contains('=') && !value.starts_with("-----")
 }
 
-/// Writes the rotation record. An existing record with the same accounts or program keeps its state, and gets the new
-/// interval.
+/// Stores the rotation settings of the secret at `path`. An existing rotation with the same accounts or program keeps
+/// its state, and gets the new interval.
 async fn save_rotation<R: Records>(
     records: &R,
     path: &str,
@@ -494,8 +495,9 @@ async fn rotate_database<R: Records>(
     Ok(Outcome::Rotated(pending.account.clone()))
 }
 
-/// Returns the sessions of an account whose scheduled rotation is due. Some programs connect for each request, with the
-/// credentials that they read at startup. So this polls for a while, and also counts what earlier runs have seen.
+/// Returns the recent sessions of the account whose password a scheduled rotation is about to change. Some programs
+/// connect only briefly for each request, with the credentials that they read at startup. So this polls for a while,
+/// and also counts what earlier runs have seen.
 async fn recent_sessions(
     managed: &mut ManagedServers,
     account: &str,

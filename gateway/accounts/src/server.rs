@@ -26,9 +26,9 @@ pub(crate) const SESSION_LINES_MAX: usize = 20;
 /// A session on a database server that can change accounts. Each error says what is wrong there, and what to do.
 #[async_trait]
 pub trait Server: Setup + Leases + Send {
-    /// Locks the account `owner` and its alternate account against other rotations until this session closes. All
-    /// changes go through this session. If this process hangs, the server closes the session after a minute, so a late
-    /// change cannot arrive.
+    /// Locks the account `owner`, and the second account that alternates with it, against other rotations until this
+    /// session closes. All changes go through this session. If this process hangs, the server closes the session after
+    /// a minute, so a late change cannot arrive.
     async fn lock(&mut self, owner: &str) -> Result<(), AccountError>;
 
     /// Gives the account `alternate` the privileges of `owner`, and gives `owner` access to the objects that
@@ -47,9 +47,9 @@ pub trait Server: Setup + Leases + Send {
     /// Returns whether an account's password expires within this time.
     async fn password_expires_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError>;
 
-    /// Keeps the new password of `account` valid for at least `time`, if the password of `account` or of `other`, the
-    /// account that it alternates with, has an expiry date. On servers other than PostgreSQL, a new password gets a new
-    /// lifetime automatically.
+    /// Keeps the new password of `account` valid for at least `time`. This applies only if its password has an expiry
+    /// date, or that of `other`, the account that it alternates with. On servers other than PostgreSQL, a new password
+    /// gets a new lifetime automatically.
     async fn extend_password_validity(
         &mut self,
         account: &str,
@@ -61,7 +61,8 @@ pub trait Server: Setup + Leases + Send {
     async fn revoke_access(&mut self, account: &str, password: &Password) -> Result<(), AccountError>;
 }
 
-/// The one-time setup of the managing account, and of the alternate accounts that rotations switch to.
+/// The one-time setup of accounts on a database server: the managing account, with which Symbolon changes other
+/// accounts, and the second accounts that rotations alternate with.
 #[async_trait]
 pub trait Setup {
     /// Returns the product and version, such as `PostgreSQL 16.4`. Fails if the version is too old.
@@ -70,13 +71,14 @@ pub trait Setup {
     /// Checks that the session's user may create accounts.
     async fn check_can_create_accounts(&mut self) -> Result<(), AccountError>;
 
-    /// Creates the managing account, or gives it a new password. Returns the accounts that it may change: those that
-    /// can log in and have no special privileges, as far as the session's user may grant access to them.
+    /// Creates the managing account `name`, with which Symbolon changes other accounts, or gives it a new password.
+    /// Returns the accounts that it may change: those that can log in and have no special privileges, as far as the
+    /// session's user may grant access to them.
     async fn set_up_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, AccountError>;
 
-    /// Revokes the managing account's membership in the login roles that it neither rotates nor uses for leases, on
-    /// servers where membership affects how it logs in. Earlier builds made it a member of all. Returns the names of
-    /// those roles.
+    /// Removes Symbolon's own account from the login roles that it neither rotates nor uses for leases, and returns the
+    /// names of those roles. Earlier builds made it a member of all. This applies only on servers where membership
+    /// affects how the account logs in.
     async fn leave_unused_roles(
         &mut self,
         _manager: &str,
@@ -146,8 +148,8 @@ pub(crate) fn summarize_sessions(sessions: impl IntoIterator<Item = (String, Str
     counts.into_iter().take(SESSION_LINES_MAX).map(line).collect()
 }
 
-/// Returns the error for an existing account that has the name of the alternate account, but lacks Symbolon's marker.
-/// `marker_statement` is the statement with which the user can add the marker.
+/// Returns the error for when a rotation needs a second account named `alternate`, but an account with that name exists
+/// and is not marked as created by Symbolon. `marker_statement` is the statement with which the user can mark it.
 pub(crate) fn name_taken_error(address: &Address, alternate: &str, marker_statement: &str) -> AccountError {
     AccountError::new(
         format!("{address} already has an account {alternate}, which may be in use"),

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use symbolon_consensus::StoreFault;
 use symbolon_crypto::Hash;
 
-/// The number of log entries between two anchors. The chain values at anchors are kept forever.
+/// The number of log entries between two reply anchors, the log positions that nodes cite in their replies. The log's
+/// hash chain values at these positions are kept forever.
 const ANCHOR_INTERVAL: u64 = 256;
 
 /// A cache of the current reply anchor: the log index and hash chain value that this node includes in its replies.
 pub(crate) struct ReplyAnchorCache {
     /// The hash chain value at log index 0, which every node knows.
     initial_chain: Hash,
-    /// The last lookup: the applied index divided by [`ANCHOR_INTERVAL`], and the anchor found for it. Reads share it until the
-    /// log reaches the next multiple.
+    /// The last lookup: the applied log index divided by [`ANCHOR_INTERVAL`], and the log index and hash chain value
+    /// found for it. Reads share it until the log reaches the next multiple.
     cached: ArcSwapOption<(u64, (u64, Hash))>,
 }
 
@@ -26,9 +27,11 @@ impl ReplyAnchorCache {
         }
     }
 
-    /// Returns the last multiple of [`ANCHOR_INTERVAL`] at or below `applied`, and the chain value there. A snapshot contains
-    /// only the chain value at its own index, so a node that has just installed one returns an earlier multiple until
-    /// it reaches the next.
+    /// Returns the log index and hash chain value to cite in replies. The index is the last multiple of
+    /// [`ANCHOR_INTERVAL`] at or below `applied`.
+    ///
+    /// A snapshot contains only the chain value at its own index. A node that has just installed one therefore returns
+    /// an earlier multiple until it reaches the next.
     pub(crate) fn at(
         &self,
         applied: u64,
@@ -48,8 +51,8 @@ impl ReplyAnchorCache {
     }
 }
 
-/// Searches by bisection for a number below `unknown` that has a value while its successor has none, and returns that
-/// value. `known` is the value at 0.
+/// Uses binary search to find a number below `unknown` for which `at` returns a value, while it returns none for the
+/// next number. Returns that value. `known` is the value at 0.
 fn last_known_before<T>(
     mut unknown: u64,
     mut known: T,

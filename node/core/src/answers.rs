@@ -70,7 +70,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Runs `decide` on the newest state, and converts a state fault to an error for the client.
+    /// Runs `decide` on the newest replicated state. A failure to read the state is converted to an error for the
+    /// client.
     pub(crate) fn with_context<T>(
         &self,
         decide: impl FnOnce(&DecisionContext<'_>) -> Result<T, Fault>,
@@ -79,7 +80,8 @@ impl RequestContext<'_> {
         result?.map_err(unreadable_state_error)
     }
 
-    /// Waits until this node has applied all entries accepted so far, and at least `min_index`.
+    /// Waits until this node has applied all log entries accepted so far, and has reached at least log index
+    /// `min_index`.
     pub(crate) async fn wait_until_current(&self, min_index: u64) -> Result<(), v1::Error> {
         catch_up(
             self.member,
@@ -258,7 +260,8 @@ impl RequestContext<'_> {
         Err(first_denial.unwrap_or_default())
     }
 
-    /// Returns the information that a client needs to change a secret, if it is allowed to make that change.
+    /// Returns what a client needs to change a secret, such as the secret's ID, latest version and settings. Fails
+    /// unless the client is allowed to make that change.
     pub(crate) async fn resolve(&self, request: v1::ResolveRequest) -> Answer {
         self.wait_until_current(request.min_index).await?;
         let path = parse_path(&request.path)?;
@@ -432,8 +435,8 @@ impl RequestContext<'_> {
         }))
     }
 
-    /// Returns the secret versions whose fragments this node has lost. With `unproven`, returns instead those whose
-    /// repaired fragments it could not verify against a commitment.
+    /// Returns the secret versions whose fragments this node has lost. If `unproven` is set, returns instead those
+    /// whose fragments were repaired but could not be verified against their dealing.
     pub(crate) async fn lost_fragments(&self, unproven: bool) -> Answer {
         self.wait_until_current(0).await?;
         self.as_operator_or(Action::ReadAudit, |_| Ok(())).await?;
@@ -441,8 +444,8 @@ impl RequestContext<'_> {
         Ok(response::Result::LostFragments(reply.map_err(unreadable_state_error)?))
     }
 
-    /// Returns whether the cluster is new and the roster names the client as an operator. The state does not record the
-    /// operators yet.
+    /// Returns whether the client is an operator of a new cluster. The replicated state does not record the operators
+    /// yet, so the roster decides.
     fn is_first_operator(&self) -> bool {
         let published = self.member.published.load();
         let mut operators = self.member.roster.operators.iter();
@@ -466,8 +469,8 @@ impl RequestContext<'_> {
     }
 }
 
-/// Truncates `entries` to `limit`, and returns whether there were more. The client continues after the last name, so a
-/// folder with the same name as the last secret is kept too.
+/// Truncates a folder listing to `limit` entries, and returns whether there were more. If a subfolder has the same name
+/// as the last secret, it is kept too, because the client's next page starts after that name.
 fn truncate_listing(entries: &mut Vec<v1::ListEntry>, limit: usize) -> bool {
     let splits_name = match entries.get(limit.saturating_sub(1)..=limit) {
         Some([last, next]) => last.name == next.name,
@@ -479,7 +482,7 @@ fn truncate_listing(entries: &mut Vec<v1::ListEntry>, limit: usize) -> bool {
     more
 }
 
-/// Returns a secret's settings for writes, or `None` if all are defaults.
+/// Returns a secret's version limit and whether writes require compare-and-swap, or `None` if both are the defaults.
 fn settings(secret: &SecretRecord) -> Option<v1::SecretSettings> {
     let settings = v1::SecretSettings {
         max_versions: secret.max_versions,
@@ -525,7 +528,8 @@ fn principal_message(record: PrincipalRecord, level: u32, now_ms: u64) -> Result
     })
 }
 
-/// The maximum size of the audit entries in one response. The rest of the response is for boots and the checkpoint.
+/// The maximum size in bytes of the audit entries in one response. The rest of the response is for the boots' public
+/// keys and the audit log's signed checkpoint.
 const AUDIT_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
 /// Truncates `leaves` to the audit entries that fit in one response: the first ones or, if `tail` is set, the last

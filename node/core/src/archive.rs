@@ -80,8 +80,9 @@ impl Archive {
         })
     }
 
-    /// Moves the audit entries before index `until` from the database to archive files, in whole tiles of the Merkle
-    /// tree. Returns the index of the first entry that stays in the database.
+    /// Moves the audit entries before index `until` from the database to archive files. Only whole tiles (fixed-size
+    /// blocks of the audit log's Merkle tree) are moved. Returns the index of the first entry that stays in the
+    /// database.
     async fn move_entries(&self, audit: &NodeAudit, until: u64) -> Result<u64, ArchiveError> {
         let mut first = audit.first_database_index();
         while first < until {
@@ -111,8 +112,8 @@ impl Archive {
         }
     }
 
-    /// Writes `leaves`, which start at index `first`, to an archive file and syncs it. The file gets its final name
-    /// only after it has been read back and compared with `hashes`.
+    /// Writes the audit entries `leaves`, which start at index `first`, to an archive file and syncs it. The file gets
+    /// its final name only after it has been read back and compared with `hashes`.
     fn write(&self, first: u64, leaves: &[Bytes], hashes: &[Hash]) -> Result<(), ArchiveError> {
         let end = first + hashes.len() as u64;
         let path = self.directory.join(format!("entries-{first:012}-{end:012}"));
@@ -193,7 +194,7 @@ fn read_archive_file(path: &Path) -> io::Result<Vec<Bytes>> {
     Ok(leaves)
 }
 
-/// Moves entries to the archive as they become old, for as long as the node runs.
+/// Moves audit entries from the database to the archive as they become old, for as long as the node runs.
 pub(crate) async fn work(member: Arc<Member>) {
     let Some(archive) = member.audit.archive() else { return };
     let pause = (archive.retention / 4).clamp(SCAN_INTERVAL_RANGE.0, SCAN_INTERVAL_RANGE.1);

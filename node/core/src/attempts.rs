@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use symbolon_wire::rights::APPROVED_MAX;
 use symbolon_wire::v1;
 
-/// The maximum number of attempts of all principals together. The limit for one principal is the number of items that
-/// one approval can cover.
+/// The maximum number of denied requests that the node remembers as waiting for approval, for all principals together.
+/// The limit for one principal is the number of items that one approval can cover.
 const ATTEMPTS_MAX: usize = 4_096;
-/// How long an attempt is listed after its last retry, in milliseconds.
+/// How long a denied request is listed as waiting for approval after its last retry, in milliseconds.
 const LISTED_FOR_MS: u64 = 3_600_000;
 
 /// The access attempts that wait for approval, grouped by principal. In each group the most recent attempt comes last.
@@ -52,7 +52,7 @@ impl Attempts {
         position.is_none()
     }
 
-    /// Evicts a quarter of the attempts in one step, so that evictions are rare even during a flood.
+    /// Evicts a quarter of the remembered access attempts in one step, so that evictions are rare even during a flood.
     fn make_room(&mut self, now_ms: u64) {
         let ranked = self.list(now_ms);
         *self = Self::default();
@@ -62,8 +62,8 @@ impl Attempts {
         }
     }
 
-    /// Applies an approver's decision on `items` to the attempts of `holder`, and removes the attempts that are denied
-    /// or need no further approval.
+    /// Applies an approver's decision on `items` to the waiting access attempts of the principal `holder`. Removes the
+    /// attempts that are denied or need no further approval.
     pub(crate) fn apply_decision(&mut self, holder: &Bytes, items: &[v1::Approved], is_denied: bool) {
         let Some(holder_attempts) = self.by_holder.get_mut(holder) else {
             return;
@@ -88,7 +88,8 @@ impl Attempts {
         }
     }
 
-    /// Returns the unexpired attempts: the newest of each principal first, then the second newest, and so on.
+    /// Returns the unexpired access attempts that wait for approval: the newest of each principal first, then the
+    /// second newest, and so on.
     pub(crate) fn list(&self, now_ms: u64) -> Vec<v1::Attempt> {
         let ranked = self
             .by_holder

@@ -29,12 +29,12 @@ pub enum AuditMode {
     Buffered,
 }
 
-/// How soon appended leaves are synced to disk.
+/// How soon appended audit entries are synced to disk.
 #[derive(Clone, Copy)]
 pub(crate) enum Urgency {
-    /// The leaves are synced immediately.
+    /// The audit entries are synced to disk immediately.
     Now,
-    /// The leaves are synced within a few milliseconds, together with another write if one arrives.
+    /// The audit entries are synced to disk within a few milliseconds, together with another write if one arrives.
     Soon,
 }
 
@@ -122,7 +122,8 @@ impl NodeAudit {
         self.log.kept_from()
     }
 
-    /// Returns the hashes of at most `limit` entries, starting at `from`. Only full tiles of the Merkle tree are read.
+    /// Returns the hashes of at most `limit` audit entries, starting at index `from`. Only full tiles (fixed-size
+    /// blocks of the log's Merkle tree) are read.
     pub(crate) fn hashes(&self, from: u64, limit: u64) -> Result<Vec<Hash>, AuditFault> {
         self.log.hashes(from, saturating_usize(limit))
     }
@@ -132,8 +133,8 @@ impl NodeAudit {
         self.log.forget(until).await
     }
 
-    /// Returns a checkpoint over all durable leaves, signed by this boot. It is stored, because the log must still
-    /// match it after a restart.
+    /// Returns a checkpoint (the audit log's size and Merkle root) that covers all entries synced to disk, signed by
+    /// this boot. The checkpoint is stored, because the log must still match it after a restart.
     pub(crate) async fn checkpoint(&self, boot: &Boot) -> Result<Bytes, CheckpointError> {
         let size = self.durable_size();
         if let Some(saved) = self.log.checkpoint()?
@@ -154,13 +155,15 @@ impl NodeAudit {
         Ok(note)
     }
 
-    /// Signs a checkpoint over the first `size` leaves with this boot's key, without storing it.
+    /// Signs a checkpoint (size and Merkle root) of the first `size` audit entries with this boot's key, without
+    /// storing it.
     pub(crate) fn sign_checkpoint_at(&self, boot: &Boot, size: u64) -> Result<(Bytes, TreeHead), CheckpointError> {
         let root = self.log.root(size)?;
         Ok((sign_note(boot, size, root)?, TreeHead { size, root }))
     }
 
-    /// Signs a checkpoint over an earlier tree of `size` leaves, as the starting point of a consistency proof.
+    /// Signs a checkpoint (size and Merkle root) of the audit log as it was at `size` entries, as the starting point of
+    /// a consistency proof.
     pub(crate) fn sign_earlier_checkpoint(&self, boot: &Boot, size: u64) -> Result<Bytes, CheckpointError> {
         let root = self.log.root(size)?;
         #[cfg(feature = "sabotage")]
@@ -168,7 +171,7 @@ impl NodeAudit {
         sign_note(boot, size, root)
     }
 
-    /// Returns whether the tree `head` is a prefix of this log.
+    /// Returns whether this audit log begins with the entries whose count and Merkle root are in `head`.
     pub(crate) fn has_prefix(&self, head: TreeHead) -> Result<bool, AuditFault> {
         #[cfg(feature = "sabotage")]
         if crate::sabotage::truncates_audit_log() {
@@ -177,17 +180,17 @@ impl NodeAudit {
         Ok(head.size <= self.durable_size() && self.log.root(head.size)? == head.root)
     }
 
-    /// Returns the proof that the tree of `new` leaves extends the tree of `old` leaves.
+    /// Returns the Merkle proof that the audit log at `new` entries extends the log at `old` entries.
     pub(crate) fn consistency_proof(&self, old: u64, new: u64) -> Result<Vec<Bytes>, AuditFault> {
         Ok(hashes_to_bytes(&self.log.consistency_proof(old, new)?))
     }
 
-    /// Returns the proof that leaf `index` is in the tree of `size` leaves.
+    /// Returns the Merkle proof that audit entry `index` is among the log's first `size` entries.
     pub(crate) fn inclusion_proof(&self, index: u64, size: u64) -> Result<Vec<Bytes>, AuditFault> {
         Ok(hashes_to_bytes(&self.log.inclusion_proof(index, size)?))
     }
 
-    /// Appends leaves, and returns the index of the first.
+    /// Appends encoded entries to the audit log, and returns the index of the first.
     pub(crate) async fn append_leaves(&self, leaves: &[Bytes], urgency: Urgency) -> Result<u64, AuditFailed> {
         let audit_error = |fault: StoreFault| AuditFailed {
             reason: fault.to_string(),
@@ -234,19 +237,20 @@ impl NodeAudit {
         });
     }
 
-    /// Stores a checkpoint note that has t cosignatures.
+    /// Stores `note`, a signed checkpoint of this audit log that t other nodes have cosigned. `head` is its size and
+    /// Merkle root.
     pub(crate) async fn save_cosigned(&self, head: TreeHead, note: Bytes) -> Result<(), AuditFault> {
         let TreeHead { size, root } = head;
         self.log.save_cosigned(&SavedCheckpoint { size, root, note }).await
     }
 
-    /// Returns the newest checkpoint that has t cosignatures.
+    /// Returns the newest checkpoint (size and Merkle root) of this audit log that t other nodes have cosigned.
     pub(crate) fn cosigned(&self) -> Result<Option<SavedCheckpoint>, AuditFault> {
         self.log.cosigned()
     }
 }
 
-/// Signs a checkpoint note for this size and root with the boot's checkpoint key.
+/// Builds a checkpoint of the audit log from its size and Merkle root, and signs it with the boot's checkpoint key.
 fn sign_note(boot: &Boot, size: u64, root: Hash) -> Result<Bytes, CheckpointError> {
     let name = origin(boot.signer.cluster, boot.signer.node);
     Ok(Checkpoint::new(&name, size, root)?.sign(&boot.checkpoint).into())

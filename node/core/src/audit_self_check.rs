@@ -18,7 +18,8 @@ const ENTRIES_PER_BATCH: u64 = 256;
 /// The pause between two batches, so that a long log does not slow down requests.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
-/// Checks all entries that existed at startup, and reports in `status` and metrics if the log does not verify.
+/// Verifies all entries that were in this node's audit log at startup. A failure is reported in `status` and in
+/// metrics.
 pub(crate) async fn check(member: Arc<Member>) {
     if let Err(why) = verify_log(&member).await {
         tracing::error!(why, "this node's audit log does not verify");
@@ -60,7 +61,8 @@ async fn verify_log(member: &Member) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks one entry, and returns its boot counter. `last_boot` is the boot counter of the previous entry.
+/// Verifies one audit entry, and returns the counter of the boot that wrote it. `last_boot` is that counter for the
+/// previous entry.
 fn verify_entry(
     node: u16,
     bytes: &Bytes,

@@ -18,11 +18,13 @@ use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::v1::{self, command_body::Payload, peer_request, peer_response, response};
 use tokio::sync::mpsc;
 
-/// How long to wait for another node's answer to an admission request.
+/// How long a booting node waits for another node to report its log position, which it needs before it may join
+/// consensus.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The delay before asking a node again that did not answer.
+/// The delay before a booting node asks again for the log position of a node that did not answer.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The delay before asking a node again that answered, but is not admitted to consensus yet.
+/// The delay before a booting node asks again for the log position of a node that answered, but has not joined
+/// consensus yet.
 const NOT_ADMITTED_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Asks the other nodes for their log positions until enough have answered, then joins consensus.
@@ -165,7 +167,8 @@ pub(crate) async fn continue_without_nodes(
     Ok(response::Result::Reported(v1::Reported {}))
 }
 
-/// The reason that an admitted node reports until its boot keys are in the log.
+/// The reason for not serving that a node reports after it has joined consensus, until this boot's public keys are in
+/// the replicated log.
 pub(crate) const WAITING_FOR_BOOT_KEYS: &str = "waiting for its boot keys in the log";
 
 fn waiting_for(nodes: &[u16]) -> String {
@@ -173,7 +176,8 @@ fn waiting_for(nodes: &[u16]) -> String {
     format!("waiting for an answer of node {}", nodes.join(" and "))
 }
 
-/// Builds the admission question, which contains this boot's statement and the position of its last log entry.
+/// Builds the request with which a booting node asks the others for their log positions. It contains this boot's
+/// certified public keys and the position of its last log entry.
 async fn admission_question(member: &Member) -> v1::AdmissionQuestion {
     let position = member.consensus.term_and_log_end().await.ok();
     let last = position.and_then(|position| position.last);
@@ -183,7 +187,8 @@ async fn admission_question(member: &Member) -> v1::AdmissionQuestion {
     }
 }
 
-/// A node's index with its reply: its log position, or the message that an earlier boot of this node still answers it.
+/// Another node's index, and its reply to this node's request to join consensus. The reply is that node's log position,
+/// or an error message if it can still reach an earlier boot of this node.
 type AdmissionReport = (u16, Result<v1::AdmissionAnswer, String>);
 
 /// Polls `node` for its log position, and forwards each reply to `answers`, until `node` reports that it is admitted to
@@ -214,8 +219,9 @@ async fn poll_log_position(member: Arc<Member>, node: u16, answers: mpsc::Unboun
     }
 }
 
-/// Answers an admission request from `node` with this node's term and last log entry. `requester` is the requesting
-/// boot, and `last` is the end of its log. From then on this node accepts nothing from earlier boots of `node`.
+/// Answers `node`, which is booting and wants to join consensus, with this node's Raft term and last log position.
+/// `requester` is the requesting boot, and `last` is the end of its log. From then on this node accepts nothing from
+/// earlier boots of `node`.
 pub(crate) async fn answer(
     member: &Arc<Member>,
     node: u16,
@@ -299,8 +305,9 @@ pub(crate) async fn watch(
     std::future::pending().await
 }
 
-/// Leaves consensus if the log holds another boot of this node with this one's counter or a later one. The log accepts
-/// each counter once, and a node whose disk was restored counts the same boot twice.
+/// Leaves consensus if the log records another boot of this node whose counter is at least as high as this boot's.
+/// Equal counters occur because a node whose disk was restored reuses a counter, and the log accepts each counter only
+/// once.
 pub(crate) fn retire_if_superseded(member: &Member) {
     let logged_counter = member.published.load().boots.get(&member.node).map(|boot| boot.counter);
     if let Some(counter) = logged_counter.filter(|counter| *counter >= member.boot.signer.boot_counter)

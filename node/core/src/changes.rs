@@ -12,7 +12,8 @@ use symbolon_wire::limits::{WATCH_PAGE_BYTES_MAX, WATCH_PAGE_MAX};
 use symbolon_wire::v1;
 use tokio::sync::watch;
 
-/// The size of the ring buffer in bytes, enough for about 100,000 changes with paths of 30 characters.
+/// The size in bytes of the ring buffer of recent changes to secrets. It is enough for about 100,000 changes with paths
+/// of 30 characters.
 const RING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The memory that a change needs in addition to its path and versions, in bytes: the struct, its reference counts, its
 /// slot in the ring buffer, and allocator overhead.
@@ -55,7 +56,8 @@ pub(crate) struct Page {
 }
 
 impl Changes {
-    /// Stores the changes of a batch. Pass the result to [`Self::notify`] once the state is published.
+    /// Buffers the changes to secrets that one batch of log entries made. Pass the result to [`Self::notify`] once
+    /// readers can see the new state.
     pub(crate) fn store_batch(&self, changes: impl Iterator<Item = v1::Change>) -> Vec<Arc<v1::Change>> {
         let changes: Vec<Arc<v1::Change>> = changes.map(Arc::new).collect();
         if !changes.is_empty() {
@@ -70,13 +72,14 @@ impl Changes {
         changes.iter().for_each(|change| self.notifiers.wake(&change.path));
     }
 
-    /// Empties the buffer and restarts it at log index `index`, because the changes that led to that state are unknown.
+    /// Empties the buffer of recent changes and restarts it at log index `index`. This is needed when a snapshot
+    /// replaces the replicated state, because the changes that led to it are unknown.
     pub(crate) fn restart(&self, index: u64) {
         self.ring.lock().restart(index);
     }
 
-    /// Returns a receiver that signals when a snapshot has replaced the state and is published. The changes that led to
-    /// that state are unknown.
+    /// Returns a receiver that signals when a snapshot has replaced the replicated state and readers can see it. The
+    /// changes that led to that state are unknown.
     pub(crate) fn restarts(&self) -> watch::Receiver<()> {
         self.restarts.subscribe()
     }

@@ -14,7 +14,7 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// The interval between two clock readings.
+/// How often a node signs a reading of its clock, from which the cluster derives log time.
 const READING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Signs a clock reading every second. The leader logs the readings of all nodes together.

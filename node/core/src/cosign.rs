@@ -42,39 +42,41 @@ const ROUND_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// How long to wait for another node's answer to a cosigning request.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The kind byte of the local records that hold, for each audit log, the newest checkpoint note that this node
-/// cosigned.
+/// The first key byte of the local (unreplicated) records that hold the newest checkpoint that this node has cosigned
+/// for each node's audit log.
 const COSIGNED_RECORD_KIND: u8 = 0x08;
-/// The kind byte of the local records that hold the two contradicting checkpoint notes of a forked audit log.
+/// The first key byte of the local (unreplicated) records that prove that a node forked its audit log. Each holds two
+/// signed checkpoints that contradict each other.
 const FORKED_RECORD_KIND: u8 = 0x09;
 
-/// This node's state as a witness of the other nodes' audit logs, and the status of its own log.
+/// What this node knows from cosigning the other nodes' audit logs, and the status of its own audit log.
 pub(crate) struct AuditWitnessState {
     witness: tokio::sync::Mutex<Witness>,
     /// The nodes that signed two histories of their audit logs.
     forked: RwLock<BTreeSet<u16>>,
     /// A description of the evidence that contradicts this node's own audit log, if there is any.
     contradiction: Mutex<Option<String>>,
-    /// The reason why this node's own log does not verify, if it does not.
+    /// The reason why this node's own audit log fails verification, or `None` if no failure was found.
     defect: Mutex<Option<String>>,
-    /// The number of leaves of this node's log that t other nodes have cosigned.
+    /// The number of entries of this node's audit log that t other nodes have cosigned.
     cosigned: AtomicU64,
-    /// The signal that starts the next cosigning round early.
+    /// The signal that makes this node ask the others to cosign its audit log before the next round is due.
     expedite: Notify,
 }
 
 /// The newest checkpoint of an audit log that is recorded in the replicated log.
 #[derive(Debug, Clone)]
 pub(crate) struct Anchor {
-    /// The size and root of the anchored tree.
+    /// The audit log's size and Merkle root, as the anchor records them.
     pub(crate) head: TreeHead,
-    /// The checkpoint note.
+    /// The signed checkpoint text, which states the audit log's size and Merkle root.
     pub(crate) note: Bytes,
     /// The index of the anchor in the replicated log.
     pub(crate) log_index: u64,
 }
 
-/// An error that ended a round of cosigning and anchoring.
+/// An error that ended an attempt to get this node's audit log cosigned by other nodes and anchored in the replicated
+/// log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RoundError {
     #[error(transparent)]
@@ -90,7 +92,7 @@ pub(crate) enum RoundError {
 }
 
 impl AuditWitnessState {
-    /// Loads the witness state from the store.
+    /// Loads from the store what this node knows about the cosigning of its own and the other nodes' audit logs.
     pub(crate) fn open(store: &Store, roster: &Roster, audit: &NodeAudit) -> Result<Self, StartError> {
         let local = store.local();
         let (mut notes, mut forked) = (Vec::new(), Vec::new());
@@ -127,17 +129,17 @@ impl AuditWitnessState {
         })
     }
 
-    /// Returns the number of leaves of this node's log that t other nodes have cosigned.
+    /// Returns the number of entries of this node's audit log that t other nodes have cosigned.
     pub(crate) fn cosigned_size(&self) -> u64 {
         self.cosigned.load(Ordering::Relaxed)
     }
 
-    /// Returns a description of the evidence that contradicts this node's own log, if there is any.
+    /// Returns a description of the evidence that contradicts this node's own audit log, if there is any.
     pub(crate) fn contradiction(&self) -> Option<String> {
         self.contradiction.lock().clone()
     }
 
-    /// Records that this node's own log does not verify.
+    /// Records that this node's own audit log fails verification, and why.
     pub(crate) fn set_defect(&self, reason: String) {
         *self.defect.lock() = Some(reason);
     }
@@ -148,22 +150,24 @@ impl AuditWitnessState {
         self.contradiction().or_else(|| self.defect.lock().clone())
     }
 
-    /// Returns the nodes whose audit logs are forked.
+    /// Returns the nodes that signed two conflicting histories of their audit logs.
     pub(crate) fn forked_nodes(&self) -> BTreeSet<u16> {
         self.forked.read().clone()
     }
 
-    /// Returns whether the audit log of `node` is forked.
+    /// Returns whether `node` signed two conflicting histories of its audit log.
     pub(crate) fn is_forked(&self, node: u16) -> bool {
         self.forked.read().contains(&node)
     }
 
-    /// Starts the next cosigning round early, because a client waits for a proof.
+    /// Makes this node ask the others to cosign its audit log before the next round is due, because a client waits for
+    /// a proof.
     pub(crate) fn expedite(&self) {
         self.expedite.notify_one();
     }
 
-    /// Records the first contradiction of this node's own log, after which the node signs no more checkpoints.
+    /// Records the first evidence that contradicts this node's own audit log. The node then signs no more checkpoints
+    /// of that log.
     fn record_contradiction(&self, what: String) {
         let mut contradiction = self.contradiction.lock();
         if contradiction.is_none() {
@@ -185,7 +189,8 @@ fn record_key(kind: u8, log: u16, note_number: u8) -> Vec<u8> {
     key
 }
 
-/// The durable storage for the checkpoint notes that this node has cosigned, and for evidence of forks.
+/// The durable storage for the audit log checkpoints that this node has cosigned, and for evidence that a node signed
+/// conflicting ones.
 struct CosignMemory(LocalRecords);
 
 impl CosignMemory {
@@ -228,7 +233,8 @@ pub(crate) fn newest_anchor(member: &Member, node: u16) -> Result<Option<Anchor>
     }))
 }
 
-/// Answers a cosigning request from node `from`, whose connection proves its identity.
+/// Answers a request from node `from` to cosign a checkpoint (size and Merkle root) of its audit log. The connection
+/// has already authenticated `from`.
 pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) -> Result<v1::Cosigned, v1::Error> {
     if let Some(code) = member.serving_state().rejection_code() {
         return Err(error(
@@ -289,8 +295,8 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
     Ok(reply)
 }
 
-/// Excludes `node` because its audit log is forked, like a node that signed two log heads for one index. If `node` is
-/// this node, it stops signing checkpoints instead.
+/// Stops talking to `node`, because it signed two conflicting histories of its audit log. A conflict in the replicated
+/// log is treated the same way. If `node` is this node, it stops signing audit checkpoints instead.
 pub(crate) async fn handle_fork(member: &Member, node: u16) {
     if node == member.node {
         let reason = "this node's keys signed two histories of it; another node may run with this node's keys";
@@ -331,7 +337,8 @@ pub(crate) async fn collect(member: Arc<Member>) {
     }
 }
 
-/// Runs one round: collects cosignatures for the current checkpoint, and then anchors it.
+/// Collects the other nodes' signatures on the current size and Merkle root of this node's audit log, and then anchors
+/// them in the replicated log.
 async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
     let size = member.audit.durable_size();
     let anchor = compare_anchor(member)?;
@@ -356,8 +363,8 @@ async fn round(member: &Arc<Member>) -> Result<(), RoundError> {
     Ok(())
 }
 
-/// Compares this node's log with its newest anchor. This must run before any checkpoint is signed: a node whose disk
-/// was restored has a different log, and a checkpoint over that log would contradict the anchor.
+/// Compares this node's audit log with its newest anchor. This must run before the node signs any checkpoint of that
+/// log. A node whose disk was restored has a different log, and a checkpoint of it would contradict the anchor.
 pub(crate) fn compare_anchor(member: &Member) -> Result<Option<Anchor>, RoundError> {
     let anchor = newest_anchor(member, member.node)?;
     if let Some(anchor) = &anchor
@@ -369,7 +376,8 @@ pub(crate) fn compare_anchor(member: &Member) -> Result<Option<Anchor>, RoundErr
     Ok(anchor)
 }
 
-/// Records that the tree `head`, which `source` describes, contradicts this node's audit log of `size` entries.
+/// Records that this node's audit log of `size` entries does not match the size and Merkle root in `head`. `source`
+/// says where `head` came from.
 fn contradicted_by(member: &Member, source: &str, head: TreeHead, size: u64) {
     let reason = if head.size > size {
         format!("{source} over {} entries; this log has {size}", head.size)
@@ -379,7 +387,7 @@ fn contradicted_by(member: &Member, source: &str, head: TreeHead, size: u64) {
     member.audit_witness.record_contradiction(reason);
 }
 
-/// Offers the checkpoint to all other nodes, and stores it once t have cosigned.
+/// Asks all other nodes to cosign `note`, a signed checkpoint of this node's audit log. Stores it once t have cosigned.
 async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<(), RoundError> {
     let mut offers = JoinSet::new();
     for node in member
@@ -495,7 +503,8 @@ async fn send_cosign_request(member: &Member, node: u16, offer: v1::Cosign) -> O
     }
 }
 
-/// Returns the size and root in a checkpoint note, if one of this node's boots signed it.
+/// Returns the audit log size and Merkle root that the checkpoint `note` states, or `None` unless one of this node's
+/// boots signed it.
 fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<TreeHead>, RoundError> {
     let origin = audit::origin(member.roster.cluster, member.node);
     let mut keys = vec![member.boot.checkpoint.verifying_key()];
@@ -511,7 +520,7 @@ fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<TreeHead
     Ok(verified.map(|checkpoint| checkpoint.head()))
 }
 
-/// Proposes the checkpoint as an anchor in the replicated log.
+/// Proposes a checkpoint (size and Merkle root) of this node's audit log as an anchor in the replicated log.
 async fn propose_anchor(
     member: &Arc<Member>,
     checkpoint: Bytes,

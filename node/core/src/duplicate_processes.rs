@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use symbolon_wire::v1;
 
-/// How long to wait for the original process to answer a probe. The duplicate waits only one second for this node's
-/// answer.
+/// How long this node waits for a peer's running process to answer a probe, when a second process claims to be the same
+/// peer. The second process waits only one second for this node's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(600);
-/// How long a rejected duplicate is reported in status, in milliseconds.
+/// How long status reports that a second process with a node's keys was rejected, in milliseconds.
 const REPORTED_FOR_MS: u64 = 60 * 60 * 1000;
 
-/// The time, on the boot-time clock, at which a duplicate process of each node was last rejected.
+/// For each node, when a second process with its keys was last rejected, in milliseconds since this machine booted.
 #[derive(Debug, Default)]
 pub(crate) struct DuplicateProcesses(Mutex<BTreeMap<u16, u64>>);
 
@@ -26,8 +26,9 @@ impl DuplicateProcesses {
     }
 }
 
-/// Returns whether the boot `requester` of `node` is a duplicate process, which is the case if another boot of `node`
-/// is in the log and still answers. If two processes start concurrently, neither is in the log, and the newer one wins.
+/// Returns whether the boot `requester` is a second process that runs as `node`. That is the case if another boot of
+/// `node` is in the log and still answers. If two processes start concurrently, neither is in the log, and the newer
+/// one wins.
 pub(crate) async fn is_duplicate(member: &Member, node: u16, requester: &v1::BootKeys) -> bool {
     let logged_boot = member.published.load().boots.get(&node).cloned();
     let Some(logged) = logged_boot.filter(|logged| logged.signing_key.spki() != requester.signing_key.as_ref()) else {

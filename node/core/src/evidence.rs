@@ -16,28 +16,30 @@ use symbolon_state::{BootView, check_boot};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// The number of boot statements kept for each node, those of its latest boots. A node that invents boots evicts only
-/// its own statements. Signatures of its older boots count only if their statements come with them.
+/// The number of boot statements (a boot's certified public keys) that are cached for each node. The latest are kept,
+/// so a node that invents boots evicts only its own statements. A signature of an older boot counts only if it arrives
+/// with that boot's statement.
 const BOOTS_KEPT: usize = 64;
-/// The number of boot statements kept for one boot counter of a node. The latest are kept. An honest node has one, or
-/// two if its disk was restored.
+/// The number of boot statements (a boot's certified public keys) that are cached for one boot counter of a node. The
+/// latest are kept. An honest node has one, or two if its disk was restored.
 const BOOTS_OF_ONE_COUNTER_KEPT: usize = 4;
 
-/// The maximum number of signed log heads processed from one gossip message. Honest nodes send fewer: the newest and
-/// the contested heads of each node.
+/// The maximum number of log heads (a node's signed hash of its log up to an index) processed from one gossip message.
+/// Honest nodes send fewer: each node's newest head, and its heads at indices where logs disagree.
 pub const HEADS_MAX: usize = 128;
 /// The maximum number of snapshot signatures processed from one message. This is enough for seven nodes and their
 /// latest snapshots.
 pub const SNAPSHOTS_MAX: usize = 64;
-/// The maximum number of boot statements processed from one message.
+/// The maximum number of boot statements (a boot's certified public keys) processed from one message.
 pub const BOOTS_MAX: usize = 64;
 
-/// Verified boot statements by node. A node may have signed several with one counter: it reuses a counter after its
-/// disk was restored, and a malicious node can choose any counter.
+/// A cache of verified boot statements (a boot's certified public keys), by node. A node may have signed several with
+/// one boot counter: it reuses a counter after its disk was restored, and a malicious node can choose any counter.
 #[derive(Debug, Default)]
 pub struct Boots(Mutex<BTreeMap<u16, Vec<VerifiedBootStatement>>>);
 
-/// A verified boot statement.
+/// A boot statement whose signatures have been verified. The statement certifies the counter and public keys of one
+/// boot of a node.
 #[derive(Debug, Clone)]
 pub struct VerifiedBootStatement {
     /// The node that signed the statement.
@@ -49,7 +51,8 @@ pub struct VerifiedBootStatement {
 }
 
 impl Boots {
-    /// Verifies a statement, unless it is already known, and caches it. Returns `None` if it is invalid.
+    /// Verifies and caches a boot statement, which certifies a boot's public keys. A statement that is already cached
+    /// is not verified again. Returns `None` if it is invalid.
     pub fn verify_and_cache(
         &self,
         roster: &Roster,
@@ -91,7 +94,8 @@ impl Boots {
         Some(verified)
     }
 
-    /// Returns the cached statements of the boot of `node` with `counter`. An honest node has only one.
+    /// Returns the cached statements that certify public keys for boot number `counter` of `node`. An honest node has
+    /// only one.
     pub fn of_boot(&self, node: u16, counter: u64) -> Vec<VerifiedBootStatement> {
         self.map_statements(node, counter, VerifiedBootStatement::clone)
     }
@@ -111,16 +115,18 @@ impl Boots {
             .pop()
     }
 
-    /// Returns the checkpoint key of a boot.
+    /// Returns the public key that verifies the audit log checkpoints of boot number `counter` of `node`.
     pub fn checkpoint_key(&self, node: u16, counter: u64) -> Option<Ed25519VerifyingKey> {
         self.map_statements(node, counter, |statement| statement.boot.checkpoint_key.clone())
             .pop()?
     }
 }
 
-/// Returns the signed log heads to forward in a gossip message, and the statements of the boots that signed them. The
-/// receiver may not have seen those boots. Without them it could not notice a node that shows a different boot and
-/// history to each of the others.
+/// Splits `announcements` into the two lists of a gossip message: the nodes' signed log hashes (heads), and the
+/// certified keys of the boots that signed them.
+///
+/// The receiver may not have seen those boots. Without their keys, it could not notice a node that shows a different
+/// boot and history to each of the others.
 pub fn heads_to_forward(announcements: Vec<HeadAnnouncement>) -> (Vec<v1::Head>, Vec<v1::BootKeys>) {
     let mut boots: Vec<Arc<v1::BootKeys>> = Vec::new();
     for boot in announcements
@@ -145,8 +151,8 @@ pub fn heads_to_forward(announcements: Vec<HeadAnnouncement>) -> (Vec<v1::Head>,
     )
 }
 
-/// Returns the claim that a snapshot signature covers. In place of the bare state root it has the hash of all the
-/// snapshot's metadata, including the state root.
+/// Returns the description of a snapshot that nodes sign. Its `state_root` field holds the hash of all the snapshot's
+/// metadata, which includes the root hash of the state.
 pub fn claim(meta: &SnapshotMeta) -> Claim {
     Claim {
         index: meta.index,

@@ -13,7 +13,8 @@ use symbolon_store::{LocalOp, LocalRecords};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// The kind byte of the local records that hold the statement of another node's newest boot, by node index.
+/// The first key byte of the local (unreplicated) records that hold the certified keys of each other node's newest
+/// boot, by node index.
 const FENCE_RECORD_KIND: u8 = 0x0a;
 
 fn key(node: u16) -> Vec<u8> {
@@ -24,13 +25,14 @@ fn key(node: u16) -> Vec<u8> {
 pub struct Fences {
     local: LocalRecords,
     newest: Mutex<BTreeMap<u16, v1::BootKeys>>,
-    /// The lock that is held for reading while a consensus frame is processed. Raising a fence waits for those frames,
-    /// so that no older boot changes this node's log after the node has reported its log position.
+    /// The lock that is held for reading while a Raft message is processed. Recording a node's newer boot waits for
+    /// those messages. That way, no older boot can change this node's log after this node has reported its log
+    /// position.
     frame_lock: tokio::sync::RwLock<()>,
 }
 
 impl Fences {
-    /// Loads the stored fences.
+    /// Loads the newest known boot of each other node from this node's local records.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -63,12 +65,13 @@ impl Fences {
         self.newest.lock().values().cloned().collect()
     }
 
-    /// Returns a boot that supersedes `boot` of `node`, if there is one.
+    /// Returns the newest known boot of `node` if it is newer than `boot`.
     pub fn superseding(&self, node: u16, boot: &BootId) -> Option<v1::BootKeys> {
         self.newest(node).filter(|newest| BootId::of(newest) > *boot)
     }
 
-    /// Admits a consensus frame from `boot` of `node`. No fence is raised while the returned guard is held.
+    /// Checks that a Raft message from `boot` of `node` may be processed, because no newer boot of that node is known.
+    /// No newer boot is recorded while the returned guard is held.
     ///
     /// # Errors
     /// The statement of a newer boot, which supersedes this one.
@@ -84,8 +87,9 @@ impl Fences {
         }
     }
 
-    /// Durably fences off the boots of `node` that are older than the one in `statement`, which the caller has
-    /// verified. Returns the statement of a newer boot, if there is one.
+    /// Durably records the boot in `statement` as the newest of `node`, so that messages from older boots are rejected.
+    /// If an even newer boot is already known, returns that boot's statement. The caller must have verified
+    /// `statement`.
     ///
     /// # Errors
     /// [`StoreFault`]: the fence is not raised.

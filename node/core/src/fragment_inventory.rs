@@ -22,12 +22,12 @@ use symbolon_wire::ids::SecretId;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, mpsc};
 
-/// The number of versions that are checked in one batch.
+/// The number of secret versions whose fragments are checked in one batch.
 const VERSIONS_PER_BATCH: usize = 256;
 /// The pause after each batch, so that the scan does not slow down a node that is starting.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
-/// The interval at which missing or unproven fragments are counted again, because their versions may have been
-/// destroyed in the meantime.
+/// How often missing fragments, and repaired ones that could not be verified, are counted again. Their secret versions
+/// may have been destroyed in the meantime.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(600);
 /// The initial delay before a failed repair is retried. It doubles with each retry.
 const REPAIR_RETRY_MIN: Duration = Duration::from_secs(5);
@@ -42,11 +42,12 @@ const REPAIR_LIST_MAX: usize = 65_536;
 /// their paths are.
 const LISTED_MAX: usize = 3_000;
 
-/// The secret versions with a missing or an unproven fragment, as found by the last finished count.
+/// The result of the last finished count of secret versions whose fragment is missing, or was repaired but could not be
+/// verified.
 #[derive(Default)]
 struct LatestCount {
     count: AtomicU64,
-    /// The first [`LISTED_MAX`] of the counted versions.
+    /// The secret ID and version number of the first [`LISTED_MAX`] versions that the count found.
     listed: Mutex<Vec<(SecretId, u64)>>,
 }
 
@@ -61,7 +62,8 @@ impl LatestCount {
     }
 }
 
-/// The secret versions with a missing or an unproven fragment that a running count has found so far.
+/// The secret versions that a running count has found so far whose fragment is missing, or was repaired but could not
+/// be verified.
 #[derive(Default)]
 struct CountInProgress {
     count: u64,
@@ -84,22 +86,24 @@ pub(crate) struct FragmentInventory {
     readable_versions: AtomicU64,
     /// The secret versions whose fragment this node lacks.
     missing: LatestCount,
-    /// The secret versions for which this node has only a repaired fragment that could not be verified against a
-    /// commitment.
+    /// The secret versions for which this node has only a repaired fragment that it could not verify against the
+    /// dealing.
     unproven: LatestCount,
-    /// The nodes that sent wrong parts during a repair. 0 stands for a node that could not be identified.
+    /// The nodes that sent wrong data while helping to repair this node's fragments. 0 stands for a node that could not
+    /// be identified.
     faulty_helpers: Mutex<BTreeSet<u16>>,
     /// The signal that wakes the background task to count the fragments again.
     recount: Notify,
     /// The number of recounts that have been requested.
     recounts_requested: AtomicU64,
-    /// The progress of counting: one more than the value that `recounts_requested` had when the last finished count
-    /// began.
+    /// A marker of which recount requests have been served. When a count of the fragments finishes, this is set to one
+    /// more than the value that `recounts_requested` had when that count began.
     counts_completed: AtomicU64,
 }
 
 impl FragmentInventory {
-    /// Returns how many fragments this node should have, how many it lacks, and how many are unproven.
+    /// Returns how many fragments this node should have, how many it lacks, and how many were repaired but could not be
+    /// verified.
     pub(crate) fn counts(&self) -> [u64; 3] {
         [
             self.readable_versions.load(Ordering::Relaxed),
@@ -142,23 +146,24 @@ impl FragmentInventory {
         }
     }
 
-    /// Records that a helper sent wrong parts during a repair. `node` is `None` if the helper could not be identified.
+    /// Records that `node` sent wrong data while helping to repair this node's fragments. `node` is `None` if the
+    /// sender could not be identified.
     pub(crate) fn record_faulty_helper(&self, node: Option<u16>) {
         self.faulty_helpers.lock().insert(node.unwrap_or_default());
     }
 
-    /// Returns the nodes that sent wrong parts during a repair.
+    /// Returns the nodes that sent wrong data while helping to repair this node's fragments.
     pub(crate) fn faulty_helpers(&self) -> BTreeSet<u16> {
         self.faulty_helpers.lock().clone()
     }
 
-    /// Requests a new count, because a fragment could not be decrypted.
+    /// Asks the background task to count this node's fragments again, because one could not be decrypted.
     pub(crate) fn request_recount(&self) {
         self.recounts_requested.fetch_add(1, Ordering::SeqCst);
         self.recount.notify_one();
     }
 
-    /// Returns whether a count is due or in progress.
+    /// Returns whether a count of this node's fragments is due or in progress.
     pub(crate) fn is_counting(&self) -> bool {
         self.counts_completed.load(Ordering::SeqCst) <= self.recounts_requested.load(Ordering::SeqCst)
     }
@@ -219,8 +224,10 @@ pub(crate) async fn check_and_repair(member: Arc<Member>, events: mpsc::Unbounde
     }
 }
 
-/// Counts the fragments that this node holds and lacks. Missing fragments whose sealing sessions still exist are
-/// decrypted and stored. Returns the other missing ones, and with `include_unproven` also the unproven ones.
+/// Counts the fragments that this node holds and lacks, and returns those that other nodes must repair. A missing
+/// fragment is instead decrypted from its dealing and stored, as long as the writer's key exchange with the nodes (its
+/// sealing session) still exists. If `include_unproven` is set, the result also lists repaired fragments that could not
+/// be verified.
 async fn count_fragments(
     member: &Member,
     events: &mpsc::UnboundedSender<FragmentEvent>,

@@ -23,14 +23,15 @@ use symbolon_wire::v1;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// The minimum interval between two log entries in which this node confirms its fragments.
+/// The minimum interval between two log entries in which this node confirms that it holds valid fragments of new secret
+/// versions.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the log is searched for dealings that were missed because of a restart or a snapshot.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// The kind byte of the local records that hold this node's fragments.
+/// The first key byte of the local (unreplicated) records that hold this node's fragments.
 pub(crate) const OWN_RECORD_KIND: u8 = 0x01;
-/// The kind byte of the local records that hold unproven fragments: repaired fragments that could not be verified
-/// against a commitment.
+/// The first key byte of the local (unreplicated) records that hold unproven fragments. These are repaired fragments
+/// that could not be verified against their dealing.
 pub(crate) const UNPROVEN_RECORD_KIND: u8 = 0x0c;
 
 /// An event that affects this node's fragments.
@@ -58,29 +59,31 @@ pub(crate) struct AppliedDealing {
     pub(crate) version: u64,
 }
 
-/// Returns the key prefix of this node's fragments of one version.
+/// Returns the prefix of the storage keys under which this node keeps its fragments of one secret version.
 pub(crate) fn own_key_prefix(secret: &[u8], version: u64) -> Vec<u8> {
     [&[OWN_RECORD_KIND][..], secret, &version.to_be_bytes()].concat()
 }
 
-/// Returns the key of the local record that holds this node's fragment.
+/// Returns the storage key under which this node keeps its fragment of the secret version in `record`.
 pub fn own_key(record: &VersionRecord) -> Vec<u8> {
     let prefix = own_key_prefix(&record.secret, record.version);
     [&prefix[..], &record.epoch.to_be_bytes()].concat()
 }
 
-/// Returns the key prefix of this node's unproven fragments of one version.
+/// Returns the prefix of the storage keys under which this node keeps its repaired but unverified fragments of one
+/// secret version.
 pub(crate) fn unproven_key_prefix(secret: &[u8], version: u64) -> Vec<u8> {
     [&[UNPROVEN_RECORD_KIND][..], secret, &version.to_be_bytes()].concat()
 }
 
-/// Returns the key of the local record that holds this node's unproven fragment.
+/// Returns the storage key under which this node keeps a repaired but unverified fragment of the secret version in
+/// `record`.
 pub(crate) fn unproven_key(record: &VersionRecord) -> Vec<u8> {
     let prefix = unproven_key_prefix(&record.secret, record.version);
     [&prefix[..], &record.epoch.to_be_bytes()].concat()
 }
 
-/// Returns the secret and version that the key of a stored fragment refers to.
+/// Parses the secret ID and version number from a fragment's storage key.
 pub(crate) fn version_of(key: &[u8]) -> Option<(SecretId, u64)> {
     let (OWN_RECORD_KIND | UNPROVEN_RECORD_KIND, rest) = key.split_first().map(|(kind, rest)| (*kind, rest))? else {
         return None;
@@ -107,8 +110,8 @@ pub(crate) fn own_fragment(
     }
 }
 
-/// Returns this node's unproven fragment of a version, if it has one. That is a repaired fragment that could not be
-/// verified against a commitment.
+/// Returns this node's unproven fragment of a secret version, if it has one. That is a repaired fragment that could not
+/// be verified against its dealing.
 pub(crate) fn unproven_fragment(member: &Member, record: &VersionRecord) -> Result<Option<Bytes>, StoreFault> {
     member.local.get(&unproven_key(record))
 }
@@ -129,7 +132,8 @@ fn check(member: &Member, holder: &Holder, record: &VersionRecord) -> Result<Opt
     Ok(holder.check(record, session_of(member, record)?.as_ref())?)
 }
 
-/// Returns the sealing session of a dealing, if it still exists.
+/// Returns the sealing session of the secret version in `record`, if it still exists. A sealing session is the writer's
+/// key exchange with the nodes, under which the dealing's fragments are encrypted.
 pub(crate) fn session_of(member: &Member, record: &VersionRecord) -> Result<Option<SessionRecord>, StoreFault> {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::SessionsUnseen.on() {
@@ -143,7 +147,8 @@ pub(crate) fn session_of(member: &Member, record: &VersionRecord) -> Result<Opti
     Ok(stored.and_then(|bytes| SessionRecord::decode(bytes).ok()))
 }
 
-/// Checks dealings as they are applied, and those that a restart left unchecked, and confirms them in the log.
+/// Runs the background task that checks this node's fragment of each new dealing, and confirms valid ones in the
+/// replicated log. It also checks the dealings that a restart left unchecked.
 pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceiver<FragmentEvent>) {
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     let mut confirm = tokio::time::interval(CONFIRM_INTERVAL);
@@ -177,15 +182,17 @@ pub(crate) async fn work(member: Arc<Member>, mut events: mpsc::UnboundedReceive
     }
 }
 
-/// The fragment writes, confirmations and complaints that the background task has not completed yet.
+/// The work that the fragment task has not completed yet: fragments to write to disk, and log entries that confirm
+/// valid fragments or complain about invalid ones.
 #[derive(Default)]
 struct PendingWork {
-    /// The fragments to store, by key. `None` erases the record.
+    /// The fragments to write to disk, by storage key. `None` erases the stored fragment.
     writes: BTreeMap<Vec<u8>, Option<Bytes>>,
     /// The dealings whose fragments are valid and await confirmation, by log index. Each has the log's hash chain value
     /// at its index, which ties the confirmation to this history.
     to_confirm: BTreeMap<u64, Hash>,
-    /// The complaints to propose: log index, chain value and fragment key.
+    /// The complaints about invalid fragments that are still to be proposed. Each has the dealing's log index, the
+    /// log's hash chain value there, and the key that decrypts this node's fragment.
     complaints: Vec<(u64, Hash, [u8; 32])>,
     /// The log index and hash chain value of each dealing that this boot has reported as invalid, so that it complains
     /// only once.
@@ -195,17 +202,20 @@ struct PendingWork {
     repair_flags: Vec<(bool, bool)>,
 }
 
-/// The result of proposing this node's confirmations and complaints.
+/// The result of proposing the log entries in which this node confirms valid fragments and complains about invalid
+/// ones.
 #[derive(Default)]
 struct StatementProgress {
-    /// Dealings whose confirmation is in the log.
+    /// The dealings for which the log now confirms this node's fragment, each as its log index and hash chain value.
     confirmed: Vec<(u64, Hash)>,
-    /// Dealings whose complaint did not reach the log.
+    /// The dealings for which this node's complaint about an invalid fragment did not reach the log, each as its log
+    /// index and hash chain value.
     failed_complaints: Vec<(u64, Hash)>,
 }
 
 impl PendingWork {
-    /// Checks this node's fragment of a dealing, and queues either its storage and confirmation or a complaint.
+    /// Checks this node's fragment of a dealing. A valid fragment is queued to be stored and confirmed in the log. For
+    /// an invalid one, a complaint is queued.
     fn check_dealing(&mut self, member: &Member, index: u64, secret: SecretId, version: u64) {
         let Some(holder) = member.holder.load_full() else {
             return;
@@ -338,7 +348,8 @@ impl PendingWork {
         })
     }
 
-    /// Updates the queues after a proposal, so that statements that did not reach the log are proposed again.
+    /// Updates the queues after a proposal, so that fragment confirmations and complaints that did not reach the log
+    /// are proposed again.
     fn record_progress(&mut self, progress: StatementProgress) {
         for (index, chain) in &progress.confirmed {
             // A snapshot may have put another dealing there meanwhile.
@@ -417,7 +428,7 @@ async fn complain(member: &Arc<Member>, (index, chain): (u64, Hash), fragment_ke
     result.ok().map(drop)
 }
 
-/// Returns the keys of this node's fragments under `prefix`, one for each epoch.
+/// Returns the storage keys of this node's fragments that start with `prefix`, one for each epoch.
 fn keys_with_prefix(local: &LocalRecords, prefix: &[u8]) -> Result<Vec<Vec<u8>>, StoreFault> {
     let records = local.scan(prefix, None, usize::MAX)?;
     Ok(records.into_iter().map(|(key, _)| key).collect())

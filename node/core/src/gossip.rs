@@ -18,22 +18,27 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1::{self, peer_request};
 
-/// The interval at which this node sends its signed log head while the applied index advances.
+/// How often this node sends the others its log head (a signed hash of its log up to an index) while it applies new
+/// entries.
 const HEAD_INTERVAL: Duration = Duration::from_millis(250);
-/// The number of [`HEAD_INTERVAL`] periods after which an unchanged log head is sent again.
+/// The number of [`HEAD_INTERVAL`] periods after which this node resends the signed hash of its log, even if the log
+/// has not changed.
 const RESEND_AFTER_INTERVALS: u32 = 2;
 /// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The number of signature checks needed to verify a boot statement.
+/// The number of signature checks needed to verify a boot statement, which certifies a boot's public keys.
 const CHECKS_PER_BOOT: usize = 2;
 
-/// The maximum number of contested log indices that are answered in one message.
+/// The maximum number of log indices for which this node sends its signed log hash in one answer to a node whose log is
+/// contradicted.
 const CONTESTED_MAX: usize = 16;
 
-/// Sends this node's signed log head as the log advances, and forwards the other nodes' heads, so that nodes notice if
-/// they are shown different logs. A node whose log is contradicted keeps asking for the others' heads at the contested
-/// index.
+/// Exchanges log heads with the other nodes, so that nodes notice if they are shown different logs. A head is a node's
+/// signed hash of its log up to an index.
+///
+/// This node sends its own head as the log advances, and forwards those of the others. If its log is contradicted, it
+/// keeps asking for their heads at that index.
 pub(crate) async fn exchange_heads(member: Arc<Member>) {
     let mut interval = tokio::time::interval(HEAD_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -62,8 +67,8 @@ pub(crate) async fn exchange_heads(member: Arc<Member>) {
     }
 }
 
-/// Signs this node's head at the index where a snapshot is to replace its state. Returns whether it must ask the other
-/// nodes for their heads.
+/// Before a snapshot replaces this node's state, signs the hash of its log up to that state's last index. Returns
+/// whether it must ask the other nodes for their signed hashes there.
 fn sign_head_before_snapshot(member: &Member) -> bool {
     let unsigned = member.heads.lock().index_to_sign();
     let head = unsigned.and_then(|index| sign_head(member, index));
@@ -74,9 +79,9 @@ fn sign_head_before_snapshot(member: &Member) -> bool {
     !heads.indices_to_request().is_empty()
 }
 
-/// Returns whether this node sends its signed log heads, which it does if it is serving, is frozen, or has booted and
-/// joined consensus. The last case matters in a cluster where no node can serve until another one has installed a
-/// snapshot.
+/// Returns whether this node sends signed hashes of its log to the others. It does while it serves, while it is frozen
+/// because others contradict its log, and while it is booting but has joined consensus. The last case matters if no
+/// node can serve until another one has installed a snapshot.
 fn reports_heads(member: &Member) -> bool {
     match member.serving_state() {
         ServingState::Serving | ServingState::Frozen(_) => true,
@@ -87,7 +92,8 @@ fn reports_heads(member: &Member) -> bool {
     }
 }
 
-/// Signs this node's log head at `index`. Returns `None` if the node no longer has the hash chain value for that index.
+/// Signs the hash of this node's log up to `index`. Returns `None` if the node no longer has the hash chain value for
+/// that index.
 fn sign_head(member: &Member, index: u64) -> Option<v1::Head> {
     #[cfg(feature = "sabotage")]
     if member.malice.hides_heads() {
@@ -117,7 +123,8 @@ fn sign_head(member: &Member, index: u64) -> Option<v1::Head> {
     })
 }
 
-/// Sends this node's head and the other nodes' heads to all nodes, along with the indices at which it needs theirs.
+/// Sends `head`, the signed hash of this node's log, to all nodes. The message also forwards the other nodes' heads,
+/// and lists the log indices at which this node needs theirs.
 fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     let (newest, mut contested, mut own_heads) = {
         let heads = member.heads.lock();
@@ -165,7 +172,8 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     );
 }
 
-/// Answers node `from`, whose log is contradicted, with this node's signed log heads at the `contested` indices.
+/// Answers node `from`, whose log is contradicted, with the signed hashes of this node's log at the `contested`
+/// indices.
 fn answer_contested(member: &Arc<Member>, from: u16, contested: &[u64]) {
     #[cfg(feature = "sabotage")]
     if let Some(fake_answer) = member.malice.fake_contested_heads(from, contested) {
@@ -189,8 +197,8 @@ fn answer_contested(member: &Arc<Member>, from: u16, contested: &[u64]) {
     }
 }
 
-/// Compares this node's log with the heads that arrived before it reached their index, or that must be evaluated again
-/// because a node was excluded.
+/// Compares this node's log with the other nodes' signed log hashes that still wait for comparison. They arrived before
+/// this node reached their index, or must be evaluated again because a node was excluded.
 fn compare_pending_heads(member: &Arc<Member>, applied: u64) {
     let pending_indices = member.heads.lock().take_indices_to_compare(applied);
     for index in pending_indices {
@@ -259,8 +267,8 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
     }
 }
 
-/// Verifies and handles a signed log head. The signing key comes from a boot statement in `attached_boots`, which were
-/// sent with the head, or from a cached or logged statement.
+/// Verifies a log head (a node's signed hash of its log up to an index), and compares it with this node's log. The
+/// signer's key comes from `attached_boots`, which arrived with the head, or from a cached or logged boot.
 fn handle_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: &[VerifiedBootStatement]) {
     let Ok(node) = u16::try_from(head.node) else { return };
     if node == member.node {
@@ -302,7 +310,8 @@ fn handle_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: 
     handle_finding(member, finding);
 }
 
-/// Acts on the result of comparing heads: logs it, excludes a node, or freezes or thaws this node.
+/// Acts on the result of comparing the nodes' signed log hashes. Depending on the result, this logs it, excludes
+/// another node, or makes this node stop or resume serving.
 fn handle_finding(member: &Arc<Member>, finding: Finding) {
     match finding {
         Finding::Nothing => {}
@@ -365,8 +374,8 @@ pub(crate) async fn announce_boot_keys(member: Arc<Member>) {
     }
 }
 
-/// Compares the hash chain values in the replies that a client reports with this node's own, and logs a warning if one
-/// differs. Checks at most as many replies as there are nodes.
+/// Checks whether the replies that a client has received from nodes agree with this node's log, by comparing their hash
+/// chain values. Logs a warning if one differs. Checks at most as many replies as there are nodes.
 pub(crate) fn report(member: &Member, check_client_report: &v1::HeadReport) {
     let differs = |reply: &&v1::ReadReply| {
         let own_chain = member.consensus.chain_at(reply.record_index).ok().flatten();

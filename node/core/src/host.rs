@@ -1,6 +1,6 @@
-//! The machine that a member runs on: its clocks and its randomness.
+//! The machine that a node runs on: its clocks and its randomness.
 
-/// The clocks and the source of randomness of the machine that a member runs on.
+/// The clocks and the source of randomness of the machine that a node runs on.
 pub trait Host: Send + Sync + 'static {
     /// Returns the wall-clock time in Unix milliseconds. It may be wrong, and it may jump.
     fn wall_ms(&self) -> u64;

@@ -18,7 +18,8 @@ use symbolon_state::levels;
 use symbolon_wire::v1;
 use tokio::sync::Notify;
 
-/// How often the keys are fetched. Issuers publish a new key hours before they use it.
+/// How often the signing keys of OIDC issuers are fetched, in milliseconds. Issuers publish a new key hours before they
+/// use it.
 const FETCH_INTERVAL_MS: u64 = 5 * 60 * 1000;
 /// The minimum interval between fetches after a failure, or when OIDC tokens name unknown keys. It is shorter than the
 /// time that a login waits for a new key.
@@ -26,7 +27,7 @@ const REFETCH_INTERVAL_MS: u64 = 5 * 1000;
 /// How long a key stays trusted after its issuer stops publishing it. The last tokens that it signed are still valid,
 /// and some issuers publish only part of their keys at a time.
 const KEY_GRACE_PERIOD_MS: u64 = 10 * 60 * 1000;
-/// How often the task checks whether a fetch is due.
+/// How often the node checks whether it is time to fetch an OIDC issuer's signing keys.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A source of the key sets that OIDC issuers publish. The process that does the fetching holds no fragments.
@@ -35,7 +36,7 @@ pub trait IssuerKeySource: Send + Sync + 'static {
     fn fetch_keys<'a>(&'a self, url: &'a str, allow_private: bool) -> BoxFuture<'a, Result<Bytes, String>>;
 }
 
-/// An [`IssuerKeySource`] that fetches nothing, for members whose operators supply the keys.
+/// An [`IssuerKeySource`] that fetches nothing, for nodes whose operators supply the OIDC issuers' signing keys.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoIssuerKeySource;
 
@@ -52,7 +53,8 @@ pub(crate) struct IssuerKeyFetcher {
     fetch_requested: Notify,
 }
 
-/// This boot's fetch state for one issuer. Times are on the boot-time clock.
+/// The progress of fetching one OIDC issuer's signing keys during this boot. Times are milliseconds since the machine
+/// booted.
 #[derive(Default)]
 struct IssuerState {
     /// Whether a task is fetching the issuer's keys now.
@@ -81,7 +83,8 @@ impl IssuerState {
         ) || self.fetch_requested && has_elapsed(self.last_requested_fetch_ms, REFETCH_INTERVAL_MS)
     }
 
-    /// Merges the currently published keys into the state, and returns the keys to report.
+    /// Merges the keys that the OIDC issuer currently publishes with those seen earlier. Returns the keys that this
+    /// node should report in the replicated log.
     fn merge(&mut self, published: Vec<v1::IssuerKey>, now_ms: u64) -> Vec<v1::IssuerKey> {
         self.keys
             .retain(|(key, at_ms)| !published.contains(key) && now_ms.saturating_sub(*at_ms) < KEY_GRACE_PERIOD_MS);
@@ -115,14 +118,14 @@ impl IssuerKeyFetcher {
         faults
     }
 
-    /// Requests an early fetch, because a token names a key of this issuer that is not trusted yet.
+    /// Requests an early fetch of this issuer's signing keys, because an OIDC token names one that is not trusted yet.
     pub(crate) fn request_fetch(&self, issuer: &Bytes) {
         self.issuers.lock().entry(issuer.clone()).or_default().fetch_requested = true;
         self.fetch_requested.notify_one();
     }
 }
 
-/// Fetches and reports issuer keys for as long as the member runs.
+/// Fetches the signing keys of OIDC issuers and reports them in the replicated log, for as long as the node runs.
 pub(crate) async fn work(member: Arc<Member>) {
     loop {
         // Whatever wakes the task, keys are fetched only when they are due.

@@ -11,10 +11,10 @@ use symbolon_state::issuers;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, response};
 
-/// How long a login waits for a new key of its issuer. The connection of an unregistered client that sends no other
-/// request is closed after 10 s.
+/// How long an OIDC login waits for the cluster to trust a new signing key of its issuer. The connection of an
+/// unregistered client that sends no other request is closed after 10 s.
 const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(8);
-/// How often a waiting login checks for the new key.
+/// How often a waiting OIDC login checks whether its issuer's new signing key is trusted.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl RequestContext<'_> {

@@ -24,7 +24,8 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 use tokio::sync::mpsc;
 
-/// A consistent view of the state for readers, replaced with each batch.
+/// A consistent view of the replicated state for request handlers and background tasks. It is replaced after each batch
+/// of applied log entries.
 #[derive(Clone)]
 pub struct PublishedState {
     /// The index of the last applied entry.
@@ -96,18 +97,19 @@ pub struct NodeMachine {
     epochs: Arc<Epochs>,
     provider: Arc<dyn Provider>,
     machine: Option<Machine>,
-    /// The state that is published at the end of the current batch.
+    /// The state that readers will see once the current batch of log entries is applied.
     next: PublishedState,
     /// The state that readers currently see.
     published: PublishedHandle,
     effects: mpsc::UnboundedSender<Effect>,
     /// The channel for audit entries about applied changes, and the host whose clock timestamps them.
     audit_sender: Option<(mpsc::UnboundedSender<v1::AuditLeaf>, Arc<dyn Host>)>,
-    /// The effects of the current batch, which are sent once it is published.
+    /// The follow-up work that the current batch of log entries causes. It is sent to the node's tasks once readers can
+    /// see the batch.
     pending_effects: Vec<Effect>,
     changes: Arc<Changes>,
-    /// The log index up to which `changes` is complete, if that buffer was taken over from an earlier `Member` of this
-    /// process.
+    /// The log index up to which the buffer of recent changes to secrets is complete. It is set only if the buffer was
+    /// taken over when this process restarted its `Member` for a new roster.
     changes_until: Option<u64>,
     /// The changes to secrets in the current batch.
     batch_changes: Vec<v1::Change>,
@@ -136,8 +138,8 @@ impl NodeMachine {
         }
     }
 
-    /// Takes over the buffer of recent changes from an earlier `Member` of this process. The buffer is complete up to
-    /// log index `until`.
+    /// Takes over the buffer of recent changes to secrets, when this process restarts its `Member` for a new roster.
+    /// The buffer is complete up to log index `until`.
     pub(crate) fn with_changes(mut self, (changes, until): (Arc<Changes>, u64)) -> Self {
         (self.changes, self.changes_until) = (changes, Some(until));
         self
@@ -197,7 +199,8 @@ impl NodeMachine {
         self.next.successor = machine.successor().cloned().map(Arc::new);
     }
 
-    /// Advances the applied index, and counts the entry if it can affect a decision.
+    /// Advances the applied log index to `entry`. If the entry can affect an access decision, also increments the
+    /// decision revision.
     fn track_entry(&mut self, entry: &Entry, effects: &[Effect]) {
         self.next.applied = entry.index;
         // A new version never invalidates a decision on an older one, nor does a confirmation or metadata. Time and

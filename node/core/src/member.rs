@@ -112,8 +112,8 @@ impl ServingState {
         }
     }
 
-    /// Returns the error code for all requests if this process has stopped serving, either permanently or while it is
-    /// frozen.
+    /// Returns the error code for all requests if this process has stopped serving. It has stopped either permanently,
+    /// or for as long as other nodes contradict its log.
     pub fn stopped_code(&self) -> Option<Code> {
         match self {
             Self::Serving | Self::Booting(_) => None,
@@ -131,11 +131,12 @@ pub struct Boot {
     pub signer: Signer,
     /// The public key that belongs to the private key `signing`.
     pub own_key: VerifyingKey,
-    /// The private key that signs heads, clock readings, confirmations and reply roots.
+    /// The private key that signs this node's log hashes (heads), clock readings, fragment confirmations, and the
+    /// Merkle roots of batches of replies.
     pub signing: Arc<dyn Sign + Send + Sync>,
     /// The private key that signs audit log checkpoints.
     pub checkpoint: Arc<Ed25519SigningKey>,
-    /// The boot statement, certified by the HSM token.
+    /// The boot statement: this boot's counter and public keys, certified by the HSM token.
     pub statement: v1::BootKeys,
 }
 
@@ -179,8 +180,8 @@ pub struct Member {
     pub node: u16,
     /// The signer for the node's identity key, which is in the HSM token.
     pub(crate) identity: Arc<dyn Sign + Send + Sync>,
-    /// The term and log position that the other nodes reported when they admitted this boot to consensus. It is set
-    /// only if an earlier `Member` of this process was already admitted.
+    /// The Raft term and log position that the other nodes reported when they admitted this boot to consensus. It is
+    /// set only if that happened before this process restarted its `Member` for a new roster.
     pub(crate) admission_position: Option<TermAndLogEnd>,
     /// The cryptographic provider for signatures and encryption.
     pub provider: Arc<Remembering<AwsLc>>,
@@ -218,7 +219,7 @@ pub struct Member {
     pub(crate) host: Arc<dyn Host>,
     /// The member's background tasks.
     pub tasks: Tasks,
-    /// The queue of decisions that wait for their audit records.
+    /// The queue of access decisions that wait to be written to the audit log before their requests are answered.
     pub(crate) releases: DecisionSender,
     /// The misbehavior that this node simulates in tests.
     #[cfg(feature = "sabotage")]
@@ -237,21 +238,24 @@ pub struct Member {
     pub(crate) key_fetcher: IssuerKeyFetcher,
     /// The clients that recently connected with an outdated build.
     pub(crate) old_clients: OldClients,
-    /// The holder of the keys that decrypt this node's fragments. It is empty while the node is sealed.
+    /// The keys that decrypt this node's fragments. The field is empty while the node is sealed.
     pub(crate) holder: ArcSwapOption<Holder>,
     /// The serving state, which tasks can subscribe to.
     pub serving_state: watch::Sender<ServingState>,
-    /// The signal that a fragment confirmation was applied. It wakes writers in the order in which they began to wait.
+    /// The signal that a log entry was applied in which a node confirms its fragments. It wakes the write requests that
+    /// wait for confirmations, in the order in which they began to wait.
     pub(crate) confirmed: Notify,
-    /// The signed log heads of all nodes, shared with the snapshot guard.
+    /// The hashes that all nodes have signed of their logs, which reveal whether the logs diverge. They are shared with
+    /// the guard that checks incoming snapshots.
     pub(crate) heads: Arc<Mutex<Heads>>,
-    /// The collected snapshot signatures, shared with the snapshot guard.
+    /// The nodes' signatures on snapshots. They are shared with the guard that checks incoming snapshots.
     pub(crate) snapshots: Arc<Mutex<SnapshotSignatures>>,
-    /// Whether a node needs a snapshot that too few nodes have signed. The flag is shared with the snapshot guard.
+    /// Whether a node needs a snapshot that too few nodes have signed. The flag is shared with the guard that checks
+    /// incoming snapshots.
     pub(crate) snapshot_wanted: Arc<AtomicBool>,
-    /// The verified boot statements seen so far, including those that are not applied from the log yet.
+    /// The verified public keys of the nodes' boots seen so far, including boots whose log entries are not applied yet.
     pub(crate) boots_seen: Arc<Boots>,
-    /// This node's state as a witness of all audit logs, including its own.
+    /// What this node knows from cosigning the other nodes' audit logs, and the status of its own audit log.
     pub(crate) audit_witness: AuditWitnessState,
     /// The newest clock readings of all nodes.
     pub(crate) readings: Mutex<Readings>,
@@ -259,7 +263,8 @@ pub struct Member {
     pub(crate) reading_sequence: AtomicU64,
     /// The counts of the fragments that this node holds and lacks.
     pub(crate) inventory: FragmentInventory,
-    /// The seed of the masks that hide this node's parts when it helps another node repair fragments.
+    /// The seed of the random masks that hide this node's own fragments in the data that it sends to help repair
+    /// another node's.
     pub(crate) masks: MaskSeed,
     /// Counters for metrics and status.
     pub counters: Counters,
@@ -306,8 +311,8 @@ impl Member {
         self.serving_state.borrow().clone()
     }
 
-    /// Changes the serving state. Sealed, failed, diverged and superseded are final for this process, and frozen ends
-    /// only with [`Self::thaw`].
+    /// Changes the serving state. Sealed, failed, diverged and superseded are final for this process. A node that is
+    /// frozen because others contradict its log resumes only through [`Self::thaw`].
     pub(crate) fn set_serving_state(&self, state: ServingState) {
         self.serving_state.send_if_modified(|current| {
             let is_final = match current {
@@ -335,7 +340,7 @@ impl Member {
         });
     }
 
-    /// Leaves the frozen state, because the node's log is no longer contradicted.
+    /// Resumes serving after the node was frozen, because other nodes no longer contradict its log.
     pub(crate) fn thaw(&self) {
         let state = if self.is_announced() {
             ServingState::Serving
@@ -376,21 +381,22 @@ impl Member {
         boot.is_some_and(|boot| boot.signing_key == self.boot.own_key)
     }
 
-    /// Verifies and caches a boot statement. Returns `None` if it is invalid.
+    /// Verifies and caches a boot statement, which certifies the public keys of a node's boot. Returns `None` if it is
+    /// invalid.
     pub(crate) fn cache_boot(&self, statement: &v1::BootKeys) -> Option<VerifiedBootStatement> {
         self.boots_seen
             .verify_and_cache(&self.roster, self.provider.as_ref(), statement)
     }
 
-    /// Caches the statement of a node's newest logged boot. The node may not have sent it here, and it is needed to
-    /// forward that node's heads.
+    /// Caches the certified keys of the newest boot of `node` that the log records. That node may not have sent them
+    /// here, and they are needed to forward its signed log hashes.
     pub(crate) fn cache_logged_boot(&self, node: u16) {
         if let Some(statement) = self.logged_boot(node) {
             self.cache_boot(&statement);
         }
     }
 
-    /// Returns the statement of a node's newest logged boot.
+    /// Returns the statement that certifies the keys of the newest boot of `node` that the log records.
     pub(crate) fn logged_boot(&self, node: u16) -> Option<v1::BootKeys> {
         let reader = self.store.reader();
         query::newest_boot(&ViewAdapter::new(&reader), node).unwrap_or_else(|fault| {
@@ -405,14 +411,16 @@ impl Member {
         logged.or_else(|| self.boots_seen.signing_key(node, counter))
     }
 
-    /// Returns the signing key of a node's newest logged boot, if that boot has this counter.
+    /// Returns the signing key of the newest boot of `node` that the log records, or `None` if that boot's number is
+    /// not `counter`.
     pub(crate) fn logged_key(&self, node: u16, counter: u64) -> Option<VerifyingKey> {
         let published = self.published.load();
         let boot = published.boots.get(&node).filter(|boot| boot.counter == counter);
         boot.map(|boot| boot.signing_key.clone())
     }
 
-    /// Returns the checkpoint key of a node's boot, as known from the log, a connection or gossip.
+    /// Returns the public key that verifies the audit log checkpoints of a node's boot, as known from the log, a
+    /// connection or gossip.
     pub(crate) fn checkpoint_key(&self, node: u16, counter: u64) -> Option<Ed25519VerifyingKey> {
         let published = self.published.load();
         let logged_boot = published.boots.get(&node).filter(|boot| boot.counter == counter);
@@ -446,7 +454,8 @@ impl Member {
         self.published.load().lost.contains(&node)
     }
 
-    /// Returns the log index and chain value that replies refer to when the applied index is `applied`.
+    /// Returns the log index and hash chain value that this node cites in its replies, when it has applied the log up
+    /// to `applied`.
     pub(crate) fn anchor(&self, applied: u64) -> Result<(u64, Hash), StoreFault> {
         self.anchor.at(applied, |index| self.consensus.chain_at(index))
     }
@@ -458,8 +467,9 @@ impl Member {
         lookup?.map_err(unreadable_state_error)
     }
 
-    /// Runs `decide` with a consistent view of the newest state. The second argument of `decide` is that state's
-    /// [`crate::machine::PublishedState::decision_revision`].
+    /// Runs `decide` with a consistent view of the newest replicated state. Its second argument is
+    /// [`crate::machine::PublishedState::decision_revision`], the number of applied log entries that can affect an
+    /// access decision.
     pub(crate) fn with_context<T>(&self, decide: impl FnOnce(&DecisionContext<'_>, u64) -> T) -> Result<T, v1::Error> {
         let mut salt = [0; 16];
         self.host.random(&mut salt).map_err(|reason| {

@@ -8,16 +8,17 @@ use symbolon_wire::limits::PEER_FRAME_BYTES_MAX;
 use symbolon_wire::roster::Roster;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The budget for requests from all unregistered keys together.
+/// The memory budget for the requests of all unregistered clients together.
 const UNREGISTERED_REQUEST_BYTES: usize = 8 * 1024 * 1024;
-/// The budget for requests from all registered keys together.
+/// The memory budget for the requests of all registered clients together.
 const ALL_CLIENTS_REQUEST_BYTES: usize = 64 * 1024 * 1024;
-/// The budget for requests on one connection of a registered key: 14 writes of the largest value, so that one client
-/// cannot use up the shared budget.
+/// The memory budget for requests on one connection of a registered client. It fits 14 writes of the largest value, and
+/// keeps one client from using up the budget that all share.
 const CONNECTION_REQUEST_BYTES: usize = 16 * 1024 * 1024;
 /// The ciphertext size in bytes above which a reply counts as large.
 const LARGE_REPLY_THRESHOLD: usize = 128 * 1024;
-/// The budget for large replies on one connection, from the decision until the client has read them.
+/// The memory budget for large replies on one connection. A reply counts from its access decision until the client has
+/// read it.
 const CONNECTION_LARGE_REPLY_BYTES: usize = 8 * 1024 * 1024;
 /// The budget for large replies on all connections together.
 const ALL_LARGE_REPLY_BYTES: usize = 64 * 1024 * 1024;
@@ -118,8 +119,8 @@ impl Default for ConnectionBudgets {
     }
 }
 
-/// Returns whether a reply with a ciphertext of `bytes` bytes must reserve memory. Shorter replies are bounded by the
-/// number of streams.
+/// Returns whether a reply with a ciphertext of `bytes` bytes must reserve memory. Shorter replies need not, because
+/// the limit on concurrent streams already bounds their memory.
 pub fn is_large(bytes: usize) -> bool {
     bytes > LARGE_REPLY_THRESHOLD
 }

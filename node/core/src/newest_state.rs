@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 use symbolon_store::{Store, StoreView};
 use symbolon_wire::{Code, v1};
 
-/// How long to wait for the published state to catch up with the records. The records are normally ahead only while a
-/// thread waits to be scheduled, and longer only while a snapshot replaces the state.
+/// How long to wait for the in-memory view of the replicated state to reach the same log index as the store. The store
+/// is normally ahead only while a thread waits to be scheduled. It stays ahead longer only while a snapshot replaces
+/// the state.
 const PUBLISH_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Returns the newest published state together with a view of the store at the same log index. The indices must match,
-/// or else older policies would be applied to newer records.
+/// Returns the newest in-memory view of the replicated state, which holds the policies, and a view of the store at the
+/// same log index. The indices must match, or else older policies would be applied to newer records.
 pub(crate) fn newest<'a>(
     handle: &PublishedHandle,
     store: &'a Store,

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// How long a client is remembered after it last connected with an old build.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// The maximum number of keys that are remembered, which is more than anybody would review.
+/// The maximum number of client keys that are remembered for using an old build. It is more than anybody would review.
 const KEYS_MAX: usize = 4_096;
 
 /// The registered keys that have connected with an old build since this node booted, and when each last did.

@@ -26,15 +26,15 @@ const SIGNERS_BYTES_MAX: usize = 3 * 1024;
 /// The delay before retrying an append that the audit log rejected.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The maximum number of entries that share one sync.
+/// The maximum number of audit entries that share one disk sync.
 const BATCH_MAX: usize = 1_024;
 /// The pause after a batch that was not full, so that a stream of writes causes few appends.
 const BATCH_PAUSE: Duration = Duration::from_millis(30);
 /// The number of random bytes in each audit entry. They keep others from guessing the entry from its hash.
 const SALT_BYTES: usize = 16;
 
-/// The queue of entries that wait to be written to the audit log. When a `Member` stops, the next one in the same
-/// process takes the queue over.
+/// The queue of entries about operators' actions that wait to be written to the audit log. When the process restarts
+/// its `Member` for a new roster, the new one takes the queue over.
 #[derive(Clone)]
 pub struct PendingAuditEntries(Arc<tokio::sync::Mutex<Queue>>);
 
@@ -89,10 +89,11 @@ async fn append_with_retry(member: &Member, batch: &[v1::AuditLeaf], urgency: Ur
     }
 }
 
-/// Adds the salt, node, boot counter and log position to the entries, and appends them to the audit log.
+/// Adds the salt, node, boot counter and log position to the audit entries in `batch`, and appends them to the audit
+/// log.
 ///
-/// This reads no records. Entries arrive while their changes are still being applied, and a reader of records would have
-/// to wait for that, or fail.
+/// This does not read the replicated state. Entries arrive while their changes are still being applied, so a read would
+/// have to wait or fail.
 async fn append(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) -> Result<(), String> {
     let mut salts = vec![0; batch.len() * SALT_BYTES];
     let result = member.host.random(&mut salts);

@@ -22,13 +22,13 @@ const _: () = assert!(OUTCOMES_MAX * 16 * 1024 <= limits::RESPONSE_BYTES_MAX);
 /// elsewhere, so it should arrive soon.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long to wait for the log to catch up before this node re-evaluates a command whose rejection leaves no record.
-/// On an older state the result might differ, and an author with a wrong clock would be told that the outcome is
-/// unknown. This is shorter than the clients' request timeout.
+/// How long to wait for this node's log to catch up before it re-evaluates a rejected command, whose outcome the
+/// replicated state does not record. On an older state the result might differ, and a sender with a wrong clock would
+/// be told that the outcome is unknown. The timeout is shorter than the clients' request timeout.
 const REEVALUATION_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Returns the recorded outcomes of commands. A client that knows a command's nonce has made the command, or was given
-/// it to submit.
+/// Returns the recorded outcomes of the commands whose nonces the request names. A client that knows a command's nonce
+/// either created the command or was given it to submit.
 pub(crate) async fn outcomes(member: &Member, client: &Client, request: v1::OutcomesRequest) -> Answer {
     if require_registered(member, client).is_err() {
         // Another node may have accepted the client's join a moment ago.

@@ -11,15 +11,17 @@ use symbolon_state::{Fault, View, query};
 use symbolon_store::{LocalOp, LocalRecords, Store};
 use symbolon_wire::v1;
 
-/// The kind byte of the local records that hold boot statements. The boot counter follows it in the key.
+/// The first key byte of the local (unreplicated) records that hold the certified keys of this node's own boots. The
+/// boot counter follows it in the key.
 const STATEMENT_RECORD_KIND: u8 = 0x0b;
 
 fn key(counter: u64) -> Vec<u8> {
     [&[STATEMENT_RECORD_KIND][..], &counter.to_be_bytes()].concat()
 }
 
-/// Stores the statement of this boot, before the boot writes to the audit log. For each earlier boot that left no
-/// statement, `create_statement` creates one, so that the node's identity key vouches for its entries.
+/// Stores this boot's statement (its certified public keys), before the boot writes to the audit log. For each earlier
+/// boot that left no statement, `create_statement` creates one, so that the node's identity key vouches for that boot's
+/// audit entries.
 ///
 /// # Errors
 /// Returns the errors of `create_statement` and of the store.
@@ -48,8 +50,8 @@ pub async fn store_statements<E: From<Fault> + From<StoreFault>>(
     Ok(local.write_from_reserve(batch, Durability::Synced).await?)
 }
 
-/// Returns the statements of all boots of this node, oldest first: those that the cluster has logged, and those that
-/// only this node has.
+/// Returns the statements (certified public keys) of all boots of this node, oldest first. They come from the
+/// replicated log and from this node's local records.
 pub(crate) fn all(local: &LocalRecords, view: &(impl View + ?Sized), node: u16) -> Result<Vec<v1::BootKeys>, Fault> {
     let statements: BTreeMap<u64, v1::BootKeys> = local_statements(local)?
         .into_iter()
@@ -59,7 +61,8 @@ pub(crate) fn all(local: &LocalRecords, view: &(impl View + ?Sized), node: u16) 
     Ok(statements.into_values().collect())
 }
 
-/// Returns the boot statements in this node's local records.
+/// Returns the statements (certified public keys) of this node's boots that are stored in its local, unreplicated
+/// records.
 fn local_statements(local: &LocalRecords) -> Result<Vec<v1::BootKeys>, Fault> {
     const BROKEN: Fault = Fault::InvariantViolated {
         rule: "a node reads the statements of its own boots",

@@ -170,8 +170,8 @@ fn encode_with_secret(result: peer_response::Result, secret: &SecretBytes) -> By
     peer_secrets::encode(&v1::PeerResponse { result: Some(result) }, secret)
 }
 
-/// Builds the rejection for a node that was offline while others were replaced. It contains the steps from that node's
-/// roster to the newest one.
+/// Builds the rejection for a node that was offline while other nodes were replaced. It contains the roster changes
+/// that lead from that node's roster to the newest one.
 fn reject_outdated_roster(member: &Member, statement: &v1::BootKeys) -> IntroductionError {
     let verified_boot = check_boot(&member.rosters, member.provider.as_ref(), statement);
     let earlier_roster = member.rosters.of_hash(&statement.roster_hash);

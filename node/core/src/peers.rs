@@ -71,8 +71,8 @@ pub(crate) struct RaftTransport {
     pub(crate) silent: SilenceFlag,
 }
 
-/// A flag that stops a member from sending consensus messages, because a frozen leader must not keep the others' votes.
-/// Clones share the flag.
+/// A flag that stops a node from sending consensus messages. It is needed because a leader that has stopped serving
+/// after its log was contradicted must let the others elect a new one. Clones share the flag.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SilenceFlag(Arc<std::sync::atomic::AtomicBool>);
 

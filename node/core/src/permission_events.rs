@@ -30,9 +30,10 @@ use symbolon_wire::v1::{self, response};
 use tokio::sync::watch::Sender;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The maximum number of waiting requests of one key. Many programs may run as one agent.
+/// The maximum number of requests of one client key that may wait for a permission change. Many programs may run as one
+/// agent.
 const WAITING_PER_KEY_MAX: usize = 2_048;
-/// The minimum time between two permission checks for one request.
+/// The minimum time between two permission checks for a request that waits for a permission change.
 const RECHECK_DELAY: Duration = Duration::from_millis(50);
 /// The time between the permission checks of requests that wake together. Spreading them out keeps them from starving
 /// reads.
@@ -64,8 +65,8 @@ impl PermissionEvents {
         self.event_count.send_modify(|count| *count += 1);
     }
 
-    /// Notifies approvers and auditors of a recorded decision that is flagged or that lacked `missing` approvals. A
-    /// repeated attempt causes no new notification.
+    /// Notifies approvers and auditors of a recorded access decision that is flagged for their attention, or that was
+    /// denied because `missing` approvals were lacking. A retry of the same request causes no new notification.
     pub(crate) fn handle_notable_decision(&self, leaf: v1::AuditLeaf, missing: u32) {
         if missing == 0 || self.attempts.lock().record(leaf, missing) {
             self.notify_audit_event();
@@ -302,7 +303,8 @@ fn awaits_decision(
     covering.clone().any(expires_soon) && !covering.any(|active| is_own(active) && !expires_soon(active))
 }
 
-/// Removes the approvals that do not count now, such as those of a suspended approver.
+/// Removes from `approvals` those that do not currently count for the principal `holder`, such as approvals by a
+/// suspended approver.
 fn keep_active(
     context: &DecisionContext<'_>,
     holder: &PrincipalRecord,

@@ -19,9 +19,9 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::v1::{self, response};
 use symbolon_wire::{Code, audit};
 
-/// The maximum number of another node's boots that are searched, newest first, for the signers of a checkpoint note.
-/// Notes are renewed every few seconds, so their signers are among the newest boots, and a malicious node can log any
-/// number of boots.
+/// The maximum number of another node's boots that are searched, newest first, for the signers of an audit log
+/// checkpoint. Checkpoints are renewed every few seconds, so their signers are among the newest boots. The limit is
+/// needed because a malicious node can log any number of boots.
 const BOOTS_SEARCHED_MAX: usize = 1024;
 
 impl RequestContext<'_> {
@@ -142,8 +142,8 @@ impl RequestContext<'_> {
         Ok(response::Result::Proof(reply))
     }
 
-    /// Returns the statements of the boots whose keys signed the checkpoint `note`. Also includes this node's boot with
-    /// the counter `leaf_boot`, which wrote the audit entry that is being proven.
+    /// Returns the certified keys of the boots that signed `note`, a checkpoint of the audit log. Also includes this
+    /// node's boot number `leaf_boot`, which wrote the audit entry that is being proven.
     fn signing_boots(&self, note: &[u8], leaf_boot: Option<u64>) -> Result<Vec<v1::BootKeys>, v1::Error> {
         let member = self.member;
         let cluster = member.roster.cluster;

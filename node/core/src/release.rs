@@ -24,11 +24,13 @@ use symbolon_wire::v1::{self, response};
 use symbolon_wire::{Code, tls};
 use tokio::sync::{mpsc, oneshot};
 
-/// The maximum number of decisions that share one audit log sync and one signature.
+/// The maximum number of access decisions that share one disk sync of the audit log, and one signature over their
+/// replies.
 const GROUP_MAX: usize = 256;
 /// The first client format version that supports a node that has taken over another node's seat.
 const FORMAT_WITH_SEATS: u32 = 3;
-/// The maximum number of queued decisions. Beyond it the node answers `Overloaded`.
+/// The maximum number of access decisions that wait to be written to the audit log. Beyond it the node answers
+/// `Overloaded`.
 const WAITING_MAX: usize = 4_096;
 
 /// One request for a fragment.
@@ -62,7 +64,7 @@ struct Job {
     request: PendingRequest,
 }
 
-/// The sending side of the decision queue. One task records the decisions in groups.
+/// The sending side of the queue of access decisions that wait for the audit log. One task records them in groups.
 pub(crate) struct DecisionSender {
     jobs: mpsc::Sender<Job>,
 }
@@ -86,11 +88,12 @@ impl Read {
     }
 }
 
-/// The receiving side of the decision queue.
+/// The receiving side of the queue of access decisions that wait for the audit log.
 pub(crate) struct DecisionReceiver(mpsc::Receiver<Job>);
 
 impl DecisionSender {
-    /// Creates the decision queue, whose receiving side is for [`work`].
+    /// Creates the queue of access decisions that wait for the audit log. Pass the receiver to [`work`], which records
+    /// them.
     pub(crate) fn new() -> (Self, DecisionReceiver) {
         let (jobs, queue) = mpsc::channel(WAITING_MAX);
         (Self { jobs }, DecisionReceiver(queue))
@@ -135,9 +138,9 @@ impl DecisionSender {
         )
     }
 
-    /// Catches up with the log and evaluates policy for the read. The decision holds the version's record with its
-    /// ciphertext. If the ciphertext is large and no memory is reserved yet, the decision is dropped, and made again
-    /// once memory is reserved.
+    /// Catches up with the log and evaluates policy for the read. The resulting decision contains the secret version's
+    /// ciphertext. If that is large and no memory is reserved for it yet, this drops the decision, reserves memory, and
+    /// decides again.
     async fn decide(
         &self,
         member: &Member,
@@ -229,8 +232,9 @@ impl<'a> ReadDependencies<'a> {
     }
 }
 
-/// Waits until all log entries accepted so far are applied, unless none of the unapplied ones affects `dependencies`,
-/// and until `min_index` is applied. This runs before each decision (docs/specs/release.md).
+/// Waits until this node is current enough to make an access decision (docs/specs/release.md). It always waits for log
+/// index `min_index`. It also waits for all log entries accepted so far, unless none of the unapplied ones affects
+/// `dependencies`.
 pub(crate) async fn catch_up(
     member: &Member,
     min_index: u64,
@@ -295,7 +299,8 @@ pub fn error_frame(error: v1::Error) -> ResponseFrame {
     )
 }
 
-/// Records decisions in groups, and then releases their fragments.
+/// Runs the task that writes queued access decisions to the audit log in groups, and then releases the fragments of the
+/// permitted reads.
 pub(crate) async fn work(member: Arc<Member>, DecisionReceiver(mut queue): DecisionReceiver) {
     let mut jobs = Vec::with_capacity(GROUP_MAX);
     while queue.recv_many(&mut jobs, GROUP_MAX).await > 0 {
@@ -331,16 +336,18 @@ impl PendingRequest {
     }
 }
 
-/// A reply and its decrypted fragment, which wait for the group's signature.
+/// A reply to a read, with its decrypted fragment, that waits to be signed. One signature covers a whole group of
+/// replies.
 struct UnsignedReply {
     reply: v1::ReadReply,
     fragment: ReleasedFragment,
-    /// The leaf hashes of the reply and of its receipt.
+    /// Two leaves for the Merkle tree that the node signs: the hash of the reply, and the hash of its receipt, which
+    /// identifies the read's audit entry.
     leaves: (Hash, Hash),
     respond: oneshot::Sender<ResponseFrame>,
 }
 
-/// Responds to each request of a group whose decisions have been recorded.
+/// Responds to a group of requests whose access decisions are now in the audit log.
 async fn finish_group(member: &Arc<Member>, recorded: impl Iterator<Item = (Recorded, PendingRequest)>) {
     let mut group = Vec::new();
     for (recorded, request) in recorded {
@@ -387,7 +394,8 @@ async fn finish_group(member: &Arc<Member>, recorded: impl Iterator<Item = (Reco
 }
 
 impl DecisionSender {
-    /// Decides a read again after the state has changed; the new decision is recorded like the first.
+    /// Evaluates policy for a read again, because the replicated state has changed since the first decision. The new
+    /// decision is written to the audit log too.
     async fn decide_again(
         &self,
         member: &Member,
@@ -430,8 +438,8 @@ fn still_allowed(member: &Member, read: &Read, permit: &gate::Permit) -> bool {
     matches!(result, Ok(Ok(ruling)) if permit.is_confirmed_by(&ruling))
 }
 
-/// Decrypts the fragment for a permitted read. Returns the unsigned reply, the fragment, and the leaf hashes of the
-/// reply and of its receipt.
+/// Decrypts the fragment for a permitted read. Returns the unsigned reply, the fragment, and two Merkle leaf hashes to
+/// sign: that of the reply, and that of `receipt`, which identifies the read's audit entry.
 fn release(
     member: &Member,
     read: &Read,

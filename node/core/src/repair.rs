@@ -17,7 +17,8 @@ use symbolon_wire::ids::SecretId;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 use tokio::sync::mpsc;
 
-/// How long to wait for a helper node to answer one repair request, with all of its dealings.
+/// How long to wait for another node to answer one request to help repair fragments. The timeout covers all fragments
+/// in the request.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A version whose fragment this node lacks.
@@ -29,8 +30,7 @@ pub(crate) struct MissingFragment {
     pub(crate) index: u64,
     /// The digest of the dealing.
     pub(crate) digest: Hash,
-    /// Whether this node already has a repaired fragment of this version that could not be verified against a
-    /// commitment.
+    /// Whether this node already has a repaired fragment of this version that it could not verify against the dealing.
     pub(crate) unproven: bool,
 }
 
@@ -64,7 +64,7 @@ struct HelperSetResult {
 #[derive(Default)]
 struct FragmentRepair {
     results: Vec<HelperSetResult>,
-    /// The helpers that cannot help with this fragment.
+    /// The other nodes that cannot help to repair this fragment.
     refusing_helpers: BTreeSet<u16>,
     repaired: Option<RepairedFragment>,
 }
@@ -74,9 +74,11 @@ impl FragmentRepair {
         matches!(self.repaired, Some(RepairedFragment::Proven(_)))
     }
 
-    /// Returns each set of helpers that was tried, with whether it produced the correct Shamir share (s_r). Returns
-    /// `None` until some set has produced a proven fragment. Blinding values are ignored, because a writer who deals
-    /// incorrectly can corrupt them for some sets.
+    /// Returns each set of helper nodes that was tried, and whether it produced the correct Shamir share. Returns
+    /// `None` until some set has produced a fragment that verifies against the dealing.
+    ///
+    /// The blinding values that accompany the shares are not compared, because a writer's incorrect dealing can corrupt
+    /// them for some sets.
     fn verdicts(&self) -> Option<Vec<(&[u16], bool)>> {
         let correct = self.results.iter().find(|result| result.proven)?;
         let verdict = |result| {
@@ -90,10 +92,11 @@ impl FragmentRepair {
 /// One run of fragment repair: the nodes that may help, and what is known about their availability.
 pub(crate) struct RepairRun {
     helpers: BTreeMap<u16, Helper>,
-    /// All sets of t helpers. Sets with a node that sent wrong parts come last.
+    /// All combinations of t other nodes that could repair a fragment together. Those with a node that has sent wrong
+    /// data come last.
     sets: Vec<Vec<u16>>,
     unreachable_helpers: BTreeSet<u16>,
-    /// Whether all helpers of at least one set have answered.
+    /// Whether at least one set of t helper nodes has answered in full.
     pub(crate) any_set_answered: bool,
 }
 
@@ -262,9 +265,9 @@ impl RepairRun {
         }
     }
 
-    /// Identifies a helper that sends wrong parts. If some sets produced a right fragment and others a wrong one, this
-    /// tries all sets, and blames the helper with whom the fragment is always wrong and without whom it is always
-    /// right.
+    /// Identifies a node that sends wrong data when it helps to repair fragments. If some sets of helper nodes produced
+    /// a correct fragment and others a wrong one, this tries all sets. It blames the node with which the result is
+    /// always wrong, and without which it is always correct.
     async fn identify_faulty_helper(
         &mut self,
         member: &Member,
@@ -305,7 +308,8 @@ impl RepairRun {
     }
 }
 
-/// One helper's parts, one for each requested dealing. An entry is `None` if the helper cannot help with it.
+/// One helper node's masked contributions to a fragment repair, one for each requested dealing. An entry is `None` if
+/// the node cannot help with that dealing.
 struct HelperParts(Vec<Option<RepairPart>>);
 
 impl HelperParts {

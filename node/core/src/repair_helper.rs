@@ -17,7 +17,8 @@ use symbolon_wire::{Code, v1, v1::peer_request};
 
 /// The maximum number of dealings in one repair request.
 pub(crate) const DEALINGS_MAX: usize = 256;
-/// How long another helper may take to send a mask key.
+/// How long to wait for another helper node to send a mask key. Two helpers share such a key to mask their
+/// contributions to a fragment repair.
 const MASK_KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Parses and validates the participants of a repair from the fields of a message.
@@ -39,8 +40,8 @@ fn parse_repair(member: &Member, session: &[u8], receiver: u16, helpers: &[v1::H
     Repair::new(session, receiver, helpers).map_err(|cause| malformed(cause.to_string()))
 }
 
-/// Returns the mask key that this node shares with the helper `requester` for one repair. Only a helper with a higher
-/// node index may ask for it.
+/// Returns the key that this node and the helper node `requester` share to mask their contributions to one fragment
+/// repair. Only a helper with a higher node index may ask for it.
 pub(crate) fn mask_key(
     member: &Member,
     requester: u16,
@@ -59,7 +60,8 @@ pub(crate) fn mask_key(
     Ok(SecretBytes::copy_from(member.masks.key(&repair, requester).expose()))
 }
 
-/// Checks that the repair names this node's current boot, because an earlier boot used different masks.
+/// Checks that a fragment repair names this node's current boot. An earlier boot masked its contributions with
+/// different keys.
 fn check_boot(member: &Member, repair: &Repair) -> Result<(), v1::Error> {
     let is_this_boot = repair.boot_of(member.node) == Some(member.boot.signer.boot_counter);
     #[cfg(feature = "sabotage")]
@@ -71,8 +73,8 @@ fn check_boot(member: &Member, repair: &Repair) -> Result<(), v1::Error> {
     Err(error(Code::Conflict, message, "begin another one"))
 }
 
-/// Answers a repair request from `receiver`, which has lost fragments. Returns the positions of the dealings that this
-/// node cannot help with, and its parts for the others.
+/// Answers a repair request from the node `receiver`, which has lost fragments. Returns the positions of the requested
+/// dealings that this node cannot help with, and its masked contributions for the others.
 pub(crate) async fn repair(
     member: &Member,
     receiver: u16,
@@ -166,8 +168,8 @@ fn compute_part(
     Ok(fragment.and_then(|fragment| holder.unproven_part(helper_state, &record, &fragment).ok()))
 }
 
-/// Returns the mask keys that this node shares with the other helpers. It derives the keys for helpers with a higher
-/// index, and requests those of helpers with a lower index.
+/// Returns the keys that mask this node's contributions to a fragment repair, one shared with each other helper node.
+/// It derives the keys for helpers with a higher index, and requests those of helpers with a lower index.
 async fn mask_keys(member: &Member, repair: &Repair) -> Result<BTreeMap<u16, Secret<32>>, v1::Error> {
     let mut keys = BTreeMap::new();
     for helper in repair.helpers() {
@@ -196,7 +198,7 @@ async fn request_mask_key(member: &Member, repair: &Repair, node: u16) -> Result
     key.ok_or_else(|| error(Code::NoQuorum, format!("node {node} gave no mask key"), ""))
 }
 
-/// Converts the helpers of a repair to their message form.
+/// Converts the list of nodes that help with a fragment repair to its wire format.
 pub(crate) fn helper_messages(repair: &Repair) -> Vec<v1::Helper> {
     let to_message = |helper: &Helper| v1::Helper {
         node: helper.node.into(),

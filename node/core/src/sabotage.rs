@@ -23,15 +23,16 @@ pub struct Misbehavior {
     pub lies: Option<malice::Lies>,
     /// The lie that the member tells clients while its consensus lies are enabled.
     pub serving: Option<Arc<LyingNode>>,
-    /// Whether the member sends wrong parts when it helps to repair fragments.
+    /// Whether the node sends wrong data when it helps another node repair fragments.
     pub corrupts_repair_parts: bool,
-    /// Whether the member withholds its signed log heads.
+    /// Whether the node withholds its log heads, the signed hashes with which nodes compare their logs.
     pub withholds_heads: bool,
-    /// A function that fakes a separate answer for each contradicted node that asks for the member's log heads.
+    /// A function that fakes the signed hashes of this node's log, separately for each node that asks because its own
+    /// log is contradicted.
     pub fake_heads: Option<FakeHeads>,
 }
 
-/// A function that fakes the answer to a node that asks for heads at the given indices.
+/// A function that fakes the answer to a node that asks for signed log hashes (heads) at the given log indices.
 pub type FakeHeads = Arc<dyn Fn(u16, &[u64]) -> Option<v1::Gossip> + Send + Sync>;
 
 impl Misbehavior {
@@ -59,7 +60,7 @@ impl Misbehavior {
         self.lies.is_some()
     }
 
-    /// Returns whether the member hides its heads.
+    /// Returns whether the node withholds its log heads, the signed hashes with which nodes compare their logs.
     pub(crate) fn hides_heads(&self) -> bool {
         self.withholds_heads || self.fake_heads.is_some() && self.is_lying()
     }
@@ -81,7 +82,8 @@ impl Misbehavior {
         self.lies.as_ref()?.false_reply(frame)
     }
 
-    /// Returns the repair parts to send to another node, corrupted if `corrupts_repair_parts` is set.
+    /// Returns this node's contributions to another node's fragment repair, corrupted if `corrupts_repair_parts` is
+    /// set.
     pub(crate) fn parts(&self, mut corrupt_parts: Vec<u8>) -> Vec<u8> {
         if self.corrupts_repair_parts {
             // The last byte of the scalar changes, so that it stays canonical.
@@ -94,7 +96,7 @@ impl Misbehavior {
         corrupt_parts
     }
 
-    /// Returns faked log heads for node `from`, whose log is contradicted at the `contested` indices.
+    /// Returns faked signed log hashes for node `from`, whose log is contradicted at the `contested` indices.
     pub(crate) fn fake_contested_heads(&self, from: u16, contested: &[u64]) -> Option<v1::Gossip> {
         self.fake_heads.as_ref().filter(|_| self.is_lying())?(from, contested)
     }
@@ -151,7 +153,7 @@ pub(crate) fn fake_success(command: &ParsedCommand, index: u64, chain: Hash) -> 
     })
 }
 
-/// Returns whether audit leaves are dropped instead of written.
+/// Returns whether a simulated bug makes this node drop audit entries instead of writing them.
 pub(crate) fn drops_leaves() -> bool {
     Bug::Unrecorded.on()
 }
@@ -170,8 +172,8 @@ pub(crate) fn truncates_audit_log() -> bool {
     Bug::CutAudit.on()
 }
 
-/// Returns how many leaves of its audit log this node shows. If it hides the end, that is a quarter of those that
-/// existed when it started, so that anchored leaves are hidden too.
+/// Returns the number of audit entries that this node claims to have. If a simulated bug hides the end of the log, that
+/// is a quarter of the entries that existed at startup, so that anchored entries are hidden too.
 pub(crate) fn reported_size(size: u64) -> u64 {
     static CUT: OnceLock<u64> = OnceLock::new();
     match truncates_audit_log() {
@@ -197,8 +199,8 @@ pub(crate) async fn send_oversized_statements(member: Arc<Member>) {
     }
 }
 
-/// Builds signed statements about snapshot marks that do not exist, and a clock reading, all with unsigned fields as
-/// large as will fit.
+/// Builds gossip messages that are padded with unsigned fields as large as will fit. They contain signatures on
+/// snapshots that do not exist, and a clock reading.
 fn oversized_statements(member: &Member) -> Vec<v1::Gossip> {
     let signer = &member.boot.signer;
     let mark = |index| {

@@ -15,53 +15,56 @@ use symbolon_custody::snapshots::{self, Contradiction};
 use symbolon_state::entry::Kind;
 use symbolon_wire::v1;
 
-/// How often the node checks for snapshot marks to sign, adopt or set.
+/// How often the node checks for snapshot marks to sign, adopt or propose. A mark is a log entry at which every node
+/// takes a snapshot.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The factor by which the entry and byte thresholds for the next snapshot mark grow while the state root of the
-/// previous one is still being computed.
+/// The factor by which the next snapshot is postponed while this node is still computing the previous one's root hash.
+/// It multiplies both thresholds: log entries and bytes.
 const SLOWDOWN_WHILE_DESCRIBING: u64 = 8;
-/// The minimum interval between extra snapshot marks. The leader sets one if a node needs a snapshot and too few other
-/// nodes have signed the last mark, because they can all sign the new one. The interval is long because every node
-/// reads all records for a mark.
+/// The minimum interval between unscheduled snapshots. The leader starts one if a node needs a snapshot and too few
+/// other nodes have signed the last one, because they can all sign the new one. The interval is long because every node
+/// reads all records for a snapshot.
 const EXTRA_MARK_INTERVAL_MIN: Duration = Duration::from_secs(300);
-/// How long the leader waits after computing a mark's state root before it sets an extra mark. Slower nodes that are
-/// still computing the root would otherwise skip the extra mark.
+/// How long the leader waits after computing a snapshot's root hash before it starts an unscheduled snapshot. Slower
+/// nodes that are still computing the hash would otherwise skip the new one.
 const DESCRIBE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// The state from which a leader decides when to set the next mark.
+/// The state from which a leader decides when to propose the next snapshot mark, a log entry at which every node takes
+/// a snapshot.
 struct MarkSchedule {
-    /// The number of entries after the last mark at which the next one is due.
+    /// The number of log entries after the last snapshot at which the next one is due.
     entries: u64,
-    /// The growth of the log, in bytes, at which the next mark is due.
+    /// The growth of the log, in bytes, at which the next snapshot is due.
     bytes: u64,
-    /// The log index of the last snapshot mark that this node set, or whose state root it computed after another node
-    /// had set it.
+    /// The log index of the last snapshot that this node started as leader, or whose root hash it computed after
+    /// another node had started it.
     last_mark_index: u64,
-    /// The total number of bytes appended to the log at the time of the last mark.
+    /// The total number of bytes appended to the log at the time of the last snapshot.
     log_bytes_at_last_mark: u64,
-    /// The index of the newest mark whose state root this node has computed, and the time at which it did so.
+    /// The log index of the newest snapshot whose root hash this node has computed, and the time at which it did so.
     described: (u64, Instant),
-    /// When the last extra mark was set.
+    /// When this node last started an unscheduled snapshot for a node that needed one.
     last_extra_mark: Option<Instant>,
 }
 
 impl MarkSchedule {
-    /// Records the snapshot mark at `index`, if it is the newest. `log_bytes` is the total number of bytes appended to
-    /// the log so far.
+    /// Records that the nodes take a snapshot at log index `index`, unless a later one is known. `log_bytes` is the
+    /// total number of bytes appended to the log so far.
     fn record_mark(&mut self, index: u64, log_bytes: u64) {
         if index > self.last_mark_index {
             (self.last_mark_index, self.log_bytes_at_last_mark) = (index, log_bytes);
         }
     }
 
-    /// Records that this node has computed the state root of the mark at `index`.
+    /// Records that this node has computed the root hash of the snapshot at log index `index`.
     fn record_described(&mut self, index: u64, now: Instant) {
         if index > self.described.0 {
             self.described = (index, now);
         }
     }
 
-    /// Returns whether an extra mark may be set now, and if so records the time.
+    /// Returns whether the leader may start an unscheduled snapshot now, and if so records the time. `describing` says
+    /// whether this node is still computing the previous snapshot's root hash.
     fn allow_extra_mark(&mut self, describing: bool, now: Instant) -> bool {
         let since = |at: Instant| now.saturating_duration_since(at);
         let is_allowed = !describing
@@ -75,8 +78,9 @@ impl MarkSchedule {
         is_allowed
     }
 
-    /// Returns whether the next snapshot mark is due. A node that is still computing the state root of one mark skips
-    /// the next, so the next mark is postponed while `describing` is true, unless that takes far too long.
+    /// Returns whether the next snapshot is due. `describing` says whether this node is still computing the previous
+    /// snapshot's root hash. A node that is still computing would skip the next snapshot, so that one is postponed, but
+    /// not indefinitely.
     fn is_due(&self, describing: bool, applied: u64, log_bytes: u64) -> bool {
         let factor = if describing { SLOWDOWN_WHILE_DESCRIBING } else { 1 };
         applied >= self.last_mark_index.saturating_add(self.entries.saturating_mul(factor))
@@ -84,8 +88,9 @@ impl MarkSchedule {
     }
 }
 
-/// Signs snapshot marks as soon as their state root is known, and adopts them once t nodes have signed them. The leader
-/// sets a mark every `entries` entries or `bytes` bytes.
+/// Runs the task that handles snapshot marks, the log entries at which every node takes a snapshot. It signs each
+/// snapshot once its root hash is known, and adopts it once t nodes have signed. The leader proposes a mark every
+/// `entries` entries or `bytes` bytes.
 pub(crate) async fn work(member: Arc<Member>, entries: u64, bytes: u64) {
     let mut marks = member.consensus.watch_snapshot_marks();
     let mut interval = tokio::time::interval(CHECK_INTERVAL);

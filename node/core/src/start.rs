@@ -103,7 +103,7 @@ pub enum StartError {
         /// The counter of the newer boot.
         counter: u64,
     },
-    /// t nodes reject this boot, because an earlier boot of this node still answers them.
+    /// This boot is a second process of the same node: t nodes reject it, because they can still reach an earlier boot.
     #[error(
         "another process with this node's keys takes part already: {message}. If this machine is a copy, delete its data and token; if \
          it is to replace the other one, stop that first"
@@ -118,7 +118,7 @@ pub enum StartError {
     /// This node has been replaced: a later roster does not contain it.
     #[error("operators have replaced this node: disable its service, and destroy its disk and its HSM token")]
     Replaced,
-    /// The HSM token failed to sign the boot statement.
+    /// The HSM token failed to sign the statement that certifies this boot's keys.
     #[error("the HSM token failed to sign the boot statement")]
     Sign,
     /// The operating system provides no randomness.
@@ -140,7 +140,7 @@ pub struct MemberParts {
     pub rosters: Arc<Rosters>,
     /// The signer for the node's identity key, which is in the HSM token.
     pub identity: Arc<dyn Sign + Send + Sync>,
-    /// The state handed over by the previous `Member` of this process, if there was one.
+    /// The in-memory state that the previous `Member` passed on, if this process is restarting it for a new roster.
     pub handover: Option<Handover>,
     /// The clocks and randomness of the machine.
     pub host: Arc<dyn Host>,
@@ -148,9 +148,9 @@ pub struct MemberParts {
     pub provider: Arc<Remembering<AwsLc>>,
     /// The opened store.
     pub store: Arc<Store>,
-    /// The holder of the keys that decrypt this node's fragments.
+    /// The keys that decrypt this node's fragments.
     pub holder: Holder,
-    /// The keys and the statement of this boot.
+    /// This boot's keys, and the signed statement that certifies them.
     pub boot: Boot,
     /// The newest known boot of each other node. Messages from older boots are rejected.
     pub fences: Arc<Fences>,
@@ -158,9 +158,9 @@ pub struct MemberParts {
     pub peers: Arc<dyn Peers>,
     /// The consensus settings: timeouts, and how much of the log is retained.
     pub consensus: Settings,
-    /// The number of entries after which the leader sets a snapshot mark.
+    /// The number of log entries after which the leader makes every node take a snapshot.
     pub snapshot_entries: u64,
-    /// The growth of the log, in bytes, after which the leader sets a snapshot mark.
+    /// The growth of the log, in bytes, after which the leader makes every node take a snapshot.
     pub snapshot_bytes: u64,
     /// The durability that an audit record must reach before a fragment is released.
     pub audit: AuditMode,

@@ -111,7 +111,7 @@ pub(crate) fn require_feature_level(member: &Member, needed: u32) -> Result<(), 
     ))
 }
 
-/// Proposes an entry that another node has forwarded, if its kind may be forwarded.
+/// Proposes a log entry that another node has forwarded to this one, if entries of that type may be forwarded.
 pub(crate) async fn propose_forwarded(member: &Arc<Member>, propose: v1::Propose) -> Result<v1::Submitted, v1::Error> {
     let kind = u16::try_from(propose.kind).unwrap_or(u16::MAX);
     if !Kind::from_number(kind).is_some_and(Kind::may_be_forwarded) {
@@ -164,9 +164,9 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
     }
 }
 
-/// Builds the response to a client's command. A repeated command is reported at the index where it was first applied.
-/// If this node does not know the chain value there, because it has installed a later snapshot, it reports the
-/// repetition's own index, which is equally true.
+/// Builds the response to a client's command. A repeated command is reported at the log index where it was first
+/// applied. After installing a later snapshot, this node may not know the log's hash chain value there. It then reports
+/// the repetition's own index, which is equally true.
 fn submit_response(
     proposed: &AppliedProposal,
     outcome: v1::Outcome,
@@ -317,8 +317,8 @@ fn check_ttl_clock(member: &Member, payload: &Payload) -> Result<(), v1::Error> 
     }
 }
 
-/// Waits until `node` has no recent clock reading. Fails if it keeps sending readings, because a live node must not be
-/// declared lost, whatever the command says.
+/// Waits until `node` has stopped sending clock readings, before it is declared lost. Fails if the readings continue,
+/// because a live node must not be declared lost, even if operators request it.
 async fn require_node_silent(member: &Member, node: u32) -> Result<(), v1::Error> {
     let newest_reading = || {
         let readings = member.readings.lock().recent(member.host.boot_ms());

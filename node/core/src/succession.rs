@@ -27,8 +27,8 @@ use symbolon_wire::v1;
 /// The key of the local record that stores the roster changes that other nodes have sent. This node's replicated state
 /// may not contain them.
 const LEARNED_ROSTERS_KEY: &[u8] = &[0x0d];
-/// The delay before a member stops for a new roster, so that the other nodes learn that the last signature is committed
-/// before the heartbeats stop.
+/// The delay before a node restarts under a new roster. It lets the other nodes learn that the roster's last signature
+/// is committed before this node's Raft heartbeats stop.
 const HANDOVER_DELAY: Duration = Duration::from_millis(250);
 /// How often a member checks whether other nodes have sent it a later roster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -65,7 +65,8 @@ pub fn known_rosters(store: &Store, initial: &Rosters) -> Result<Rosters, StartE
     Ok(rosters)
 }
 
-/// Stores the roster steps that other nodes have sent if they extend `rosters`, and returns whether they do.
+/// Stores the roster changes in `steps`, which other nodes have sent, if they extend `rosters`. Returns whether they
+/// do.
 ///
 /// # Errors
 /// [`StartError::Store`].
@@ -245,7 +246,8 @@ fn is_same_except_address(current: &Node, next: &Node) -> bool {
     (&current.identity, &current.sealing_key, &current.region) == (&next.identity, &next.sealing_key, &next.region)
 }
 
-/// Signs each proposed roster in a loop, and returns once a later roster than this member's has taken effect.
+/// Signs each proposed roster on behalf of this node. Returns once a newer roster than the one that `member` runs under
+/// has taken effect.
 pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
     let mut interval = tokio::time::interval(POLL_INTERVAL);
     let own_version = member.roster.version;
@@ -299,7 +301,7 @@ impl Member {
 }
 
 impl Boot {
-    /// Returns the same boot with a statement that is signed for another roster.
+    /// Returns the same boot, with its public keys certified again for `roster`.
     fn for_roster(&self, roster: &symbolon_wire::roster::Roster, identity: &dyn Sign) -> Result<Self, StartError> {
         let statement = &self.statement;
         let signed = self.signer.boot(
@@ -323,7 +325,8 @@ impl Boot {
     }
 }
 
-/// Verifies a boot statement against the roster that it names, and returns its node and keys.
+/// Verifies a boot statement (a boot's certified public keys) against the roster that it names. Returns the node's
+/// index and the boot's keys.
 pub(crate) fn check_boot(
     rosters: &Rosters,
     provider: &dyn Provider,

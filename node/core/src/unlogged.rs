@@ -7,7 +7,8 @@ use bytes::Bytes;
 use symbolon_state::{Fault, ValidationContext, outcome_without_record};
 use symbolon_wire::v1;
 
-/// Returns the immediate response to a command, or `None` if the command must be logged.
+/// Returns the response to a command that need not enter the replicated log, such as an unauthorized or repeated one.
+/// Returns `None` if the command must be logged.
 pub(crate) async fn immediate_response(member: &Member, payload: &Bytes) -> Result<Option<v1::Submitted>, Fault> {
     let Some(response) = evaluate_locally(member, payload)? else {
         return Ok(None);
@@ -19,8 +20,9 @@ pub(crate) async fn immediate_response(member: &Member, payload: &Bytes) -> Resu
     evaluate_locally(member, payload)
 }
 
-/// Evaluates a command against this node's own state, even if the node is not the leader. Returns the response if
-/// applying the command would leave no record, and otherwise `None`.
+/// Evaluates a command against this node's copy of the replicated state, even if the node is not the leader. Returns
+/// the response if applying the command would store nothing, as for an unauthorized or repeated command. Otherwise
+/// returns `None`.
 pub(crate) fn evaluate_locally(member: &Member, payload: &Bytes) -> Result<Option<v1::Submitted>, Fault> {
     let published = member.published.load();
     let operators = published.operators(&member.roster);

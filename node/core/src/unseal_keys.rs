@@ -10,7 +10,7 @@ use std::time::Duration;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, peer_request, peer_response};
 
-/// How often a node asks the other nodes for newer keys.
+/// How often a node asks the other nodes whether the operators have newer unseal keys.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// How long another node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,8 +23,8 @@ pub trait UnsealKeys: Send + Sync + 'static {
     /// Returns the newest unseal keys, if there are any.
     fn newest(&self) -> Option<v1::UnsealKeys>;
 
-    /// Adopts keys from other nodes. `agreed` says whether t nodes have the same keys. Blocks while the HSM token
-    /// works.
+    /// Adopts the operators' unseal keys that other nodes have sent. `agreed` says whether t nodes have the same keys.
+    /// The call blocks while it waits for the HSM token.
     ///
     /// # Errors
     /// Returns the reason why the node keeps its own keys.
@@ -49,7 +49,8 @@ impl UnsealKeys for NoUnsealKeys {
     }
 }
 
-/// Polls the other nodes for newer keys, because this node's disk may have been full when they were issued.
+/// Polls the other nodes for newer unseal keys of the operators, because this node's disk may have been full when they
+/// were issued.
 pub(crate) async fn poll_for_newer_keys(member: Arc<Member>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

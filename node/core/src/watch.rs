@@ -32,7 +32,8 @@ struct WatchEvaluation {
     watch_result: Result<v1::WatchReply, v1::Error>,
     /// Whether there were too many changes for one response.
     truncated: bool,
-    /// The value of [`crate::machine::Published::decision_revision`] at the time of the evaluation.
+    /// The number of applied log entries that can affect an access decision, at the time of the evaluation. See
+    /// [`crate::machine::PublishedState::decision_revision`].
     sensitive: u64,
 }
 
@@ -51,7 +52,7 @@ impl WatchEvaluation {
     }
 }
 
-/// A waiting watch, with its slot and the receiver that wakes it.
+/// A watch that waits for changes, with its reservation under the watch limits and the receiver that wakes it.
 struct WaitingWatch<'a> {
     handler: &'a RequestContext<'a>,
     target: &'a Target,
@@ -112,7 +113,8 @@ impl RequestContext<'_> {
         })
     }
 
-    /// Decides on the newest state whether the client may watch, and which of the changes it may see.
+    /// Decides on the newest state whether the client may watch `target`, and which changes after log index `after` it
+    /// may see. If `now` is set, the reply has only the current log index and no changes.
     fn evaluate(&self, target: &Target, after: u64, now: bool) -> Result<WatchEvaluation, v1::Error> {
         let evaluation = self.member.with_context(|context, sensitive| {
             let action = match target {

@@ -17,7 +17,8 @@ const WATCHERS_MAX: usize = 8_192;
 #[derive(Default)]
 pub(crate) struct WatchNotifiers(Mutex<BTreeMap<String, watch::Sender<()>>>);
 
-/// Returns the map key of a target. A folder's key ends with a slash, which no path does.
+/// Returns the key under which the notification channel of a watched secret or folder is stored. A folder's key ends
+/// with a slash, which no secret's path does.
 fn key(target: &Target) -> String {
     match target {
         Target::Secret(path) => path.clone(),
@@ -83,10 +84,10 @@ pub(crate) struct WatchSlot {
 /// The limit that prevents another watch from waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WatchLimitReached {
-    /// The limit for one key is reached.
+    /// The client's key already has the maximum number of waiting watches.
     #[error("{WATCHERS_PER_KEY_MAX} watches of this key are already waiting")]
     PerKey,
-    /// The limit for all keys together is reached.
+    /// The node already has the maximum number of waiting watches for all clients together.
     #[error("{WATCHERS_MAX} watches are already waiting")]
     Total,
 }

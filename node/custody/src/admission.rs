@@ -22,7 +22,7 @@ pub struct BootId {
 }
 
 impl BootId {
-    /// Returns the id of the boot that a statement is about.
+    /// Returns the ID of the boot whose keys `statement` certifies.
     pub fn of(statement: &v1::BootKeys) -> Self {
         Self {
             counter: statement.boot_counter,
@@ -39,13 +39,13 @@ pub struct LogReport {
     /// The term and index of the last entry of the furthest log that the node knows of, or `None` before the first
     /// entry.
     pub last: Option<(u64, u64)>,
-    /// Whether the reporting node takes part in consensus itself. This also requires that its log, or the asking
-    /// node's, has reached the position that other nodes reported when it booted.
+    /// Whether the reporting node itself takes part in consensus. To count as taking part, its log or the asking node's
+    /// log must also have reached the position that other nodes reported to it when it booted.
     pub admitted: bool,
 }
 
-/// Builds the answer to the admission request of the boot `asker`, by signing `report` and both boots' nonces with this
-/// boot's signing key.
+/// Builds the answer to the boot `asker`, which needs this node's log position before it may join consensus. This boot
+/// signs `report` together with both boots' nonces.
 pub fn answer<E>(
     signer: &Signer,
     own_boot: &v1::BootKeys,
@@ -71,10 +71,10 @@ fn signing_bytes(signer: &Signer, own_boot: &v1::BootKeys, asker: &v1::BootKeys,
     signer.admission(&own_boot.signing_key, asker, report.term, report.last, report.admitted)
 }
 
-/// The reason why an admission answer is rejected.
+/// The reason why a booting node rejects another node's report of its log position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadAnswer {
-    /// The answer's boot statement is missing, invalid, or another node's.
+    /// The statement that certifies the answering boot's keys is missing, invalid, or another node's.
     #[error("the answer carries no boot statement of the node that was asked")]
     Boot,
     /// The answer claims a higher term than elections can have reached.
@@ -85,7 +85,8 @@ pub enum BadAnswer {
     Signature,
 }
 
-/// The admission of a booted node: the answers that it has collected so far.
+/// The reports of the other nodes' log positions that a booting node has collected. It needs enough of them before it
+/// may join consensus.
 pub struct Admission {
     own_boot: v1::BootKeys,
     threshold: usize,
@@ -95,7 +96,7 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Starts the admission for the node and boot of the statement `own_boot`.
+    /// Starts collecting the other nodes' log positions for this node's boot, which `own_boot` identifies.
     pub fn new(roster: &Roster, own_boot: v1::BootKeys) -> Self {
         let others = roster.nodes.iter().map(|node| node.index);
         let reports = others

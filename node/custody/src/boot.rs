@@ -10,16 +10,17 @@ use symbolon_wire::v1;
 /// The public halves of a boot's keys.
 #[derive(Debug, Clone, Copy)]
 pub struct PublicKeys<'a> {
-    /// The key that signs heads, ticks, confirmations and reply roots.
+    /// The key that verifies the boot's signatures on log hashes (heads), clock readings, fragment confirmations, and
+    /// the Merkle roots of batches of replies.
     pub signing: &'a VerifyingKey,
     /// The TLS key of the boot's connections.
     pub tls: &'a VerifyingKey,
-    /// The key that signs checkpoints and cosignatures.
+    /// The key that verifies the boot's signatures on checkpoints of its own and other nodes' audit logs.
     pub checkpoint: &'a Ed25519VerifyingKey,
 }
 
-/// Builds the boot statement. `identity` signs with the HSM token, and `signing` with this boot's signing key. An error
-/// of the HSM token is returned unchanged.
+/// Builds the boot statement, which certifies this boot's public `keys`. `identity` signs with the HSM token, and
+/// `signing` with this boot's signing key. An error of the HSM token is returned unchanged.
 pub fn statement<E>(
     signer: &Signer,
     roster: &Roster,

@@ -14,38 +14,39 @@ use symbolon_crypto::sign::VerifyingKey;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// The number of signed log heads that are kept per node for comparison. At four heads a second, they cover more than a
-/// minute.
+/// The number of log heads that are kept per node for comparison. A head is a node's signed hash of its log up to an
+/// index. At four heads a second, they cover more than a minute.
 const HEADS_PER_NODE: usize = 512;
 
-/// The number of this node's own heads that are kept for states that a snapshot has replaced. Each round of
-/// announcements adds at most one, so each is announced this many times.
+/// The number of this node's own log heads (signed log hashes) that it keeps from just before snapshots replaced its
+/// state. Each round of announcements to the other nodes adds at most one, so each is announced this many times.
 const REPLACED_HEADS_MAX: usize = 4;
 
-/// The result of recording a head, whether it was received or is this node's own.
+/// The result of recording a log head, which is a node's signed hash of its log up to an index. The head may be this
+/// node's or another's.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// The head reveals no new conflict.
+    /// The signed log hash reveals no new conflict between the nodes' logs.
     Nothing,
-    /// A node signed two different heads at one index. Both are evidence.
+    /// A node signed two different hashes of its log at one index. The two signed hashes (heads) are the evidence.
     Equivocation {
         /// The node that equivocated.
         node: u16,
-        /// The head that it signed first.
+        /// The log hash that the node signed first.
         first: v1::Head,
-        /// The head that it signed later.
+        /// The conflicting log hash that the node signed later.
         second: v1::Head,
     },
-    /// This node's log is contradicted at an index where fewer than t heads agree with it: it must freeze, and ask the
-    /// others.
+    /// Another node contradicts this node's log at an index where fewer than t nodes agree with it. This node must stop
+    /// serving, and ask the others for their signed log hashes.
     Freeze {
         /// The log index at which this node is contradicted.
         index: u64,
         /// The nodes that contradict it.
         against: Vec<u16>,
     },
-    /// Another node's log differs from this node's, and t heads support this node. The other node is no longer
-    /// followed.
+    /// Another node's log differs from this node's, and t nodes agree with this node. This node no longer follows the
+    /// other as leader.
     Outvoted {
         /// The other node.
         node: u16,
@@ -54,12 +55,14 @@ pub enum Finding {
     },
 }
 
-/// A head, and the statement of the boot that signed it: a node that has not seen that boot needs it to check the head.
+/// A log head (a node's signed hash of its log up to an index) to pass on, with the certified keys of the boot that
+/// signed it. A node that has not seen that boot needs the keys to verify the head.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeadAnnouncement {
-    /// The signed head of a node's log.
+    /// A node's signed hash of its log up to an index.
     pub head: v1::Head,
-    /// The boot statement, if this node has it; it may know the key from the log alone.
+    /// The statement that certifies the signing boot's keys. It is `None` if this node knows the signing key only from
+    /// the log.
     pub boot: Option<Arc<v1::BootKeys>>,
 }
 
@@ -69,34 +72,36 @@ impl From<v1::Head> for HeadAnnouncement {
     }
 }
 
-/// A received or own log head, and whether it has been compared with this node's chain. The flag is reset when a node's
-/// heads stop counting.
+/// A node's signed hash of its log, and whether it has been compared with this node's log. The flag is reset when a
+/// node is excluded and its signatures stop counting.
 struct StoredHead {
     announcement: HeadAnnouncement,
     compared: bool,
 }
 
-/// The signed heads of all nodes, including this one, and the results of comparing them with this node's log.
+/// The log heads of all nodes, including this one, and the results of comparing them with this node's log. A head is a
+/// node's signed hash of its log up to an index.
 pub struct Heads {
     own_node: u16,
     threshold: usize,
-    /// The recent heads, by node and log index.
+    /// The recent signed log hashes, by node and log index.
     signed: BTreeMap<u16, BTreeMap<u64, StoredHead>>,
-    /// The nodes that were caught equivocating, each with its two contradicting heads.
+    /// The nodes that signed two different hashes of their log at one index, each with those two as evidence.
     excluded: BTreeMap<u16, (HeadAnnouncement, HeadAnnouncement)>,
     /// Indices where this node is contradicted and fewer than t nodes agree with it.
     contested: BTreeSet<u64>,
-    /// For each node, the index of its furthest head that equals this node's log. Nodes that differ anywhere are not
-    /// listed.
+    /// For each node, the highest log index at which its signed log hash matches this node's log. Nodes that differ
+    /// anywhere are not listed.
     agreed: BTreeMap<u16, u64>,
-    /// The nodes whose log differs from this node's, each with the index of the head that first showed it. Chains that
-    /// differ once differ from then on, so their other heads say nothing new.
+    /// The nodes whose log differs from this node's, each with the log index at which that first showed. Hash chains
+    /// that differ once differ from then on, so these nodes' other signed hashes say nothing new.
     differing: BTreeMap<u16, u64>,
     /// Nodes whose log differs from the one on which t nodes, including this one, agree.
     outvoted: BTreeSet<u16>,
     /// The pending replacement of this node's state by a snapshot, if there is one.
     pending_replacement: Option<PendingReplacement>,
-    /// This node's signed heads at the last index of each state that a snapshot replaced recently, by log index.
+    /// The hashes that this node signed of its log just before snapshots replaced its state, by log index. Only recent
+    /// ones are kept.
     replaced_heads: BTreeMap<u64, v1::Head>,
 }
 
@@ -104,14 +109,15 @@ pub struct Heads {
 /// the replacement is safe.
 struct PendingReplacement {
     index: u64,
-    /// The nodes that keep no chain value at `index`.
+    /// The nodes that no longer keep their log's hash at `index`, and so cannot confirm or contradict this node's.
     nodes_without_chain: BTreeSet<u16>,
-    /// Whether the state is known to be replaceable.
+    /// Whether the check has finished and found that the snapshot may replace this node's state.
     settled: bool,
 }
 
 impl Heads {
-    /// Creates an empty set of heads for the node `own_node`, with threshold t.
+    /// Creates an empty collection of the nodes' signed log hashes, for the node `own_node` in a cluster with threshold
+    /// t.
     pub fn new(own_node: u16, threshold: u16) -> Self {
         Self {
             own_node,
@@ -127,13 +133,14 @@ impl Heads {
         }
     }
 
-    /// Returns whether a snapshot may replace this node's state, which ends at `index`. First, t nodes, including this
-    /// one, must agree with its log up to there, and this node must have signed its head there, to announce it to the
-    /// others. A head that it signs afterwards says nothing about the log before the snapshot. Until then, the other
-    /// nodes are asked.
+    /// Returns whether a snapshot may replace this node's state, which ends at log index `index`.
     ///
-    /// Chain values are not kept forever. If t other nodes, one of which is honest, agree or keep no chain value, and
-    /// no node contradicts, there is no better evidence to wait for.
+    /// Two conditions must hold. First, t nodes, including this one, must agree with its log up to there. Second, this
+    /// node must have signed its log's hash there, to announce it to the others. A hash that it signs afterwards says
+    /// nothing about the log before the snapshot. Until both hold, the other nodes are asked for their hashes.
+    ///
+    /// Nodes do not keep log hashes forever. It is therefore also enough if no node contradicts, and t other nodes
+    /// either agree or no longer have the hash. One of those t is honest, so there is no better evidence to wait for.
     pub fn check_replaceable(&mut self, index: u64) -> bool {
         let pending = self
             .pending_replacement
@@ -155,14 +162,15 @@ impl Heads {
         replacement.settled
     }
 
-    /// Returns the last index of the state that a snapshot is to replace, if this node still has to sign its head there
-    /// and pass it to [`Self::store_replaced_head`].
+    /// Returns the log index at which this node must still sign its log's hash before a snapshot may replace its state.
+    /// Pass the signed hash to [`Self::store_replaced_head`].
     pub fn index_to_sign(&self) -> Option<u64> {
         let replacement = self.pending_replacement.as_ref()?;
         Some(replacement.index).filter(|index| !self.replaced_heads.contains_key(index))
     }
 
-    /// Stores this node's head at the end of a state that is to be replaced, so that it is announced with later heads.
+    /// Stores the hash that this node signed of its log before a snapshot replaces its state, so that it is announced
+    /// along with later ones.
     pub fn store_replaced_head(&mut self, head: v1::Head) {
         self.replaced_heads.insert(head.index, head);
         while self.replaced_heads.len() > REPLACED_HEADS_MAX {
@@ -170,13 +178,14 @@ impl Heads {
         }
     }
 
-    /// Returns this node's heads at the ends of states that were replaced, or are to be replaced.
+    /// Returns the hashes that this node signed of its log just before recent or pending replacements of its state by a
+    /// snapshot.
     pub fn replaced_heads(&self) -> impl Iterator<Item = &v1::Head> {
         self.replaced_heads.values()
     }
 
-    /// Records that node `from` keeps no chain value at `indices`, which it reported when asked for its heads at
-    /// [`Self::indices_to_request`].
+    /// Records that node `from` no longer keeps its log's hash at `indices`. It reported that when asked for its signed
+    /// hashes at [`Self::indices_to_request`].
     pub fn record_missing_chain(&mut self, from: u16, indices: &[u64]) {
         if self.is_excluded(from) {
             return;
@@ -188,20 +197,21 @@ impl Heads {
         }
     }
 
-    /// Returns the indices at which the other nodes' heads are needed: where this node is contradicted, and where its
-    /// state is to be replaced.
+    /// Returns the log indices at which this node needs the other nodes' signed log hashes: where its log is
+    /// contradicted, and where a snapshot is to replace its state.
     pub fn indices_to_request(&self) -> BTreeSet<u64> {
         let replaced = self.pending_replacement.as_ref().filter(|replaced| !replaced.settled);
         let replaced = replaced.map(|replaced| replaced.index);
         self.contested.iter().copied().chain(replaced).collect()
     }
 
-    /// Returns the nodes that were caught equivocating. Their connections are closed and their heads no longer count.
+    /// Returns the nodes that signed two different hashes of their log at one index. Their connections are closed and
+    /// their signed hashes no longer count.
     pub fn excluded(&self) -> impl Iterator<Item = u16> {
         self.excluded.keys().copied()
     }
 
-    /// Returns whether `node` was caught equivocating.
+    /// Returns whether `node` signed two different hashes of its log at one index.
     pub fn is_excluded(&self, node: u16) -> bool {
         self.excluded.contains_key(&node)
     }
@@ -212,19 +222,20 @@ impl Heads {
         self.outvoted.iter().copied()
     }
 
-    /// Returns whether `node` is one of [`Heads::outvoted`].
+    /// Returns whether the log of `node` differs from the one that t nodes, including this one, agree on.
     pub fn is_outvoted(&self, node: u16) -> bool {
         self.outvoted.contains(&node)
     }
 
-    /// Returns the indices where this node is contradicted and fewer than t heads support it. While there are any, the
-    /// node is frozen.
+    /// Returns the log indices where this node's log is contradicted and fewer than t nodes agree with it. While there
+    /// are any, the node does not serve.
     pub fn contested(&self) -> impl Iterator<Item = u64> {
         self.contested.iter().copied()
     }
 
-    /// Records a head whose signature [`check`] has accepted, and compares it. `own_chain` returns this node's chain
-    /// value at an index, if the node has applied that far and still keeps the value.
+    /// Records a node's signed log hash, and compares it with this node's log. [`check`] must have accepted the
+    /// signature. `own_chain` returns this node's log hash at an index, if the node has applied that far and still
+    /// keeps the hash.
     pub fn record(
         &mut self,
         received: impl Into<HeadAnnouncement>,
@@ -280,8 +291,9 @@ impl Heads {
         }
     }
 
-    /// Excludes a node. Its heads no longer count, so everything that they supported or contradicted must be compared
-    /// again ([`Heads::take_indices_to_compare`]).
+    /// Excludes a node that signed the two conflicting log hashes `first` and `second`. Its signed hashes no longer
+    /// count, so everything that they supported or contradicted must be compared again
+    /// ([`Heads::take_indices_to_compare`]).
     fn exclude(&mut self, node: u16, first: HeadAnnouncement, second: HeadAnnouncement) {
         self.excluded.insert(node, (first, second));
         self.signed.remove(&node);
@@ -293,7 +305,8 @@ impl Heads {
         self.compare_again();
     }
 
-    /// Marks all heads to be compared again, because a node that helped to outvote others may no longer count.
+    /// Marks all signed log hashes to be compared again, because a node that helped to form a majority against others
+    /// may no longer count.
     fn compare_again(&mut self) {
         self.outvoted.clear();
         for stored in self.signed.values_mut().flat_map(BTreeMap::values_mut) {
@@ -301,8 +314,8 @@ impl Heads {
         }
     }
 
-    /// Compares all heads at `index` with this node's chain value there. It is also called for each index that
-    /// [`Heads::take_indices_to_compare`] returns.
+    /// Compares all nodes' signed log hashes at `index` with this node's hash there, `own_chain`. Also call it for each
+    /// index that [`Heads::take_indices_to_compare`] returns.
     pub fn compare(&mut self, index: u64, own_chain: &Hash) -> Finding {
         let mut against = Vec::new();
         for (node, heads) in &mut self.signed {
@@ -340,9 +353,11 @@ impl Heads {
         Finding::Outvoted { node: first, index }
     }
 
-    /// Returns the indices up to `applied` at which heads wait to be compared, because they arrived before this node
-    /// had applied that far, or a node was excluded meanwhile. Each index is returned once, so that an index without a
-    /// chain value costs one lookup. Contested indices are returned every time.
+    /// Returns the log indices up to `applied` at which signed log hashes wait to be compared. They arrived before this
+    /// node had applied that far, or a node was excluded meanwhile.
+    ///
+    /// Each index is returned once, so that one for which this node has no hash costs only one lookup. Indices where
+    /// this node's log is contradicted are returned every time.
     pub fn take_indices_to_compare(&mut self, applied: u64) -> Vec<u64> {
         let mut indices = self.contested.clone();
         for heads in self.signed.values_mut() {
@@ -355,10 +370,12 @@ impl Heads {
         indices.into_iter().collect()
     }
 
-    /// Returns the heads to pass on to other nodes. For each node, these are its newest head, the newest that this node
-    /// has reached (so that a head far ahead does not hide it), the head that supports this node, and the heads where
-    /// this node is contested or its state was replaced. For an excluded node, they are the two heads that are the
-    /// evidence.
+    /// Returns the log heads (signed log hashes) to pass on to other nodes.
+    ///
+    /// For each node, these include its newest head, and its newest at an index that this node has reached, so that a
+    /// head far ahead does not hide that one. They also include its head that agrees with this node, and its heads
+    /// where this node's log is contradicted or a snapshot replaced this node's state. For an excluded node, they are
+    /// the two conflicting heads.
     pub fn announcements(&self) -> Vec<HeadAnnouncement> {
         let required_indices: BTreeSet<u64> = self
             .contested
@@ -386,7 +403,8 @@ impl Heads {
     }
 }
 
-/// Returns whether `head` is signed by `key`, the signing key of that node's boot.
+/// Returns whether `head`, a node's signed hash of its log, has a valid signature by `key`, the signing key of that
+/// node's boot.
 pub fn check(head: &v1::Head, signer: &Signer, key: &VerifyingKey, verify: &dyn Verify) -> bool {
     let (Ok(chain), Ok(signature)) = (
         Hash::try_from(head.chain.as_ref()),

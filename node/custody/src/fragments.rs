@@ -17,21 +17,23 @@ use symbolon_state::{Fault, dealing_of, holder_position};
 use symbolon_wire::epochs::{Epoch, Epochs};
 use symbolon_wire::reply::ReleasedFragment;
 
-/// The maximum number of cached shared secrets of sealing sessions. With the cache, a decapsulation is needed per
-/// session, not per dealing.
+/// The maximum number of sealing sessions whose shared secret is cached. A sealing session is a key exchange that a
+/// writer reuses to encrypt the fragments of many dealings. With the cache, the node decapsulates once per session, not
+/// once per dealing.
 const CACHED_SESSIONS_MAX: usize = 4_096;
 
-/// The result of checking a sealed fragment.
+/// The result of decrypting and verifying the fragment that a writer encrypted for this node.
 #[derive(Debug)]
 pub enum FragmentCheck {
-    /// The fragment is valid, and was sealed again under the epoch storage key for storage.
+    /// The fragment is valid. It has been encrypted again, under the key with which this node stores its fragments.
     Good {
         /// This node's fragment in its stored form, 80 bytes.
         at_rest: SealedFragment,
     },
-    /// The fragment cannot be used. Its key is revealed, never the session's secret, so that every node can open it.
+    /// The fragment cannot be decrypted or is invalid. The node reveals the key of this one fragment, so that every
+    /// node can check it. The shared secret from which that key is derived is never revealed.
     Complaint {
-        /// The key K_i under which the fragment was sealed.
+        /// The key K_i with which the writer encrypted this one fragment.
         fragment_key: Secret<32>,
     },
 }
@@ -81,7 +83,8 @@ pub enum HolderError {
         /// The node's index.
         node: u16,
     },
-    /// The sealing seed does not match the public key in the roster.
+    /// The seed of the node's sealing key pair, to which writers encrypt fragments, does not match the public key in
+    /// the roster.
     #[error("the sealing key of node {node} is not the one in the roster")]
     OtherSealingKey {
         /// The node's index.
@@ -90,8 +93,8 @@ pub enum HolderError {
 }
 
 impl Holder {
-    /// Creates a holder from the epoch storage key E_e and the sealing seed of the epoch, both unwrapped by the HSM
-    /// token.
+    /// Creates the object that checks, stores and releases this node's fragments. `storage_key` (E_e) encrypts them on
+    /// disk. `seed` generates the key pair to which writers encrypt them. The HSM token has unwrapped both.
     pub fn new(
         epochs: Arc<Epochs>,
         node: u16,
@@ -120,8 +123,8 @@ impl Holder {
         self.node
     }
 
-    /// Returns this node's position among the holders of an epoch, from 0: its own, or that of the node whose seat it
-    /// took.
+    /// Returns this node's position, from 0, among the nodes that hold the fragments of `epoch`. A replacement node has
+    /// the position of the node whose seat it took.
     pub fn position(&self, epoch: u64) -> Option<usize> {
         holder_position(&self.epochs, epoch, self.node)
     }
@@ -148,8 +151,11 @@ impl Holder {
         self.provider.as_ref()
     }
 
-    /// Opens and checks this node's fragment of a dealing. This is the *verify* capability. Returns `None` if `session`
-    /// is missing and its shared secret is not cached, or if the fragment was sealed to this node's predecessor.
+    /// Decrypts this node's fragment of the secret version `record`, and verifies it against the dealing's hashes.
+    /// `session` is the writer's key exchange, from which the decryption key is derived.
+    ///
+    /// Returns `None` if `session` is missing and its shared secret is not cached, or if the fragment was encrypted for
+    /// a node that this one replaced.
     pub fn check(
         &self,
         record: &VersionRecord,
@@ -194,7 +200,8 @@ impl Holder {
         }))
     }
 
-    /// Decrypts this node's stored fragment, once, for a grant. This is the *release* capability.
+    /// Decrypts this node's stored fragment, `at_rest`, so that it can be sent to a client. Consumes `grant`, the proof
+    /// that this one release was allowed and audited.
     pub fn release(&self, grant: ReleaseGrant, at_rest: &Bytes) -> Result<Released, NoValidFragment> {
         self.open(grant.record(), at_rest).map(Released::of)
     }
@@ -235,8 +242,8 @@ impl Holder {
         Ok(sessions.get(id).map(|shared| fragment_key(shared, id, dd, self.node)))
     }
 
-    /// Returns this node's ciphertext in the session. Fails if the session has another id, because with the wrong
-    /// secret every fragment would look bad, and that secret would be cached.
+    /// Returns the key encapsulation that a writer made for this node when it opened `session`. Fails if the session's
+    /// id is not `id`: the wrong shared secret would be cached, and would make every fragment look invalid.
     fn own_ciphertext(
         &self,
         id: &Hash,

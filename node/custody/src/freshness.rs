@@ -9,12 +9,12 @@ use symbolon_state::Kind;
 use symbolon_wire::ids::{PrincipalId, SecretId};
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// The time within which a node must answer after it sampled its log, in ms on the boot-time clock. Later it returns
-/// `NotFresh`.
+/// The maximum time, in ms, from when a node notes how far its replicated log reaches until it answers the request.
+/// After that, it returns `NotFresh`. The time is measured on the boot-time clock.
 pub const FRESH_MS_MAX: u64 = 2_000;
 
-/// The parts of the state that an answer depends on. The node need not wait for unapplied entries that touch none of
-/// them.
+/// The client, principal and secret on which the answer to a request depends. Before it answers, the node need not wait
+/// for unapplied log entries that affect none of them.
 #[derive(Debug, Clone)]
 pub struct RequestDependencies<'a> {
     /// The key with which the client authenticated the connection.
@@ -27,9 +27,12 @@ pub struct RequestDependencies<'a> {
     pub secret: Option<SecretId>,
 }
 
-/// Returns whether an entry that is accepted but not yet applied cannot change any of `dependencies`. Only these
-/// entries are harmless: a write to another secret id and path, a confirmation, an audit anchor, and another
-/// principal's sealing session. Unknown kinds are not.
+/// Returns whether a request can be answered without waiting for this unapplied log entry, because the entry cannot
+/// change any of `dependencies`.
+///
+/// Only these entries are harmless: a write to another secret id and path, a node's confirmation of its fragments, an
+/// audit anchor, and another principal's opening of a sealing session (a key exchange for writes). Entries of unknown
+/// kinds are not.
 pub fn is_harmless(kind: u16, payload: &Bytes, dependencies: &RequestDependencies<'_>) -> bool {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::EverythingHarmless.on() {
@@ -62,8 +65,8 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// Starts the time limit at `now_ms` on the boot-time clock, which is when the node sampled its log's accepted
-    /// index.
+    /// Starts the time limit for answering a request. `now_ms` is the time, on the boot-time clock, at which the node
+    /// noted the index of the last log entry that it had accepted.
     pub fn start(now_ms: u64) -> Self {
         Self { sampled_ms: now_ms }
     }

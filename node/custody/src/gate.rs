@@ -29,20 +29,20 @@ use symbolon_wire::{Code, audit};
 /// nodes' clocks show.
 pub const CLOCKS_APART_MS_MAX: u64 = 60_000;
 
-/// The maximum length of a text from the client in an audit leaf, in bytes. The rest is truncated.
+/// The maximum length, in bytes, of a client-supplied text in an audit log entry. The rest is truncated.
 const TEXT_BYTES_MAX: usize = 2 * symbolon_wire::limits::TEXT_BYTES_MAX;
-/// The maximum length of the list of deciding policies in an audit leaf, in bytes. If more policies permit a request,
-/// the rest are only counted.
+/// The maximum length, in bytes, of an audit log entry's list of the policies that decided a request. Permitting
+/// policies that do not fit are only counted.
 const POLICIES_BYTES_MAX: usize = 3 * 1024;
 // Two texts, a SPIFFE ID, the policies, a job's claims and the other fields must fit into a leaf that can be read again.
 const _: () = assert!(
     2 * TEXT_BYTES_MAX + PATH_BYTES_MAX + POLICIES_BYTES_MAX + job::NOTE_BYTES_MAX + 2 * 1024 < audit::LEAF_BYTES_MAX
 );
 
-/// The interface through which the release gate writes to the audit log.
+/// The interface through which access decisions are written to this node's audit log.
 pub trait AuditLog {
-    /// Appends leaves in order and returns the index of the first **after all are durable**; receipts are made only
-    /// from this index.
+    /// Appends encoded entries (`leaves`) to the audit log in order, and returns the index of the first **after all are
+    /// durable**. A [`Receipt`], the proof that a decision was recorded, is made only from this index.
     fn append(&self, leaves: Vec<Bytes>) -> impl Future<Output = Result<u64, AuditFailed>> + Send;
 }
 
@@ -69,7 +69,7 @@ pub struct Requester<'a> {
     pub request_hash: &'a Hash,
     /// The purpose that the client states.
     pub purpose: &'a str,
-    /// The number of different secrets that this key has requested from this node in this hour.
+    /// The number of different secrets that the client's key has requested from this node in this hour.
     pub secrets: u32,
 }
 
@@ -80,7 +80,7 @@ pub struct DecisionContext<'a> {
     pub node: u16,
     /// The counter of this node's current boot.
     pub boot_counter: u64,
-    /// 16 random bytes for the audit leaf.
+    /// 16 random bytes that salt the decision's audit log entry.
     pub salt: [u8; 16],
     /// This node's clock, ms since 1970.
     pub local_time_ms: u64,
@@ -131,7 +131,8 @@ pub struct Ruling {
     verdict: Verdict,
 }
 
-/// The result of a ruling: release a version, answer without key material, or refuse.
+/// What an access decision allows: releasing a fragment of a secret version, an answer without key material, or
+/// nothing.
 #[derive(Debug)]
 enum Verdict {
     Release(Box<VersionRecord>),
@@ -140,8 +141,9 @@ enum Verdict {
 }
 
 impl Ruling {
-    /// Returns the hash of the record that would be released, or `None` for any other verdict. The second evaluation
-    /// before a release compares it (docs/specs/release.md, step 6).
+    /// Returns the record hash of the secret version whose fragment this decision would release, or `None` if it
+    /// releases nothing. A request is decided a second time just before the release, and both hashes must match
+    /// (docs/specs/release.md, step 6).
     pub fn released_record_hash(&self) -> Option<&[u8]> {
         match &self.verdict {
             Verdict::Release(record) => Some(&record.record_hash),
@@ -149,7 +151,8 @@ impl Ruling {
         }
     }
 
-    /// Returns the caller that may get an answer without key material, or `None` for any other verdict.
+    /// Returns the caller if this decision allows an answer without key material, such as a listing. Returns `None` if
+    /// it releases a fragment or refuses the request.
     pub fn allowed_caller(&self) -> Option<&Caller> {
         match &self.verdict {
             Verdict::Answer(caller) => Some(caller),
@@ -157,7 +160,8 @@ impl Ruling {
         }
     }
 
-    /// Returns the audit leaf and the number of missing approvals, if people should be notified of this decision.
+    /// Returns the decision's audit log entry and the number of missing approvals, if people should be notified. That
+    /// is the case when approvals are missing or a policy raised an alert. Otherwise returns `None`.
     pub fn notification(&self) -> Option<(AuditLeaf, u32)> {
         let missing = if let Verdict::Refuse(refusal) = &self.verdict {
             refusal.approvals_missing
@@ -173,7 +177,8 @@ impl Ruling {
         matches!(self.verdict, Verdict::Refuse(_))
     }
 
-    /// Returns the size of the ciphertext that this ruling holds, and that its reply may carry.
+    /// Returns the size of the encrypted secret value that the reply to this decision may carry, or 0 if nothing is
+    /// released.
     pub fn ciphertext_bytes(&self) -> usize {
         match &self.verdict {
             Verdict::Release(record) => record.ciphertext.len(),
@@ -195,7 +200,8 @@ impl Permit {
         &self.record.record_hash
     }
 
-    /// Returns whether a second evaluation of the request has the same result (docs/specs/release.md).
+    /// Returns whether `second`, a later decision on the same request, releases the same secret version as this permit
+    /// (docs/specs/release.md).
     pub fn is_confirmed_by(&self, second: &Ruling) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::SecondLookSkipped.on() {
@@ -219,18 +225,18 @@ impl Receipt {
         self.index
     }
 
-    /// Returns the applied index that the decision is based on.
+    /// Returns the index of the last replicated log entry that the node had applied when it decided.
     pub fn state_index(&self) -> u64 {
         self.state_index
     }
 
-    /// Returns the hash of the decision's audit leaf.
+    /// Returns the Merkle leaf hash of the decision's audit log entry.
     pub fn leaf_hash(&self) -> &Hash {
         &self.decision
     }
 }
 
-/// The outcome of a recorded decision.
+/// An access decision that is durable in this node's audit log.
 #[derive(Debug)]
 pub enum Recorded {
     /// The request is allowed, and a fragment may be released.
@@ -241,16 +247,18 @@ pub enum Recorded {
     Refused(Refusal, Receipt),
 }
 
-/// The permission to release one fragment once. Creating it requires a permit and a receipt of the same decision.
+/// The permission to release one fragment once. Creating it requires proof that the policies allowed the release
+/// ([`Permit`]), and proof that this decision is in the audit log ([`Receipt`]).
 #[derive(Debug)]
 pub struct ReleaseGrant {
     record: Box<VersionRecord>,
 }
 
-/// The reason why a grant could not be created.
+/// The reason why a [`ReleaseGrant`], the permission to release one fragment, could not be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GrantError {
-    /// Permit and receipt are of different decisions.
+    /// The proof of permission ([`Permit`]) and the proof of auditing ([`Receipt`]) belong to different access
+    /// decisions.
     #[error("permit and receipt belong to different decisions")]
     Mismatch,
     /// More than 2 s have passed since the node sampled its log.
@@ -259,7 +267,8 @@ pub enum GrantError {
 }
 
 impl ReleaseGrant {
-    /// Creates a grant from a permit and a receipt of the same decision, if the deadline has not passed.
+    /// Creates the permission to release one fragment. `permit` proves that the policies allowed the release, and
+    /// `receipt` that it is in the audit log. Fails if they belong to different decisions, or if `deadline` has passed.
     pub fn new(permit: Permit, receipt: &Receipt, deadline: Deadline, now_ms: u64) -> Result<Self, GrantError> {
         let is_same_decision = permit.decision == receipt.decision;
         #[cfg(feature = "sabotage")]
@@ -282,7 +291,8 @@ impl ReleaseGrant {
     }
 }
 
-/// Records a group of rulings and waits until they are durable: one sync for all.
+/// Writes a batch of access decisions to the audit log, and waits until they are durable. The batch needs only one disk
+/// sync.
 pub async fn record(log: &impl AuditLog, rulings: Vec<Ruling>) -> Result<Vec<Recorded>, AuditFailed> {
     let (leaves, verdicts): (Vec<Bytes>, Vec<(Hash, u64, Verdict)>) = rulings
         .into_iter()
@@ -437,13 +447,15 @@ pub fn expiry_time_ms(context: &DecisionContext<'_>) -> u64 {
     context.log_time_ms.max(context.local_time_ms)
 }
 
-/// The result of the checks that begin every ruling: the audit leaf and the caller, or an early refusal.
+/// The result of the checks that begin every access decision: either a draft audit log entry and the identified caller,
+/// or an early refusal.
 enum RulingStart {
     Proceed(Box<(AuditLeaf, Caller)>),
     Refused(Box<Ruling>),
 }
 
-/// Returns the ruling that records a refused login. `requester.login` is the job, if its OIDC token is valid.
+/// Builds the access decision that refuses an OIDC login, so that it can be written to the audit log. `requester.login`
+/// identifies the job if its OIDC token is valid.
 pub fn refuse_login(context: &DecisionContext<'_>, requester: &Requester<'_>, refusal: Refusal) -> Ruling {
     let mut leaf = new_leaf(context, requester, "logIn", "(cluster)");
     if let Some(login) = requester.login {
@@ -453,7 +465,7 @@ pub fn refuse_login(context: &DecisionContext<'_>, requester: &Requester<'_>, re
     refuse(leaf, refusal)
 }
 
-/// Builds an audit leaf that says who asks for what, and on which state the node decides.
+/// Builds an audit log entry that says who requests what, and on which replicated state the node decides.
 fn new_leaf(context: &DecisionContext<'_>, requester: &Requester<'_>, action: &str, resource: &str) -> AuditLeaf {
     let token = requester.login.map(|login| format!("token {}", login.claims_summary()));
     AuditLeaf {
@@ -476,7 +488,7 @@ fn new_leaf(context: &DecisionContext<'_>, requester: &Requester<'_>, action: &s
     }
 }
 
-/// Begins a ruling: builds the audit leaf, checks the clock, and looks up the principal.
+/// Begins an access decision: drafts its audit log entry, checks this node's clock, and looks up the principal.
 fn begin_ruling(
     context: &DecisionContext<'_>,
     requester: &Requester<'_>,
@@ -537,7 +549,8 @@ fn inactive_key_refusal(owner: Option<&PrincipalRecord>, now_ms: u64) -> Refusal
     }
 }
 
-/// Truncates a text from the client and removes its control characters, so that both the leaf and the work are bounded.
+/// Truncates a client-supplied text and removes its control characters. This bounds both the size of the audit log
+/// entry and the work to build it.
 fn clip(text: &str) -> String {
     let mut clipped = String::new();
     for character in text.chars().take(TEXT_BYTES_MAX).filter(|c| !c.is_control()) {
@@ -580,8 +593,8 @@ fn access_request<'a>(
     }
 }
 
-/// Adds the alerts, approvals and policies behind a decision to the leaf, one line each, as many as the leaf has room
-/// for.
+/// Adds the alerts, approvals and policies behind a decision to its audit log entry `leaf`. Each takes one line, and
+/// only as many are added as fit.
 fn note_decision(leaf: &mut AuditLeaf, context: &DecisionContext<'_>, access: &Access<'_>, decision: &Decision) {
     // A change that is allowed is flagged when it is applied.
     let alerts = decision

@@ -16,7 +16,7 @@ use symbolon_wire::ids::TenantId;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::{Code, audience, v1};
 
-/// How far an issuer's clock may be ahead, in seconds.
+/// How far an OIDC issuer's clock may be ahead, in seconds.
 const CLOCK_SKEW_S_MAX: u64 = 60;
 
 /// The login of a job whose OIDC token this node has checked.
@@ -34,7 +34,7 @@ pub struct Login {
 /// The reason why a login with an OIDC token is refused.
 #[derive(Debug)]
 pub enum LoginRefusal {
-    /// Too few nodes know the key that signed the token. They may fetch it soon.
+    /// Too few nodes know the issuer's key that signed the OIDC token. They may fetch it soon.
     UnknownSigningKey {
         /// The issuer's id.
         issuer: Bytes,
@@ -160,7 +160,8 @@ fn printable(text: &str) -> String {
 }
 
 impl Login {
-    /// Returns the job as the subject of a decision, if its token is still valid.
+    /// Returns the logged-in job as the principal that policies are evaluated for, or `None` if its OIDC token is no
+    /// longer valid.
     pub(crate) fn subject(&self, context: &DecisionContext<'_>) -> Result<Option<Subject>, Fault> {
         let issuer = issuers::issuer(context.view, &self.issuer_settings.id)?;
         let trusts = |issuer: &Issuer| issuer.trusts(&self.signed_by, self.threshold);

@@ -22,7 +22,7 @@ struct SavedRelease {
     fragment: [u8; 64],
 }
 
-/// A node that tells one lie about what it serves.
+/// A test double for a malicious node, which falsifies its replies to reads in one chosen way.
 pub struct LyingNode {
     lie: Bug,
     saved: Mutex<BTreeMap<String, SavedRelease>>,
@@ -138,12 +138,12 @@ impl LyingNode {
     }
 }
 
-/// Returns the first release saved at another path.
+/// Returns the first saved reply and fragment that belong to a secret path other than `path`.
 fn release_at_other_path<'a>(saved: &'a BTreeMap<String, SavedRelease>, path: &str) -> Option<&'a SavedRelease> {
     saved.iter().find(|(other, _)| *other != path).map(|(_, saved)| saved)
 }
 
-/// Returns the reply with the record of `other` in place of its own.
+/// Returns `reply` with its secret version record replaced by the one from the saved reply `other`.
 fn with_record_of(other: &SavedRelease, reply: v1::ReadReply) -> v1::ReadReply {
     let SavedRelease { reply: other, .. } = other;
     v1::ReadReply {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use symbolon_wire::v1;
 
-/// The maximum time between the arrival of a reading and its logging, in ms. Each node sends one reading a second.
+/// The maximum time, in ms, between the arrival of a node's clock reading and the leader writing it to the replicated
+/// log. Each node sends one reading a second.
 const READING_AGE_MS_MAX: u64 = 2_000;
 
 /// The latest clock reading of each node.
@@ -13,7 +14,8 @@ pub struct Readings {
 }
 
 impl Readings {
-    /// Stores a reading if it is newer than the last one of its node. `now_ms` comes from a monotonic clock.
+    /// Stores a node's clock reading if it is newer than that node's last one. `now_ms` is the arrival time on a
+    /// monotonic clock.
     pub fn record(&mut self, tick: v1::Tick, now_ms: u64) {
         let is_newer = self
             .latest
@@ -24,9 +26,9 @@ impl Readings {
         }
     }
 
-    /// Returns the readings that have just arrived, and drops older ones. Readings that are logged together count as
-    /// made together, so the reading of a node that went down with a wrong clock must not agree with another wrong
-    /// clock later on.
+    /// Returns the clock readings that have just arrived, and drops older ones. Readings that are logged together count
+    /// as simultaneous. If old ones were kept, the wrong clock of a node that went down could later agree with another
+    /// wrong clock.
     pub fn recent(&mut self, now_ms: u64) -> Vec<v1::Tick> {
         self.latest
             .retain(|_, (received_ms, _)| now_ms.saturating_sub(*received_ms) < READING_AGE_MS_MAX);

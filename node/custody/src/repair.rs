@@ -12,19 +12,20 @@ use symbolon_crypto::secret::Secret;
 use symbolon_state::records::VersionRecord;
 use symbolon_state::{Fault, dealing_of};
 
-/// A fragment that this node recovered through a repair, sealed for storage.
+/// A lost fragment that this node recovered with the help of other nodes, encrypted for storage.
 #[derive(Debug)]
 pub enum RepairedFragment {
-    /// The fragment matches its commitment, so it is the one that was dealt.
+    /// The fragment matches its commitment (its hash in the dealing), so it is the one that the writer created.
     Proven(SealedFragment),
-    /// The fragment does not match its commitment. Either an older client dealt the value, and the fragment is right
-    /// nevertheless, or a helper gave a wrong part. Only t fragments together can show which.
+    /// The fragment does not match its commitment (its hash in the dealing). Either an older client wrote the secret
+    /// and the fragment is correct anyway, or a helping node contributed wrong data. Only t fragments together can show
+    /// which.
     Unproven(Bytes),
 }
 
 impl Holder {
-    /// Prepares this node to help repair another node's fragments of the dealings of `epoch`. `keys` are the mask keys
-    /// that it shares with the other helpers.
+    /// Prepares this node to help another node recover its lost fragments of `epoch`. `keys` are the keys that this
+    /// node shares with each other helping node, to mask their contributions.
     ///
     /// # Errors
     /// [`BadRepair`] if these nodes may not repair a fragment together.
@@ -41,7 +42,8 @@ impl Holder {
         repair.helping(&dealing_epoch.sharing, point, self.node(), keys)
     }
 
-    /// Computes this node's repair part for one dealing, from its stored fragment.
+    /// Computes this node's masked contribution to recovering another node's fragment of one dealing. `at_rest` is this
+    /// node's own stored fragment.
     ///
     /// # Errors
     /// [`NoValidFragment`] if the stored fragment cannot be decrypted.
@@ -55,8 +57,8 @@ impl Holder {
         Ok(helper.part(&digests(record)?.1, &fragment))
     }
 
-    /// Computes a repair part like [`Self::repair_part`], but from an unproven fragment: one that does not match its
-    /// commitment.
+    /// Computes this node's masked contribution to recovering another node's fragment. Unlike [`Self::repair_part`], it
+    /// starts from an unproven fragment: one that was itself recovered, and does not match its hash in the dealing.
     ///
     /// # Errors
     /// [`NoValidFragment`] if the stored fragment cannot be decrypted.
@@ -70,7 +72,8 @@ impl Holder {
         Ok(helper.part(&digests(record)?.1, &fragment))
     }
 
-    /// Checks this node's fragment after a repair has recovered it, and seals it for storage.
+    /// Checks a fragment that this node has recovered against its hash in the dealing, and encrypts it for storage. The
+    /// result says whether it matched.
     ///
     /// # Errors
     /// [`Fault`] if the stored dealing cannot be read.
@@ -98,7 +101,8 @@ impl Holder {
         Ok(RepairedFragment::Unproven([&session[..], &sealed].concat().into()))
     }
 
-    /// Releases a fragment like [`Holder::release`], but an unproven one, which does not match its commitment.
+    /// Decrypts this node's stored fragment so that it can be sent to a client. Unlike [`Holder::release`], it takes an
+    /// unproven fragment: one that a repair recovered, and that does not match its hash in the dealing.
     ///
     /// # Errors
     /// [`NoValidFragment`] if the stored fragment cannot be decrypted.

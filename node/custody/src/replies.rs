@@ -12,8 +12,8 @@ use symbolon_state::records::VersionRecord;
 use symbolon_wire::statements::{ReplyLeaf, Signer};
 use symbolon_wire::v1;
 
-/// Converts a refusal into the error that the client sees, with its index in the audit log and the state that it is
-/// based on.
+/// Converts a refusal into the error that the client sees. The error says where the refusal is in the audit log, and at
+/// which index of the replicated log it was decided.
 pub fn refusal_error(refusal: Refusal, receipt: &Receipt) -> v1::Error {
     v1::Error {
         // Clients of earlier releases know only the code for a denial.
@@ -31,13 +31,14 @@ pub fn refusal_error(refusal: Refusal, receipt: &Receipt) -> v1::Error {
     }
 }
 
-/// The Merkle tree over the replies of one audit group: the requests whose decisions were recorded together.
+/// The Merkle tree over the replies to a batch of requests whose decisions were written to the audit log together. The
+/// node signs only its root, instead of each reply.
 pub struct ReplyTree {
     tree: Tree,
 }
 
 impl ReplyTree {
-    /// Builds the tree over the leaves of the group's replies, in order.
+    /// Builds the Merkle tree from the leaf hashes of a batch of replies, in order.
     pub fn new(leaves: &[Hash]) -> Self {
         let mut tree = Tree::new();
         for leaf in leaves {
@@ -46,30 +47,31 @@ impl ReplyTree {
         Self { tree }
     }
 
-    /// Builds the tree with the leaf of its receipt after each reply, so that reply i is leaf 2i.
+    /// Builds the Merkle tree from pairs of leaf hashes: a reply, and its receipt, which says where the decision is in
+    /// the audit log. Reply i becomes leaf 2i.
     pub fn with_receipts(leaves: &[(Hash, Hash)]) -> Self {
         let pairs: Vec<Hash> = leaves.iter().flat_map(|(reply, receipt)| [*reply, *receipt]).collect();
         Self::new(&pairs)
     }
 
-    /// Returns the statement that the node signs for the group.
+    /// Returns the bytes that the node signs to authenticate all replies in this tree. They contain the tree's root.
     pub fn statement(&self, signer: &Signer) -> Vec<u8> {
         signer.replies(&self.tree.root())
     }
 
-    /// Returns the inclusion path of the reply at `index`, or `None` past the end of the group.
+    /// Returns the Merkle inclusion proof of the leaf at `index`, or `None` if the tree has no such leaf.
     pub fn path(&self, index: u64) -> Option<Vec<Hash>> {
         self.tree.path(index).ok()
     }
 }
 
-/// Returns the hash of one reply's leaf.
+/// Returns the hash that represents one reply as a leaf of the signed Merkle tree of replies.
 pub fn leaf(signer: &Signer, reply: &ReplyLeaf<'_>) -> Hash {
     leaf_hash(&signer.reply(reply))
 }
 
-/// Returns the hash of the leaf of a reply to this client's request, or `None` if a field of the reply has a wrong
-/// length.
+/// Returns the Merkle leaf hash of `reply`, which binds it to the client's key and request. Returns `None` if a field
+/// of the reply has the wrong length.
 pub fn leaf_of(signer: &Signer, client_key: &Hash, request_hash: &Hash, reply: &v1::ReadReply) -> Option<Hash> {
     let hash = |bytes: &Bytes| Hash::try_from(bytes.as_ref()).ok();
     let fields = ReplyLeaf {
@@ -87,13 +89,13 @@ pub fn leaf_of(signer: &Signer, client_key: &Hash, request_hash: &Hash, reply: &
     Some(leaf(signer, &fields))
 }
 
-/// Returns the hash of a receipt's leaf. The receipt states that the decision about this request is leaf `audit_index`
-/// of the signer's audit log, and has the hash `audit_leaf`.
+/// Returns the Merkle leaf hash of a receipt. A receipt states that the decision about a request is entry `audit_index`
+/// of the signer's audit log, and that this entry has the hash `audit_leaf`.
 pub fn receipt_leaf(signer: &Signer, request_hash: &Hash, audit_index: u64, audit_leaf: &Hash) -> Hash {
     leaf_hash(&signer.receipt(request_hash, audit_index, audit_leaf))
 }
 
-/// Returns the parts of a record that a client needs, besides fragments, to open its value.
+/// Returns the fields of a stored secret version that a client needs, besides fragments, to decrypt the value.
 pub fn body(record: &VersionRecord) -> v1::StoredVersion {
     v1::StoredVersion {
         suite: record.suite,

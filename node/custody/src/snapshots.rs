@@ -8,8 +8,8 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// The number of snapshot signatures that are kept per node, for its latest snapshot marks. The limit is per node, so
-/// that a node that signs marks that do not exist displaces only its own signatures.
+/// The number of each node's latest snapshot signatures that are kept. The limit is per node, so that a node that signs
+/// nonexistent snapshots displaces only its own signatures.
 const SIGNATURES_PER_NODE: usize = 8;
 
 /// The description of a snapshot that nodes sign.
@@ -39,8 +39,8 @@ pub enum SnapshotRefused {
     },
 }
 
-/// Returns the bytes that a member signs for a claim. The incarnation in them is the roster version in which the
-/// cluster's log began.
+/// Returns the bytes that a node signs to vouch for the snapshot that `claim` describes. They include the log's
+/// incarnation: the roster version in which the cluster's log began.
 pub fn statement(signer: &Signer, roster: &Roster, claim: &Claim) -> Vec<u8> {
     signer.snapshot(0, claim.index, &claim.chain, &claim.state_root, &roster.hash)
 }
@@ -68,7 +68,8 @@ fn claim_of(signed: &v1::SnapshotSignature) -> Option<Claim> {
     })
 }
 
-/// Checks that t members other than `receiver` signed exactly this claim. `key_of` gives a node's signing key of a boot.
+/// Checks that t nodes other than `receiver` signed exactly the snapshot description `claim`. `key_of` returns the
+/// signing key for a node index and boot counter.
 pub fn check(
     claim: &Claim,
     evidence: &v1::SnapshotEvidence,
@@ -112,24 +113,24 @@ pub fn check(
     Ok(())
 }
 
-/// The finding that t other members signed a different state than this node did.
+/// The finding that t other nodes signed a different snapshot than this node did at the same log index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contradiction {
-    /// The log index of the snapshot mark.
+    /// The log index at which the nodes took the differing snapshots.
     pub index: u64,
     /// The nodes that signed the other state, ascending.
     pub against: Vec<u16>,
 }
 
-/// The snapshot signatures that have been collected for the latest marks.
+/// The signatures with which nodes have vouched for their latest snapshots.
 #[derive(Default)]
 pub struct SnapshotSignatures {
     by_node: BTreeMap<u16, BTreeMap<u64, v1::SnapshotSignature>>,
 }
 
 impl SnapshotSignatures {
-    /// Stores a signature if it is by `key`, the signing key of its node's boot. One signature is kept per node and
-    /// mark.
+    /// Stores a node's snapshot signature if it verifies under `key`, the signing key of that node's boot. One
+    /// signature is kept per node and snapshot index.
     pub fn record(&mut self, signed: v1::SnapshotSignature, roster: &Roster, key: &VerifyingKey, verify: &dyn Verify) {
         let (Ok(node), Some(claim)) = (u16::try_from(signed.node), claim_of(&signed)) else {
             return;
@@ -164,9 +165,9 @@ impl SnapshotSignatures {
         v1::SnapshotEvidence { signatures }
     }
 
-    /// Returns the newest snapshot mark at which t other members signed one state and `own_node` signed another. If
-    /// their logs are equal, `own_node` has applied its log differently. Fewer than t members prove nothing, because
-    /// they may be wrong themselves.
+    /// Finds the newest log index at which t other nodes signed one snapshot and `own_node` signed a different one. If
+    /// their logs are equal, `own_node` has applied its log differently. Fewer than t nodes prove nothing, because they
+    /// may be wrong themselves.
     pub fn find_contradiction(&self, own_node: u16, threshold: u16) -> Option<Contradiction> {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::OtherStateIgnored.on() {

@@ -18,14 +18,17 @@ use symbolon_crypto::witness::{Judged, TreeHead, judge};
 use symbolon_wire::ids::ClusterId;
 use symbolon_wire::{audit, v1};
 
-/// The maximum size in bytes of a note, which is a signed checkpoint: origin, size, root hash, and one signature.
+/// The maximum size in bytes of a note, which is a signed checkpoint of an audit log: the log's name, size and root
+/// hash, and one signature.
 pub const NOTE_BYTES_MAX: usize = 512;
 
-/// The witness's persistent storage. Everything is durable when a call returns.
+/// Persistent storage for a node's role as a witness, in which it cosigns checkpoints of other nodes' audit logs.
+/// Everything is durable when a call returns.
 pub trait WitnessStorage {
     /// Replaces the stored note (signed checkpoint) of the audit log of node `log` with its newest one.
     fn store_note(&self, log: u16, note: Bytes) -> impl Future<Output = Result<(), NoteNotStored>> + Send;
-    /// Stores two contradictory notes of the audit log of node `log`, as evidence of a fork.
+    /// Stores two contradictory signed checkpoints of the audit log of node `log`, as evidence that it has signed two
+    /// different histories.
     fn store_fork(
         &self,
         log: u16,
@@ -34,7 +37,7 @@ pub trait WitnessStorage {
     ) -> impl Future<Output = Result<(), NoteNotStored>> + Send;
 }
 
-/// The error for a note that could not be stored. Nothing is cosigned in that case.
+/// The error for a signed checkpoint of an audit log that could not be stored. The checkpoint is then not cosigned.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the checkpoint to cosign cannot be stored: {reason}")]
 pub struct NoteNotStored {
@@ -42,20 +45,20 @@ pub struct NoteNotStored {
     pub reason: String,
 }
 
-/// The witness's answer to a request to cosign a checkpoint.
+/// A node's answer to a request to cosign a checkpoint (size and root hash) of another node's audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     /// The checkpoint was cosigned. This is the signature line.
     Cosigned(String),
-    /// The checkpoint was not cosigned. The value is the note that the witness has stored for the log, or empty if
-    /// there is none.
+    /// The checkpoint was not cosigned. The value is the last signed checkpoint that this node has stored for that
+    /// audit log, or empty if there is none.
     Known(Bytes),
-    /// The log is forked: its node has signed two contradictory notes. This is returned once, and later requests are
-    /// rejected.
+    /// The audit log is forked: its node has signed two contradictory checkpoints. This is returned once, and later
+    /// requests are rejected.
     Forked {
-        /// The note that the witness had stored.
+        /// The signed checkpoint that this node had stored earlier.
         first: Bytes,
-        /// The contradicting note from the request.
+        /// The signed checkpoint from the request, which contradicts the stored one.
         second: Bytes,
     },
 }
@@ -63,16 +66,16 @@ pub enum Answer {
 /// The reason why a request to cosign is rejected without an [`Answer`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CosignError {
-    /// A note is invalid, or not signed by the log.
+    /// A checkpoint is invalid, or was not signed by the node that owns the audit log.
     #[error("a note of the offer is refused: {0}")]
     Note(#[from] BadCheckpoint),
-    /// A hash of the proof is invalid, or there are too many.
+    /// The Merkle consistency proof has an invalid hash, or too many hashes.
     #[error("the proof of the offer is invalid")]
     Proof,
     /// The log is known to be forked: its node has signed two different histories.
     #[error("this log is forked")]
     Forked,
-    /// The offered note cannot be stored, so it is not cosigned.
+    /// The offered checkpoint cannot be stored, so it is not cosigned.
     #[error(transparent)]
     Memory(#[from] NoteNotStored),
 }
@@ -80,9 +83,9 @@ pub enum CosignError {
 /// The name, key and time with which a cosignature is made.
 #[derive(Debug, Clone, Copy)]
 pub struct Cosigner<'a> {
-    /// The witness's name.
+    /// The name of the cosigning node, as it appears in the signature line.
     pub name: &'a str,
-    /// The witness's key.
+    /// The private key with which this node cosigns checkpoints of audit logs.
     pub key: &'a Ed25519SigningKey,
     /// The time of the cosignature, seconds since 1970.
     pub time_s: u64,
@@ -104,7 +107,8 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// Restores the witness from the notes and forks in its [`WitnessStorage`].
+    /// Restores what this node knows about the other nodes' audit logs from its [`WitnessStorage`]. `notes` holds the
+    /// last signed checkpoint of each log, and `forked` the pairs of checkpoints that contradict each other.
     ///
     /// # Errors
     /// [`BadCheckpoint`] if a stored note does not parse, which means that the storage is damaged.
@@ -129,7 +133,8 @@ impl Witness {
         self.forked.keys().copied()
     }
 
-    /// Returns the stored note of a log, or empty bytes if there is none.
+    /// Returns the last signed checkpoint that is stored for the audit log of node `log`, or empty bytes if there is
+    /// none.
     #[must_use]
     pub fn stored_note(&self, log: u16) -> Bytes {
         self.last_cosigned
@@ -138,8 +143,8 @@ impl Witness {
             .unwrap_or_default()
     }
 
-    /// Handles a request to cosign a checkpoint of the node `log`, whose notes must be signed by `key`. Requests are
-    /// handled one at a time, because the borrow is held until the offered note is stored.
+    /// Handles a request to cosign a checkpoint of the audit log of node `log`. That node's checkpoints must be signed
+    /// by `key`. Requests are handled one at a time, because the borrow is held until the offered checkpoint is stored.
     ///
     /// # Errors
     /// [`CosignError`].
@@ -211,7 +216,7 @@ impl Witness {
     }
 }
 
-/// Parses the hashes of a proof. Returns `None` if one is invalid, or there are too many.
+/// Parses the hashes of a Merkle consistency proof. Returns `None` if one is invalid, or there are too many.
 #[must_use]
 pub fn parse_proof(hashes: &[Bytes]) -> Option<Vec<Hash>> {
     if hashes.len() > PROOF_HASHES_MAX {
@@ -266,7 +271,7 @@ impl CosignatureCollector {
         self.cosigners.len()
     }
 
-    /// Returns the note with the cosignatures collected so far.
+    /// Returns the text of the signed checkpoint, with the cosignatures collected so far.
     #[must_use]
     pub fn note(&self) -> &str {
         &self.note

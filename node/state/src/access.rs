@@ -27,11 +27,12 @@ pub struct LocalContext<'a> {
     pub client_key: &'a [u8; 32],
     /// The purpose that the client states.
     pub purpose: &'a str,
-    /// The number of different secrets that this key has requested in this hour.
+    /// The number of different secrets that the client's key has requested in this hour.
     pub secrets: u32,
 }
 
-/// A registered, live principal as of one log index: the subject of an access check.
+/// The principal whose access is checked, as of one log index. It includes the approvals and suspensions that policies
+/// need.
 #[derive(Debug, Clone)]
 pub struct Subject {
     /// The principal's id.
@@ -114,8 +115,8 @@ pub struct Access<'a> {
     pub folder: bool,
     /// The log time at the log index at which the request is decided.
     pub log_time_ms: u64,
-    /// For a write: whether it is a check-and-set, which states the expected previous version. `None` if that is
-    /// unknown, and below the feature level that adds `context.cas`.
+    /// For a write, whether it is a check-and-set, which states the expected previous version. It is `None` if that is
+    /// unknown, or if the cluster's feature level does not yet offer `context.cas` to policies.
     pub cas: Option<bool>,
     /// Context that only the answering node knows.
     pub local: Option<LocalContext<'a>>,
@@ -127,7 +128,8 @@ impl Access<'_> {
         self.decide_if_approved(policies, 0)
     }
 
-    /// Decides like [`Self::decide`], but as if `extra_approvals` more people had approved.
+    /// Decides the request as if `extra_approvals` more people had approved it. A suspension that covers the request
+    /// still denies it.
     pub fn decide_if_approved(&self, policies: &PolicySet, extra_approvals: u32) -> Decision {
         if let Some(suspension) = self.subject.suspension(self.path.unwrap_or_default(), self.log_time_ms) {
             let until = match suspension.until_ms {

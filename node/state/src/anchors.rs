@@ -16,13 +16,15 @@ use symbolon_crypto::witness::{Judged, judge};
 use symbolon_wire::statements::Signer;
 use symbolon_wire::{audit, v1};
 
-/// Maximum size in bytes of a signed note in an anchor: origin, size, root hash and one signature.
+/// The maximum size in bytes of a signed checkpoint in an anchor: the audit log's name, size and root hash, and one
+/// signature.
 const NOTE_BYTES_MAX: usize = 512;
 
 impl Machine {
-    /// Accepts an anchor that extends the previous anchor of the same log. If the message proves that the log's node
-    /// signed two contradictory checkpoints, the one that contradicts the anchor is stored as evidence, and all later
-    /// anchors of that log are ignored. Any other message is a no-op.
+    /// Applies an anchor of a node's audit log. It is accepted if it extends that log's previous anchor.
+    ///
+    /// The message may instead prove that the node signed two contradictory checkpoints. Then the one that contradicts
+    /// the anchor is stored as evidence, and all later anchors of that log are ignored. Any other message is a no-op.
     pub(crate) fn apply_audit_anchor(
         &mut self,
         records: &mut dyn Records,
@@ -93,8 +95,8 @@ impl Machine {
         }
     }
 
-    /// Parses both checkpoints and the consistency proof. Returns `None` unless the checkpoints belong to this log and
-    /// were signed by the node's current boot.
+    /// Parses the two checkpoints in an anchor message, and the consistency proof between them. Returns `None` unless
+    /// both belong to the audit log of `signer`, and were signed by that node's current boot.
     fn parse_anchor(
         &self,
         signer: &Signer,

@@ -31,16 +31,17 @@ pub const APPROVABLE: [Action; 6] = [
 pub struct ActiveApproval {
     /// The approval or refusal as it was signed.
     pub approval: v1::Approval,
-    /// The approver's current registration. The author of a refusal may be suspended or expired; all other approvers
-    /// are live.
+    /// The person who approved or refused, as currently registered. The author of a refusal may be suspended or
+    /// expired, but the author of an approval is always active.
     pub approver: Subject,
     /// The current feature level, which selects the rules for counting approvals.
     level: u32,
 }
 
 impl ActiveApproval {
-    /// Returns whether this approval or refusal counts for the `access` of `holder` at this log time. The approver is
-    /// checked for this very secret, because an approved folder may contain secrets that they may not approve.
+    /// Returns whether this approval or refusal applies when the principal `holder` requests `access` at log time
+    /// `now_ms`. The approver's permission is checked for the requested secret, because an approved folder may contain
+    /// secrets that they may not approve.
     #[must_use]
     pub fn counts(&self, policies: &PolicySet, holder: &PrincipalRecord, access: &v1::Approved, now_ms: u64) -> bool {
         let (since_ms, minutes) = start_and_minutes(&self.approval);
@@ -122,9 +123,9 @@ pub(crate) fn active_approvals(
     Ok(active)
 }
 
-/// Returns the author of a refusal, or `None` if the refusal no longer applies. A refusal expires by log time only, so
-/// that a fast clock cannot grant access. Before that, only the removal of its author lifts it, which needs as many
-/// signatures as a registration.
+/// Returns the approver who refused an access request, or `None` if that refusal no longer applies. A refusal expires
+/// by log time only, so that a fast clock cannot grant access. Before that, only removing the approver lifts it, which
+/// needs as many signatures as a registration.
 fn refusal_author(
     view: &(impl View + ?Sized),
     id: PrincipalId,
@@ -190,8 +191,8 @@ impl Subject {
         }
     }
 
-    /// Decides whether the policies let this principal approve `item` for `holder`, at log time `at_ms` and for
-    /// `minutes`.
+    /// Decides whether the policies let this principal approve the action and path in `item` for the principal named
+    /// `holder`. The approval would be given at log time `at_ms`, and last `minutes`.
     pub fn may_approve(
         &self,
         policies: &PolicySet,
@@ -340,8 +341,8 @@ fn remove_approved_items(
     grants.approvals.retain(|approval| !approval.what.is_empty());
 }
 
-/// Withdraws approvals. An approver withdraws their own approvals and refusals. A holder can give up its approvals, but
-/// cannot remove refusals.
+/// Withdraws approvals. An approver withdraws their own approvals and refusals. The principal that received approvals
+/// can give them up, but cannot remove refusals.
 fn withdraw(grants: &mut v1::Grants, author: &Subject, command: &v1::ApproveAccess) -> Result<(), Refusal> {
     let is_holder = author.record.id == command.holder;
     if !is_holder && !author.is_approver() {

@@ -10,11 +10,11 @@ use symbolon_wire::v1;
 /// The largest forward step of log time, in ms, that needs no further checks: log time follows t clocks immediately if
 /// they are ahead of it by at most this much.
 const STEP_MS_MAX: u64 = 60_000;
-/// The maximum difference in ms between clocks that count as agreeing. It applies when they are more than `STEP_MS_MAX`
-/// ahead of log time, as after a long outage.
+/// The maximum difference, in ms, between node clocks that count as agreeing. It applies when the clocks are more than
+/// `STEP_MS_MAX` ahead of log time, as after a long outage.
 const AGREEMENT_MS: u64 = 10_000;
-/// The number of readings for which each clock must have agreed before log time leaps forward, if only some nodes
-/// agree. Nodes take one reading per second, timed by a monotonic clock.
+/// The number of clock readings for which nodes must have agreed before log time makes a large jump forward. This wait
+/// applies when only some of the nodes agree. Nodes take one reading per second, timed by a monotonic clock.
 const AGREED_READINGS: u64 = 60;
 
 /// The number of clocks that must agree for log time to leap forward.
@@ -22,11 +22,12 @@ const AGREED_READINGS: u64 = 60;
 pub(crate) struct ClockQuorum {
     /// The cluster's threshold t.
     pub(crate) threshold: usize,
-    /// The number of nodes that are not lost. `None` below feature level 7, where t clocks move log time immediately.
+    /// The number of nodes that operators have not declared permanently lost. It is `None` below feature level 7, where
+    /// t clocks move log time immediately.
     pub(crate) remaining_nodes: Option<usize>,
 }
 
-/// Log time, and the last counted clock reading of each node.
+/// Log time, and each node's last clock reading that was applied from the log.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Clock {
     record: ClockRecord,
@@ -87,8 +88,9 @@ impl Clock {
         self.record.log_time_ms
     }
 
-    /// Returns whether the node took this reading after its last counted one. The time in the reading does not matter,
-    /// because a clock that was ahead may have been corrected.
+    /// Returns whether the clock reading `tick` was taken after its node's last applied reading, judging by boot
+    /// counter and sequence number. The time that it shows does not matter, because a clock that was ahead may have
+    /// been corrected.
     pub(crate) fn is_newer(&self, tick: &v1::Tick) -> bool {
         let mut readings = self.record.readings.iter();
         readings.any(|last| {
@@ -96,7 +98,7 @@ impl Clock {
         })
     }
 
-    /// Marks a node's newest reading as used: each reading counts in one entry only.
+    /// Records `tick` as its node's last applied clock reading, so that it cannot count in another log entry.
     pub(crate) fn mark_used(&mut self, tick: &v1::Tick) {
         let mut readings = self.record.readings.iter_mut();
         if let Some(reading) = readings.find(|reading| reading.node == tick.node) {
@@ -104,14 +106,14 @@ impl Clock {
         }
     }
 
-    /// Returns whether a reading of `node` was counted that is newer than `reference`, a pair of boot counter and
+    /// Returns whether the last applied clock reading of `node` is newer than `reference`, a pair of boot counter and
     /// sequence number.
     pub(crate) fn has_reading_after(&self, node: u16, reference: (u64, u64)) -> bool {
         let mut readings = self.record.readings.iter();
         readings.any(|last| last.node == u32::from(node) && (last.boot_counter, last.sequence) > reference)
     }
 
-    /// Returns the last counted reading of each node.
+    /// Returns each node's last clock reading that was applied from the log.
     pub fn readings(&self) -> &[Reading] {
         &self.record.readings
     }
@@ -204,8 +206,8 @@ impl Clock {
     }
 }
 
-/// Returns the latest time on which the clocks of t nodes agree, regardless of log time. `readings` are as for
-/// [`Clock::advance`].
+/// Returns the latest time on which the clocks of t nodes agree, regardless of log time. `readings` must be sorted by
+/// time and come from a single log entry, one per node.
 pub(crate) fn agreed_clock_time(threshold: usize, readings: &[v1::Tick]) -> Option<u64> {
     let mut groups = readings.windows(threshold).rev();
     let agrees = |group: &&[v1::Tick]| match (group.first(), group.last()) {

@@ -69,8 +69,8 @@ impl Refusal {
         self
     }
 
-    /// Converts the refusal into an outcome, and truncates its text: much of it quotes input or other libraries at any
-    /// length, and no node could write an oversized record.
+    /// Converts the refusal into the command's recorded outcome, and truncates its text. The text may quote input or
+    /// library errors of any length, and no node could store an oversized record.
     pub(crate) fn outcome(self) -> v1::Outcome {
         let mut because = self.because;
         let mut bytes = 0;
@@ -156,9 +156,9 @@ pub struct ValidationContext<'a> {
     pub lost: &'a BTreeSet<u16>,
 }
 
-/// Returns the outcome of a command that would leave no record if it were applied, because it is rejected before its
-/// nonce is consumed or was already applied. Such a command need not be logged. Returns `None` if the command must be
-/// logged and applied.
+/// Returns a command's outcome early if applying it would store nothing, so that it need not be written to the log.
+/// That is the case if it was already applied, or is rejected before its nonce is consumed. Returns `None` if the
+/// command must be logged and applied.
 ///
 /// # Errors
 /// [`Fault`].
@@ -176,7 +176,7 @@ pub fn outcome_without_record(
     Ok(result.err())
 }
 
-/// A command whose outcome is recorded, whether it succeeds or fails.
+/// A command whose signatures have been verified. Its outcome is recorded, whether it succeeds or fails.
 struct AuthenticatedCommand {
     command: ParsedCommand,
     author: Subject,
@@ -412,8 +412,8 @@ fn issuers_changed(revision: u64) -> Success {
     }
 }
 
-/// Returns the recorded outcome if the command is the same as before. A different command with the same nonce is
-/// rejected, and nothing changes.
+/// Returns the outcome of a command whose nonce was used before. A retry with the same `body_hash` gets the recorded
+/// outcome. A different command is rejected, and nothing changes.
 fn repeated_outcome(recorded: &Done, body_hash: &Hash) -> Result<v1::Outcome, Fault> {
     let body_differs = recorded.body_hash != body_hash.as_slice();
     #[cfg(feature = "sabotage")]

@@ -67,8 +67,8 @@ impl Machine {
         Ok(vec![Effect::Confirmed])
     }
 
-    /// Judges the complaint of a node that could not use its sealed fragment. The node reveals the fragment key, so
-    /// that every node can decrypt the fragment. If the content is invalid, the author is at fault. If the
+    /// Judges a node's complaint that the fragment encrypted for it is unusable. The node reveals that fragment's key,
+    /// so that every node can decrypt it. If the content is invalid, the secret's writer is at fault. If the
     /// authentication tag fails, nobody is blamed. If the content is valid, the complaint is unfounded.
     pub(crate) fn apply_complaint(
         &mut self,
@@ -150,21 +150,23 @@ impl Machine {
     }
 }
 
-/// Returns a node's position among the holders of an epoch's dealings: its own position, or that of the node whose seat
-/// it took.
+/// Returns the position of `node` among the nodes that hold the fragments of `epoch`. A replacement node has the
+/// position of the node whose seat it took.
 pub fn holder_position(epochs: &Epochs, epoch: u64, node: u16) -> Option<usize> {
     let epoch = epochs.get(epoch)?;
     epoch.roster.position(epochs.point(epoch, node)?)
 }
 
-/// Returns the log's hash chain value at a dealing that not all holders have confirmed.
+/// Returns the value of the log's hash chain at the dealing with log index `index`, as long as some nodes have not
+/// confirmed their fragments of it.
 pub(crate) fn pending_chain(view: &(impl View + ?Sized), index: u64) -> Result<Option<Hash>, Fault> {
     let pending = load::<PendingDealing>(view, &keys::pending(index))?;
     Ok(pending.as_ref().and_then(chain_of))
 }
 
-/// Returns the hash chain value of a pending dealing. Returns `None` if an older build wrote the dealing: holders can
-/// then neither confirm it nor complain about it.
+/// Returns the value of the log's hash chain at a dealing that still waits for nodes to confirm their fragments.
+/// Returns `None` if an older build wrote the dealing: nodes can then neither confirm their fragments nor report them
+/// as invalid.
 fn chain_of(pending: &PendingDealing) -> Option<Hash> {
     Hash::try_from(pending.chain.as_ref()).ok()
 }

@@ -2,7 +2,8 @@
 
 use symbolon_crypto::Hash;
 
-/// Kinds of application entries. Numbers below 16 belong to consensus.
+/// The kind of a replicated log entry, which says how to interpret its payload. Numbers below 16 are reserved for the
+/// consensus layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u16)]
 pub enum Kind {
@@ -18,7 +19,7 @@ pub enum Kind {
     Complaint = 20,
     /// An increase of the feature level.
     FeatureLevel = 21,
-    /// A mark at which every node takes a snapshot.
+    /// An instruction for every node to take a snapshot at this log index.
     SnapshotMark = 22,
     /// A checkpoint of a node's audit log.
     AuditAnchor = 40,
@@ -31,8 +32,9 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The entry kinds that may use the reserved space of a full disk. Without clock readings nothing is released or
-    /// expires, and without snapshot marks the log is never purged.
+    /// The kinds of log entries that are still written when the disk is nearly full, using space that is reserved for
+    /// them. Without clock readings nothing is released or expires, and without the entries that trigger snapshots the
+    /// log is never purged.
     pub const VITAL: [u16; 2] = [Self::Ticks as u16, Self::SnapshotMark as u16];
 
     /// Returns the kind with this number, or `None` if it is unknown. Entries of unknown kinds are applied as no-ops.
@@ -53,8 +55,8 @@ impl Kind {
         })
     }
 
-    /// Returns whether a follower may forward such an entry to the leader. Only the leader itself proposes clock
-    /// readings, feature levels and snapshot marks: each mark makes every node keep and hash its whole state.
+    /// Returns whether a follower may forward a log entry of this kind to the leader. Only the leader itself proposes
+    /// clock readings, feature levels and snapshots. Each snapshot makes every node keep and hash its whole state.
     pub fn may_be_forwarded(self) -> bool {
         match self {
             Self::Command

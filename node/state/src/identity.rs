@@ -192,8 +192,8 @@ fn insert_principal(
     Ok(())
 }
 
-/// Returns whether a principal has this name. Below level [`levels::PRINCIPALS`], names of removed principals count
-/// too.
+/// Returns whether a principal has this name. Below feature level [`levels::PRINCIPALS`], names of removed principals
+/// count too.
 fn is_name_taken(view: &(impl View + ?Sized), tenant: TenantId, name: &str, level: u32) -> Result<bool, Fault> {
     let Some(id) = view.name_get(keys::NAME_PRINCIPAL, tenant.bytes(), name.as_bytes())? else {
         return Ok(false);

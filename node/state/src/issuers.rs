@@ -16,7 +16,8 @@ use symbolon_wire::path::Path;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::{Code, v1};
 
-/// Maximum number of claims that audit entries show, and of claim values that identify jobs of outside contributors.
+/// The maximum length of two lists in an OIDC issuer's settings: the claims that audit entries show, and the claim
+/// values that identify jobs of outside contributors.
 const LISTED_CLAIMS_MAX: usize = 16;
 
 /// The current state of an OIDC issuer.
@@ -225,7 +226,8 @@ fn are_keys_well_formed(keys: &[v1::IssuerKey]) -> bool {
     ascending && keys.len() <= ISSUER_KEYS_MAX && keys.iter().all(fits)
 }
 
-/// Drops the key reports of nodes that are not in the roster. They would otherwise count forever.
+/// Forgets which OIDC signing keys were reported by nodes that are no longer in the roster. Their reports would
+/// otherwise count forever toward trusting a key.
 pub(crate) fn drop_reports_of_former_nodes(records: &mut dyn Records, roster: &Roster) -> Result<(), Fault> {
     for (key, value) in records.scan(&[keys::ISSUER], None, usize::MAX)? {
         let mut issuer: IssuerRecord = decode(&key, value)?;

@@ -8,7 +8,8 @@ use symbolon_wire::ids::{PrincipalId, SecretId, TenantId};
 pub const CLOCK: u8 = 0x01;
 /// Record kind for the feature level.
 pub const LEVEL: u8 = 0x02;
-/// Record kind for boot statements, keyed by node ‖ counter.
+/// Record kind for boot statements, in which a node announces the keys of one boot. They are keyed by node ‖ boot
+/// counter.
 pub const BOOT: u8 = 0x03;
 /// Record kind for principals. Removed principals are kept, so that their ids cannot be reused.
 pub const PRINCIPAL: u8 = 0x04;
@@ -26,9 +27,11 @@ pub const VERSION: u8 = 0x09;
 pub const VERSION_STATE: u8 = 0x0a;
 /// Record kind for dealings that not all nodes have confirmed yet, keyed by log index.
 pub const PENDING: u8 = 0x0b;
-/// Record kind for sealing sessions.
+/// Record kind for sealing sessions: key exchanges with the nodes that a writer reuses to encrypt the fragments of many
+/// dealings.
 pub const SESSION: u8 = 0x0c;
-/// Record kind for a sealing session's usage counters.
+/// Record kind for the number of dealings that have used a sealing session (a writer's reusable key exchange), and how
+/// many of them are still unconfirmed.
 pub const SESSION_USE: u8 = 0x0d;
 /// Record kind for the outcomes of applied commands (the idempotency table), keyed by principal ‖ nonce.
 pub const COMMAND_OUTCOME: u8 = 0x0e;
@@ -48,11 +51,11 @@ pub const LOST: u8 = 0x2a;
 pub const ISSUER: u8 = 0x2b;
 /// Record kind for rosters after genesis, keyed by version.
 pub const ROSTER: u8 = 0x2c;
-/// Name index of secrets. The parent is tenant ‖ folder.
+/// The kind byte of the index that looks up secrets by name. Each name is stored under tenant ‖ folder.
 pub const NAME_SECRET: u8 = 0x40;
-/// Name index of folders. The parent is tenant ‖ parent folder.
+/// The kind byte of the index that looks up folders by name. Each name is stored under tenant ‖ parent folder.
 pub const NAME_FOLDER: u8 = 0x41;
-/// Name index of principals. The parent is the tenant.
+/// The kind byte of the index that looks up principals by name. Each name is stored under its tenant.
 pub const NAME_PRINCIPAL: u8 = 0x42;
 
 fn key(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
@@ -64,7 +67,7 @@ fn key(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
     key
 }
 
-/// Returns the record key of the clock.
+/// Returns the key of the record that holds log time and the nodes' clock readings.
 pub fn clock() -> Vec<u8> {
     key(CLOCK, &[])
 }
@@ -74,7 +77,7 @@ pub fn level() -> Vec<u8> {
     key(LEVEL, &[])
 }
 
-/// Returns the record key of one boot statement.
+/// Returns the record key of a boot statement, in which `node` announced the keys of its boot number `counter`.
 pub fn boot(node: u16, counter: u64) -> Vec<u8> {
     key(BOOT, &[&node.to_be_bytes(), &counter.to_be_bytes()])
 }
@@ -149,22 +152,23 @@ pub fn metadata(id: SecretId) -> Vec<u8> {
     key(METADATA, &[id.bytes()])
 }
 
-/// Returns the record key of a pending dealing.
+/// Returns the record key of a dealing whose fragments not all nodes have confirmed yet.
 pub fn pending(log_index: u64) -> Vec<u8> {
     key(PENDING, &[&log_index.to_be_bytes()])
 }
 
-/// Returns the key prefix of all pending dealings.
+/// Returns the record key prefix of all dealings whose fragments not all nodes have confirmed yet.
 pub fn all_pending() -> Vec<u8> {
     key(PENDING, &[])
 }
 
-/// Returns the record key of a sealing session.
+/// Returns the record key of a sealing session: a key exchange with the nodes that a writer reuses to encrypt
+/// fragments.
 pub fn session(id: &Hash) -> Vec<u8> {
     key(SESSION, &[id])
 }
 
-/// Returns the record key of a sealing session's usage counters.
+/// Returns the key of the record that counts the dealings of a sealing session (a writer's reusable key exchange).
 pub fn session_use(id: &Hash) -> Vec<u8> {
     key(SESSION_USE, &[id])
 }

@@ -26,8 +26,9 @@ pub const OPERATORS: u32 = 3;
 /// The level from which registered principals can be changed and suspended, and the names of removed ones reused.
 pub const PRINCIPALS: u32 = 4;
 
-/// The level from which nodes can be declared lost. A lost node may run an older build and hold back the level, so the
-/// command that declares it lost raises the level itself. The builds of all other nodes must support it.
+/// The feature level from which operators can declare a node permanently lost. A lost node may run an older build that
+/// keeps the level from rising, so the command raises the level itself. The builds of all other nodes must support this
+/// level.
 pub const LOST_NODES: u32 = 5;
 
 /// The level from which jobs can log in with OIDC tokens, and machines can join with invitations.
@@ -37,7 +38,8 @@ pub const LOGINS: u32 = 6;
 /// for a minute.
 pub const SLOW_LEAPS: u32 = 7;
 
-/// The level from which a node cannot be declared lost if it has been active since the command was created.
+/// The feature level from which a command that declares a node lost is rejected if that node has been active since the
+/// command was created.
 pub const LOST_SINCE: u32 = 7;
 
 /// The level from which nodes can be replaced.
@@ -56,9 +58,9 @@ pub const STRICT_APPROVALS: u32 = 10;
 /// roster.
 pub const SAFE_REPLACEMENT: u32 = 10;
 
-/// The level of a simulated next build, in tests of rolling upgrades. From this level on, a secret keeps only
-/// [`NEXT_VERSIONS_KEPT`] versions, unless its settings set a limit: each write destroys the version that is that far
-/// behind it.
+/// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
+/// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
+/// outside them.
 #[cfg(feature = "sabotage")]
 pub const NEXT: u32 = FEATURE_LEVEL + 1;
 

@@ -36,12 +36,13 @@ const EXPIRY_PAGE_SIZE: usize = 64;
 pub struct BootView {
     /// The boot counter.
     pub counter: u64,
-    /// The key that signs log heads, clock readings, confirmations and reply roots.
+    /// The public key that verifies this boot's signed statements: about its log position, its clock, the fragments
+    /// that it has confirmed, and its batches of replies.
     pub signing_key: VerifyingKey,
     /// The node's key in TLS connections.
     pub tls_key: VerifyingKey,
-    /// The key that signs checkpoints and cosignatures. `None` if the node announced an invalid key, in which case none
-    /// of them are accepted.
+    /// The public key that verifies this boot's signatures on checkpoints of audit logs, both its own and other nodes'.
+    /// It is `None` if the node announced an invalid key, and no such signature is accepted then.
     pub checkpoint_key: Option<Ed25519VerifyingKey>,
     /// The highest feature level that the node's build supports.
     pub feature_level: u32,
@@ -61,7 +62,7 @@ pub enum Effect {
     },
     /// A node confirmed that it holds valid fragments.
     Confirmed,
-    /// A complaint about a fragment was upheld.
+    /// A node reported that its fragment of a secret version is unusable, and the report proved correct.
     Complained {
         /// The id of the affected secret.
         secret: SecretId,
@@ -92,7 +93,7 @@ pub enum Effect {
         /// The number of the destroyed version.
         version: u64,
     },
-    /// The audit entry for a change of a secret. The node completes it, and records it.
+    /// The audit log entry for a change of a secret. The node completes it and appends it to its own audit log.
     Audited(Box<v1::AuditLeaf>),
     /// An approver has approved or refused access requests of a principal.
     Settled {
@@ -115,7 +116,8 @@ pub enum Effect {
     Issuers,
     /// A node reported the keys of an OIDC issuer.
     IssuerKeys,
-    /// Operators allowed booting nodes to continue without the lost nodes.
+    /// Operators allowed booting nodes to take part in the cluster without waiting for lost nodes to report how far the
+    /// log reaches.
     WentOn,
     /// Operators declared a node permanently lost.
     Lost {
@@ -177,7 +179,7 @@ pub struct Machine {
     pub(crate) lost: BTreeSet<u16>,
     /// The proposed next roster, while not all of its nodes have signed it.
     pub(crate) successor: Option<Successor>,
-    /// The time on which t nodes' clocks last agreed. See [`Self::clocks_ms`].
+    /// The time on which t nodes' clocks last agreed, in ms since 1970. Unlike log time, it can decrease.
     clocks_ms: Option<u64>,
     /// The key in the expiry index up to which all records have been dropped. No new ones appear below it, because
     /// records expire after the current log time.
@@ -258,9 +260,10 @@ impl Machine {
         &self.lost
     }
 
-    /// Returns the time on which t nodes' clocks agreed in the newest entry with such an agreement, or `None` until
-    /// this process has applied one. Log time never decreases, so it is ahead of this value after clocks that ran ahead
-    /// were corrected.
+    /// Returns the time on which t nodes' clocks last agreed, according to the log. Returns `None` until this process
+    /// has applied a log entry with such an agreement.
+    ///
+    /// Log time never decreases, so it is ahead of this value after fast clocks have been corrected.
     pub fn clocks_ms(&self) -> Option<u64> {
         self.clocks_ms
     }
@@ -412,7 +415,8 @@ impl Machine {
         Ok(Vec::new())
     }
 
-    /// Drops expired records: idempotency records, and sessions with nothing pending.
+    /// Drops expired records: the outcomes that are kept to recognize retried commands, and writers' sealing sessions
+    /// (reusable key exchanges) that have no unconfirmed dealings.
     fn drop_expired(&mut self, records: &mut dyn Records, now_ms: u64) -> Result<(), Fault> {
         let mut dropped = 0;
         while dropped < EXPIRED_PER_TICK_MAX {
@@ -500,7 +504,8 @@ fn drop_record(records: &mut dyn Records, now_ms: u64, record: &[u8]) -> Result<
     }
 }
 
-/// Verifies a boot statement. Returns the node and its keys if both its identity key and its signing key have signed.
+/// Verifies a boot statement, in which a node announces the keys of a new boot. Both the node's identity key and the
+/// boot's signing key must have signed it. Returns the node's index and the announced keys, or `None` if it is invalid.
 pub fn check_boot(roster: &Roster, provider: &dyn Provider, statement: &v1::BootKeys) -> Option<(u16, BootView)> {
     let node = u16::try_from(statement.node).ok()?;
     let member = roster.node(node)?;

@@ -151,7 +151,7 @@ fn check_text(key: &str, text: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns the entries after a change, sorted by key.
+/// Applies `change` to a secret's `current` metadata, and returns the resulting key-value pairs, sorted by key.
 fn merge_entries(current: Vec<MetadataText>, change: &v1::SetMetadata) -> Result<Vec<MetadataText>, Refusal> {
     let mut entries: BTreeMap<String, String> = BTreeMap::new();
     if !change.replace {

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use symbolon_wire::ids::{SecretId, TenantId};
 use symbolon_wire::path::Path;
 
-/// One entry of the name index.
+/// One entry of the name index, which looks up secrets, folders and principals by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameEntry {
     /// The index that the entry belongs to: secrets, folders or principals.
     pub kind: u8,
-    /// The scope in which the name is unique.
+    /// The scope in which the name is unique: the tenant for a principal, or tenant ‖ folder for a secret or folder.
     pub parent: Vec<u8>,
     /// The name of the secret, folder or principal, as bytes.
     pub name: Vec<u8>,
@@ -20,7 +20,8 @@ pub struct NameEntry {
     pub value: Bytes,
 }
 
-/// Returns the name index entries of a record.
+/// Returns the entries that a stored record contributes to the name index, which looks up secrets, folders and
+/// principals by name.
 pub fn names_of(key: &[u8], value: &Bytes) -> Result<Vec<NameEntry>, Fault> {
     let corrupt = |kind| Fault::Corrupt { kind };
     match key.first() {

@@ -16,7 +16,8 @@ use symbolon_wire::ids::{PrincipalId, PrincipalKind, SecretId, TenantId};
 use symbolon_wire::path::Path;
 use symbolon_wire::v1;
 
-/// Returns the live principal that `client_key` belongs to at log time `now_ms`.
+/// Returns the principal that `client_key` belongs to. Returns `None` if the key is unknown or retired, or if the
+/// principal is removed, suspended, expired at log time `now_ms`, or only invited.
 pub fn principal_by_key(view: &(impl View + ?Sized), client_key: &Hash, now_ms: u64) -> Result<Option<Subject>, Fault> {
     let Some(owner) = load::<KeyOwner>(view, &keys::registered_key(client_key))? else {
         return Ok(None);
@@ -33,7 +34,8 @@ pub fn principal_by_key(view: &(impl View + ?Sized), client_key: &Hash, now_ms: 
     principal(view, id, now_ms)
 }
 
-/// Returns the principal to which `client_key` was registered, whether or not it is live.
+/// Returns the principal to which `client_key` was registered, even if that principal is now removed, suspended or
+/// expired.
 pub fn key_owner(view: &(impl View + ?Sized), client_key: &Hash) -> Result<Option<PrincipalRecord>, Fault> {
     let Some(owner) = load::<KeyOwner>(view, &keys::registered_key(client_key))? else {
         return Ok(None);
@@ -44,7 +46,8 @@ pub fn key_owner(view: &(impl View + ?Sized), client_key: &Hash) -> Result<Optio
     load(view, &keys::principal(id))
 }
 
-/// Returns the principal with this id, if it is live at log time `now_ms`.
+/// Returns the principal with this id, with its approvals. Returns `None` if it is unknown, removed, suspended, expired
+/// at log time `now_ms`, or only invited.
 pub fn principal(view: &(impl View + ?Sized), id: PrincipalId, now_ms: u64) -> Result<Option<Subject>, Fault> {
     let mut live_subject = live_principal(view, id, now_ms)?;
     if let Some(subject) = &mut live_subject {
@@ -53,7 +56,8 @@ pub fn principal(view: &(impl View + ?Sized), id: PrincipalId, now_ms: u64) -> R
     Ok(live_subject)
 }
 
-/// Returns a live principal like [`principal`], but without loading its approvals.
+/// Returns the principal with this id, without loading its approvals. Returns `None` if it is unknown, removed,
+/// suspended, expired at log time `now_ms`, or only invited.
 pub(crate) fn live_principal(
     view: &(impl View + ?Sized),
     id: PrincipalId,
@@ -163,15 +167,16 @@ pub fn is_visible(state: &VersionState, now_ms: u64) -> bool {
     !state.deleted && (state.expires_ms == 0 || state.expires_ms > now_ms)
 }
 
-/// Returns a bitmap, by position in the roster, of the holders that confirmed their fragment.
+/// Returns a bitmap of the nodes that have confirmed that their fragment of a secret version is valid. Bits are
+/// numbered by position in the roster.
 pub fn confirmed_holders(view: &(impl View + ?Sized), state: &VersionState, n: u16) -> Result<u64, Fault> {
     let all_confirmed = (1_u64 << n) - 1;
     Ok(load::<PendingDealing>(view, &keys::pending(state.log_index))?
         .map_or(all_confirmed, |pending| pending.confirmed))
 }
 
-/// Returns the recorded outcome of a command, with its log index. Returns `None` if there is none, or if the nonce was
-/// used for another body.
+/// Returns the recorded outcome of a command, with its log index. Returns `None` if there is none, or if a different
+/// command used the same nonce.
 pub fn outcome(view: &(impl View + ?Sized), command: &CommandId) -> Result<Option<v1::Outcome>, Fault> {
     let recorded = load::<Done>(view, &keys::command_outcome(command.principal, &command.nonce))?;
     let recorded = recorded.filter(|recorded| recorded.body_hash == command.body_hash.as_slice());
@@ -187,8 +192,8 @@ pub fn outcome(view: &(impl View + ?Sized), command: &CommandId) -> Result<Optio
     decoded.transpose()
 }
 
-/// Returns how many holders have confirmed their fragment of a version, or `None` if the version was destroyed or
-/// dropped.
+/// Returns how many nodes have confirmed that their fragment of a secret version is valid, or `None` if the version was
+/// destroyed or dropped.
 pub fn confirmations(view: &(impl View + ?Sized), id: SecretId, number: u64, n: u16) -> Result<Option<usize>, Fault> {
     match version_state(view, id, number)? {
         Some(state) if !state.destroyed => Ok(Some(confirmed_holders(view, &state, n)?.count_ones() as usize)),
@@ -212,14 +217,14 @@ pub struct UnconfirmedDealing {
     pub version: u64,
 }
 
-/// Returns the hash chain value at a dealing's log index, which holders sign with their confirmation or complaint.
-/// Returns `None` once all holders have confirmed the dealing, or its version is destroyed.
+/// Returns the value of the log's hash chain at a dealing's log index. Nodes sign it when they report their fragment as
+/// valid or invalid. Returns `None` once all nodes have confirmed their fragments, or the secret version is destroyed.
 pub fn pending_chain(view: &(impl View + ?Sized), index: u64) -> Result<Option<Hash>, Fault> {
     dealings::pending_chain(view, index)
 }
 
-/// Returns one page of the dealings after log index `after` that a node has not confirmed, and the cursor for the next
-/// page. `position_in_epoch` returns the node's position among the holders of an epoch.
+/// Returns one page of the dealings after log index `after` whose fragments a node has not confirmed, and the cursor
+/// for the next page. `position_in_epoch` returns that node's position among the nodes that hold an epoch's fragments.
 pub fn unconfirmed(
     view: &(impl View + ?Sized),
     position_in_epoch: impl Fn(u64) -> Option<usize>,
@@ -263,8 +268,8 @@ pub struct Child {
 /// Children of a folder, and whether more follow.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Children {
-    /// The children, sorted by name, with a secret before a folder of the same name. No child up to the last name is
-    /// missing.
+    /// The secrets and subfolders on this page, sorted by name, with a secret before a folder of the same name. The
+    /// page has no gaps up to its last name.
     pub page: Vec<Child>,
     /// Whether more children may follow.
     pub more: bool,
@@ -353,14 +358,14 @@ pub fn feature_level(view: &(impl View + ?Sized)) -> Result<u32, Fault> {
     Ok(load::<Level>(view, &keys::level())?.map_or(1, |level| level.level))
 }
 
-/// Returns all boot statements of a node, oldest first. A malicious node may have logged very many, so use
-/// [`newest_boot`] and [`boots_newest_first`] for other nodes.
+/// Returns the signed key announcements of all boots of a node, oldest first. A malicious node may have logged very
+/// many, so use [`newest_boot`] and [`boots_newest_first`] for other nodes.
 pub fn boots(view: &(impl View + ?Sized), node: u16) -> Result<Vec<v1::BootKeys>, Fault> {
     let rows = view.scan(&keys::boots(node), None, usize::MAX)?;
     rows.into_iter().map(|(key, value)| decode_boot(&key, value)).collect()
 }
 
-/// Returns the statement of a node's newest boot.
+/// Returns the signed announcement of the keys of a node's newest boot.
 pub fn newest_boot(view: &(impl View + ?Sized), node: u16) -> Result<Option<v1::BootKeys>, Fault> {
     boots_newest_first(view, node).next().transpose()
 }

@@ -27,7 +27,8 @@ use symbolon_wire::v1;
 /// A proposed next roster that the operators have signed, but not yet all of its nodes.
 #[derive(Debug, Clone)]
 pub struct Successor {
-    /// The step from the current roster to this one, with the signatures collected so far.
+    /// The signed roster change that leads from the current roster to the proposed one, with the signatures collected
+    /// so far.
     pub step: v1::RosterStep,
     /// The proposed roster.
     pub roster: Roster,
@@ -211,8 +212,9 @@ impl Machine {
         Ok(effects)
     }
 
-    /// Declares the leaving nodes lost if t staying nodes have signed the next roster. A node signs only after it has
-    /// applied that roster, so these signatures prove that enough nodes are live, whenever the operators signed.
+    /// Declares the nodes that the next roster removes as lost, once t of the staying nodes have signed that roster. A
+    /// node signs only after it has applied the proposal. These signatures therefore prove that enough nodes are
+    /// running, no matter how long ago the operators signed.
     fn declare_leaving_nodes_lost(&mut self, records: &mut dyn Records, log_index: u64) -> Vec<Effect> {
         let Some(next) = &self.successor else {
             return Vec::new();
@@ -297,7 +299,8 @@ impl Machine {
     }
 }
 
-/// Returns all steps from the first roster to the newest, and to the next one if there is one.
+/// Returns all signed roster changes since genesis, oldest first. This includes a proposed change that is not yet in
+/// effect.
 ///
 /// # Errors
 /// [`Fault`].

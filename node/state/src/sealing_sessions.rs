@@ -12,7 +12,8 @@ use symbolon_wire::limits::{SESSION_DEALINGS_MAX, SESSION_MS_MAX};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::{Code, v1};
 
-/// Opens a sealing session and returns its id, which is computed here and never taken from the command.
+/// Opens a sealing session: a key exchange with every node, which the writer `dealer` reuses to encrypt the fragments
+/// of many dealings. Returns the session's id, which is computed here and never taken from the command.
 pub(crate) fn open_session(
     roster: &Roster,
     records: &mut (impl Records + ?Sized),
@@ -66,8 +67,8 @@ pub(crate) fn epoch_changed(roster: &Roster) -> Refusal {
     .next("fetch the roster and write anew")
 }
 
-/// Counts one more dealing against the limit of a sealing session. Fails if the session is unknown, expired or used up,
-/// or belongs to another dealer or epoch.
+/// Counts one more dealing against the limit of a sealing session (a writer's reusable key exchange). Fails if the
+/// session is unknown, expired or used up, or belongs to another writer or epoch.
 pub(crate) fn use_session(
     records: &mut (impl Records + ?Sized),
     position: LogPosition<'_>,
@@ -105,8 +106,9 @@ pub(crate) fn use_session(
     Ok(())
 }
 
-/// Decrements a session's count of pending dealings. Drops the session if it allows no more dealings and none is
-/// pending.
+/// Records that one dealing of a sealing session (a writer's reusable key exchange) no longer waits for nodes to
+/// confirm their fragments. Drops the session if that was the last such dealing, and the session has expired or is used
+/// up.
 pub(crate) fn settle_session(records: &mut (impl Records + ?Sized), now_ms: u64, id: &[u8]) -> Result<(), Fault> {
     let id = Hash::try_from(id).map_err(|_| Fault::InvariantViolated {
         rule: "a dealing has a session",
@@ -119,7 +121,8 @@ pub(crate) fn settle_session(records: &mut (impl Records + ?Sized), now_ms: u64,
     drop_session(records, now_ms, &id)
 }
 
-/// Drops a session that has expired or is used up, once no dealing of it is pending.
+/// Drops a sealing session (a writer's reusable key exchange) if it has expired or is used up. It is kept while any of
+/// its dealings still waits for nodes to confirm their fragments.
 pub(crate) fn drop_session(records: &mut (impl Records + ?Sized), now_ms: u64, id: &Hash) -> Result<(), Fault> {
     let key = keys::session(id);
     let Some(session) = load::<SessionRecord>(records, &key)? else {

@@ -28,7 +28,8 @@ use symbolon_wire::{Code, v1};
 /// Longest time to live: 100 years, so that no sum of times can overflow.
 const TTL_MS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1000;
 
-/// Contexts and digests of a put, computed here and never taken from the command.
+/// The hashes that identify a new secret version: of its sharing context, its dealing and its record. They are computed
+/// here, and never taken from the write command.
 struct Digests {
     sctx: Hash,
     dd: Hash,
@@ -105,8 +106,8 @@ pub(crate) fn put(
     })
 }
 
-/// Returns the effect that reports a change to watchers. `effects` are those of the same entry; they name the versions
-/// that it destroyed.
+/// Returns the effect that reports a change of a secret to the clients that watch it. `effects` are the other effects
+/// of the same log entry, which name the versions that it destroyed.
 pub(crate) fn change_effect(
     position: LogPosition<'_>,
     path: &Path,
@@ -306,8 +307,8 @@ pub(crate) fn check_permission(
     Err(Refusal::new(Code::Denied, message).because(decision.explain()))
 }
 
-/// Returns the existing or new record of the secret that a put writes to. The path must belong to that id, or both must
-/// be new. The version must be the next one.
+/// Returns the record of the secret that a write goes to, and creates it for a new secret. Either `path` already
+/// belongs to `id`, or both must be new. The write must have the secret's next version number.
 fn find_or_create_secret(
     machine: &Machine,
     records: &mut dyn Records,

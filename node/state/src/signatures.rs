@@ -147,7 +147,8 @@ impl ValidationContext<'_> {
     }
 }
 
-/// Returns how many operators must sign. Zero means that only the author signs, and the policies decide.
+/// Returns how many operators must sign a command with this payload. Zero means that only the command's author signs,
+/// and the policies decide.
 fn signatures_needed(payload: &Payload, operators: &Operators) -> u32 {
     match payload {
         Payload::SetOperators(_) | Payload::GoOn(_) | Payload::LoseNode(_) => operators.needed,

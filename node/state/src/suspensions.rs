@@ -11,8 +11,8 @@ use symbolon_wire::path::Path;
 use symbolon_wire::rights::SUSPENSIONS_MAX;
 use symbolon_wire::{Code, v1};
 
-/// Adds a suspension. It never shortens an existing one, because restoring access needs as many signatures as a
-/// registration.
+/// Suspends a principal's access as `command` describes. It never shortens an existing suspension, because restoring
+/// access needs as many operator signatures as registering a principal.
 pub(crate) fn add(records: &mut dyn Records, command: &v1::LimitPrincipal, now_ms: u64) -> Result<(), ApplyError> {
     let (id, mut record) = load_registered(records, &command.id)?;
     let Some(suspension) = command.suspension.clone().filter(|suspension| suspension.lasts(now_ms)) else {

@@ -40,15 +40,18 @@ pub enum Fault {
     },
 }
 
-/// Read access to the records and the name index.
+/// Read access to the replicated state: its key-value records, and the index that looks up secrets, folders and
+/// principals by name.
 pub trait View {
     /// Returns the record under `key`.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Fault>;
     /// Returns at most `limit` records under `prefix`, sorted by key and starting strictly after `after`.
     fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<(Vec<u8>, Bytes)>, Fault>;
-    /// Looks up `name` under `parent` in the name index.
+    /// Looks up the name of a secret, folder or principal. `kind` selects which of the three, and `parent` is the
+    /// tenant or folder in which the name is unique.
     fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, Fault>;
-    /// Returns at most `limit` names under `parent`, sorted and starting strictly after `after`.
+    /// Lists at most `limit` names of secrets, folders or principals, as `kind` selects, within the tenant or folder
+    /// `parent`. They are sorted, and start strictly after `after`.
     fn names(
         &self,
         kind: u8,
@@ -58,15 +61,17 @@ pub trait View {
     ) -> Result<Vec<(Vec<u8>, Bytes)>, Fault>;
 }
 
-/// Write access to the records and the name index, while one entry is applied.
+/// Write access to the replicated state while one log entry is applied: its key-value records, and the index that looks
+/// them up by name.
 pub trait Records: View {
     /// Writes a record.
     fn put(&mut self, key: Vec<u8>, value: Bytes);
     /// Removes a record.
     fn delete(&mut self, key: Vec<u8>);
-    /// Stores `value` under a name in the name index.
+    /// Stores `value` under the name of a secret, folder or principal. `kind` selects which of the three, and `parent`
+    /// is the tenant or folder in which the name is unique.
     fn name_put(&mut self, kind: u8, parent: &[u8], name: &[u8], value: Bytes);
-    /// Removes a name.
+    /// Removes the name of a secret, folder or principal from the index of names.
     fn name_delete(&mut self, kind: u8, parent: &[u8], name: &[u8]);
 }
 

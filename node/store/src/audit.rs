@@ -26,7 +26,7 @@ use crate::store::StoreInner;
 /// The size of a hash in bytes.
 const HASH_BYTES: usize = 32;
 
-/// Level and index of a tile.
+/// The level and index of a tile, which is a block of up to 256 hashes of the audit log's Merkle tree.
 type TileId = (u8, u64);
 
 /// The reason why a request to the audit log failed.
@@ -35,13 +35,15 @@ pub enum AuditFault {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreFault),
-    /// A leaf or a tile is missing.
+    /// An audit log entry (leaf), or a stored block of Merkle tree hashes (tile), is missing from the database.
     #[error("the audit log has a gap at leaf {index}; its history was truncated")]
     Gap {
-        /// The first leaf that is missing, or the first under a missing tile.
+        /// The index of the missing audit log entry. If a block of hashes (tile) is missing, this is the first entry
+        /// that the block covers.
         index: u64,
     },
-    /// The saved checkpoint belongs to a different history: an old disk was restored, or leaves were changed.
+    /// The saved checkpoint (the log's signed size and root hash) does not match the audit log. Either an old disk was
+    /// restored, or entries were changed.
     #[error("the audit log ends at {size}, but its last checkpoint covers {checkpoint} leaves with a different root")]
     CheckpointContradicts {
         /// The number of leaves in the log.
@@ -49,7 +51,7 @@ pub enum AuditFault {
         /// The number of leaves that the checkpoint covers.
         checkpoint: u64,
     },
-    /// The leaves do not match the tree.
+    /// The stored audit log entries (leaves) do not match the hashes in the log's Merkle tree.
     #[error("the first {size} audit leaves do not match the root of the stored tree")]
     TreeContradicts {
         /// Number of compared leaves.
@@ -69,7 +71,7 @@ pub enum AuditFault {
     },
 }
 
-/// A group of appended leaves that may not be durable yet.
+/// A group of entries (leaves) that were appended to the audit log, but may not be durable yet.
 #[derive(Debug)]
 pub struct Appended {
     /// The index of the first leaf of the group.
@@ -93,7 +95,7 @@ impl Appended {
     }
 }
 
-/// A signed checkpoint as the node saved it.
+/// A checkpoint as the node saved it: a signed statement of the audit log's size and Merkle root.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SavedCheckpoint {
     /// The number of leaves that the checkpoint covers.
@@ -118,7 +120,8 @@ struct Shared {
     append_order: Mutex<()>,
     /// The number of durable leaves.
     durable: AtomicU64,
-    /// The index of the first leaf that is kept, which is a multiple of the tile width.
+    /// The index of the oldest audit log entry (leaf) that has not been deleted. It is a multiple of 256, the number of
+    /// hashes in a tile.
     kept_from: AtomicU64,
     /// Publishes the number of durable leaves to [`AuditLog::watch`].
     size_sender: watch::Sender<u64>,
@@ -129,16 +132,18 @@ struct Shared {
 struct Tree {
     size: u64,
     frontier: Frontier,
-    /// The hashes of the tile that is not full yet, for each tile level.
+    /// The right edge of the Merkle tree: for each level of tiles (blocks of 256 hashes), the hashes in the last tile,
+    /// which is not full yet.
     edge: BTreeMap<u8, Vec<Hash>>,
-    /// Full tiles that are not durable yet.
+    /// The blocks of 256 tree hashes (tiles) that are full, but not durable yet.
     unwritten: BTreeMap<TileId, Vec<Hash>>,
     /// Whether an append has failed. The log then accepts no more, because later leaves could reach the disk without
     /// the failed ones.
     failed: bool,
 }
 
-/// The database writes of one append, with the range of leaves and the tiles that it fills.
+/// The database writes for one append to the audit log, with the range of new entries and the blocks of hashes (tiles)
+/// that they complete.
 struct PreparedAppend {
     first: u64,
     size: u64,
@@ -155,7 +160,8 @@ impl std::fmt::Debug for AuditLog {
 }
 
 impl Tree {
-    /// Adds a leaf hash to the tree, and returns the tiles that became full.
+    /// Adds the hash of an audit log entry to the Merkle tree. Returns the ids of the blocks of 256 hashes (tiles) that
+    /// it completes.
     fn append(&mut self, leaf: Hash) -> Vec<TileId> {
         let Self {
             size,
@@ -217,7 +223,8 @@ impl AuditLog {
         Ok(log)
     }
 
-    /// Computes the right edge of a tree of `size` leaves, level by level, and checks it against the checkpoint.
+    /// Rebuilds the in-memory right edge of the Merkle tree for a log of `size` entries. Checks the tree against the
+    /// saved checkpoint (a signed size and root hash).
     fn recover(&self, size: u64) -> Result<(), AuditFault> {
         let mut edge = BTreeMap::new();
         let mut level = 0u8;
@@ -248,7 +255,8 @@ impl AuditLog {
         Ok(())
     }
 
-    /// Recomputes one hash of a partial tile: the hash of a leaf, or the root of a full tile one level below.
+    /// Recomputes one hash of a tile (a block of 256 tree hashes) that is not full, and so is not on disk. This is the
+    /// hash of a log entry, or the root of a full tile one level below.
     fn recover_hash(&self, level: u8, index: u64) -> Result<Hash, AuditFault> {
         let Some(below) = level.checked_sub(1) else {
             let leaf = self.shared.store.get(Space::Audit, &keys::leaf(index))?;
@@ -313,7 +321,8 @@ impl AuditLog {
         }
     }
 
-    /// Appends leaves, in order, as one group. They are in the log once [`Appended::durable`] says so.
+    /// Appends entries (leaves) to the audit log, in order and as one group. They count as part of the log only after
+    /// [`Appended::durable`] has succeeded.
     ///
     /// # Errors
     /// [`StoreFault::DiskFull`] if there is no room; the log stays usable. [`StoreFault::TooLarge`] for a leaf beyond
@@ -322,8 +331,8 @@ impl AuditLog {
         self.enqueue(leaves, Durability::Synced)
     }
 
-    /// Appends leaves like [`AuditLog::append`], but for leaves that no request waits for. They may be delayed by a few
-    /// milliseconds to share the sync of another write.
+    /// Appends entries (leaves) that no request waits for to the audit log. Unlike with [`AuditLog::append`], they may
+    /// be delayed by a few milliseconds to share the disk sync of another write.
     ///
     /// # Errors
     /// As [`AuditLog::append`].
@@ -483,7 +492,7 @@ impl AuditLog {
         }
     }
 
-    /// Returns the root over the first `size` leaves.
+    /// Returns the Merkle root hash of the first `size` entries (leaves) of the audit log.
     ///
     /// # Errors
     /// [`AuditFault::BeyondEnd`] if there are fewer durable ones.
@@ -518,7 +527,8 @@ impl AuditLog {
         }
     }
 
-    /// Returns the bytes of a tile, which are its concatenated hashes (C2SP tlog-tiles).
+    /// Returns the concatenated hashes of a tile, which is a block of up to 256 hashes of the Merkle tree (C2SP
+    /// tlog-tiles).
     ///
     /// # Errors
     /// As [`AuditLog::root`], if the durable log does not have all of them.
@@ -570,8 +580,8 @@ impl AuditLog {
         Ok(leaves)
     }
 
-    /// Returns the hashes of durable leaves starting at `first`: at most `limit` of them, and only from full tiles.
-    /// Hashes of forgotten leaves are included.
+    /// Returns at most `limit` hashes of durable entries (leaves), starting at index `first`. It reads only complete
+    /// blocks of 256 hashes (tiles), so the newest entries may be left out. Hashes of deleted entries are included.
     ///
     /// # Errors
     /// [`AuditFault::Gap`] if a tile is missing.
@@ -593,15 +603,16 @@ impl AuditLog {
         Ok(hashes)
     }
 
-    /// Returns the index of the first leaf that is kept.
+    /// Returns the index of the oldest audit log entry (leaf) that has not been deleted.
     #[must_use]
     pub fn kept_from(&self) -> u64 {
         self.shared.kept_from.load(Ordering::Acquire)
     }
 
-    /// Deletes the leaves before `until`, in whole tiles and never the newest leaf. Their hashes are kept. Returns
-    /// [`AuditLog::kept_from`] once the deletion is durable. The deleted leaves exist nowhere else, so archive them
-    /// first.
+    /// Deletes the entries (leaves) before index `until`, but keeps their hashes. It deletes only whole blocks of 256,
+    /// and never the newest entry. Once the deletion is durable, returns the index of the oldest remaining entry.
+    ///
+    /// The deleted entries exist nowhere else, so archive them first.
     ///
     /// # Errors
     /// [`AuditFault::Store`].
@@ -628,8 +639,8 @@ impl AuditLog {
         Ok(until)
     }
 
-    /// Checks that the log on disk is the log that was written, and returns its root. Reads every kept leaf and
-    /// recomputes the tree, using the stored hashes of forgotten leaves.
+    /// Checks that the audit log on disk is unchanged, and returns its Merkle root. It recomputes the tree from every
+    /// stored entry (leaf), and from the stored hashes of deleted entries.
     ///
     /// # Errors
     /// [`AuditFault`] with the first place that is wrong.
@@ -657,7 +668,7 @@ impl AuditLog {
         }
     }
 
-    /// Saves a signed checkpoint. Resolves when it is durable.
+    /// Saves a checkpoint (the audit log's signed size and root hash) as the latest one. Resolves when it is durable.
     ///
     /// # Errors
     /// [`AuditFault::BeyondEnd`] if it covers leaves that are not durable.
@@ -665,8 +676,8 @@ impl AuditLog {
         self.save(keys::CHECKPOINT, saved).await
     }
 
-    /// Saves the newest checkpoint that enough other nodes have cosigned, besides the latest one. Resolves when it is
-    /// durable.
+    /// Saves the newest checkpoint (the audit log's signed size and root hash) that enough other nodes have cosigned.
+    /// It is stored separately from the latest checkpoint. Resolves when it is durable.
     ///
     /// # Errors
     /// [`AuditFault::BeyondEnd`] if it covers leaves that are not durable.
@@ -693,7 +704,7 @@ impl AuditLog {
         Ok(receiver.await.unwrap_or(Err(StoreFault::Stopped))?)
     }
 
-    /// Returns the most recently saved checkpoint.
+    /// Returns the most recently saved checkpoint, which is a signed statement of the audit log's size and root hash.
     ///
     /// # Errors
     /// [`AuditFault::Store`].
@@ -701,7 +712,8 @@ impl AuditLog {
         self.load_checkpoint(keys::CHECKPOINT)
     }
 
-    /// Returns the most recently saved checkpoint that has enough cosignatures.
+    /// Returns the most recently saved checkpoint (the audit log's signed size and root hash) that enough other nodes
+    /// have cosigned.
     ///
     /// # Errors
     /// [`AuditFault::Store`].

@@ -34,13 +34,15 @@ use crate::engine::Space;
 use crate::limits::{CACHED_SEGMENT_KEYS_MAX, SEALS_PER_SEGMENT, SEGMENTS_PER_OPENING};
 use crate::options::Options;
 
-/// The salt for HKDF-Extract.
+/// The HKDF-Extract salt with which the store's encryption keys are derived from the node's master storage key (the
+/// state key).
 const SALT: &[u8] = b"symbolon/v1/barrier";
 const INFO_SEGMENT: &[u8] = b"segment";
 const INFO_HEADER: &[u8] = b"header";
 const INFO_NAMES: &[u8] = b"names";
 
-/// The format version of the store's header, which records the first segment that is not reserved yet.
+/// The format version of the store's header. The header records the number of the first encryption key (segment) that
+/// has not been reserved for use yet.
 const HEADER_VERSION: u8 = 1;
 
 /// The number of bytes that encryption adds to a value: the segment number, the nonce and the authentication tag.
@@ -49,14 +51,15 @@ pub const OVERHEAD_BYTES: usize = SEGMENT_BYTES + NONCE_BYTES + 16;
 const SEGMENT_BYTES: usize = 4;
 const NONCE_BYTES: usize = 12;
 
-/// The store's encryption layer. It encrypts values and hashes names, with keys derived from the node's state key.
+/// The store's encryption layer. It encrypts values and hashes names before they reach the disk. Its keys are derived
+/// from the node's master storage key (the state key).
 pub struct Barrier {
     prk: Hkdf<Sha256>,
-    /// The HMAC key that hashes names for the name index.
+    /// The HMAC key that hashes names, so that records can be looked up by name although no name appears on disk.
     name_hmac_key: Secret<32>,
     aead: Arc<dyn Aead + Send + Sync>,
     rng: Mutex<Box<dyn CryptoRng + Send>>,
-    /// The cache of derived encryption keys, by segment number.
+    /// The cache of derived encryption keys, by the number (segment) from which each is derived.
     segment_keys: RwLock<HashMap<u32, Arc<Secret<32>>>>,
     /// The first of the segments (numbers of encryption keys) that were reserved when the store was opened.
     first_segment: u32,
@@ -73,8 +76,9 @@ impl fmt::Debug for Barrier {
 }
 
 impl Barrier {
-    /// Creates the barrier for a store whose header is `header` (`None` for an empty store). Also returns the new
-    /// header, which must be written durably before any value is sealed.
+    /// Creates the store's encryption layer from the stored `header`, which records the encryption keys that are
+    /// already reserved (`None` for an empty store). Also returns a new header that reserves fresh keys. Write it
+    /// durably before any value is encrypted.
     ///
     /// # Errors
     /// [`StoreFault::WrongStateKey`] if the header cannot be decrypted, or [`StoreFault::Corrupt`] if it has a later
@@ -158,7 +162,8 @@ impl Barrier {
         Ok(key)
     }
 
-    /// Counts one more encryption, and returns the number of the segment whose key it must use.
+    /// Counts one more encryption, and returns the number (segment) of the key that it must use. The number advances so
+    /// that no key encrypts too many values.
     fn next_segment(&self) -> Result<u32, StoreFault> {
         let seal_count = self.seal_count.fetch_add(1, Ordering::Relaxed);
         let offset = u32::try_from(seal_count / SEALS_PER_SEGMENT)
@@ -207,13 +212,14 @@ impl Barrier {
         Ok(buffer)
     }
 
-    /// Returns the keyed hash that is stored in the name index in place of `parent`, so that names do not appear on
-    /// disk.
+    /// Returns the keyed hash that replaces `parent` in the database keys of the name index, so that names do not
+    /// appear on disk. That index lists names under a parent, such as a folder. `kind` selects the index.
     pub(crate) fn parent(&self, kind: u8, parent: &[u8]) -> Result<[u8; 32], StoreFault> {
         self.mac(&[b"parent", &[kind], parent])
     }
 
-    /// Returns the keyed hash that is stored in the name index in place of `name`. It also covers the name's `parent`.
+    /// Returns the keyed hash that replaces `name` in the database keys of the name index, so that names do not appear
+    /// on disk. The hash includes `parent`, so equal names under two parents have different hashes.
     pub(crate) fn name(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<[u8; 32], StoreFault> {
         self.mac(&[b"name", &[kind], parent, name])
     }

@@ -11,7 +11,8 @@ use symbolon_consensus::{CompletionCallback, Durability, StoreFault};
 pub(crate) enum Space {
     /// The Raft log.
     Log = 1,
-    /// The replicated records, their name index, and the position of the last applied log entry.
+    /// The replicated state: its records, the index for looking them up by name, and the position of the last applied
+    /// log entry.
     State = 2,
     /// Records that only this node has.
     Local = 3,
@@ -68,7 +69,7 @@ impl Op {
 /// A database key and its encrypted value.
 pub(crate) type Pair = (Vec<u8>, Vec<u8>);
 
-/// A frozen copy of the database that is kept for a snapshot, with its log index.
+/// A log index, and the read-only copy of the database from which the Raft snapshot at that index is served.
 pub(crate) type RetainedState = (u64, Arc<dyn Read>);
 
 /// Read access to the live database, or to a snapshot of it.
@@ -90,7 +91,7 @@ pub(crate) trait Read: Send + Sync {
     fn last(&self, space: Space, from: &[u8], until: &[u8]) -> Result<Option<Pair>, StoreFault>;
 }
 
-/// The memory that a database and its frozen copies for snapshots use, in bytes.
+/// The memory that a database uses, in bytes, including its read-only copies for Raft snapshots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MemoryUsage {
     /// The bytes in memtables, which hold writes that are not flushed to files yet.
@@ -125,11 +126,11 @@ pub(crate) trait Engine: Read + 'static {
     /// Copies the current database to `to`, which must not exist; on one file system the copy shares files.
     fn copy(&self, to: &Path) -> Result<(), StoreFault>;
 
-    /// Returns all frozen copies of the database, in ascending order of log index.
+    /// Returns all read-only copies of the database that are kept for Raft snapshots, in ascending order of log index.
     fn frozen_states(&self) -> Result<Vec<RetainedState>, StoreFault>;
 
-    /// Removes the frozen copies with a log index up to `upto`, except those listed in `except`. Each is deleted once
-    /// it has no readers.
+    /// Removes the read-only database copies for Raft snapshots with a log index up to `upto`, except those listed in
+    /// `except`. Each is deleted once it has no readers.
     fn remove_frozen_states(&self, upto: u64, except: &[u64]) -> Result<(), StoreFault>;
 
     /// Returns the free disk space that is available to this process, in bytes.
@@ -138,7 +139,7 @@ pub(crate) trait Engine: Read + 'static {
     /// Returns the number of bytes that a key space occupies.
     fn space_bytes(&self, space: Space) -> Result<u64, StoreFault>;
 
-    /// Returns the memory that the database and its frozen copies use.
+    /// Returns the memory that the database uses, including its read-only copies for Raft snapshots.
     fn memory_usage(&self) -> Result<MemoryUsage, StoreFault>;
 
     /// Returns how many times the write-ahead log has been synced to disk.

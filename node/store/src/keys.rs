@@ -21,9 +21,11 @@
 
 use symbolon_consensus::Slot;
 
-/// The database key of the encryption barrier's header, in the local key space.
+/// The database key of the store's header, in the local key space. The header records which encryption keys have been
+/// reserved for use.
 pub(crate) const HEADER: &[u8] = &[0];
-/// The database key that stores the number of the active generation of the state, in the local key space.
+/// The database key, in the local key space, that stores which copy (generation) of the replicated state is active.
+/// Each installed snapshot is a new generation.
 pub(crate) const GENERATION: &[u8] = &[2];
 /// The database key of the audit log's latest checkpoint, in the audit key space.
 pub(crate) const CHECKPOINT: &[u8] = &[3];
@@ -36,14 +38,16 @@ const PART_RECORD: u8 = 1;
 const PART_NAME: u8 = 2;
 const PART_APPLIED: u8 = 3;
 
-/// The length of the prefix (generation and tag) that precedes a record's own key in its database key.
+/// The length of the prefix before a replicated record's own key in its database key. The prefix is a 4-byte
+/// generation, which increases with each installed snapshot, and a 1-byte tag.
 pub(crate) const RECORD_PREFIX_BYTES: usize = 5;
 
 pub(crate) fn index(index: u64) -> Vec<u8> {
     index.to_be_bytes().to_vec()
 }
 
-/// Returns the index at the end of a key that [`index`] or [`leaf`] made.
+/// Returns the index in the last 8 bytes of the database key of a Raft log entry ([`index`]) or an audit log entry
+/// ([`leaf`]).
 pub(crate) fn index_of(key: &[u8]) -> Option<u64> {
     key.last_chunk::<8>().map(|bytes| u64::from_be_bytes(*bytes))
 }
@@ -67,12 +71,14 @@ pub(crate) fn applied(generation: u32) -> Vec<u8> {
     state_key(generation, PART_APPLIED, &[])
 }
 
-/// Returns the prefix that all database keys of one generation of the state share.
+/// Returns the prefix of all database keys in one copy (generation) of the replicated state. Each installed snapshot is
+/// a new generation.
 pub(crate) fn generation(generation: u32) -> Vec<u8> {
     generation.to_be_bytes().to_vec()
 }
 
-/// Builds a state key from the generation, one of the `PART_` tags, and the remaining pieces.
+/// Builds a database key of the replicated state. `generation` selects the copy of the state, and increases with each
+/// installed snapshot. `part` is a `PART_` tag: record, name index or applied position.
 fn state_key(generation: u32, part: u8, rest: &[&[u8]]) -> Vec<u8> {
     let mut key = generation.to_be_bytes().to_vec();
     key.push(part);

@@ -1,7 +1,7 @@
 //! All limits of this crate, each with its reason.
 
-/// The maximum number of values that are encrypted with one segment key. Up to this number, AES-GCM with random 96-bit
-/// nonces stays below a collision probability of 2^-32 (NIST SP 800-38D, 8.3).
+/// The maximum number of values that the store encrypts with one key, before it moves to the next key (segment). Up to
+/// this number, AES-GCM with random 96-bit nonces stays below a collision probability of 2^-32 (NIST SP 800-38D, 8.3).
 pub const SEALS_PER_SEGMENT: u64 = 1 << 32;
 
 /// The number of segments (encryption keys) that are reserved each time the store is opened. Together they can encrypt
@@ -46,7 +46,7 @@ pub const STATE_CACHE_RECORD_BYTES_MAX: usize = 64 * 1024;
 /// The size of the cache of this node's decrypted local records. It holds the fragments of about 16,000 versions.
 pub const LOCAL_CACHE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The size of the largest record in the cache of local records.
+/// The size in bytes of the largest record that is cached, among the records that only this node has.
 pub const LOCAL_CACHE_RECORD_BYTES_MAX: usize = 1024;
 
 /// The size of the write-ahead log at which memtables are flushed. A restart replays at most this many bytes.

@@ -69,7 +69,7 @@ impl std::fmt::Debug for LocalRecords {
     }
 }
 
-/// One write to the local records.
+/// One write to the records that only this node has.
 #[derive(Clone, Debug)]
 pub enum LocalOp {
     /// Writes a record.
@@ -131,8 +131,8 @@ impl LocalRecords {
         self.write_from_reserve(batch, durability).await
     }
 
-    /// Writes a batch like [`Self::write`], but even if only the reserved disk space is left. Use it only for the few
-    /// bytes without which a node cannot start.
+    /// Writes a batch atomically, even if the disk is so full that [`Self::write`] would reject it to keep some space
+    /// in reserve. Use it only for the few bytes without which a node cannot start.
     ///
     /// # Errors
     /// [`StoreFault`]. No part of a failed batch is kept.

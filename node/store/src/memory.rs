@@ -165,7 +165,7 @@ impl MemoryDisk {
         self.crash();
     }
 
-    /// Sets how long each sync takes from now on. Zero completes submissions immediately.
+    /// Sets how long each simulated disk sync takes from now on. With zero, queued writes complete immediately.
     pub fn set_sync_delay(&self, delay: Duration) {
         self.disk.lock().faults.sync_delay = delay;
     }
@@ -176,8 +176,8 @@ impl MemoryDisk {
         disk.faults.fail_syncs = fail;
     }
 
-    /// Sets whether the disk reports that only its reserved space is left. The store then rejects new data, but writes
-    /// to the disk still succeed.
+    /// Sets whether the disk reports that it is nearly full, with only the space left that the store keeps in reserve.
+    /// The store then rejects new data, but writes to the disk still succeed.
     pub fn set_only_reserve_left(&self, only_reserve_left: bool) {
         self.disk.lock().faults.only_reserve_left = only_reserve_left;
     }

@@ -11,7 +11,8 @@ use crate::limits::RESERVE_BYTES;
 
 /// Options for opening a store.
 pub struct Options {
-    /// The key that decrypts everything that this node has on disk. The node's root of trust unwraps it.
+    /// The node's master storage key, from which the keys that encrypt everything on its disk are derived. The node's
+    /// root of trust unwraps it.
     pub state_key: Secret<32>,
     /// The implementation of AES-256-GCM.
     pub aead: Arc<dyn Aead + Send + Sync>,
@@ -22,7 +23,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Creates options with the default disk reserve.
+    /// Creates options that keep the default amount of disk space free. `state_key` is the master key for encrypting
+    /// the store.
     #[must_use]
     pub fn new(state_key: Secret<32>, aead: Arc<dyn Aead + Send + Sync>, rng: Box<dyn CryptoRng + Send>) -> Self {
         Self {

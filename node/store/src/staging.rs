@@ -12,7 +12,8 @@ use crate::keys;
 use crate::store::StoreInner;
 use crate::view::{RecordReader, encode_name_entry};
 
-/// An incoming snapshot that is being written to the database as a new, still inactive generation of the state.
+/// An incoming Raft snapshot that is being written to the database. It forms a new copy (generation) of the replicated
+/// state, which stays inactive until it is installed.
 pub(crate) struct StagedState {
     store: Arc<StoreInner>,
     generation: u32,
@@ -22,8 +23,8 @@ pub(crate) struct StagedState {
     _lock: StagingLock,
 }
 
-/// The exclusive lock for writing an incoming snapshot into the next generation of the state. Without it, a second
-/// writer could change records that were already verified, even after they have become active.
+/// The exclusive lock for writing an incoming Raft snapshot to the database, as the next copy of the replicated state.
+/// Without it, a second writer could change records that were already verified, even after they have become active.
 struct StagingLock(Arc<StoreInner>);
 
 impl StagingLock {

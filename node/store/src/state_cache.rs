@@ -13,7 +13,7 @@ use symbolon_consensus::RecordCache;
 
 use crate::limits::{STATE_CACHE_BYTES_MAX, STATE_CACHE_RECORD_BYTES_MAX};
 
-/// The cache of recently read records of the newest state.
+/// The cache of recently read records of the replicated state. It holds only their newest values.
 pub(crate) struct StateCache {
     /// A counter that is incremented when a commit begins and when it finishes, so it is odd during a commit and after
     /// a failed one.
@@ -66,8 +66,8 @@ impl StateCache {
         guard
     }
 
-    /// Begins a commit that replaces the entire state, and empties the cache. Otherwise it works like
-    /// [`Self::begin_commit`].
+    /// Begins a commit that replaces the entire replicated state, and empties the cache. The cache is not used until
+    /// [`CommitGuard::finish`] is called for this commit or a later one.
     pub(crate) fn begin_replacement(&self) -> CommitGuard<'_> {
         let guard = self.begin();
         *self.records.lock() = empty_cache();

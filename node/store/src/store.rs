@@ -28,8 +28,8 @@ use crate::view::{RecordReader, encode_name_entry};
 
 pub use crate::view::StoreView;
 
-/// All data that a node stores, behind the encryption barrier. Clones share it, and the database closes when the last
-/// one is dropped.
+/// The encrypted database with all data that a node stores. Clones share it, and the database closes when the last one
+/// is dropped.
 #[derive(Clone)]
 pub struct Store {
     inner: Arc<StoreInner>,
@@ -39,10 +39,11 @@ pub struct Store {
 pub(crate) struct StoreInner {
     pub(crate) engine: Box<dyn Engine>,
     pub(crate) barrier: Arc<Barrier>,
-    /// The number of the active generation of the state, which increases when a snapshot is installed. It is
-    /// read-locked while a view is taken, so that no view sees a half-installed snapshot.
+    /// The number of the active copy (generation) of the replicated state, which increases when a snapshot is
+    /// installed. It is read-locked while a view is taken, so that no view sees a half-installed snapshot.
     pub(crate) generation: RwLock<u32>,
-    /// Whether an incoming snapshot is being written into the next generation of the state.
+    /// Whether an incoming Raft snapshot is being written to the database, as a new and still inactive copy of the
+    /// replicated state.
     pub(crate) staging: AtomicBool,
     /// The cache of recently read records of the replicated state.
     pub(crate) state_cache: StateCache,
@@ -72,7 +73,8 @@ impl StoreInner {
         sealed.map(|sealed| self.barrier.open(space, key, &sealed)).transpose()
     }
 
-    /// Fails if the disk has less free space than the reserve for this kind of write.
+    /// Fails if the disk has less free space than the store keeps in reserve. A replicated write needs only half as
+    /// much free space as a new one.
     pub(crate) fn check_free_space(&self, kind: WriteKind) -> Result<(), StoreFault> {
         let free_bytes = self.engine.free_bytes()?;
         let reserve_bytes = match kind {
@@ -162,7 +164,7 @@ impl Store {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Returns a consistent view of the applied records.
+    /// Returns a consistent view of the replicated state, as of the last applied log entry.
     #[must_use]
     pub fn reader(&self) -> StoreView<'_> {
         let cache = self.inner.state_cache.handle();
@@ -240,7 +242,8 @@ impl Store {
     }
 }
 
-/// Reads the number of the active generation of the state from a database. Returns 0 if none is stored.
+/// Reads the number of the active copy (generation) of the replicated state, which increases with each installed
+/// snapshot. Returns 0 if none is stored.
 fn read_generation(database: &(impl Read + ?Sized), barrier: &Barrier) -> Result<u32, StoreFault> {
     let Some(sealed) = database.get(Space::Local, keys::GENERATION)? else {
         return Ok(0);
@@ -393,7 +396,7 @@ impl Storage for Store {
     }
 }
 
-/// Returns the key that an operation changes in the state, if it changes the state.
+/// Returns the database key that `op` changes in the replicated state, or `None` if it does not change that state.
 fn state_key(op: &Op) -> Option<&[u8]> {
     match op {
         Op::Put { space, key, .. } | Op::Delete { space, key } if *space == Space::State => Some(key),

@@ -10,10 +10,11 @@ use crate::engine::{Pair, Read, Space};
 use crate::keys;
 use crate::state_cache::CacheHandle;
 
-/// The number of name index entries that are read in one batch when the names under a parent are listed.
+/// The number of index entries that are read in one batch when listing the names under a parent, such as a folder.
 const NAMES_PER_READ: usize = 1024;
 
-/// A reader that decrypts the records of one generation of the replicated state.
+/// A reader that decrypts the records of one copy (generation) of the replicated state. Each installed snapshot is a
+/// new generation.
 pub(crate) struct RecordReader<'a, R: ?Sized> {
     pub(crate) database: &'a R,
     pub(crate) barrier: &'a Barrier,
@@ -110,7 +111,7 @@ impl<R: Read + ?Sized> RecordReader<'_, R> {
     }
 }
 
-/// Encodes the plaintext of an entry in the name index: `length u32 ‖ name ‖ value`.
+/// Encodes the plaintext of an entry in the index that maps names to values: `length u32 ‖ name ‖ value`.
 pub(crate) fn encode_name_entry(name: &[u8], value: &[u8]) -> Result<Vec<u8>, StoreFault> {
     let length = u32::try_from(name.len()).map_err(|_| StoreFault::TooLarge {
         what: "name",
@@ -132,8 +133,8 @@ fn decode_name_entry(bytes: &[u8]) -> Result<(&[u8], Bytes), StoreFault> {
     Ok((name, Bytes::copy_from_slice(value)))
 }
 
-/// A consistent view of the applied records. It is cheap to create, but should be dropped soon because it holds back
-/// compaction.
+/// A consistent view of the replicated state, as of one applied log entry. It is cheap to create, but should be dropped
+/// soon because it holds back database compaction.
 pub struct StoreView<'a> {
     pub(crate) database: Box<dyn Read + 'a>,
     pub(crate) barrier: &'a Barrier,

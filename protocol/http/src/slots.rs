@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The party against whose limit a slot, such as a connection, is counted.
+/// The client or node that a slot of a bounded pool, such as a connection, is counted against. Each owner may have only
+/// a limited number of slots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SlotOwner {
     /// All clients at this IP address.
@@ -30,7 +31,8 @@ impl SlotOwner {
     }
 }
 
-/// A bounded pool of slots. `T` is a handle with which the occupant of a slot can be stopped.
+/// A pool that limits concurrent uses (slots) of a resource, such as connections, in total and for each owner. `T` is a
+/// handle with which a slot's occupant can be stopped when it is evicted.
 #[derive(Debug)]
 pub struct SlotPool<T>(Arc<Shared<T>>);
 

@@ -19,8 +19,8 @@ pub const NOTE_BYTES_MAX: usize = 768;
 pub struct Job {
     /// The job's principal id, which is the same for all jobs with equal identifying claims.
     pub id: PrincipalId,
-    /// A display name such as `github:acme/shop`. Another owner may get this name later, so no permission depends on
-    /// it.
+    /// A display name such as `github:acme/shop`. No permission depends on it, because the name may later belong to
+    /// someone else at the OIDC issuer.
     pub name: String,
     /// The job's groups as policies name them. Each is built from a permanent id in the token, such as
     /// `github:repository_id=1296269`.
@@ -31,7 +31,7 @@ pub struct Job {
     pub audit_note: String,
 }
 
-/// The error for a token in which a claim that identifies the job is missing or unusable.
+/// The error for an OIDC token in which a claim that identifies the job is missing or unusable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the claim '{0}', which identifies the job, is missing, empty or too long")]
 pub struct MissingIdentityClaim(pub String);
@@ -110,7 +110,7 @@ fn truncate_text(text: &str, bytes_max: usize) -> &str {
 /// The marker in the names of groups that also include jobs that outside contributors can start.
 const OUTSIDE_CONTRIBUTOR_MARKER: &str = ":by-anyone:";
 
-/// Returns whether outside contributors can start the job with these groups.
+/// Returns whether a job's policy groups mark it as one that outside contributors can start.
 #[must_use]
 pub fn is_open_to_outside_contributors(groups: &[String]) -> bool {
     groups.iter().all(|group| group.contains(OUTSIDE_CONTRIBUTOR_MARKER))

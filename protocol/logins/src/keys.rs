@@ -7,7 +7,7 @@ use symbolon_wire::v1;
 
 use crate::token::decoding_key;
 
-/// Maximum size of a key set, in bytes.
+/// Maximum size of an OIDC issuer's JSON Web Key Set, in bytes.
 pub const KEYS_BYTES_MAX: usize = 256 * 1024;
 
 /// The reason why an issuer's JSON Web Key Set cannot be used.

@@ -12,7 +12,7 @@ use serde::de::{Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use symbolon_wire::v1;
 
-/// Maximum size of a token, in bytes. GitHub's tokens have 2 KiB, and Kubernetes' have 1 KiB.
+/// Maximum size of an OIDC token, in bytes. GitHub's tokens have 2 KiB, and Kubernetes' have 1 KiB.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
 /// The accepted signature algorithms. All are asymmetric, so nodes can verify tokens but cannot forge them.
@@ -28,7 +28,7 @@ const ALGORITHMS: [(&str, Algorithm); 9] = [
     ("EdDSA", Algorithm::EdDSA),
 ];
 
-/// The reason why a token cannot be parsed.
+/// The reason why an OIDC token (JWT) cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenParseError {
     /// The token exceeds the size limit.
@@ -37,7 +37,7 @@ pub enum TokenParseError {
     /// The token does not have three dot-separated parts.
     #[error("it is no token: it has not three parts, with dots between them")]
     WrongPartCount,
-    /// A part is not valid base64, is not a JSON object, or contains the same name twice.
+    /// A dot-separated part of the JWT is not valid base64, is not a JSON object, or has a duplicate member name.
     #[error("{0} is no JSON object, or names a claim twice")]
     MalformedPart(&'static str),
     /// The token is signed with an algorithm that is not accepted.

@@ -18,7 +18,7 @@ pub struct Rule {
     /// A human-readable description of the resources in the policy's scope.
     pub resource: String,
     /// Whether the policy also depends on the context of a request, such as the time or the source address. If the
-    /// query named no resource, this is true for any policy that has a condition.
+    /// access review is not for a specific resource, this is true for any policy that has a condition.
     pub conditional: bool,
 }
 

@@ -99,9 +99,9 @@ impl AttributeSet {
     pub(crate) const NONE: Self = Self(0);
     pub(crate) const ALL: Self = Self(u32::MAX);
 
-    /// Returns the attributes that `expression` may read: each one that it names, on any object. Returns all attributes
-    /// if it uses `context` for anything other than reading an attribute. Entities need no such rule, because all other
-    /// operations on them only read their type, id or ancestors.
+    /// Returns the attributes that `expression` may read: each one that it names, on any object. If it uses `context`
+    /// as a whole value, this returns all attributes. Using an entity as a whole value adds none, because that only
+    /// reads its type, id or ancestors.
     pub(crate) fn used_by(expression: &Expr) -> Self {
         let mut used = Self::NONE;
         let mut context_uses = 0_usize;

@@ -30,7 +30,8 @@ pub(crate) fn describe_expiry(expression: &Expr, log_time_ms: u64) -> Option<Str
     })
 }
 
-/// Describes the first claim whose value in the job's token differs from the value that `expression` requires.
+/// Explains why a policy does not match a job: describes the first claim in the job's OIDC token whose value differs
+/// from what `expression` requires.
 pub(crate) fn describe_claim_mismatch(expression: &Expr, claims: &[(String, String)]) -> Option<String> {
     expression.subexpressions().find_map(|part| {
         let found = |name: &str| claims.iter().find(|(claim, _)| claim == name).map(|(_, found)| found);

@@ -42,9 +42,11 @@ pub(crate) struct CheckedPolicy {
     pub(crate) expression: Expr,
     pub(crate) used_attributes: AttributeSet,
     pub(crate) reference: PolicyRef,
-    /// The points that the policy adds to the risk score (its `@points`), if it is a risk rule.
+    /// The points that the policy adds to the risk score of a matching request (its `@points`). It is `None` for a
+    /// policy that permits or forbids instead of scoring risk.
     pub(crate) points: Option<u32>,
-    /// The text of the policy's `@alert`, or the policy's id if that annotation has no usable text.
+    /// The text of the alert that the policy raises, if it has an `@alert` annotation. It is the policy's id if that
+    /// annotation has no usable text.
     pub(crate) alert: Option<Arc<str>>,
     position: SourcePosition,
 }
@@ -337,7 +339,8 @@ fn is_risk_action(uid: &EntityUid) -> bool {
     uid.type_name().basename() == "Action" && uid.id().unescaped() == Action::Risk.name()
 }
 
-/// Rejects a risk rule that would add no points, and one that would permit something.
+/// Rejects a policy that uses `@points` or the action `risk`, but would add no points to a request's risk score or
+/// would permit something.
 fn check_points(checked: &CheckedPolicy) -> Result<(), CompileError> {
     let is_meant_as_risk_rule = checked.policy.annotation("points").is_some()
         || match checked.policy.action_constraint() {

@@ -98,8 +98,8 @@ pub struct NearMiss {
 pub enum Miss {
     /// The scope matches, but the `when` or `unless` condition is not met.
     Condition,
-    /// The policy's condition is not met, and the text says why: the policy has expired, or a claim of a job's token
-    /// does not match.
+    /// The policy's condition is not met for a known reason, which the string describes: the policy has expired, or a
+    /// claim of a job's OIDC token does not match.
     Because(String),
     /// The policy matches the principal and the action, but is for another resource, which the text describes.
     Resource(String),
@@ -140,7 +140,7 @@ impl Decision {
         &self.determining
     }
 
-    /// Returns the risk rules that match the request, each with the points that it adds to the risk score.
+    /// Returns the matching policies that add points to the request's risk score (risk rules), each with its points.
     #[must_use]
     pub fn risks(&self) -> &[(u32, PolicyRef)] {
         self.risks.as_deref().unwrap_or_default()
@@ -167,13 +167,14 @@ impl Decision {
         ))
     }
 
-    /// Returns the `@alert` texts of the policies that determined the decision, and of the risk rules that match.
+    /// Returns the `@alert` texts of the policies that determined the decision, and of those that added to the
+    /// request's risk score.
     #[must_use]
     pub fn alerts(&self) -> &[Arc<str>] {
         &self.alerts
     }
 
-    /// Returns whether approvals might change the decision.
+    /// Returns whether the decision might change if other people approved the request.
     #[must_use]
     pub fn heeds_approvals(&self) -> bool {
         self.depends_on_approvals

@@ -12,7 +12,8 @@ use crate::request::PathDefect;
 /// The reason why source files cannot be compiled to a policy set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompileError {
-    /// A policy uses `@points` or the action `risk`, but is not a valid risk rule.
+    /// A policy uses `@points` or the action `risk`, but is not a valid risk rule. Such a rule must add points to a
+    /// request's risk score, and must not permit anything.
     #[error(
         "{place}: a rule of risk is a `permit` with `action == Action::\"risk\"` and with @points from \"1\" to \"100\""
     )]
@@ -26,7 +27,7 @@ pub enum CompileError {
         /// The number of sources.
         count: usize,
     },
-    /// A source has an invalid name.
+    /// A policy source file has an invalid name.
     #[error("{name:?} cannot name a source: the name {defect}")]
     SourceName {
         /// The invalid name of the source file.
@@ -42,7 +43,7 @@ pub enum CompileError {
         /// The second of the two names.
         second: String,
     },
-    /// One source is too long.
+    /// One policy source file exceeds the size limit.
     #[error("{file} has {bytes} bytes; at most {SOURCE_BYTES_MAX} are allowed, so split it")]
     SourceTooLong {
         /// The source's name.
@@ -50,7 +51,7 @@ pub enum CompileError {
         /// The source's size in bytes.
         bytes: usize,
     },
-    /// All sources together are too long.
+    /// The policy source files together exceed the size limit.
     #[error("the sources have more than {SET_BYTES_MAX} bytes together, passed in {file}")]
     SetTooLong {
         /// The name of the source file at which the total size exceeds the limit, counting in the order of names.
@@ -148,9 +149,9 @@ pub enum CompileError {
 }
 
 impl CompileError {
-    /// Returns the error message for replicated records, which must be identical on all nodes. It omits Cedar's help
-    /// text, which differs between processes: among equally similar names, Cedar suggests the one that a hash map
-    /// returns first.
+    /// Returns the error message in the form that is stored in the replicated state, where it must be identical on all
+    /// nodes. It omits Cedar's help text, which differs between processes: among equally similar names, Cedar suggests
+    /// the one that a hash map returns first.
     #[must_use]
     pub fn recorded(&self) -> String {
         match self {
@@ -159,7 +160,7 @@ impl CompileError {
         }
     }
 
-    /// Returns a stable error code for programs.
+    /// Returns a stable, machine-readable code for this error.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {

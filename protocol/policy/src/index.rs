@@ -29,7 +29,8 @@ pub(crate) type PolicyNumber = u32;
 enum ScopeKey {
     Any,
     Kind(EntityKind),
-    /// The principal or resource must be, or be in, the entity with this number.
+    /// The principal or resource must be a specific Cedar entity, or a descendant of it. The value is the number that
+    /// the policy index assigned to that entity.
     Entity(u32),
 }
 
@@ -143,8 +144,8 @@ impl Index {
             .filter_map(move |key| self.by_principal.get(&(action, *key)))
     }
 
-    /// Returns whether a policy may apply to the request's principal: a `permit` for any principal does not apply to
-    /// jobs.
+    /// Returns whether policy `number` may apply to the request's principal. A `permit` whose scope matches every
+    /// principal does not apply to jobs that log in with an OIDC token.
     fn applies_to_principal(&self, request: &Request<'_>, number: PolicyNumber) -> bool {
         // A risk rule permits nothing, so a rule for any principal applies to jobs too.
         let is_job = request.principal.kind == PrincipalKind::Job && request.action != Action::Risk;
@@ -153,7 +154,8 @@ impl Index {
         !(is_job && self.permits_for_all.contains(&number))
     }
 
-    /// Returns whether a policy names one of these groups in its scope, for an action that jobs can perform.
+    /// Returns whether any policy names one of these groups in its scope, for an action that a job with an OIDC token
+    /// can perform.
     pub(crate) fn mentions_any_group(&self, groups: &[String]) -> bool {
         let keys = groups
             .iter()

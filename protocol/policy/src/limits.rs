@@ -1,23 +1,24 @@
 //! All limits of this crate, each with its reason. Input that exceeds a limit is rejected, never truncated.
 
-/// The highest risk score. A greater sum of points is capped at this value.
+/// The highest risk score of a request. The score is the sum of the `@points` of matching policies, capped at this
+/// value.
 pub const RISK_MAX: u32 = 100;
 
-/// Maximum number of sources in one set. A source is a file that people edit, and nobody reviews more than a thousand.
+/// Maximum number of source files in one policy set. People edit these files, and nobody reviews more than a thousand.
 pub const SOURCES_MAX: usize = 1_024;
 
-/// Maximum size of one source, in bytes. One log entry carries it, and reviewers read it.
+/// Maximum size of one policy source file, in bytes. It must fit into one log entry, and reviewers must read it.
 pub const SOURCE_BYTES_MAX: usize = 256 * 1024;
 
-/// Maximum total size of all sources, in bytes. Every node keeps them in its state, and checks all of them when it
-/// starts. Cedar's validation takes up to 1.5 µs a byte, so a few seconds at most.
+/// Maximum total size of all policy source files, in bytes. Every node keeps them in its replicated state, and checks
+/// all of them when it starts. Cedar's validation takes up to 1.5 µs a byte, so a few seconds at most.
 pub const SET_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Maximum number of policies in one set. Each takes about 5 KiB of memory and 0.3 ms to check. A larger set does not
 /// slow down decisions.
 pub const POLICIES_MAX: usize = 10_000;
 
-/// Maximum length in bytes of a source's name, which is a path such as `policies/billing.cedar`.
+/// Maximum length in bytes of a policy source file's name, which is a path such as `policies/billing.cedar`.
 pub const SOURCE_NAME_BYTES_MAX: usize = 256;
 
 /// Maximum length in bytes of a policy's `@id`, which people type and read in one line of an explanation.
@@ -49,10 +50,11 @@ pub const NAME_BYTES_MAX: usize = 2_048;
 /// grammar.
 pub const PATH_BYTES_MAX: usize = 1_024;
 
-/// Maximum number of segments in a path. Each is one more ancestor to look up and to build.
+/// Maximum number of segments in the path of a secret or folder. Each adds a parent folder, which a decision must look
+/// up and build as a Cedar entity.
 pub const PATH_SEGMENTS_MAX: usize = 64;
 
-/// Maximum number of groups of one principal. Each is one more ancestor to look up and to build.
+/// Maximum number of groups of one principal. A decision must look up each group and build it as a Cedar entity.
 pub const GROUPS_MAX: usize = 64;
 
 /// Maximum number of near misses (policies that almost matched) that are listed when no policy permits a request.

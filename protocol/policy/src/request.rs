@@ -49,7 +49,7 @@ impl PrincipalKind {
     }
 }
 
-/// The principal that makes a request, as registered in the state at the log index of the decision.
+/// The principal that makes a request, as the replicated state describes it when the request is decided.
 #[derive(Clone, Copy, Debug)]
 pub struct Principal<'a> {
     /// The principal's kind, which is the type of its Cedar entity.
@@ -80,8 +80,8 @@ impl Principal<'_> {
     }
 }
 
-/// An action that policies can permit or forbid. [`Action::at_apply`] tells which actions are decided when the log is
-/// applied.
+/// An action that policies can permit or forbid. All nodes decide writes and approvals while they apply the log
+/// ([`Action::at_apply`]). The answering node decides the other requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Action {
     /// Read a secret's value, for which each node releases its fragment.
@@ -108,7 +108,8 @@ pub enum Action {
     Destroy,
     /// Approve another principal's request for access.
     Approve,
-    /// A pseudo-action that nobody performs: its policies add points to `context.risk`.
+    /// A pseudo-action that nobody performs. A policy for this action adds points to a request's risk score, which
+    /// other policies read as `context.risk`.
     Risk,
 }
 
@@ -150,8 +151,9 @@ impl Action {
         }
     }
 
-    /// Returns whether all nodes decide this action while they apply the log. Such a decision may only use what all
-    /// nodes know, so the local context of the request is left out of the decision and of its digest.
+    /// Returns whether all nodes decide this action while they apply the log, as they do for writes. Such a decision
+    /// may only use what all nodes know. What only the answering node knows, such as the client's address, is therefore
+    /// left out of the decision and of the hash of its inputs.
     #[must_use]
     pub const fn at_apply(self) -> bool {
         matches!(
@@ -242,8 +244,9 @@ pub struct Rights<'a> {
     pub approvals: u32,
     /// The details of the approval that the principal wants to give, if the action is [`Action::Approve`].
     pub approving: Option<Approving<'a>>,
-    /// The purpose that the client states: `context.statedPurpose`. This field, `platform` and `secrets` are used only
-    /// if the request has a [`Local`] context.
+    /// The purpose that the client states for its request: `context.statedPurpose`. This field, `platform` and
+    /// `secrets` are used only if one node decides the request with its own [`Local`] context, and not while the log is
+    /// applied.
     pub purpose: &'a str,
     /// The groups of the job whose OIDC token was presented on the connection: `context.platform`.
     pub platform: &'a [String],
@@ -419,7 +422,8 @@ impl fmt::Display for Resource<'_> {
 }
 
 impl<'a> Request<'a> {
-    /// Returns the context that only this node knows, if the decision may use it.
+    /// Returns the context that only this node knows, such as the client's address. Returns `None` for actions that all
+    /// nodes decide while they apply the log.
     pub(crate) fn local_context(&self) -> Option<Local<'a>> {
         if self.action.at_apply() {
             None
@@ -428,7 +432,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Returns the context for approvals and risk, without the node-local attributes if the decision may not use them.
+    /// Returns the context for policies about approvals and risk. If the decision has no node-local context, as while
+    /// the log is applied, the attributes that only one node knows are left empty.
     pub(crate) fn approval_context(&self) -> Option<Rights<'a>> {
         let complete = self.context.rights?;
         let replicated = Rights {

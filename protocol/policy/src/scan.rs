@@ -27,7 +27,7 @@ pub(crate) enum ScanError {
     DeceptiveCharacter { at: usize, character: char },
     /// The text contains a template slot, such as `?principal`.
     Template { at: usize },
-    /// More than `NESTING_MAX` brackets are open.
+    /// A policy has brackets that are nested more than `NESTING_MAX` levels deep.
     NestedTooDeeply { at: usize },
     /// An expression is deeper than `DEPTH_MAX`.
     TooDeep { at: usize },
@@ -91,9 +91,9 @@ pub(crate) fn split_statements(text: &str) -> Result<Vec<Statement<'_>>, ScanErr
 /// The counters that measure the depth of the expression inside one pair of brackets, as far as it has been read.
 #[derive(Clone, Copy, Default)]
 struct BracketLevel {
-    /// The number of chain tokens (`if`, `&&` and the like) since the last comma.
+    /// The number of chainable keywords and operators (`if`, `&&` and the like) since the last comma.
     chain_tokens: usize,
-    /// The number of operators since the last chain token (`if`, `&&` and the like).
+    /// The number of other operators, such as `==`, since the last chainable one (`if`, `&&` and the like).
     operators: usize,
     /// The depth of the deepest nested bracket since the last chain token (`if`, `&&` and the like).
     nested_depth: usize,
@@ -166,7 +166,8 @@ enum Token {
     End,
     /// A keyword or operator that can be chained any number of times without brackets, such as `if` or `&&`.
     Chain,
-    /// An operator that is not a [`Token::Chain`], such as `==` or `like`.
+    /// An operator such as `==` or `like`. Those that can be chained without limit, such as `&&`, are [`Token::Chain`]
+    /// instead.
     Operator,
     /// The `?` that begins a template slot.
     Slot,

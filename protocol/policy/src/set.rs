@@ -142,7 +142,8 @@ impl PolicySet {
         self.hash
     }
 
-    /// Returns every entity that a policy names literally, so that its author can be warned if no such name can exist.
+    /// Returns every Cedar entity that a policy names literally, such as `Group::"admins"`. The policy's author can
+    /// then be warned about names that cannot exist.
     pub fn names(&self) -> impl Iterator<Item = Name> {
         self.policies.iter().flat_map(|checked| {
             checked.policy.entity_literals().into_iter().filter_map(|uid| {
@@ -155,8 +156,8 @@ impl PolicySet {
         })
     }
 
-    /// Returns the policies that use `context.sourceRegion`, the region from which a request comes. No node knows that
-    /// region.
+    /// Returns the policies that use `context.sourceRegion`, the region from which a request comes. Nodes never know
+    /// that region, so they cannot supply the attribute.
     pub fn asking_for_region(&self) -> impl Iterator<Item = &PolicyRef> {
         let uses_region = |policy: &&Arc<CheckedPolicy>| {
             policy.used_attributes != AttributeSet::ALL && policy.used_attributes.contains(Attribute::SourceRegion)
@@ -164,7 +165,7 @@ impl PolicySet {
         self.policies.iter().filter(uses_region).map(|policy| &policy.reference)
     }
 
-    /// Returns the policies that use `context.approvals`.
+    /// Returns the policies that use `context.approvals`, the number of people who have approved a request.
     pub fn asking_for_approvals(&self) -> impl Iterator<Item = &PolicyRef> {
         self.policies
             .iter()
@@ -222,7 +223,8 @@ impl PolicySet {
         }
     }
 
-    /// Returns a denial for a request whose access is suspended, without evaluating any policy.
+    /// Returns a denial without evaluating any policy, for a principal whose access an operator has suspended. `reason`
+    /// describes the suspension.
     pub fn suspend(&self, request: &Request<'_>, reason: String) -> Decision {
         Decision {
             reason: Reason::Forbid,
@@ -232,7 +234,7 @@ impl PolicySet {
     }
 
     /// Converts a request to Cedar's types, for policies that read `used_attributes`. If they read the risk score, this
-    /// first evaluates the risk rules and records the results in `decision`.
+    /// first evaluates the policies that add points to it, and records the results in `decision`.
     fn prepare(
         &self,
         request: &Request<'_>,

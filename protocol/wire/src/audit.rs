@@ -9,7 +9,7 @@ use prost::Message;
 /// Maximum size of an encoded audit log entry (leaf), in bytes.
 pub const LEAF_BYTES_MAX: usize = 8 * 1024;
 
-/// The error for bytes that are not a valid audit leaf.
+/// The error for bytes that are not a valid audit log entry (leaf).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the audit leaf is too long, cut short, or not in canonical form")]
 pub struct BadLeaf;
@@ -31,12 +31,14 @@ pub fn decode(bytes: Bytes) -> Result<AuditLeaf, BadLeaf> {
     Ok(leaf)
 }
 
-/// Returns the name under which a node cosigns other nodes' checkpoints (C2SP tlog-cosignature).
+/// Returns the name under which a node cosigns other nodes' checkpoints, which state the size and root hash of their
+/// audit logs (C2SP tlog-cosignature).
 pub fn witness(cluster: crate::ids::ClusterId, node: u16) -> String {
     format!("symbolon.invalid/{cluster}/witness/{node}")
 }
 
-/// Returns the origin line of a node's checkpoints (C2SP tlog-checkpoint).
+/// Returns the name that identifies a node's audit log. It is the origin line of the log's signed checkpoints (C2SP
+/// tlog-checkpoint).
 pub fn origin(cluster: crate::ids::ClusterId, node: u16) -> String {
     format!("symbolon.invalid/{cluster}/audit/{node}")
 }

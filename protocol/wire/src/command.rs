@@ -15,7 +15,8 @@ use symbolon_crypto::enc::{enc, sha256};
 
 const SIGNING_LABEL: &[u8] = b"symbolon/v1/command";
 
-/// The reason why bytes are not a valid command. None of these reasons depends on the cluster's state.
+/// The reason why bytes are not a valid command (a signed request to change the replicated state). None of these
+/// reasons depends on the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// The command exceeds the size limit, and is rejected before parsing.
@@ -27,7 +28,7 @@ pub enum CommandError {
     /// The bytes are not valid protobuf.
     #[error("the command is cut short or is not protobuf")]
     NotProtobuf,
-    /// The body does not re-encode to the same bytes.
+    /// The command's body is not in canonical form: decoding and encoding it again gives different bytes.
     #[error("the command body is not in canonical form (an unknown or repeated field, or an explicit default)")]
     NotCanonical,
     /// The command has a protocol version that this build does not know.
@@ -72,7 +73,8 @@ pub struct CommandSignature {
     pub signature: [u8; 64],
 }
 
-/// A command that is well formed, but whose signatures have not been verified yet.
+/// A command (a signed request to change the replicated state) that is well formed, but whose signatures have not been
+/// verified yet.
 #[derive(Debug, Clone)]
 pub struct ParsedCommand {
     /// The encoded body, exactly as it was sent and signed.
@@ -81,7 +83,8 @@ pub struct ParsedCommand {
     pub cluster: ClusterId,
     /// The principal that issues the command.
     pub principal: PrincipalId,
-    /// The command's nonce of 32 random bytes. For a put, it is also the write nonce.
+    /// The command's nonce of 32 random bytes. If the command writes a secret version, this also serves as the nonce of
+    /// that write.
     pub nonce: [u8; 32],
     /// The log time in ms after which the command is invalid.
     pub expires_ms: u64,
@@ -101,8 +104,8 @@ impl ParsedCommand {
         Self::from_message(command)
     }
 
-    /// Parses a command that was embedded in another message. The size limit is that of [`ParsedCommand::parse`], for
-    /// the whole command, so that this accepts nothing that the state machine rejects.
+    /// Parses a command that was embedded in another message. It applies the same size limit to the whole command as
+    /// [`ParsedCommand::parse`], so that it accepts nothing that the state machine rejects.
     pub fn from_message(command: v1::Command) -> Result<Self, CommandError> {
         let bytes = command.encoded_len();
         if bytes > COMMAND_BYTES_MAX {
@@ -132,9 +135,11 @@ impl ParsedCommand {
         })
     }
 
-    /// Checks, before decoding, that an encoded command's body does not have more protobuf fields than any legitimate
-    /// command. The state machine still accepts such a command, although it briefly costs a node some memory, because
-    /// the result of a command must never change.
+    /// Checks, before decoding, that an encoded command's body has no more protobuf fields than a legitimate command
+    /// can have.
+    ///
+    /// The state machine does not apply this limit, because the result of a command in the log must never change.
+    /// There, such a command only costs a node some memory briefly.
     ///
     /// # Errors
     /// [`FrameError::TooManyFields`].

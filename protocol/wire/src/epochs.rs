@@ -78,14 +78,14 @@ impl Epochs {
         &self.seats
     }
 
-    /// Returns the Shamir evaluation point at which `node` holds a fragment of this epoch: its own index, or that of
-    /// the node whose seat it took.
+    /// Returns the x-coordinate of the Shamir shares (fragments) that `node` holds for data keys of `epoch`. It is the
+    /// index of the node that had its seat in that epoch: its own, or that of a node that it replaced.
     #[must_use]
     pub fn point(&self, epoch: &Epoch, node: u16) -> Option<u16> {
         self.seats.holder(&epoch.roster, self.seats.seat(node)?)
     }
 
-    /// Returns the current epoch, among whose nodes the keys of new versions are shared.
+    /// Returns the current epoch. The data keys of new secret versions are split among its nodes.
     #[must_use]
     pub fn newest(&self) -> &Epoch {
         &self.newest

@@ -31,7 +31,7 @@ pub fn server_name(node: u16) -> String {
     format!("node-{node}.symbolon.invalid")
 }
 
-/// The reason why a frame cannot be decoded.
+/// The reason why a frame (one encoded request or response) cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The frame exceeds the size limit.
@@ -53,8 +53,9 @@ pub enum FrameError {
     NotProtobuf,
 }
 
-/// The number of nesting levels in which the fields of a message are counted. It is the maximum depth of messages that
-/// contain repeated messages, and does not reach into the texts and values of clients.
+/// The number of nesting levels in which protobuf fields are counted before a message is decoded. This is deep enough
+/// for every message that contains repeated messages. It is too shallow to reach the texts and values that clients
+/// supply.
 pub(crate) const NESTING_DEPTH: usize = 3;
 
 /// Decodes a protobuf message of at most `limit` bytes. The size and the number of fields are checked before parsing,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use std::io::{self, ErrorKind, Read, Write};
 
-/// Writes a record, preceded by its length.
+/// Writes `bytes` as one record, preceded by its length as a big-endian `u32`.
 ///
 /// # Errors
 /// Any error of the writer, or [`ErrorKind::InvalidInput`] for 4 GiB or more.
@@ -13,7 +13,8 @@ pub fn write_framed(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     out.write_all(bytes)
 }
 
-/// Reads the next record. Returns `None` at the end of the input.
+/// Reads the next record, which is a big-endian `u32` length followed by that many bytes. Returns `None` at the end of
+/// the input.
 ///
 /// # Errors
 /// Any error of the reader, [`ErrorKind::UnexpectedEof`] if the record is truncated, or [`ErrorKind::InvalidData`] if

@@ -96,7 +96,8 @@ impl Operators {
         })
     }
 
-    /// Applies signed changes to the operators of the genesis roster. Each must be signed by the operators before it.
+    /// Applies signed `changes`, in order, to the operators of the genesis roster, and returns the resulting operators.
+    /// Each change needs enough signatures from those who were operators just before it.
     ///
     /// # Errors
     /// [`BadChange`].
@@ -104,8 +105,8 @@ impl Operators {
         Self::of_roster(roster).through(changes, verify)
     }
 
-    /// Applies signed changes to these operators, and returns the result. Each change must be signed by the operators
-    /// before it.
+    /// Applies signed `changes` to these operators, in order, and returns the result. Each change needs enough
+    /// signatures from those who were operators just before it.
     ///
     /// # Errors
     /// [`BadChange`].

@@ -117,12 +117,13 @@ impl BadPath {
     }
 }
 
-/// A path that obeys the grammar.
+/// A validated path of a secret or folder. It consists of segments of `a-z`, `0-9`, `-`, `_` and `.`, separated by
+/// single slashes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Path(String);
 
 impl Path {
-    /// Checks `text` against the grammar. The cost is bounded, because the length is checked first.
+    /// Validates `text` as the path of a secret or folder. The cost is bounded, because the length is checked first.
     pub fn parse(text: &str) -> Result<Self, BadPath> {
         check_grammar(text)?;
         Ok(Self(text.to_owned()))
@@ -156,7 +157,8 @@ impl fmt::Debug for Path {
     }
 }
 
-/// The name of a principal: a SPIFFE ID in the same grammar.
+/// The validated name of a principal: a SPIFFE ID, `spiffe://<trust domain>/<path>`. Its segments follow the same rules
+/// as those of a secret's path.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SpiffeId(String);
 

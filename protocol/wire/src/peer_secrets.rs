@@ -12,7 +12,7 @@ use symbolon_crypto::secret::SecretBytes;
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
 const SECRET_FIELD: u32 = 100;
-/// Maximum size in bytes of a protobuf field's key and length prefix.
+/// Maximum size in bytes of a protobuf field's tag and length prefix.
 const FIELD_HEADER_BYTES_MAX: usize = 12;
 
 #[derive(Zeroize, ZeroizeOnDrop)]
@@ -24,7 +24,7 @@ impl AsRef<[u8]> for Frame {
     }
 }
 
-/// Encodes a response followed by `secret`. The bytes are wiped once they are sent.
+/// Encodes a response to another node, followed by the key material `secret`. The bytes are wiped once they are sent.
 pub fn encode(message: &v1::PeerResponse, secret: &SecretBytes) -> Bytes {
     let mut frame = Vec::with_capacity(message.encoded_len() + FIELD_HEADER_BYTES_MAX + secret.len());
     message.encode_raw(&mut frame);
@@ -34,7 +34,8 @@ pub fn encode(message: &v1::PeerResponse, secret: &SecretBytes) -> Bytes {
     Bytes::from_owner(Frame(frame))
 }
 
-/// Decodes a response and the secret that follows it, which is empty for most responses, and wipes the buffer.
+/// Decodes another node's response and the key material that follows it, and wipes the buffer. The key material is
+/// empty for most responses.
 ///
 /// # Errors
 /// [`FrameError`].
@@ -57,7 +58,8 @@ fn parse_frame(frame: &[u8]) -> Result<(v1::PeerResponse, SecretBytes), FrameErr
     Ok((message, SecretBytes::copy_from(secret)))
 }
 
-/// Splits a frame into the message and the content of the secret field. All fields of a response are length-delimited.
+/// Splits an encoded response into the protobuf message and the key material in its trailing field. All fields of a
+/// response are length-delimited.
 fn split_off_secret(frame: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut rest = frame;
     while !rest.is_empty() {

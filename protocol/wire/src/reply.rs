@@ -7,8 +7,8 @@ use bytes::Bytes;
 use prost::Message;
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
-/// The fragment of a data key (s_i ‖ γ_i) that a node releases to a client. It is redacted in `Debug` output, and wiped
-/// when dropped.
+/// The fragment of a data key that a node releases to a client (s_i ‖ γ_i in the specification). It is redacted in
+/// `Debug` output, and wiped when dropped.
 #[derive(Zeroize, ZeroizeOnDrop)]
 pub struct ReleasedFragment(Box<[u8; 64]>);
 

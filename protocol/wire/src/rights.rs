@@ -2,27 +2,30 @@
 
 use crate::v1::{Approval, Approved, Suspension};
 
-/// Maximum number of secrets and folders in one approval.
+/// Maximum number of secrets and folders in one approval, with which a person approves temporary access for another
+/// principal.
 pub const APPROVED_MAX: usize = 64;
-/// Maximum duration of an approval, in minutes.
+/// Maximum duration of an approval of temporary access, in minutes.
 pub const MINUTES_MAX: u64 = 24 * 60;
 /// Maximum total size of the approvals that one principal holds, in bytes. Nodes read them for each of its requests.
 pub const APPROVALS_BYTES_MAX: usize = 16 * 1024;
-/// Maximum number of suspensions of one principal.
+/// Maximum number of suspensions of one principal. With a suspension, an operator blocks the principal's access to a
+/// path or to everything.
 pub const SUSPENSIONS_MAX: usize = 16;
 /// Maximum number of missing approvals that a denial reports. If more would be needed to allow the request, the denial
 /// does not mention approvals.
 pub const MISSING_MAX: u32 = 3;
-/// The prefix of the line in an audit entry that holds the text of an `@alert`.
+/// The prefix of the line in an audit entry that holds the text of a policy's `@alert` annotation.
 pub const ALERT: &str = "alert: ";
 /// The prefix of the lines in an audit entry that name the signers of a change.
 pub const SIGNED_BY: &str = "signed by ";
 
-/// The marker in the stated purpose of a read that asks approvers to extend an approval. Nodes decide such a read
-/// without the approvals that are about to expire, so it appears as an attempt while the program still has access.
+/// The marker that a client puts in the stated purpose of a read to ask for an extension of its approved access. Nodes
+/// decide such a read without the approvals that are about to expire. Approvers therefore see an attempt to read while
+/// the client still has access.
 pub const EXTENSION_MARK: &str = "extend approval";
-/// The marker in the stated purpose of a read that renews a lease. If the read's approval has expired, the lease ends,
-/// and approvers are not asked.
+/// The marker that a client puts in the stated purpose of a read that renews a lease. If the approval for that access
+/// has expired, the lease ends, and approvers are not asked for a new one.
 pub const RENEWAL_MARK: &str = "renewal";
 /// The time before an approval's expiry during which an extension can be requested, in ms. The window is at most half
 /// of the approval's duration.
@@ -70,8 +73,8 @@ impl Approved {
 }
 
 impl Approval {
-    /// Returns the approval's duration in minutes, rounded up. A few seconds are ignored, because clients estimate log
-    /// time more precisely than its steps show it.
+    /// Returns the approval's duration in minutes, rounded up. Five seconds are subtracted first, because log time
+    /// advances in steps, and a client's estimate of it can be slightly ahead.
     #[must_use]
     pub fn minutes(&self) -> u64 {
         self.until_ms
@@ -80,14 +83,14 @@ impl Approval {
             .div_ceil(60_000)
     }
 
-    /// Returns the log time from which the approval's holder can ask for an extension.
+    /// Returns the log time from which the principal that received this approval can ask to extend it.
     #[must_use]
     pub fn extendable_from_ms(&self) -> u64 {
         self.until_ms - EXTENSION_WINDOW_MS.min(self.until_ms.saturating_sub(self.since_ms) / 2)
     }
 
-    /// Returns whether the approval was granted and is so close to its expiry at log time `now_ms` that its holder can
-    /// ask for an extension.
+    /// Returns whether the approval is close enough to its expiry at log time `now_ms` that its recipient can ask to
+    /// extend it. Returns `false` if the approval was refused.
     #[must_use]
     pub fn expires_soon(&self, now_ms: u64) -> bool {
         !self.refused && now_ms >= self.extendable_from_ms()

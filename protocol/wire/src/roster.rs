@@ -17,7 +17,8 @@ use symbolon_crypto::provider::Verify;
 use symbolon_crypto::sealing::SealingPublicKey;
 use symbolon_crypto::sign::VerifyingKey;
 
-/// The size of an X-Wing public key, in bytes.
+/// The size in bytes of a node's sealing key: the X-Wing (X25519 + ML-KEM-768) public key to which its fragments are
+/// encrypted.
 pub const SEALING_KEY_BYTES: usize = 1216;
 
 /// The reason why a roster is rejected.
@@ -53,16 +54,17 @@ pub enum RosterError {
         /// The operator or node that the key belongs to.
         whose: String,
     },
-    /// A node's sealing key is not an X-Wing public key.
+    /// A node's sealing key, to which its fragments are encrypted, is not a valid X-Wing public key.
     #[error("the sealing key of node {node} is not an X-Wing public key")]
     BadSealingKey {
         /// The node's index.
         node: u16,
     },
-    /// Two nodes have the same identity key or sealing key, which would give one party two fragments.
+    /// Two nodes have the same identity key, or the same key for encrypting their fragments (sealing key). This would
+    /// give one party two fragments.
     #[error("node {node} has the identity or sealing key of another node")]
     SharedKey {
-        /// The index of the later of the two nodes.
+        /// The index of the second of the two nodes that have the same public key.
         node: u16,
     },
     /// The number of nodes is not 3, 5 or 7.
@@ -88,7 +90,7 @@ pub enum RosterError {
     /// The roster has no operators or too many, or lists one twice.
     #[error("the operators are absent, too many, or one stands twice")]
     BadOperators,
-    /// An operator's name does not match the grammar.
+    /// An operator's name is not a valid SPIFFE ID.
     #[error("the operator's name '{name}' is not a SPIFFE ID: {reason}")]
     BadOperatorName {
         /// The operator's invalid name.
@@ -139,7 +141,7 @@ pub enum RosterError {
         /// The roster's version.
         version: u64,
     },
-    /// The roster's hash differs from the pinned hash.
+    /// The roster's hash differs from the genesis hash that the caller trusts (the pinned hash).
     #[error("the roster's hash is {found}, but {expected} is pinned")]
     WrongHash {
         /// The computed hash, in hex.
@@ -286,7 +288,8 @@ impl Roster {
         })
     }
 
-    /// Validates an unsigned roster body, and returns its hash. `init` does this before it asks for signatures.
+    /// Validates an unsigned roster body, and returns its hash. `symbolon init` does this before it asks for
+    /// signatures.
     pub fn check_body(bytes: Bytes) -> Result<Hash, RosterError> {
         Self::parse_body(bytes, Bytes::new()).map(|roster| roster.hash)
     }

@@ -17,8 +17,8 @@ use crate::roster::{Operator, Roster, RosterError, decode, verify_signature};
 use crate::statements::roster_signature;
 use crate::v1;
 
-/// Maximum total size of the roster history steps in one response. It is half of the response limit, so that the rest
-/// of the response always fits.
+/// Maximum total size of the rosters in one response, with the operator changes between them. It is half of the
+/// response limit, so that the rest of the response always fits.
 const STEPS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
 /// The reason why a roster that follows the genesis roster is rejected.
@@ -147,14 +147,15 @@ impl Rosters {
         self.all().find(|roster| roster.hash == hash)
     }
 
-    /// Returns the signed steps from genesis to the newest roster, for others to verify.
+    /// Returns the history after genesis, for others to verify. Each step is a signed roster, with the operator changes
+    /// since the previous roster.
     #[must_use]
     pub fn steps(&self) -> &[v1::RosterStep] {
         &self.steps
     }
 
-    /// Returns the signed steps of the history that follow the roster with this version: as many as fit into one
-    /// response, but at least one if there is any.
+    /// Returns the signed rosters after `version`, each with the operator changes that preceded it. Returns as many as
+    /// fit into one response, but at least one if there is any.
     #[must_use]
     pub fn steps_after(&self, version: u64) -> &[v1::RosterStep] {
         let known = usize::try_from(version).ok().and_then(|known| self.steps.get(known..));

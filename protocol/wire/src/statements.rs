@@ -6,7 +6,8 @@ use crate::v1;
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::{enc, sha256};
 
-/// The signer of a statement, which is one boot (process run) of a node. Its methods return the bytes to sign.
+/// The identity under which a node signs statements: its cluster, its index and its current boot. The methods return
+/// the bytes to sign for each type of statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Signer {
     /// The id of the node's cluster.
@@ -136,8 +137,8 @@ impl Signer {
         )
     }
 
-    /// Returns the receipt for a request, which states where the audit log records its decision. The receipt is a leaf
-    /// next to the reply's leaf in the Merkle tree of a batch of replies.
+    /// Encodes the receipt for a request, which states where the audit log records the decision about it. The node
+    /// signs a batch of replies as one Merkle tree, in which the receipt is the leaf next to its reply.
     pub fn receipt(&self, request_hash: &Hash, audit_index: u64, audit_leaf: &Hash) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/receipt",
@@ -179,8 +180,8 @@ pub struct ReplyLeaf<'a> {
     pub client_key: &'a Hash,
     /// SHA-256 of the request as received.
     pub request_hash: &'a Hash,
-    /// The hash that identifies the version's record. It covers the version's contexts and its dealing digest (vctx,
-    /// sctx and dd in the specification).
+    /// The hash that identifies the stored record of the secret version that was read. It covers the version's contexts
+    /// and the digest of its dealing (vctx, sctx and dd in the specification).
     pub record_hash: &'a Hash,
     /// The epoch of the secret version that was read.
     pub epoch: u64,
@@ -192,9 +193,11 @@ pub struct ReplyLeaf<'a> {
     pub record_index: u64,
     /// The hash chain value at `record_index`.
     pub record_chain: &'a Hash,
-    /// The greatest multiple of 256 that is at most `state_index`.
+    /// The log index `state_index`, rounded down to a multiple of 256. The reply includes the value of the log's hash
+    /// chain at this index.
     pub anchor_index: u64,
-    /// The hash chain value at `anchor_index`.
+    /// The value of the replicated log's hash chain at `anchor_index`, which is the last applied index rounded down to
+    /// a multiple of 256.
     pub anchor_chain: &'a Hash,
 }
 

@@ -112,8 +112,8 @@ pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-/// Returns a node's server configuration, which accepts all ALPN protocols and any P-256 client certificate. The node
-/// identifies the client for every request, from its own state.
+/// Returns a node's TLS server configuration, which accepts all ALPN protocols and any P-256 client certificate. The
+/// node identifies the client later, for every request, by looking up its key.
 pub fn server_config(identity: Identity) -> Result<ServerConfig, TlsError> {
     let provider = provider();
     let verifier = Arc::new(AnyClientVerifier {
@@ -130,9 +130,11 @@ pub fn server_config(identity: Identity) -> Result<ServerConfig, TlsError> {
     Ok(config)
 }
 
-/// Returns the configuration of a client, or of a connecting peer. `expected` is the identity key that must have issued
-/// the node's leaf. Pass `None` only to fetch the roster chain by its pinned hash, over a connection that sends
-/// nothing.
+/// Returns the TLS configuration with which a client or another node connects to a node. `expected` is the node's
+/// identity key, which must have issued its certificate.
+///
+/// Pass `None` only to fetch the rosters, which are verified against the pinned hash of genesis. Such a connection must
+/// send nothing.
 pub fn client_config(
     identity: Identity,
     alpn: &[u8],
@@ -156,7 +158,8 @@ pub fn client_config(
     Ok(config)
 }
 
-/// Creates a self-signed certificate for a registered key. `pkcs8` is the key, and the dates are in seconds since 1970.
+/// Creates a self-signed TLS client certificate for a principal's registered key. `pkcs8` is the private key, and the
+/// dates are in seconds since 1970.
 pub fn self_signed(pkcs8: &[u8], not_before_s: u64, not_after_s: u64) -> Result<Identity, TlsError> {
     let key =
         rcgen::KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(pkcs8), &rcgen::PKCS_ECDSA_P256_SHA256)?;
@@ -307,7 +310,7 @@ impl ClientCertVerifier for AnyClientVerifier {
     handshake_signatures!();
 }
 
-/// A server certificate verifier that accepts only a leaf that the expected identity key issued.
+/// A server certificate verifier that accepts only a certificate issued by the expected node's identity key.
 struct NodeCertVerifier {
     provider: Arc<CryptoProvider>,
     expected: Option<VerifyingKey>,

@@ -30,48 +30,51 @@ pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-symbolon-unseal";
 
 /// The encoded size, in bytes, of the part of a node's key that one operator contributes to unseal it.
 const PART_BYTES: usize = 97;
-/// Maximum size of an encoded unseal request. A holder sends at most one key part for each of the few sets of keys that
-/// a node has.
+/// Maximum size of an encoded request to unseal a node. The operator sends at most one contribution to the node's key
+/// for each of the few sets of unseal keys that the node has.
 pub const REQUEST_BYTES_MAX: usize = UNSEAL_BYTES_MAX + 4 + 8 * PART_BYTES;
 
-/// The reason why unseal keys are invalid.
+/// The reason why a set of unseal keys is invalid. These are the keys that operators generate together, and use to
+/// unseal nodes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadKeys {
-    /// The keys do not parse.
+    /// The unseal keys are malformed.
     #[error("the keys do not parse")]
     Form,
     /// A field of the keys has the wrong length.
     #[error(transparent)]
     Field(#[from] CommandError),
-    /// The list of share holders is invalid.
+    /// The list of operators who hold a share of the unseal keys is invalid.
     #[error(transparent)]
     Holders(#[from] RosterError),
-    /// There are too many share holders, or the number needed to unseal is zero or exceeds their number.
+    /// Too many operators hold a share of the unseal keys, or the number needed to unseal is zero or exceeds their
+    /// number.
     #[error("{needed} of {holders} holders: at least 1 and at most all of 1 to {UNSEAL_HOLDERS_MAX} can be needed")]
     Counts {
-        /// The number of holders needed to unseal.
+        /// The number of operators needed to unseal a node.
         needed: u32,
-        /// The total number of holders.
+        /// The number of operators who hold a share of the unseal keys.
         holders: usize,
     },
-    /// A holder's dealing (their contribution to the key generation) is invalid.
+    /// An operator's contribution (dealing) to the joint generation of the unseal keys is invalid.
     #[error("what {holder} dealt is refused: {why}")]
     Dealing {
-        /// The name of the holder who made the dealing.
+        /// The name of the operator whose contribution to the key generation is invalid.
         holder: String,
-        /// The defect in the dealing.
+        /// The defect in the operator's contribution to the key generation.
         why: BadDealing,
     },
-    /// A dealing lacks a valid signature of the holder who is said to have made it.
+    /// A contribution to the generation of the unseal keys lacks a valid signature of the operator that it names as its
+    /// author.
     #[error("what {holder} dealt is not signed by that key")]
     Signature {
-        /// The name of the holder who is said to have made the dealing.
+        /// The name of the operator whose signature is missing or invalid.
         holder: String,
     },
 }
 
-/// Validated unseal keys, which the holders generate together in a ceremony. They may still lack some holders'
-/// dealings.
+/// A validated set of the keys with which operators unseal nodes. The operators generate them together in a ceremony,
+/// and each gets a secret share. Some operators may not have contributed to the ceremony yet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Keys {
     message: v1::UnsealKeys,
@@ -79,9 +82,9 @@ pub struct Keys {
     pub ceremony: Hash,
     /// The cluster whose nodes these keys unseal.
     pub cluster: ClusterId,
-    /// The generation number, which increases with each ceremony.
+    /// The version number of the unseal keys, which increases each time that operators generate new ones.
     pub generation: u64,
-    /// Number of holders needed to unseal a node.
+    /// The number of operators who must use their share of these keys to unseal a node.
     pub needed: u16,
     /// The operators who hold a share of the keys. A holder's place is their position in this list, starting at 1.
     pub holders: Vec<Operator>,
@@ -91,7 +94,8 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Starts a key generation ceremony, and returns keys to which no holder has contributed a dealing yet.
+    /// Starts a ceremony in which the operators in `holders` generate unseal keys together. Returns keys to which none
+    /// of them has contributed yet.
     ///
     /// # Errors
     /// [`BadKeys::Counts`].
@@ -140,7 +144,8 @@ impl Keys {
         })
     }
 
-    /// Parses a message, and verifies each of its dealings and the dealer's signature.
+    /// Parses a set of unseal keys. Verifies each operator's contribution to the key generation, and that operator's
+    /// signature on it.
     ///
     /// # Errors
     /// [`BadKeys`], which names the defect.
@@ -175,26 +180,28 @@ impl Keys {
         Ok(keys)
     }
 
-    /// Returns the message to send to the other holders.
+    /// Returns these keys as a protobuf message, to send to the other operators who take part in generating them.
     #[must_use]
     pub fn message(&self) -> &v1::UnsealKeys {
         &self.message
     }
 
-    /// Returns the share holder at position `place` in the list of holders, starting at 1.
+    /// Returns the operator at position `place`, starting at 1, among those who hold a share of the unseal keys.
     #[must_use]
     pub fn holder(&self, place: u16) -> Option<&Operator> {
         self.holders.get(usize::from(place).checked_sub(1)?)
     }
 
-    /// Returns the position, starting at 1, of the share holder with this key in the list of holders.
+    /// Returns the position, starting at 1, of the operator with the public key `key` among those who hold a share of
+    /// the unseal keys.
     #[must_use]
     pub fn place(&self, key: &VerifyingKey) -> Option<u16> {
         let position = self.holders.iter().position(|holder| holder.key == *key)?;
         u16::try_from(position + 1).ok()
     }
 
-    /// Returns the holders who have not contributed their dealing yet. The keys cannot be used until all have.
+    /// Returns the operators who have not yet contributed to generating the unseal keys. The keys cannot be used until
+    /// all have.
     pub fn missing(&self) -> impl Iterator<Item = &Operator> {
         let has_dealt = |place: usize| self.dealings.iter().any(|(other, _)| usize::from(*other) == place);
         (1..)
@@ -203,11 +210,12 @@ impl Keys {
             .map(|(_, holder)| holder)
     }
 
-    /// Creates and signs the dealing of the holder who owns `key`, and adds it to the keys. Does nothing if that holder
-    /// has already dealt.
+    /// Adds the signed contribution (dealing) of the operator who owns `key` to the generation of the unseal keys. It
+    /// splits a random secret into one encrypted share for each participating operator. Does nothing if this operator
+    /// has already contributed.
     ///
     /// # Errors
-    /// [`BadKeys::Malformed`] if the key belongs to no holder, or if the cryptographic library fails.
+    /// [`BadKeys::Form`] if `key` belongs to no participating operator, or if the cryptographic library fails.
     pub fn deal(
         &mut self,
         rng: &mut (impl CryptoRng + ?Sized),
@@ -230,14 +238,15 @@ impl Keys {
         Ok(())
     }
 
-    /// Returns all dealings, or `None` until every holder has dealt.
+    /// Returns every operator's contribution (dealing) to generating the unseal keys, or `None` if one is still
+    /// missing.
     fn complete_dealings(&self) -> Option<Vec<Dealing>> {
         let is_complete = self.dealings.len() == self.holders.len();
         is_complete.then(|| self.dealings.iter().map(|(_, dealing)| dealing.clone()).collect())
     }
 
-    /// Computes the secret share of the holder who owns `key`. Returns `None` until every holder has dealt, or if the
-    /// key belongs to no holder.
+    /// Computes the secret share of the unseal keys for the operator who owns `key`. Returns `None` if that operator
+    /// does not take part in generating the keys, or if a participant has not contributed yet.
     ///
     /// # Errors
     /// [`WrongShare`] names the dealer who cheated.
@@ -248,7 +257,8 @@ impl Keys {
         }
     }
 
-    /// Returns the share that was stored as `bytes`, if it belongs to these keys.
+    /// Restores an operator's secret share of the unseal keys from its stored `bytes`. Returns `None` if it does not
+    /// belong to these keys.
     #[must_use]
     pub fn find_share(&self, bytes: &Secret<32>) -> Option<Share> {
         Share::find(
@@ -258,22 +268,23 @@ impl Keys {
         )
     }
 
-    /// Returns the public key of the share of the holder at position `place`, or `None` if there is no such holder or
-    /// not all have dealt.
+    /// Returns the public key for the secret share of the operator at position `place`, starting at 1. Returns `None`
+    /// if there is no such operator, or if one has not yet contributed to generating the unseal keys.
     #[must_use]
     pub fn public_share(&self, place: u16) -> Option<Point> {
         self.holder(place)?;
         public_share(&self.complete_dealings()?, place)
     }
 
-    /// Returns the joint public key of all shares, or `None` until every holder has dealt.
+    /// Returns the joint public key of all operators' shares, or `None` until every operator has contributed to
+    /// generating the unseal keys.
     #[must_use]
     pub fn public_key(&self) -> Option<Point> {
         public_key(&self.complete_dealings()?)
     }
 
-    /// Returns the elliptic curve point that is derived for `node` from its identity, the cluster and the generation of
-    /// these keys.
+    /// Returns the elliptic curve point that operators combine with their secret shares to unseal `node`. It is derived
+    /// from the node's identity, the cluster and the version (generation) of these keys.
     #[must_use]
     pub fn point(&self, node: &Node) -> NodePoint {
         NodePoint::new(
@@ -316,7 +327,8 @@ fn to_message(place: u16, dealing: &Dealing, signature: &P256Signature) -> v1::U
     }
 }
 
-/// Returns the bytes that a dealer signs.
+/// Returns the bytes that an operator signs for their contribution (dealing) to generating the unseal keys. `place` is
+/// the operator's position among the participants.
 fn dealing_bytes(ceremony: &Hash, place: u16, dealing: &Dealing) -> Vec<u8> {
     let sealed = dealing.sealed.iter().flat_map(|(point, value)| [&point[..], value]);
     enc(&[
@@ -352,8 +364,8 @@ impl fmt::Debug for RequestFrame {
     }
 }
 
-/// Encodes an unseal request as `u32be(length) ‖ message ‖ parts`. The secret `parts` must be in the same order as the
-/// message's `parts`.
+/// Encodes an unseal request as `u32be(length) ‖ message ‖ parts`. `parts` are the operator's secret contributions to
+/// the node's key, and must be in the same order as `message.parts`.
 #[must_use]
 pub fn encode_request(message: &v1::UnsealRequest, parts: &[Secret<PART_BYTES>]) -> RequestFrame {
     let length = message.encoded_len();
@@ -364,7 +376,8 @@ pub fn encode_request(message: &v1::UnsealRequest, parts: &[Secret<PART_BYTES>])
     RequestFrame(frame)
 }
 
-/// Decodes the output of [`encode_request`] and wipes the caller's buffer.
+/// Decodes an unseal request into its message and the operator's secret contributions to the node's key, and wipes the
+/// caller's buffer. It reverses [`encode_request`].
 ///
 /// # Errors
 /// [`FrameError`].

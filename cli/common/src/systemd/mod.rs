@@ -78,8 +78,9 @@ impl Systemd {
         replace_file(&self.path(unit), text.as_bytes(), Readers::All)
     }
 
-    /// Prepares the sandbox for a unit, and returns it. Returns `None` if the unit runs without one: for a user
-    /// service, with `no_sandbox`, or if the installed unit already runs the user's programs as root.
+    /// Prepares `sandbox` for a systemd unit, and returns it. Returns `None` if the unit runs without a sandbox. That
+    /// is the case for a user service, with `no_sandbox`, or if the installed unit already runs the user's programs as
+    /// root.
     pub fn prepare_sandbox(&self, unit: &str, sandbox: Sandbox, no_sandbox: bool) -> Result<Option<Sandbox>, Error> {
         if self.is_user_instance || no_sandbox {
             return Ok(None);

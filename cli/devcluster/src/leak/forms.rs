@@ -21,7 +21,7 @@ pub struct Needle {
 }
 
 impl Needle {
-    /// Creates a needle. Reports show its name, never its bytes.
+    /// Creates a secret value for the leak scan to search for. Reports show its name, never its bytes.
     pub fn new(name: impl Into<String>, bytes: &[u8]) -> Self {
         Self {
             name: name.into(),
@@ -29,7 +29,7 @@ impl Needle {
         }
     }
 
-    /// Returns the needle's name.
+    /// Returns the name under which the leak scan reports this secret.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -41,27 +41,27 @@ impl fmt::Debug for Needle {
     }
 }
 
-/// The reason why a set of needles cannot be searched for.
+/// The reason why the leak scan cannot search for a set of secrets (needles).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadNeedle {
-    /// The needle is so short that it would be found by chance.
+    /// A secret to search for is so short that it would be found by chance.
     #[error("the needle {name:?} has {bytes} bytes; it needs at least {NEEDLE_BYTES_MIN}, or it could match by chance")]
     TooShort {
-        /// The needle's name.
+        /// The name under which the leak scan reports the secret.
         name: String,
-        /// The needle's length.
+        /// The length of the secret, in bytes.
         bytes: usize,
     },
-    /// The needle is all zeros, which occur everywhere.
+    /// A secret to search for is all zeros, which occur everywhere.
     #[error("the needle {name:?} is all zeros, which would match every file")]
     Zeros {
-        /// The needle's name.
+        /// The name under which the leak scan reports the secret.
         name: String,
     },
-    /// There are no needles.
+    /// No secrets to search for were given.
     #[error("there is no needle: such a search cannot fail")]
     None,
-    /// The automaton would be too large.
+    /// There are too many secrets to search for: the Aho-Corasick automaton would be too large.
     #[error("the needles do not fit into one automaton: {reason}")]
     TooMany {
         /// The error message of the Aho-Corasick library.
@@ -77,15 +77,15 @@ pub enum Form {
     /// The second half of the raw bytes. It is searched for separately, because the allocator overwrites the first
     /// bytes of freed memory.
     RawHalf,
-    /// The raw bytes of one numbered part of a long needle.
+    /// The raw bytes of one sample from a long secret, with the sample's number.
     RawPart(u8),
     /// Hex, lower case.
     HexLower,
     /// Hex, upper case.
     HexUpper,
-    /// Base64 with `+/`; the needle begins this many bytes after the start of a group of three.
+    /// The secret in base64 with `+/`. The number is the secret's offset within one of base64's three-byte groups.
     Base64(u8),
-    /// Base64 with `-_`, with the same alignment as for `Base64`.
+    /// The secret in base64 with `-_`. The number is the secret's offset within one of base64's three-byte groups.
     Base64Url(u8),
     /// UTF-16, little-endian, one unit for each byte.
     Utf16Le,
@@ -118,7 +118,7 @@ impl fmt::Display for Form {
 /// A set of secrets to search for, compiled in all their encodings into one Aho-Corasick automaton.
 pub struct Needles {
     automaton: AhoCorasick,
-    /// The needle and form of each pattern of the automaton.
+    /// For each search pattern, the index of the secret that it comes from, and its encoding.
     pattern_origins: Vec<(usize, Form)>,
     names: Vec<String>,
 }
@@ -132,7 +132,7 @@ impl fmt::Debug for Needles {
 }
 
 impl Needles {
-    /// Compiles `needles`, in all their encodings, into one automaton.
+    /// Compiles the secrets to search for, in all their encodings, into one Aho-Corasick automaton.
     ///
     /// # Errors
     /// [`BadNeedle`].
@@ -173,7 +173,7 @@ impl Needles {
         })
     }
 
-    /// Returns the needles' names, in the order given.
+    /// Returns the names of the secrets to search for, in the order in which they were given.
     pub fn names(&self) -> &[String] {
         &self.names
     }
@@ -183,8 +183,8 @@ impl Needles {
         self.automaton.max_pattern_len()
     }
 
-    /// Returns every occurrence in `text`, including overlapping ones, as its start, its end, its form and the needle's
-    /// name.
+    /// Returns every occurrence of a secret in `text`, including overlapping ones. Each has its start, its end, its
+    /// encoding and the secret's name.
     pub(crate) fn find<'n, 't>(
         &'n self,
         text: &'t [u8],
@@ -196,7 +196,8 @@ impl Needles {
     }
 }
 
-/// Returns the search patterns for one needle, each with its form.
+/// Returns the byte patterns with which the leak scan searches for one secret, each with the encoding or part that it
+/// represents.
 fn forms(needle: &[u8]) -> Vec<(Form, Zeroizing<Vec<u8>>)> {
     let head = needle.get(..NEEDLE_BYTES_SEARCHED).unwrap_or(needle);
     let reversed: Zeroizing<Vec<u8>> = Zeroizing::new(head.iter().rev().copied().collect());
@@ -232,8 +233,8 @@ fn forms(needle: &[u8]) -> Vec<(Form, Zeroizing<Vec<u8>>)> {
     forms
 }
 
-/// Returns part `number` of a long needle. Returns `None` if the part has so few distinct bytes that unrelated files
-/// are likely to contain it.
+/// Returns sample `number` of a long secret, which the leak scan searches for separately. Returns `None` if the sample
+/// has so few distinct bytes that unrelated files are likely to contain it.
 fn part(needle: &[u8], number: u8) -> Option<Zeroizing<Vec<u8>>> {
     let from = needle.len() / usize::from(PARTS_SEARCHED) * usize::from(number);
     let part = needle.get(from..from + NEEDLE_BYTES_SEARCHED)?;
@@ -248,8 +249,8 @@ fn part(needle: &[u8], number: u8) -> Option<Zeroizing<Vec<u8>>> {
     (distinct >= PART_DISTINCT_MIN).then(|| Zeroizing::new(part.to_vec()))
 }
 
-/// Encodes a needle in base64 as if `shift` bytes came before it in its group of three. Returns only the characters
-/// that depend on the needle alone.
+/// Encodes the secret `needle` in base64, as if it began `shift` bytes into one of base64's three-byte groups. Returns
+/// only the characters that do not depend on the surrounding bytes.
 fn base64(needle: &[u8], shift: u8, alphabet: &impl Engine) -> Zeroizing<Vec<u8>> {
     let shift = usize::from(shift);
     let mut bytes = Zeroizing::new(vec![0; shift]);

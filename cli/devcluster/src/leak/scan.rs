@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use super::forms::{Form, Needles};
 use crate::limits::{CHUNK_BYTES, FOLDER_DEPTH_MAX, HITS_LISTED_PER_LOCATION};
 
-/// A location that is searched, or in which a needle was found.
+/// A place that the leak scan searches, or in which it found a secret.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Location {
     /// A file.
@@ -44,9 +44,9 @@ pub struct Hit {
     pub location: Location,
     /// The byte offset of the hit from the start of `location`.
     pub offset: u64,
-    /// The form in which the needle was found.
+    /// The encoding, or the part of the secret, that was found.
     pub form: Form,
-    /// The needle's name.
+    /// The name of the secret that was found.
     pub needle: String,
 }
 
@@ -60,12 +60,12 @@ impl fmt::Display for Hit {
     }
 }
 
-/// The results of a search: its hits, and how much it covered.
+/// The results of a leak scan: where it found secrets, and how much it searched.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// The listed hits: at most [`HITS_LISTED_PER_LOCATION`] for each needle and location.
+    /// The occurrences of secrets that were found: at most [`HITS_LISTED_PER_LOCATION`] for each secret and location.
     pub hits: Vec<Hit>,
-    /// The number of hits for each needle's name, including those that are not listed.
+    /// How often each secret was found, by its name. This includes occurrences that `hits` does not list.
     pub counts: BTreeMap<String, u64>,
     /// The number of locations that were searched.
     pub locations: u64,
@@ -81,7 +81,7 @@ impl Report {
         self.counts.is_empty() && self.unreadable.is_empty()
     }
 
-    /// Returns how often the needle with this name was found.
+    /// Returns how often the secret with this name was found.
     pub fn count(&self, needle: &str) -> u64 {
         self.counts.get(needle).copied().unwrap_or(0)
     }
@@ -159,7 +159,7 @@ fn walk(path: &Path, except: &[PathBuf], needles: &Needles, depth: usize, report
     }
 }
 
-/// Searches all bytes of `reader` for `needles`, and adds the results to `report`.
+/// Searches all bytes of `reader` for the secrets in `needles`, and adds the results to `report`.
 pub fn scan_reader(location: Location, mut reader: impl Read, needles: &Needles, report: &mut Report) {
     // Each chunk is searched together with the end of the previous one, so that a needle across the boundary is found.
     let overlap = needles.max_pattern_len().saturating_sub(1);

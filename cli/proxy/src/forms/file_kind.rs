@@ -10,7 +10,8 @@ const SETTINGS_EXTENSIONS: &str =
 const SCRIPT_EXTENSIONS: &str = "sh bash zsh ksh fish ps1 bat cmd";
 const CODE_EXTENSIONS: &str = "js mjs cjs ts tsx jsx py rb rs go java c h php md txt html map";
 
-/// The kind of file that a text comes from, which determines how readily a value in it is reported as a key.
+/// The kind of file that a scanned text comes from. It determines how readily a value is reported as a secret key, such
+/// as an API key or a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileKind {
     /// Tests and examples, which are full of invented credentials. Only keys of known formats count.

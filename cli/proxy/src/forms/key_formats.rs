@@ -12,7 +12,7 @@ const URL_MARKER: &str = "://";
 /// The marker that Azure's keys have after 52 of their 84 characters.
 const AZURE_MARKER: &str = "JQQJ9";
 const PRIVATE_KEY_MARKER: &str = "PRIVATE KEY-----";
-/// The maximum size of a key in bytes.
+/// The maximum size in bytes of an API key that is detected in text.
 const KEY_BYTES_MAX: usize = 1_024;
 /// The maximum size of a private key in bytes.
 const PRIVATE_KEY_BYTES_MAX: usize = 8_192;
@@ -24,7 +24,7 @@ struct KeyFormat {
     renewal_url: Option<String>,
 }
 
-/// A detector that finds keys in text.
+/// A detector that finds secret keys in text, such as API keys, private keys and passwords.
 #[derive(Debug)]
 pub struct KeyDetector {
     prefixes: AhoCorasick,
@@ -165,7 +165,8 @@ fn decode_base32(text: &str) -> Option<u128> {
     })
 }
 
-/// Returns whether the last six characters are the CRC-32 of the others, in base 62.
+/// Returns whether a GitHub or npm API key has a valid checksum. `body` is the key without its prefix. Its last six
+/// characters must be the CRC-32 of the others, in base 62.
 fn has_checksum(body: &str) -> bool {
     const DIGITS: &str = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let ((random, sum), mut crc) = (body.split_at(body.len() - 6), flate2::Crc::new());

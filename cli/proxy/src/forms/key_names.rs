@@ -1,27 +1,31 @@
-//! The words with which the names of keys end, for all code that recognizes a key by its name.
+//! The words that show that a variable or setting holds a secret key, such as `token` in `API_TOKEN`.
 //!
-//! Scanning ([`may_mean_key`]), masking ([`may_need_masking`]) and the check of variables (`means_key`) all use the
-//! words for passwords. For every other word, its `Hint` says which of the three use it.
+//! Three checks use them: the scan of files ([`may_mean_key`]), the masking of output ([`may_need_masking`]) and the
+//! classification of environment variables (`means_key`). All three use the words for passwords. For every other word,
+//! its `Hint` says which checks use it.
 
 /// The words that mark a name as that of a password. A password's value may look like anything.
 pub(crate) const PASSWORD_WORDS: [&str; 5] = ["password", "passwd", "passphrase", "pass", "pwd"];
 
-/// The conditions under which a word at the end of a name marks the value as a key.
+/// How strongly the last word of a variable's name, such as `token` or `salt`, indicates that the value is a secret
+/// key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// The value is a key, even if the word is the end of a longer one (`GHTOKEN`). Scanning, masking and the check of
-    /// variables all use such words.
+    /// The word marks a value as a secret key, even at the end of a longer word (`GHTOKEN`). Such words apply when
+    /// scanning files, masking output and classifying environment variables.
     Suffix,
-    /// The value is a key if the word is separate (`API_KEY`, but not `HOTKEY`). Scanning, masking and the check of
-    /// variables all use such words.
+    /// The word marks a value as a secret key if it stands separately (`API_KEY`, but not `HOTKEY`). Such words apply
+    /// when scanning files, masking output and classifying environment variables.
     Word,
-    /// The value is a key only if it also looks random. Only scanning and masking use such words.
+    /// The word marks a value as a secret key only if the value also looks random. Such words apply only when scanning
+    /// files and masking output.
     Weak,
     /// The value is hidden in a command's output, but is not reported as a key. Only masking uses such words.
     MaskOnly,
 }
 
-/// The words that mark a name as that of a key other than a password, each with the condition under which it does.
+/// The words that show that a variable holds a secret other than a password, such as `token` at the end of its name.
+/// Each has the condition under which it counts.
 pub(crate) const KEY_WORDS: [(&str, Hint); 14] = [
     ("apikey", Hint::Suffix),
     ("bearer", Hint::Suffix),
@@ -54,7 +58,8 @@ pub fn may_need_masking(word: &str) -> bool {
     may_mean_key(word) || KEY_WORDS.iter().any(is_match)
 }
 
-/// Returns whether the last word of a name, in lower case, marks the value as a key regardless of how the value looks.
+/// Returns whether the last word of a variable's name marks its value as a secret key, however the value looks.
+/// `last_word` must be in lower case.
 pub(crate) fn means_key(last_word: &str) -> bool {
     let is_match = |(word, hint): &(&str, Hint)| match hint {
         Hint::Suffix => last_word.ends_with(word),

@@ -19,7 +19,7 @@ const ALLOW_COMMENTS: [&str; 2] = ["symbolon:allow", "gitleaks:allow"];
 /// The minimum length of a key whose last characters are shown. They would reveal too much of a shorter key.
 const TAIL_KEY_BYTES_MIN: usize = 16;
 
-/// A key that was found in a text.
+/// A secret key, such as an API key or a password, that was found in a text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyMatch {
     /// The byte range of the key in the text.
@@ -49,7 +49,8 @@ impl KeyMatch {
 }
 
 impl KeyDetector {
-    /// Returns the keys in a text, in order.
+    /// Returns the secret keys in a text, such as API keys and passwords, in order. `place` is the kind of file that
+    /// the text comes from.
     #[must_use]
     pub fn find(&self, text: &str, place: FileKind) -> Vec<KeyMatch> {
         // Symbolon's own identity files are not findings.
@@ -108,7 +109,8 @@ fn slice_from(text: &str, from: usize, bytes: usize) -> &str {
         .unwrap_or_default()
 }
 
-/// Returns whether a text mixes digits, lower-case letters and capitals more than names do.
+/// Returns whether a text looks randomly generated: it mixes digits, lower-case letters and capitals more than
+/// identifiers such as `DBSubnetGroups` do.
 fn is_random(text: &str) -> bool {
     let count = |predicate: fn(&u8) -> bool| text.bytes().filter(predicate).count();
     let lowercase = count(u8::is_ascii_lowercase);
@@ -127,7 +129,8 @@ fn is_random(text: &str) -> bool {
     is_mixed && !is_ordinary_text(text.as_bytes())
 }
 
-/// Returns whether the text only stands for a key: a sample in a manual or template, or our placeholder or reference.
+/// Returns whether the text is a stand-in for a secret key, and not a real one. Examples are a sample in a manual or
+/// template, the proxy's placeholder, and a `symbolon:` reference to a secret.
 fn is_placeholder(text: &str) -> bool {
     const PLACEHOLDER_WORDS: [&str; 14] = [
         "exampl",

@@ -1,13 +1,14 @@
 //! Distinguishes settings from secrets. A `.env` file holds both, and masking `true` or `postgres` would damage any
 //! output.
 
-/// The maximum length of an ordinary word. Anything longer is treated as a key.
+/// The maximum length in bytes of an ordinary word, such as `postgres`. Anything longer is treated as a secret.
 const WORD_BYTES_MAX: usize = 15;
 
 /// The maximum length of an ordinary number, such as a port or an amount.
 const NUMBER_BYTES_MAX: usize = 9;
 
-/// The maximum length of a number within a name, and of a unit after a number.
+/// The maximum length in bytes of a number within an ordinary word (`18` in `node18`), and of a unit after a number
+/// (`Mi` in `512Mi`).
 const AFFIX_BYTES_MAX: usize = 3;
 
 /// Returns whether a text consists of ordinary words and numbers, as the names of users, hosts, regions and files do.

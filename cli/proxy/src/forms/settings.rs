@@ -8,7 +8,7 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use super::key_names::{PASSWORD_WORDS, may_mean_key};
 use super::{FileKind, KeyMatch, is_ordinary_text, is_placeholder, is_random, slice_from};
 
-/// Words that show that a name does not refer to a secret.
+/// Words that show that a setting holds no secret although its name suggests one, such as `public` in `PUBLIC_KEY`.
 const NON_SECRET_WORDS: [&str; 21] = [
     "public",
     "pubkey",
@@ -32,7 +32,8 @@ const NON_SECRET_WORDS: [&str; 21] = [
     "proxypass",
     "cgipass",
 ];
-/// The deployment stages with which a name may end.
+/// The deployment stages that may end a setting's name, as in `API_KEY_PROD`. They are ignored when the name is
+/// classified.
 const STAGES: [&str; 6] = ["prod", "production", "dev", "staging", "live", "old"];
 const NON_SECRET_VALUES: [&str; 10] = [
     "true", "false", "null", "none", "yes", "off", "nil", "password", "secret", "required",
@@ -40,7 +41,8 @@ const NON_SECRET_VALUES: [&str; 10] = [
 const NAME_BYTES_MAX: usize = 64;
 const VALUE_BYTES_MAX: usize = 8_192;
 
-/// Returns the keys in a text that the names of their settings identify.
+/// Finds the secrets in a configuration file by the names of their settings, such as `password`. `place` is the kind of
+/// file.
 pub(super) fn find_by_name(text: &str, place: FileKind) -> Vec<KeyMatch> {
     let offset_of = |part: &str| part.as_ptr().addr() - text.as_ptr().addr();
     let to_match = |name: &str, value: &str| KeyMatch::new(name, offset_of(value), ("", value));
@@ -83,7 +85,8 @@ pub(super) fn find_by_name(text: &str, place: FileKind) -> Vec<KeyMatch> {
     }
 }
 
-/// Returns `Some(true)` for the name of a password, `Some(false)` for the name of another key, and otherwise `None`.
+/// Decides from a setting's name whether the setting may hold a secret, and returns `None` if not. Otherwise the flag
+/// says whether the secret is a password (true) or another credential, such as an API key (false).
 fn classify_name(name: &str) -> Option<bool> {
     let (mut letters, mut length) = ([0; NAME_BYTES_MAX], 0);
     for (letter, byte) in letters.iter_mut().zip(name.bytes().filter(u8::is_ascii_alphabetic)) {

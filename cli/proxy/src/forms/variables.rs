@@ -15,7 +15,7 @@ const DESCRIPTIVE_SUFFIXES: [&str; 12] = [
 /// The length from which an unbroken run of letters and digits counts as a key. Ids of teams and channels are shorter.
 pub const KEY_CHARS_MIN: usize = 20;
 
-/// Returns whether a variable may hold a key instead of a plain setting.
+/// Returns whether a variable may hold a secret, such as an API key or a password, instead of a plain setting.
 #[must_use]
 pub fn holds_key(name: &str, value: &str, apis: &Apis) -> bool {
     let is_path = value.starts_with(['/', '~', '.']);
@@ -35,8 +35,8 @@ pub(super) fn is_sample(value: &str) -> bool {
         || ["your-", "your_", "your "].iter().any(|word| value.starts_with(word))
 }
 
-/// Returns whether the value refers to a variable that the client expands, so that the file has no key: `${NAME}`,
-/// `$NAME`, `{env:NAME}` or `%NAME%`.
+/// Returns whether the value only refers to another variable, as `${NAME}`, `$NAME`, `{env:NAME}` or `%NAME%`. The
+/// program that reads the value expands it, so the value itself holds no secret.
 #[must_use]
 pub fn is_reference(value: &str) -> bool {
     let is_name = |name: &str| {
@@ -85,7 +85,7 @@ pub fn is_key_by_name(name: &str, value: &str) -> bool {
     is_key_name && !is_setting && !value.starts_with(['/', '~', '.', '-'])
 }
 
-/// Returns the names in a URL, a shell line or JSON, each with the byte range of its value.
+/// Finds the name-value pairs in a URL, a shell line or JSON. Returns each name with the byte range of its value.
 pub fn name_value_pairs(word: &str) -> impl Iterator<Item = (&str, Range<usize>)> {
     word.char_indices().filter_map(move |(at, separator)| {
         let before = word.get(..at)?;

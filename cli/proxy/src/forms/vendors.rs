@@ -16,7 +16,7 @@ pub(super) enum BodyFormat {
 }
 
 impl BodyFormat {
-    /// Returns the minimum length of a body in this format.
+    /// Returns the minimum number of characters that an API key of this format has after its prefix.
     pub(super) fn len(self) -> usize {
         match self {
             AtLeast(length) | Exactly(length) | Hex(length) => length,
@@ -34,7 +34,7 @@ impl BodyFormat {
     }
 }
 
-/// The known key formats, each as vendor, prefix and body.
+/// The known formats of API keys. Each has the vendor's name, the key's prefix, and the format of the rest of the key.
 pub(super) const VENDORS: &[(&str, &str, BodyFormat)] = &[
     ("1password", "ops_eyJ", AtLeast(200)),
     ("age", "AGE-SECRET-KEY-", AtLeast(59)),

@@ -19,7 +19,8 @@ pub(super) enum Encoding {
 impl Encoding {
     pub(super) const ALL: [Self; 5] = [Self::Plain, Self::Escaped, Self::Percent, Self::Base64, Self::Hex];
 
-    /// Returns the normal form of a byte that is not part of an escape, or `None` if the byte is skipped.
+    /// Maps equivalent bytes of this encoding to one form, such as upper-case hex digits to lower case. Returns `None`
+    /// for a byte to skip, such as a line break in base64. The byte must not be part of an escape sequence.
     pub(super) fn normalize(self, byte: u8) -> Option<u8> {
         match (self, byte) {
             (Self::Percent, b' ') => Some(b'+'),
@@ -163,7 +164,8 @@ fn parse_backslash_escape(escape: &[u8]) -> Escape {
     }
 }
 
-/// Decodes `digit_count` hex digits: two are a byte, more are a character.
+/// Decodes an escape sequence of `digit_count` hex digits, of which `digits` have arrived so far. Two digits encode a
+/// byte, and more encode a Unicode character.
 fn parse_hex_escape(digits: &[u8], digit_count: usize, value_if_empty: u32) -> Escape {
     let number = if digits.is_empty() {
         Some(value_if_empty)

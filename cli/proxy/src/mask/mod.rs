@@ -29,7 +29,7 @@ const MASKED_LINE_BYTES_MIN: usize = 8;
 pub enum Mask {
     /// `***`, however long the value is.
     Short,
-    /// A `*` for each byte, so that stated lengths stay correct.
+    /// A `*` for each byte of the value, so that the length of the output does not change.
     EachByte,
 }
 
@@ -42,8 +42,8 @@ pub struct MaskedValues {
 }
 
 impl MaskedValues {
-    /// Builds the set from these values and their longer lines. Also returns, for each value, whether it is long enough
-    /// to be masked.
+    /// Builds the set of secret values to mask. Each sufficiently long line of a value is also masked on its own. Also
+    /// returns, for each value, whether it is long enough to be masked.
     pub fn new<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> (Self, Vec<bool>) {
         // Values from files usually end with a newline, which programs trim.
         let values: Vec<&[u8]> = values.into_iter().map(<[u8]>::trim_ascii_end).collect();
@@ -98,7 +98,7 @@ impl MaskedValues {
     }
 }
 
-/// A stream that is being masked. Positions are counted from its beginning.
+/// A filter that masks secret values in one stream of bytes. Positions are byte offsets from the start of the stream.
 pub struct Stream {
     masked: Arc<MaskedValues>,
     mask: Mask,
@@ -165,7 +165,7 @@ impl Stream {
         self.emit_until(first.unwrap_or_else(|| self.end()), out);
     }
 
-    /// Ends the stream, and emits the bytes held back, because they did not become a value.
+    /// Ends the stream, and appends to `out` the bytes that were held back as the possible start of a secret value.
     pub fn finish(mut self, out: &mut Vec<u8>) {
         self.emit_until(self.end(), out);
     }
@@ -176,7 +176,7 @@ impl Stream {
         !self.held_back.is_empty()
     }
 
-    /// Returns whether a value has been found so far.
+    /// Returns whether a secret value has been found and masked in this stream so far.
     #[must_use]
     pub fn has_masked(&self) -> bool {
         self.has_masked || !self.masked_ranges.is_empty()

@@ -17,9 +17,9 @@ use crate::forms::ordinary_text::is_ordinary_line;
 /// the next state number, so that few branches must be stored.
 pub(super) struct Automaton {
     pub(super) encoding: Encoding,
-    /// The last byte of each state. The first state is empty.
+    /// The last byte of each state, where a state is a prefix of a search pattern. The first state is the empty prefix.
     bytes: Zeroizing<Vec<u8>>,
-    /// The length of each state in bytes.
+    /// The length in bytes of the pattern prefix that each state represents.
     lengths: Vec<u32>,
     /// The failure link of each state: the longest other state that is a suffix of it.
     failure_link: Vec<u32>,
@@ -27,7 +27,7 @@ pub(super) struct Automaton {
     branches: HashMap<(u32, u8), u32>,
     /// The transitions of the empty state, where a search spends most of its time.
     root_transitions: Vec<u32>,
-    /// For each state that ends with a text, the length of the longest such text.
+    /// The length of the longest search pattern that ends at each state. States at which no pattern ends have no entry.
     match_lengths: HashMap<u32, u32>,
     /// The first four bytes of each text to find.
     prefixes: Vec<[u8; 4]>,
@@ -144,13 +144,14 @@ impl Automaton {
         self.match_lengths.is_empty()
     }
 
-    /// Returns the first four bytes of each text. No text is shorter.
+    /// Returns the first four bytes of each search pattern. No pattern is shorter.
     pub(super) fn prefixes(&self) -> &[[u8; 4]] {
         &self.prefixes
     }
 }
 
-/// Returns the texts to find for a value in an encoding, except those that the search without decoding finds anyway.
+/// Returns the search patterns that find a secret value in this encoding. Patterns that the search of the undecoded
+/// stream already finds are left out.
 fn search_texts(encoding: Encoding, value: &[u8]) -> Vec<Zeroizing<Vec<u8>>> {
     let whole_and_lines = || {
         let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
@@ -225,13 +226,13 @@ impl SearchState {
         }
     }
 
-    /// Returns whether neither a text nor an escape is in progress.
+    /// Returns whether the search is in neither a partial match nor an incomplete escape sequence.
     pub(super) fn is_idle(&self) -> bool {
         self.state == 0 && !self.reader.is_waiting()
     }
 
-    /// Advances the search by the byte at stream position `at`. If a text ends there, calls `on_match` with the
-    /// position at which the longest such text begins.
+    /// Advances the search by the byte at stream position `at`. If a search pattern ends there, calls `on_match` with
+    /// the position at which the longest such pattern begins.
     pub(super) fn advance(&mut self, automaton: &Automaton, byte: u8, at: u64, on_match: &mut impl FnMut(u64)) {
         let Self { reader, state, starts } = self;
         reader.read(byte, at, &mut |byte, start| {

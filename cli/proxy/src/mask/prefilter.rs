@@ -3,15 +3,17 @@
 use super::encodings::Encoding;
 use super::patterns::Automaton;
 
-/// A prefilter made of the bytes and byte pairs with which a masked value can start.
+/// A fast filter that skips input in which no secret value can start. It holds the bytes and byte pairs with which the
+/// values to mask can begin.
 pub(super) struct Prefilter {
-    /// Bytes with which a text can begin.
+    /// The bytes with which a value to mask can begin, in any encoding.
     first_bytes: BytePairSet,
-    /// The adjacent byte pairs that texts can have: first and second, second and third, third and fourth.
+    /// The pairs of adjacent bytes that can occur at the start of a value to mask: first and second, second and third,
+    /// third and fourth.
     pairs: [BytePairSet; 3],
     /// Bytes that begin an escape, after which anything can follow.
     escapes: BytePairSet,
-    /// Line ends, which may be within base64 and hex.
+    /// The line-break bytes, which the search skips because they may occur within base64 and hex.
     skipped: BytePairSet,
 }
 
@@ -82,7 +84,7 @@ impl Prefilter {
                     || (second.contains(byte2, byte3) && (starts_escape(byte3) || third.contains(byte3, byte4)))))
     }
 
-    /// Returns whether a text may start at a position if line ends are ignored.
+    /// Returns whether a value to mask may start at position `at` if line breaks are ignored.
     fn may_begin_across_lines(&self, input: &[u8], at: usize) -> bool {
         let rest = input.get(at..).unwrap_or_default().iter().copied();
         let mut rest = rest.filter(|byte| !self.skipped.contains(*byte, 0));
@@ -94,7 +96,8 @@ impl Prefilter {
     }
 }
 
-/// Returns the bytes that can represent one byte of a text in this encoding, without escapes.
+/// Returns all bytes that this encoding treats as equal to `normalized`, such as `a` and `A` in hex. Escape sequences
+/// are not included.
 fn spellings(encoding: Encoding, normalized: u8) -> Vec<u8> {
     (0..=u8::MAX)
         .filter(|byte| encoding.normalize(*byte) == Some(normalized))

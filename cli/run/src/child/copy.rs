@@ -19,7 +19,7 @@ pub(super) struct CopyOutcome {
     pub(super) is_still_open: bool,
 }
 
-/// Copies a command's output to `to`, and masks the values in it.
+/// Copies a command's output to `to`, and masks the secret values in it.
 ///
 /// Copying stops when `from` closes, or when `exit_pipe` closes and nothing is left to read, because another process
 /// may hold the stream open for longer. If the reader of our output is gone, the command notices at its next write.

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-/// How many times to check whether the sentinel has exited. A signal that was sent only to this process reaches the
-/// command after all of these checks.
+/// How many times to check whether a signal has also terminated the sentinel, an idle process in our process group. A
+/// signal that was sent only to this process is forwarded to the command after all of these checks.
 const POLL_ATTEMPTS: u32 = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The sentinel process in our process group, or `None` if the system has no `cat`.
+/// An idle `cat` process in our process group. A signal to the whole group terminates it, which shows that the command
+/// has received that signal too. Holds `None` if the system has no `cat`.
 pub(super) struct GroupSentinel(Option<Child>);
 
 impl GroupSentinel {

@@ -18,7 +18,7 @@ use symbolon_cli_common::failure::{Error, local};
 use super::signals::signals_to_handle;
 use super::{exit_code_for_signal, report_start_failure};
 
-/// The internal subcommand that runs this program as the session leader.
+/// The internal subcommand with which `symbolon` starts itself as the leader of the command's terminal session.
 pub(super) const SUBCOMMAND: &str = "__lead";
 
 /// Runs the command in a new session, whose terminal is standard output. Returns the command's exit code.

@@ -15,8 +15,8 @@ use symbolon_cli_common::limits::MESSAGE_BYTES_MAX;
 
 /// A filter for the lines that a command reads and writes.
 pub trait LineFilter: Send + Sync {
-    /// Returns the reply to an input line that is blocked, or `None` to pass the line to the command. `line` is `None`
-    /// if the line is too long.
+    /// Checks one line of input for the command. Returns `None` to pass it on, or a reply for the sender to block it.
+    /// `line` is `None` if the line is too long.
     fn filter_input(&self, line: Option<&[u8]>) -> Option<Vec<u8>>;
 
     /// Returns the bytes to write to our standard output for one line of the command's output.
@@ -104,12 +104,12 @@ fn escape_line_breaks(line: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(escaped)
 }
 
-/// How long a command may take to exit once its client has disconnected. The timeout applies once before SIGTERM, and
-/// again before SIGKILL.
+/// How long a command, such as an MCP server, may take to exit once the client on our standard input has disconnected.
+/// The timeout applies once before SIGTERM, and again before SIGKILL.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Forwards our standard input until it closes or the command exits. A command whose client is gone is stopped, because
-/// it would otherwise keep its keys forever.
+/// Forwards our standard input to the command through `filter`, until the input closes or the command exits. If the
+/// client that sends the input is gone, the command is stopped, because it would otherwise keep its keys forever.
 pub(super) fn forward_stdin(filter: Arc<dyn LineFilter>, mut command: ChildStdin, id: Option<Pid>) {
     thread::spawn(move || {
         // An error means that the command or the client is gone; the other notices that its stream ends.

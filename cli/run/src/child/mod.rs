@@ -50,7 +50,7 @@ const NOT_FOUND: u8 = 127;
 /// The exit code that shells use for a command that they cannot execute.
 const NOT_EXECUTABLE: u8 = 126;
 
-/// Path of this program; it works even where the program's file is hidden.
+/// The path of the running `symbolon` executable. It works even where the sandbox hides the executable's file.
 pub const SELF_EXE: &str = "/proc/self/exe";
 
 /// Runs an internal subcommand, with which this program starts itself as a helper. Returns `None` for other arguments.

@@ -14,7 +14,7 @@ use rustix::termios::{tcgetwinsize, tcsetwinsize};
 
 use super::ready::wait_readable;
 
-/// How often a command in the background checks whether it is in the foreground again.
+/// How often `symbolon run` checks whether it is in the terminal's foreground again, while it runs in the background.
 const FOREGROUND_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Our terminal, and the master side of the command's pseudo-terminal.

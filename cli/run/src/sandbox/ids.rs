@@ -53,7 +53,8 @@ fn identity_map(map: &str) -> String {
     lines.collect()
 }
 
-/// Writes the id maps of a process that has entered its new namespace.
+/// Writes `uid_map` and `gid_map` for a process that has entered a new user namespace. `args` are the process id and
+/// the two maps.
 pub(crate) fn write_id_maps(args: &[OsString]) -> Result<u8, Error> {
     let [process, users, groups] = args else {
         return Err(usage("this subcommand is internal to symbolon run"));

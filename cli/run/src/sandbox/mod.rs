@@ -50,7 +50,8 @@ pub(crate) struct Isolation {
 /// The settings of a network namespace in which every address leads to the proxy.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Network {
-    /// The path of the Unix socket over which the launcher hands the namespace's listening sockets to the proxy.
+    /// The path of the Unix socket over which the process that launches the sandbox sends the namespace's listening
+    /// sockets to the proxy.
     pub(crate) doors: PathBuf,
     /// The ports to listen on in the namespace, and those to expose outside it.
     pub(crate) ports: Ports,

@@ -15,11 +15,11 @@ use nix::unistd::geteuid;
 /// namespace.
 const KERNEL_SETTINGS: [&str; 3] = ["/proc/sys", "/proc/sysrq-trigger", "/sys"];
 
-/// Directories of which a locked command gets its own empty copy, because other programs keep sockets and shared memory
-/// there.
+/// The directories of which a command under `--lock` gets its own empty copy, because other programs keep sockets and
+/// shared memory there.
 const PRIVATE_DIRS: [&str; 5] = ["/run", "/var/run", "/tmp", "/var/tmp", "/dev/shm"];
 
-/// The resolver's configuration file. A locked command gets one that names only the proxy.
+/// The DNS resolver's configuration file. A command under `--lock` gets one that names only the proxy.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// Mount options as the kernel shows them.

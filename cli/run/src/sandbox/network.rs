@@ -23,10 +23,10 @@ pub(crate) const SOCKETS_SUBCOMMAND: &str = "__sockets";
 /// The index of the loopback device, which is the first device of each network.
 const LOOPBACK_INDEX: u32 = 1;
 
-/// Ports in the command's network.
+/// The TCP ports that are used in the sandboxed command's network namespace.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Ports {
-    /// Port of the proxy, as the command's variables name it.
+    /// The proxy's port, as it appears in the command's environment variables, such as `HTTPS_PROXY`.
     pub(crate) proxy: u16,
     /// Ports on which the proxy accepts connections to any address.
     pub(crate) any: Vec<u16>,
@@ -61,7 +61,8 @@ impl SocketFactory {
 }
 
 impl NetworkSockets {
-    /// Waits for the launcher to hand over the sockets.
+    /// Waits until the process that launches the sandbox sends the sockets that it has bound in the new network
+    /// namespace.
     pub(crate) fn receive_from_launcher(launcher: &UnixListener) -> io::Result<Self> {
         let (launcher, _) = launcher.accept()?;
         let mut sockets = sockets::receive(&launcher)?.into_iter();

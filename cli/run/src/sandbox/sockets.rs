@@ -10,7 +10,7 @@ use rustix::net::{
     recvmsg, sendmsg,
 };
 
-/// The maximum number of sockets in one message.
+/// The maximum number of open sockets that one message passes to another process.
 pub(super) const SOCKETS_MAX: usize = 64;
 
 pub(super) fn send(to: &UnixStream, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {

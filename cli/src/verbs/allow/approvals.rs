@@ -10,7 +10,8 @@ use symbolon_wire::v1;
 use super::scope::Scope;
 use crate::verbs::access::{TENANT, applicable_rules};
 
-/// A comparison of a new policy with the active policies, which finds conflicts about approvals.
+/// A comparison of a new policy with the active policies. It finds conflicts over whether access to a secret needs
+/// someone's approval.
 pub(super) struct ApprovalReview<'a> {
     pub(super) policies: &'a PolicySet,
     /// The name of the new policy's file, which replaces a file of the same name.
@@ -54,8 +55,8 @@ impl ApprovalReview<'_> {
         Ok(warnings)
     }
 
-    /// Returns the warnings for a new policy with `--if-approved-by GROUP`: if the group has no approver, or if other
-    /// policies permit reading without an approval or let people outside the group approve.
+    /// Returns the warnings for a new policy with `--if-approved-by GROUP`. It warns if the group has no approver, if
+    /// other policies permit reading without an approval, and if they let people outside the group approve.
     pub(super) fn warnings_with_approval(
         &self,
         group: &String,

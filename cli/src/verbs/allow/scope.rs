@@ -107,7 +107,8 @@ impl fmt::Display for Scope {
     }
 }
 
-/// Interprets a lookup. Returns `None` if it was denied, and `Some(None)` if nothing exists at the path.
+/// Separates the expected errors of a path lookup from real failures. Returns `None` if the lookup was denied, and
+/// `Some(None)` if nothing exists at the path.
 fn lookup_outcome<T>(lookup: Result<T, Error>) -> Result<Option<Option<T>>, Error> {
     match lookup {
         Ok(value) => Ok(Some(Some(value))),

@@ -20,8 +20,8 @@ const PURPOSE_CHARS_MAX: usize = 40;
 /// The minimum and maximum time between two polls of `--follow`.
 const POLL_INTERVAL_RANGE: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 
-/// Returns the pending access requests, each as its name and its attempts. The newest comes last, so that it is printed
-/// next to the prompt.
+/// Returns the pending access requests, each with its name. A request groups all attempts of one principal at one
+/// action. The newest request comes last, so that it is printed next to the prompt.
 async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attempt>)>, Error> {
     let mut requests = BTreeMap::<_, Vec<_>>::new();
     for attempt in while_waiting("fetching pending requests", client.attempts()).await? {
@@ -41,7 +41,7 @@ async fn pending_requests(client: &Client) -> Result<Vec<(String, Vec<v1::Attemp
     Ok(requests)
 }
 
-/// Returns the time of the earliest attempt.
+/// Returns the time of the earliest of these attempts to get access, in milliseconds.
 fn first_attempt_ms(attempts: &[v1::Attempt]) -> u64 {
     attempts
         .iter()

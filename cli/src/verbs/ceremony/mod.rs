@@ -107,7 +107,8 @@ pub(crate) async fn ceremony(verb: Ceremony, settings: &Settings) -> Result<u8, 
     }
 }
 
-/// Runs `ceremony init` or `ceremony rekey`: starts or joins the ceremony in a file.
+/// Runs `ceremony init` or `ceremony rekey`, which create new unseal keys. The first operator starts a ceremony file,
+/// and each other operator joins through that file in turn.
 async fn make(create_keys: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let operators = while_waiting("fetching operators", client.operators()).await?;
@@ -216,13 +217,14 @@ fn check_new_file_name(path: &Path, operators: &Operators, next: &str) -> Result
         )))
 }
 
-/// Returns whether the selected operator has yet to take part in the ceremony.
+/// Returns whether the operator who runs this command has yet to take part in the ceremony that creates these unseal
+/// keys.
 fn has_yet_to_take_part(keys: &Keys, settings: &Settings) -> Result<bool, Error> {
     let identity = symbolon_cli_common::session::identity(settings)?;
     Ok(keys.missing().any(|holder| holder.key == *identity.verifying_key()))
 }
 
-/// Reads and validates a ceremony file.
+/// Reads and validates the file that operators pass on to each other while they create unseal keys.
 fn load(path: &Path) -> Result<Keys, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     ensure_not_empty(path, &bytes)?;
@@ -236,8 +238,9 @@ fn load(path: &Path) -> Result<Keys, Error> {
     Keys::parse(&message, &AwsLc).map_err(|error| invalid_file_error(error.to_string()))
 }
 
-/// Returns the reason why a ceremony cannot continue, if its holders are not the current operators. Nodes would reject
-/// its keys, or an operator would have no share.
+/// Returns an explanation if the operators who hold shares of these unseal keys are not the current operators. The
+/// ceremony that creates the keys then cannot continue: nodes would reject the keys, or an operator would have no
+/// share.
 fn outdated_reason(keys: &Keys, operators: &Operators) -> Option<String> {
     let non_operator = keys.holders.iter().find(|holder| !operators.has(&holder.key));
     if let Some(holder) = non_operator {
@@ -288,7 +291,8 @@ fn check_enough_unsealed(nodes: &[NodeUnsealState], threshold: usize) -> Result<
     Ok(())
 }
 
-/// Returns the generation number for new unseal keys. Fails if the nodes' state does not allow this kind of ceremony.
+/// Returns the generation, or sequence number, for a new set of unseal keys: one above the highest that any node
+/// reports. Fails if the nodes' state does not allow `ceremony init`, or `ceremony rekey` if `is_rekey` is set.
 fn next_generation(nodes: &[NodeUnsealState], is_rekey: bool, path: &Path) -> Result<u64, Error> {
     let reachable = || {
         nodes
@@ -319,7 +323,7 @@ fn next_generation(nodes: &[NodeUnsealState], is_rekey: bool, path: &Path) -> Re
     }
 }
 
-/// Prints the holders of the keys, and whether each has taken part.
+/// Prints the operators who hold shares of these unseal keys, and whether each has taken part in creating them.
 fn show_holders(keys: &Keys, settings: &Settings) -> Result<(), Error> {
     let records: Vec<Record> = keys
         .holders
@@ -559,20 +563,22 @@ fn describe_pending_tasks(nodes: &[NodeUnsealState]) -> String {
     nodes_by_task.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the generations of unseal keys for which the fewest operators still have to contribute to unseal a node,
-/// newest first.
+/// Returns the sets of unseal keys that are closest to unsealing a node, newest first. These are the sets for which the
+/// fewest operators still have to contribute their shares.
 fn closest_keys(unsealing: &Unsealing) -> impl Iterator<Item = &KeysSeen> {
     let fewest = unsealing.keys.iter().filter_map(KeysSeen::missing).min();
     let is_closest = move |node_keys: &&KeysSeen| node_keys.missing().is_some() && node_keys.missing() == fewest;
     unsealing.keys.iter().rev().filter(is_closest)
 }
 
-/// Returns the comma-separated names of all share holders except those at the 1-based positions `places`.
+/// Returns the comma-separated names of the operators who hold shares of these unseal keys, except those at the 1-based
+/// positions `places`.
 pub(crate) fn join_holder_names_except(keys: &Keys, places: &[u16]) -> String {
     holder_names_except(keys, places).collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the names of all share holders except those at the 1-based positions `places`.
+/// Returns the names of the operators who hold shares of these unseal keys, except those at the 1-based positions
+/// `places`.
 fn holder_names_except(keys: &Keys, places: &[u16]) -> impl Iterator<Item = String> {
     let remaining = (1..).zip(&keys.holders).filter(|(place, _)| !places.contains(place));
     remaining.map(|(_, holder)| holder.name.clone())

@@ -17,9 +17,9 @@ use zeroize::Zeroizing;
 
 use super::{NodeUnsealState, join_holder_names_except};
 
-/// The number of words in one share.
+/// The number of words in the paper backup of an operator's share of the unseal keys.
 const SHARE_WORDS: usize = 24;
-/// The maximum number of bytes that are read as the words of a share.
+/// The maximum number of bytes that are read when an operator enters the paper backup of an unseal share.
 const TEXT_BYTES_MAX: u64 = 4096;
 
 /// Prints this operator's share of the newest unseal keys as words and a QR code. Fails unless standard output is a
@@ -51,7 +51,7 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Reads the words of a paper share, and prints which operator holds that share.
+/// Reads the words of an unseal share's paper backup, and prints which operator holds that share.
 pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     let share = read_share()?;
     let unsealer = unsealer(settings).await?;
@@ -66,7 +66,8 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Returns the keys of the newest generation, which unseal the nodes now or will do so once confirmed.
+/// Returns the newest set of unseal keys that any node reports. They unseal the nodes now, or will do so once operators
+/// have confirmed them.
 fn newest_keys(nodes: &[NodeUnsealState]) -> Result<Keys, Error> {
     let states = nodes.iter().filter_map(|(_, node)| node.as_ref().ok());
     let newest_keys = states
@@ -79,7 +80,7 @@ fn newest_keys(nodes: &[NodeUnsealState]) -> Result<Keys, Error> {
     }
 }
 
-/// Returns the error for valid words that are not a share of the nodes' keys.
+/// Returns the error for a paper backup whose words are valid, but are not a share of the nodes' unseal keys.
 fn unknown_share_error() -> Error {
     usage("the words are valid, but match no share of the nodes' current unseal keys")
         .because("they may belong to earlier keys, or to another cluster")
@@ -104,14 +105,15 @@ pub(super) fn no_share_error(keys: &Keys, name: &str, uses_paper: bool) -> Error
         )
 }
 
-/// Encodes a share as BIP-39 words.
+/// Encodes an operator's share of the unseal keys as BIP-39 words, for a paper backup.
 fn encode_as_words(share: &Secret<32>) -> Result<Zeroizing<String>, Error> {
     let mnemonic = Mnemonic::from_entropy_in(Language::English, share.expose());
     let mnemonic = mnemonic.map_err(|error| local(format!("the words: {error}")))?;
     Ok(Zeroizing::new(mnemonic.to_string()))
 }
 
-/// Reads the words of a share from the terminal without echoing them, or else from standard input.
+/// Reads an operator's share of the unseal keys from the words of its paper backup. They come from the terminal,
+/// without echo, or else from standard input.
 pub(super) fn read_share() -> Result<Secret<32>, Error> {
     let read_error = |error: std::io::Error| local(format!("cannot read the words: {error}"));
     let mut text = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX as usize));
@@ -138,7 +140,8 @@ pub(super) fn read_share() -> Result<Secret<32>, Error> {
     parse(&text)
 }
 
-/// Parses the words of a share. Numbers and line breaks between them, as on paper, are ignored.
+/// Parses the words of a paper backup into an operator's share of the unseal keys. Numbers and line breaks between the
+/// words are ignored.
 fn parse(text: &str) -> Result<Secret<32>, Error> {
     let list = Language::English.word_list();
     let mut phrase = Zeroizing::new(String::with_capacity(TEXT_BYTES_MAX as usize));

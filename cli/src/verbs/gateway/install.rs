@@ -76,7 +76,8 @@ fn resolve_identity(settings: &Settings) -> Result<(Endpoint, GatewayIdentity), 
     )
 }
 
-/// Returns the sandbox settings that the gateway needs.
+/// Returns the systemd sandbox settings for the gateway's service: its user, its identity file, and the directories of
+/// the programs that rotate passwords.
 fn sandbox_settings(identity: &Path, port: u16, settings: &Settings) -> Result<Sandbox, Error> {
     let folders = program_directories(settings).directories;
     let user_directory = folders.first().map(|folder| absolute(folder)).transpose()?;
@@ -90,8 +91,8 @@ fn sandbox_settings(identity: &Path, port: u16, settings: &Settings) -> Result<S
     })
 }
 
-/// Creates the directory for the user's rotation programs. A sandboxed service sees programs that are added later only
-/// if the directory existed when it started.
+/// Creates the directory in which the user puts their own programs for rotating passwords. The gateway's sandboxed
+/// service sees programs that are added later only if the directory existed when the service started.
 fn create_programs_folder(sandbox: &Sandbox) -> Result<(), Error> {
     let Some(folder) = sandbox.programs.first().filter(|folder| !folder.exists()) else {
         return Ok(());

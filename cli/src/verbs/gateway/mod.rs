@@ -74,7 +74,7 @@ impl AddressOptions {
         })
     }
 
-    /// Returns the `HOST:PORT` that programs use to reach a gateway which listens on `socket`.
+    /// Returns the `HOST:PORT` that the gateway advertises to its clients when it listens on `socket`.
     fn advertised_address(&self, socket: SocketAddr, cluster: &Endpoint) -> Result<String, Error> {
         Ok(match &self.address {
             Some((host, port)) => format!("{host}:{}", port.unwrap_or(socket.port())),

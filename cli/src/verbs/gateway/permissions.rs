@@ -47,7 +47,7 @@ pub(in crate::verbs) fn parse_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Changes to gateways that have been validated but not yet applied.
+/// A validated change of the gateways' permissions, which may also invite a new gateway. It has not been submitted yet.
 pub(in crate::verbs) struct Plan<'a> {
     /// The options for signing and saving the changes.
     options: &'a GatewayPolicyOptions,
@@ -158,8 +158,8 @@ async fn is_registered(client: &Client, gateway: &str) -> Result<bool, Error> {
 }
 
 impl Plan<'_> {
-    /// Submits or saves the planned changes. Returns `record` with the changes added to it, and the next steps for the
-    /// user.
+    /// Submits the planned changes of the gateways, or saves them for other operators to sign. Returns the command's
+    /// output `record` with the changes added to it, and the next steps for the user.
     pub(in crate::verbs) async fn apply(
         self,
         client: &Client,

@@ -222,8 +222,8 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Writes the record in which a database's gateways register themselves. A gateway that is already running sees the
-/// change.
+/// Creates or rewrites the list, stored in the cluster, in which the gateways of the database `name` register
+/// themselves. Existing entries are kept. A gateway that is already running notices the write.
 async fn write_gateways_record(cluster: &ClusterRecords, name: &str) -> Result<(), Error> {
     let path = database_leases_path(name);
     let (previous_version, existing): (_, Option<Gateways>) =
@@ -234,7 +234,8 @@ async fn write_gateways_record(cluster: &ClusterRecords, name: &str) -> Result<(
         .map_err(failed)
 }
 
-/// Writes a database's record. Fails if somebody else has changed it concurrently.
+/// Stores a database's settings (`record`) in the cluster at `path`. Fails if somebody else has changed them
+/// concurrently.
 async fn write_database_record(
     cluster: &ClusterRecords,
     path: &Path,

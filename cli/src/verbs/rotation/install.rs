@@ -9,12 +9,13 @@ use symbolon_cli_common::settings::Settings;
 use super::TIMER;
 use symbolon_cli_common::systemd::{Systemd, absolute, connection_arguments, service_unit_text};
 
-/// The name of the systemd service that the timer starts.
+/// The name of the systemd service that rotates the passwords that are due. A systemd timer starts it.
 const SERVICE: &str = "symbolon-rotation.service";
-/// The description in both systemd units.
+/// The description of both the systemd service and the systemd timer that rotate passwords.
 const DESCRIPTION: &str = "Change passwords that are due";
 
-/// Writes the systemd units: user units, or system units when run as root.
+/// Runs `rotation install`, which writes the systemd service and timer that rotate passwords. They are user units, or
+/// system units when run as root.
 pub(super) fn install(metrics: Option<&Path>, settings: &Settings) -> Result<u8, Error> {
     let mut arguments = connection_arguments(settings, None)?;
     arguments.extend(["rotation", "run"].map(str::to_owned));

@@ -32,7 +32,8 @@ use crate::verbs::gateway::permissions::{self, GatewayPolicyOptions};
 
 /// The systemd timer unit that `rotation install` writes.
 pub(super) const TIMER: &str = "symbolon-rotation.timer";
-/// The minimum interval between rotations. Programs could not keep up with a shorter one.
+/// The minimum interval between two rotations of a password. The programs that use the password could not keep up with
+/// a shorter one.
 const INTERVAL_MIN: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Subcommand)]
@@ -235,11 +236,12 @@ async fn rotating_logins(cluster: &ClusterRecords) -> Result<Vec<RotatingLogin>,
     Ok(credentials)
 }
 
-/// The environment variable that names a user's directory of rotation programs, for a service that runs as another
-/// user.
+/// The environment variable that names the directory with a user's own programs for rotating passwords. It lets a
+/// service that runs as another user find them.
 pub(super) const PROGRAMS_VARIABLE: &str = "SYMBOLON_ROTATION_PROGRAMS";
 
-/// Returns the directories of rotation programs on this machine, which are next to the configuration files.
+/// Returns the directories on this machine that hold the user's own programs for rotating passwords. They are next to
+/// the configuration files.
 pub(super) fn program_directories(settings: &Settings) -> Programs {
     let user_directory = std::env::var_os(PROGRAMS_VARIABLE)
         .map_or_else(|| settings.user_file.with_file_name("rotation"), PathBuf::from);
@@ -277,7 +279,7 @@ fn print_outcome(outcome: Result<String, Error>) {
     outcome.map_or_else(|error| show(&error), |message| say(&message));
 }
 
-/// Updates the published record of overdue rotations, which `status` reads.
+/// Updates the cluster's list of overdue password rotations, which `symbolon status` reads.
 async fn publish_overdue(cluster: &ClusterRecords) -> Result<(), Error> {
     rotations::publish_overdue(&cluster.client, RotationScope::All, &print_outcome)
         .await
@@ -345,8 +347,8 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
     Ok(DONE)
 }
 
-/// Records which versions have leaked. Programs under `run --restart` then restart immediately, because their
-/// credentials no longer work.
+/// Marks all existing versions of the secret at `path` as leaked, in its metadata. Programs under `run --restart` then
+/// restart immediately, because their credentials no longer work.
 async fn record_leak(cluster: &ClusterRecords, path: &Path) -> Result<(), Error> {
     let latest = cluster.client.metadata(path.as_str()).await?.latest;
     let mut change = MetadataChange::default();

@@ -55,7 +55,7 @@ fn flag_of(reported: &Attribute) -> Option<(Flag, bool)> {
         .find_map(|flag| matching(flag, true).or_else(|| matching(flag, false)))
 }
 
-/// The flags that a template may set for a private key and for a secret key. The token sets CKA_ALWAYS_SENSITIVE,
+/// The boolean attributes that the PKCS#11 template for a private key may set. The HSM token sets CKA_ALWAYS_SENSITIVE,
 /// CKA_NEVER_EXTRACTABLE and CKA_LOCAL itself and does not accept them in a template.
 const PRIVATE_KEY_FLAGS: [Flag; 10] = [
     Flag::Token,
@@ -221,8 +221,8 @@ fn object_class(purpose: Purpose) -> ObjectClass {
     }
 }
 
-/// Returns the key with the label `label`, if it has the class that `purpose` needs; otherwise the error names its
-/// actual kind.
+/// Returns the key with the label `label`. Fails if its PKCS#11 class is not the one that `purpose` needs, with an
+/// error that names its actual class.
 pub(super) fn find_for(session: &Session, label: &KeyLabel, purpose: Purpose) -> Result<ObjectHandle, CallError> {
     match find(session, label, object_class(purpose)) {
         Err(CallError::Root(RootError::KeyMissing { .. })) => {

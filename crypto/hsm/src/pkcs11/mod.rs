@@ -149,8 +149,9 @@ impl Pkcs11Root {
                 .is_ok_and(|info| matches!(info.session_state(), SessionState::RwUser))
     }
 
-    /// Returns which method of wrapping secrets the token supports, as the purpose for its wrapping keys. This is
-    /// checked before any key is generated, so that no unusable key occupies a label.
+    /// Returns how the HSM token can wrap secrets: [`Purpose::Wrapping`] if natively, or [`Purpose::BlockWrapping`] if
+    /// only by encrypting single AES blocks. This is checked before any key is generated, so that no unusable key
+    /// occupies a label.
     fn supported_wrapping(&self) -> Result<Purpose, RootError> {
         let access = self.module.lock();
         let mechanisms = access.pkcs11().get_mechanism_list(self.slot);

@@ -74,12 +74,12 @@ pub(super) fn unwrap(
     with_temporary(session, object, |object| export_secret(session, object, label))
 }
 
-/// Converts a block to the token's input format.
+/// Converts the two 64-bit halves of an AES block to the 16 bytes that the HSM token takes.
 fn encode_block((first, second): (u64, u64)) -> Zeroizing<[u8; 16]> {
     Zeroizing::new((u128::from(first) << 64 | u128::from(second)).to_be_bytes())
 }
 
-/// Converts a block from the token's output format.
+/// Converts an AES block that the HSM token returned to its two 64-bit halves.
 fn decode_block(during: Operation, block: Vec<u8>) -> Result<(u64, u64), CallError> {
     let block = Zeroizing::new(block);
     let Ok(bytes) = <[u8; 16]>::try_from(block.as_slice()) else {

@@ -25,7 +25,7 @@ const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
 const PURPOSES: [Purpose; 2] = [Purpose::Identity, Purpose::Wrapping];
 
-/// The directory of key files of a software root.
+/// The directory of key files that replaces an HSM token in development.
 pub(super) struct KeyFiles {
     directory: PathBuf,
 }

@@ -24,11 +24,13 @@ use crate::{
     root::{RootInfo, RootKind, RootOfTrust, Wrapped},
 };
 
-/// The warning that must be shown wherever a software root is used.
+/// The warning that must be shown wherever a node keeps its keys in plain files ([`SoftwareRoot`]) instead of an HSM
+/// token.
 pub const SOFTWARE_ROOT_WARNING: &str = "DEVELOPMENT ONLY: this node's root of trust is a folder of plain key files. \
      Whoever can read that folder is this node and opens everything that it keeps.";
 
-/// Whether a program runs for development or in production. Only development may use a software root.
+/// Whether this process runs for development or in production. Only in development may a node keep its keys in plain
+/// files instead of an HSM token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// Development, such as `symbolon dev`, demos and tests.
@@ -37,7 +39,7 @@ pub enum Mode {
     Production,
 }
 
-/// Proof that the program runs in dev mode and has acknowledged the risk of a software root.
+/// Proof that the caller runs in dev mode and accepts the risk of keeping a node's keys in plain files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DevelopmentOnly(());
 

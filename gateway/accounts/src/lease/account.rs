@@ -9,14 +9,14 @@ use crate::AccountError;
 
 const ID_ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 const ID_LENGTH: usize = 10;
-/// The maximum number of characters of a holder's name that the server stores.
+/// The maximum number of characters that the database server stores of the name of the principal that holds a lease.
 const HOLDER_NAME_CHARS_MAX: usize = 96;
 /// How many seconds before its expiry an account is locked. Only PostgreSQL rejects logins after the expiry
 /// automatically.
 const LOCK_EARLY_S: u64 = 1;
 
-/// The id of a lease, which its program chooses. It is the suffix of the account's name, and of the purpose in the
-/// audit logs.
+/// The id of a lease, chosen by the program that requests it. It is appended to the name of the lease's account, and to
+/// the purpose text that the audit logs record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Id(String);
 
@@ -38,12 +38,14 @@ impl Id {
         )
     }
 
-    /// Returns the name of the lease's database account, which starts with the name of the managing account `manager`.
+    /// Returns the name of the lease's database account. It starts with `manager`, the name of the account with which
+    /// the gateway creates other accounts.
     pub(crate) fn account_name(&self, manager: &str) -> String {
         format!("{manager}_{self}")
     }
 
-    /// Returns the lease id in an account's name, if this managing account created the account.
+    /// Returns the lease id in an account's name, or `None` unless the name is that of a lease that the gateway's
+    /// account `manager` created.
     pub(crate) fn from_account_name(account: &str, manager: &str) -> Option<Self> {
         account.strip_prefix(manager)?.strip_prefix('_')?.parse().ok()
     }
@@ -69,13 +71,14 @@ impl fmt::Display for Id {
     }
 }
 
-/// Returns whether `account` has the name of a lease's account, whichever managing account created it.
+/// Returns whether `account` has the name of a lease's account, whichever gateway account created it.
 pub(crate) fn is_lease(account: &str) -> bool {
     let parts = account.strip_prefix("symbolon_").and_then(|rest| rest.split_once('_'));
     parts.is_some_and(|(_, id)| id.parse::<Id>().is_ok())
 }
 
-/// The principal that holds a lease, and the role that it used.
+/// The principal that holds a lease, and the lease role that it requested. The role determines the account's
+/// privileges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
     /// The principal's id, in hex.
@@ -127,10 +130,11 @@ impl Holder {
 /// The lease data that a server stores with an account. Times are seconds since 1970, by the server's clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaseMetadata {
-    /// The holder, as encoded by [`Holder::encode`].
+    /// The principal that holds the lease and its role, as the string that [`Holder::encode`] returns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holder: Option<String>,
-    /// The name of the role's database account, which inherits the tables that the lease creates.
+    /// The name of the existing database account whose privileges the lease gets. It inherits the tables that the lease
+    /// creates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) like: Option<String>,
     /// The expiry time. Only a renewal changes it.
@@ -142,7 +146,8 @@ pub(crate) struct LeaseMetadata {
 }
 
 impl LeaseMetadata {
-    /// Parses the metadata. If somebody has overwritten it, the account has no holder and is swept.
+    /// Parses the JSON that the server stores with a lease's account. If somebody has overwritten it, the account
+    /// belongs to no principal, and the gateway's periodic cleanup revokes it.
     pub(crate) fn from_json(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }
@@ -169,7 +174,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// Returns the lease's holder, or `None` if the creation of the account was interrupted.
+    /// Returns the principal that holds the lease, or `None` if the creation of the account was interrupted.
     #[must_use]
     pub fn holder(&self) -> Option<Holder> {
         Holder::decode(self.metadata.holder.as_ref()?).filter(|_| self.metadata.end.or(self.metadata.shut).is_some())
@@ -189,7 +194,8 @@ impl Account {
         locked_at_s.map(|locked_at_s| self.now_s.saturating_sub(locked_at_s))
     }
 
-    /// Returns the time to record as the lease's end if the account is locked now.
+    /// Returns the time to record as the lease's end when its account is locked, in seconds since 1970. It is the time
+    /// of an earlier lock or else the expiry time, but never later than now.
     pub(super) fn effective_end_s(&self) -> u64 {
         self.metadata
             .shut

@@ -44,30 +44,35 @@ pub struct NewLease<'a> {
     pub ttl_s: u64,
     /// The cluster's time, in seconds since 1970.
     pub now_s: u64,
-    /// The role's settings for TLS and for `SET ROLE`.
+    /// The settings for TLS and for `SET ROLE` with which the account is created.
     pub options: AccountOptions,
 }
 
-/// Settings of a role that affect its accounts.
+/// The settings with which the database accounts of leases are created. They come from the requested lease role.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AccountOptions {
     /// Whether the account rejects unencrypted connections, if the server supports this setting for an account.
     pub requires_tls: bool,
-    /// The rule for when the lease's sessions on PostgreSQL switch to the role's account.
+    /// The rule for when a lease's sessions on PostgreSQL switch, with `SET ROLE`, to the account whose privileges the
+    /// lease gets.
     pub set_role: SetRole,
 }
 
-/// The rule for when the sessions of a lease on PostgreSQL switch to the role's account with `SET ROLE`. New objects
-/// then belong to that account immediately, but a session can no longer see or cancel the other queries of its lease.
+/// The rule for when the sessions of a lease on PostgreSQL switch, with `SET ROLE`, to the existing account whose
+/// privileges the lease gets. New objects then belong to that account immediately, but a session can no longer see or
+/// cancel the other queries of its lease.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SetRole {
-    /// Every session switches to the role's account. This is the behaviour of roles that earlier builds created.
+    /// Every session switches to the account whose privileges the lease gets. Lease roles that earlier builds created
+    /// behave this way.
     #[default]
     Always,
-    /// Sessions switch if the role's account can create or owns objects, or if the database uses row security.
+    /// Sessions switch to the account whose privileges the lease gets only if that account can create or owns objects,
+    /// or if the database uses row security.
     Auto,
-    /// No session switches. New objects are transferred to the role's account when the lease is revoked.
+    /// Sessions stay in the lease's own account. When the lease is revoked, its new objects are transferred to the
+    /// account whose privileges it had.
     Never,
 }
 
@@ -76,7 +81,8 @@ pub enum SetRole {
 pub struct CreatedLease {
     /// The lease's database account.
     pub account: Account,
-    /// One error for each privilege of the role that the account lacks, because the managing account may not grant it.
+    /// One error for each privilege that the lease should have but lacks, because the gateway's own database account
+    /// may not grant it.
     pub missing_privileges: Vec<AccountError>,
 }
 
@@ -98,7 +104,8 @@ pub trait Leases {
     /// leases if `id` is `None`.
     async fn leases(&mut self, id: Option<&Id>) -> Result<(u64, Vec<Account>), AccountError>;
 
-    /// Creates an account with its holder and expiry time. It never gives access to an existing account.
+    /// Creates a lease's account, and stores with it who holds the lease and that it expires at `end_s`. It never gives
+    /// access to an existing account.
     async fn create(&mut self, new: &NewLease<'_>, end_s: u64) -> Result<(), AccountError>;
 
     /// Grants a new account the privileges that it still lacks. Returns an error for each privilege that could not be
@@ -123,7 +130,7 @@ pub trait Leases {
     /// Terminates an account's sessions on this server.
     async fn disconnect(&mut self, account: &Account) -> Result<(), AccountError>;
 
-    /// Transfers the objects that a locked account owns to the role's account.
+    /// Transfers the objects that a locked lease account owns to the account whose privileges the lease had.
     async fn transfer_objects(&mut self, _: &Account) -> Result<(), AccountError> {
         Ok(())
     }
@@ -137,15 +144,16 @@ pub trait Leases {
     }
 }
 
-/// A session of the managing account that creates, renews and revokes leases.
+/// A database session that creates, renews and revokes leases. It is logged in as the managing account, with which the
+/// gateway changes other accounts.
 pub struct LeaseSession {
     server: Box<dyn Server>,
     address: Address,
 }
 
 impl LeaseSession {
-    /// Logs in as the managing account of the database `name`. `address` is the database's own address or that of a
-    /// replica.
+    /// Logs in to the database `name` as its managing account, with which the gateway changes other accounts. `address`
+    /// is the database's own address or that of a replica.
     pub async fn log_in(name: &str, database: &Database, address: &Address) -> Result<Self, AccountError> {
         let mut server = log_in_as_manager(name, database, address).await?;
         server.prepare().await?;
@@ -162,7 +170,8 @@ impl LeaseSession {
         Ok(self.server.leases(Some(id)).await?.1.pop())
     }
 
-    /// Creates a lease's account, or completes it if the same holder has requested it before.
+    /// Creates a lease's account. If the same principal has requested this lease before, completes the existing account
+    /// instead.
     pub async fn create(&mut self, lease: &NewLease<'_>) -> Result<CreatedLease, AccountError> {
         self.reject_admin(lease.like).await?;
         let (now_s, mut existing) = self.server.leases(Some(lease.id)).await?;
@@ -234,7 +243,8 @@ impl LeaseSession {
         Ok(ttl_s.max(account.remaining_s()))
     }
 
-    /// Locks the account and terminates all its sessions. If a holder is given, the lease must belong to that holder.
+    /// Revokes the lease `id`: locks its account and terminates all its sessions. If `holder` is given, the lease must
+    /// belong to that principal.
     pub async fn revoke(&mut self, id: &Id, holder: Option<&Holder>) -> Result<(), AccountError> {
         let mut last_result = Ok(());
         for attempt in 0..ATTEMPTS_MAX {
@@ -317,7 +327,8 @@ impl LeaseSession {
         Ok(())
     }
 
-    /// Tests a role: creates a lease, logs in with it at `address` as a program would, and drops it. Returns warnings.
+    /// Tests that a lease with these parameters works: creates it, logs in with it at `address` as a program would, and
+    /// drops it. Returns warnings.
     pub async fn test_role(&mut self, lease: &NewLease<'_>, address: &Address) -> Result<Vec<String>, AccountError> {
         self.reject_admin(lease.like).await?;
         let mut warnings = self.server.check_leasable(lease.like).await?;
@@ -346,7 +357,7 @@ impl LeaseSession {
     }
 }
 
-/// Returns the account if the lease is still active and belongs to this holder.
+/// Returns the account of the lease `id`. Fails unless the lease is still active and belongs to the principal `holder`.
 fn require_held(account: Option<Account>, id: &Id, holder: &Holder) -> Result<Account, AccountError> {
     let account = account
         .filter(|account| account.remaining_s() > 0)
@@ -371,7 +382,7 @@ fn check_holder(account: &Account, holder: &Holder) -> Result<(), AccountError> 
     }
 }
 
-/// Returns the error for a role that names a nonexistent account.
+/// Returns the error for a lease role that takes its privileges from the database account `like`, which does not exist.
 pub(crate) fn missing_account_error(address: &Address, like: &str) -> AccountError {
     AccountError::new(
         format!("{address} has no account {like}, whose privileges the leases should get"),

@@ -193,8 +193,8 @@ impl Setup for Mysql {
     }
 }
 
-/// Returns the grant that marks an account as an alternate account that Symbolon created. It is a privilege on a
-/// nonexistent database that is named after the managing account.
+/// Returns the grant by which Symbolon recognizes the second accounts that it creates for password rotation. It is a
+/// privilege on a nonexistent database that is named after `manager`, Symbolon's own account.
 fn marker_grant(manager: &str) -> Grant {
     Grant::on(
         "SHOW VIEW",
@@ -261,7 +261,8 @@ impl Mysql {
         Ok(grants)
     }
 
-    /// Creates an alternate account with its marker grant.
+    /// Creates the second account that a password rotation alternates with, and gives it the grant that marks it as
+    /// created by Symbolon.
     async fn create_marked_alternate(&mut self, account: &str, identified_clause: &str) -> Result<(), AccountError> {
         let grant = marker_grant(&self.user).grant_statement(account, false);
         if self.is_mariadb {
@@ -274,7 +275,8 @@ impl Mysql {
         self.run(&grant).await
     }
 
-    /// Returns whether [`Self::create_marked_alternate`] was interrupted after creating this account.
+    /// Returns whether Symbolon created this account for a password rotation, but was interrupted before it marked the
+    /// account as its own.
     async fn is_incomplete_alternate(&mut self, account: &str) -> Result<bool, AccountError> {
         if self.is_mariadb {
             return Ok(false);
@@ -302,7 +304,7 @@ impl Mysql {
         }
     }
 
-    /// Gives the account `alternate` the same hosts as the account `owner`.
+    /// Lets the account `alternate` log in from the same hosts as the account `owner`.
     pub(super) async fn copy_hosts(&mut self, owner: &str, alternate: &str) -> Result<(), AccountError> {
         let owner_hosts = self.hosts(owner).await?;
         let alternate_hosts = self.hosts(alternate).await?;
@@ -347,8 +349,8 @@ impl Mysql {
         Ok(())
     }
 
-    /// Gives `target` the privileges of `owner`. Returns an error for each privilege that the managing account may not
-    /// grant.
+    /// Gives the account `target` the privileges of the account `owner`. Returns an error for each privilege that this
+    /// session's user may not grant.
     pub(super) async fn copy_grants(&mut self, owner: &str, target: &str) -> Result<Vec<AccountError>, AccountError> {
         let mut missing = Vec::new();
         for (host, _) in self.hosts(owner).await? {

@@ -14,8 +14,8 @@ use crate::password::Password;
 use crate::server::Server;
 use crate::{AccountError, ErrorCategory};
 
-/// The number of characters of the encoded lease holder that fit in one marker grant, whose database name has at most
-/// 64.
+/// How many characters of the text that says who holds a lease fit in one grant. On MariaDB, this text is stored in the
+/// database names of dummy grants, and such a name has at most 64 characters.
 const HOLDER_CHUNK_CHARS: usize = 42;
 
 /// Global privileges with which a lease can create an account, give itself any role, or run code as another account.
@@ -28,13 +28,14 @@ const ADMIN_PRIVILEGES: [&str; 6] = [
     "SET_ANY_DEFINER",
 ];
 
-/// Returns the prefix of the database names in this managing account's marker grants on MariaDB.
+/// Returns the prefix of the database names in the dummy grants that store lease metadata on MariaDB. It is derived
+/// from `manager`, the gateway's own account.
 fn marker_prefix(manager: &str) -> String {
     format!("{}-", manager.replace('_', "-"))
 }
 
-/// Returns the marker grant that stores `text` as lease metadata on MariaDB. The managing account holds the marker for
-/// the wildcard `%`, and so may grant all others.
+/// Returns a dummy grant whose database name stores `text` as lease metadata on MariaDB. The gateway's own account
+/// `manager` holds this grant for the wildcard `%`, and so may grant it for any text.
 pub(super) fn metadata_grant(manager: &str, text: &str) -> Grant {
     Grant::on(
         "SHOW VIEW",
@@ -292,8 +293,8 @@ impl Mysql {
         Ok(grants)
     }
 
-    /// Returns the account's quoted `user@host` name for its first host, which holds the marker grants on MariaDB, and
-    /// the comma-separated names for all its hosts.
+    /// Returns two forms of an account's quoted `user@host` names: the name for its first host, and a comma-separated
+    /// list for all its hosts. On MariaDB, the first holds the grants that store lease metadata.
     async fn quoted_account_names(&mut self, account: &Account) -> Result<(String, String), AccountError> {
         let hosts = self.hosts(&account.name).await?;
         let names: Vec<String> = hosts

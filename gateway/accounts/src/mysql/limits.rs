@@ -15,8 +15,8 @@ const RESOURCE_LIMIT_KEYWORDS: [&str; 4] = [
 ];
 
 impl Mysql {
-    /// Gives `copy` the restrictions of `original` on each host. With `requires_tls`, it accepts only encrypted connections
-    /// even if the original does not.
+    /// Gives the account `copy` the restrictions of the account `original` on each host, such as TLS requirements and
+    /// resource limits. With `requires_tls`, the copy accepts only encrypted connections even if the original does not.
     pub(super) async fn copy_limits(
         &mut self,
         original: &str,
@@ -32,8 +32,8 @@ impl Mysql {
         Ok(())
     }
 
-    /// Returns warnings if the leases of this account will need a client certificate, or will lack its multi-factor
-    /// authentication.
+    /// Returns warnings if leases that copy this account's restrictions will need a client certificate, or will lack
+    /// its multi-factor authentication.
     pub(super) async fn limit_warnings(&mut self, account: &str) -> Result<Vec<String>, AccountError> {
         let users_where = |condition: &str| {
             format!(
@@ -82,7 +82,8 @@ impl Mysql {
         Ok(limits)
     }
 
-    /// Builds the `ALTER USER` clauses for a row's restrictions. Returns `None` if a column has an unknown value.
+    /// Builds the `ALTER USER` clauses that set the TLS requirements and resource limits in a row of `mysql.user`.
+    /// Returns `None` if a column has an unknown value.
     fn clauses(&self, row: &MySqlRow, requires_tls: bool) -> Option<String> {
         let requirement = match cell(row, 1).as_str() {
             "" if !requires_tls => "NONE".to_owned(),

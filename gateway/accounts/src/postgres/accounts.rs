@@ -156,12 +156,14 @@ impl Postgres {
         .await
     }
 
-    /// Returns the role comment that marks an account as the alternate account of `owner`.
+    /// Returns the role comment that marks an account as the one that Symbolon created to alternate with the account
+    /// `owner` in password rotations.
     fn marker_comment(&self, owner: &str) -> String {
         format!("takes turns with {owner}; {} changes its password", self.user)
     }
 
-    /// Returns an account's comment, or `None` if there is no such account.
+    /// Returns the comment on an account's role: `None` if there is no such account, and `Some(None)` if it has no
+    /// comment.
     async fn comment(&self, account: &str) -> Result<Option<Option<String>>, AccountError> {
         let query = "SELECT shobj_description(oid, 'pg_authid') FROM pg_roles WHERE rolname = $1";
         let row = self.with_timeout(self.client.query_opt(query, &[&account])).await?;

@@ -153,8 +153,8 @@ impl Leases for Postgres {
         .await
     }
 
-    /// Makes the managing account a member of the lease's account. This is done only when needed, because each
-    /// membership slows all later statements of the managing account.
+    /// Makes the gateway's own account a member of the lease's account, so that it may terminate the lease's sessions.
+    /// This is done only when needed, because each membership slows all later statements of the gateway's account.
     async fn acquire_terminate_privilege(&mut self, account: &Account) -> Result<(), AccountError> {
         self.run(&format!("GRANT {} TO CURRENT_USER", escape_identifier(&account.name)))
             .await

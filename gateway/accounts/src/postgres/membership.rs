@@ -19,8 +19,8 @@ use crate::password::Password;
 /// The first PostgreSQL version in which granting a role needs the admin option, and `CREATEROLE` alone is not enough.
 const FIRST_VERSION_REQUIRING_ADMIN_OPTION: i32 = 160_000;
 const GRANTOR_PREFIX: &str = "grantor_of_";
-/// The SQL condition that selects the rows of `pg_roles` for ordinary logins, which the managing account may join
-/// automatically.
+/// The SQL condition that selects the roles in `pg_roles` that can log in and have no administrative attributes.
+/// Symbolon's own account may make itself a member of these automatically.
 const ORDINARY_LOGIN: &str = "rolcanlogin AND NOT (rolsuper OR rolcreaterole OR rolreplication OR rolbypassrls)";
 
 impl Postgres {
@@ -31,8 +31,8 @@ impl Postgres {
             .any(|row| row.get::<_, i32>(0) >= FIRST_VERSION_REQUIRING_ADMIN_OPTION))
     }
 
-    /// Makes sure that `manager` can later become a member of the ordinary login roles, and returns the names of those
-    /// that it can join. The session must be an admin's.
+    /// Makes sure that Symbolon's own account `manager` can later become a member of the login roles that have no
+    /// administrative attributes. Returns the names of those that it can join. The session must be an admin's.
     pub(super) async fn make_logins_joinable(
         &mut self,
         manager: &str,
@@ -66,8 +66,9 @@ impl Postgres {
         Ok(accounts)
     }
 
-    /// Makes the managing account a member of an ordinary login role, with the admin option. Returns false if only an
-    /// admin can grant the membership. The session must be the managing account's.
+    /// Makes Symbolon's own account a member of the login role `account`, with the admin option. Returns false if only
+    /// an admin can grant the membership. The session must be logged in as Symbolon's account, and `account` must have
+    /// no administrative attributes.
     pub(super) async fn join_role(&self, account: &str) -> Result<bool, AccountError> {
         let query = format!(
             "SELECT FROM pg_roles WHERE rolname = {} AND {ORDINARY_LOGIN}",

@@ -99,9 +99,10 @@ impl Postgres {
         })
     }
 
-    /// Logs in like [`Self::log_in`], and pins the search path so that the session can safely run statements. The owner
-    /// of a database chooses the settings of its sessions, and a lease may have the owner's privileges. With its own
-    /// tables and functions first in the search path, it could act as this user.
+    /// Logs in, and pins the search path so that the session can safely run statements.
+    ///
+    /// The owner of a database chooses the settings of its sessions, and a lease may have the owner's privileges. By
+    /// putting its own tables and functions first in the search path, such a lease could act as `user`.
     pub(crate) async fn log_in_hardened(
         address: &Address,
         user: &str,
@@ -142,7 +143,8 @@ impl Postgres {
         self.with_timeout(self.client.batch_execute(statements)).await
     }
 
-    /// Runs statements like [`Self::run`], but returns false if the server rejects them with this SQLSTATE.
+    /// Runs SQL statements. Returns false, instead of failing, if the server rejects them with the SQLSTATE
+    /// `tolerated_code`.
     async fn run_unless(&self, tolerated_code: &SqlState, statements: &str) -> Result<bool, AccountError> {
         self.run_unless_any(std::slice::from_ref(tolerated_code), statements)
             .await

@@ -11,15 +11,17 @@ use super::{Redis, password_rule};
 use crate::AccountError;
 use crate::lease::{Account, Id, LeaseMetadata, Leases, NewLease, missing_account_error};
 
-/// The first hex digit of the pseudo password hash that stores a lease's expiry time.
+/// The hex digit that marks a fake password hash as a lease's expiry time. On Redis, a lease's times are stored among
+/// the password hashes of its account.
 const EXPIRY_MARK: char = 'e';
-/// The first hex digit of the pseudo password hash that stores the time at which the account was locked.
+/// The hex digit that marks a fake password hash as the time at which a lease's account was locked. On Redis, a lease's
+/// times are stored among the password hashes of its account.
 const LOCKED_MARK: char = 'f';
 /// The ACL rule that denies the admin commands, with which a lease could keep itself alive.
 const DENY_ADMIN_COMMANDS: &str = "-@admin";
 
-/// Returns the ACL rule that adds (`#`) or removes (`!`) the pseudo password hash that stores the time `at_s`. `kind`
-/// is [`EXPIRY_MARK`] or [`LOCKED_MARK`].
+/// Returns the ACL rule that stores the time `at_s` in an account as a fake password hash (`operator` is `#`), or
+/// removes it (`!`). `kind` says which time it is: [`EXPIRY_MARK`] or [`LOCKED_MARK`].
 fn timestamp_rule(operator: char, kind: char, at_s: u64) -> String {
     format!("{operator}{kind}{at_s:063}")
 }

@@ -29,7 +29,7 @@ use crate::server::{
 /// The oldest supported major version. It is the first with ACL selectors, which mark the accounts that Symbolon
 /// creates.
 const OLDEST_VERSION: u32 = 7;
-/// The ACL rules of the managing account.
+/// The ACL rules of the managing account, with which Symbolon changes other accounts.
 const MANAGER_RULES: [&str; 10] = [
     "-@all",
     "+acl",
@@ -226,8 +226,8 @@ impl Redis {
         Ok(())
     }
 
-    /// Returns the ACL rule that marks an account as one that Symbolon created. The rule names a key that does not
-    /// exist.
+    /// Returns the ACL rule that marks an account as one that Symbolon created. The rule names a Redis key that does
+    /// not exist.
     fn marker_rule(&self) -> String {
         format!("(~{}", self.user)
     }
@@ -235,8 +235,9 @@ impl Redis {
 
 #[async_trait]
 impl Server for Redis {
-    /// Takes the lock by setting the session's name. A session that sets it later sees the earlier one, and backs off.
-    /// A session that has been idle for a minute is considered hung, and is terminated.
+    /// Locks the account `owner` against other rotations, by setting this session's client name. A session that sets
+    /// the name later sees the earlier one, and backs off. A session that has been idle for a minute is considered
+    /// hung, and is terminated.
     async fn lock(&mut self, owner: &str) -> Result<(), AccountError> {
         self.reconnect_to_primary().await?;
         let mut lock = "symbolon-rotation-".to_owned();
@@ -462,8 +463,8 @@ impl Setup for Redis {
 }
 
 impl Redis {
-    /// Returns the ACL rules of an alternate account: those of the original account, with the alternate's own password
-    /// hashes and the marker.
+    /// Returns the ACL rules of the second account that a rotation alternates with. They are the rules of the original
+    /// account, with the second account's own password `hashes`, and the rule that marks it as created by Symbolon.
     fn alternate_account_rules(&self, owner_rules: &[String], hashes: impl IntoIterator<Item = String>) -> Vec<String> {
         let (flags, rules): (Vec<_>, Vec<_>) = owner_rules
             .iter()

@@ -26,10 +26,11 @@ use crate::limits::{FROZEN_CACHE_BYTES, FROZEN_OPEN_FILES_MAX};
 
 /// The name of the directory of frozen database copies for snapshots, inside the store's directory.
 pub(crate) const FROZEN_DIRECTORY: &str = "marks";
-/// The extension of a checkpoint directory that is not completely created or not completely removed.
+/// The extension of the directory of a database copy (RocksDB checkpoint) that is only partly created or partly
+/// removed.
 const PARTIAL_EXTENSION: &str = "part";
 
-/// The frozen database copies on disk, by the log index of their snapshot.
+/// The read-only database copies on disk from which Raft snapshots are served, by log index.
 pub(crate) struct FrozenDatabases {
     directory: PathBuf,
     states: Mutex<BTreeMap<u64, Arc<FrozenDatabase>>>,
@@ -193,7 +194,8 @@ mod tests {
     use crate::limits::BLOCK_CACHE_BYTES;
     use crate::rocks::{database_options, family};
 
-    /// Without its limit, the block cache adds 34 MiB to a node's memory at the first snapshot.
+    /// Checks that reading a whole database copy for a snapshot uses little memory. Without its limit, the block cache
+    /// adds 34 MiB to a node's memory at the first snapshot.
     #[test]
     fn reading_a_whole_kept_state_takes_little_memory() {
         let directory = tempfile::tempdir().unwrap();

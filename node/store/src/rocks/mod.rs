@@ -127,7 +127,7 @@ pub(crate) fn add_to_batch(batch: &mut WriteBatch, db: &DB, ops: &[Op]) -> Resul
     Ok(())
 }
 
-/// Returns one of RocksDB's size properties for a space, in bytes.
+/// Returns the RocksDB size property `name` of the column family `space`, in bytes.
 fn size_property(db: &DB, space: Space, name: &CStr) -> Result<u64, StoreFault> {
     let size = db.property_int_value_cf(family(db, space)?, name);
     Ok(size.map_err(rocksdb_error("querying sizes"))?.unwrap_or(0))

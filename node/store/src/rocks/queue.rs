@@ -29,7 +29,7 @@ struct Submission {
     done: CompletionCallback,
 }
 
-/// The queue to the thread that writes and syncs submissions in groups.
+/// The queue to the thread that writes batches to the database in groups, so that they share one disk sync.
 pub(crate) struct SyncQueue {
     /// The channel to the sync thread. It is `None` while the queue is being dropped, because closing the channel stops
     /// the thread.
