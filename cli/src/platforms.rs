@@ -369,9 +369,7 @@ pub(crate) async fn resolve_subject(issuer: &v1::SetIssuer, text: &str) -> Resul
             name: text.to_owned(),
             claims: vec![(claim.clone(), text.to_owned())],
         }),
-        claims => {
-            Err(usage(format!("cannot look up the id of {text}")).next(format!("name {}=…", claims.join("=…,"))))
-        }
+        claims => Err(usage(format!("cannot look up the id of {text}")).next(format!("name {}=…", claims.join("=…,")))),
     }
 }
 

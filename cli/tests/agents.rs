@@ -199,10 +199,7 @@ impl AgentTests<'_> {
             stdout.contains("the proxy blocks openai") && stdout.contains("since"),
             "{stdout}{stderr}"
         );
-        assert!(
-            stderr.contains("symbolon restored access to openai"),
-            "{stderr}"
-        );
+        assert!(stderr.contains("symbolon restored access to openai"), "{stderr}");
     }
 
     fn need_confirmation_for_a_cloned_project(&self) {

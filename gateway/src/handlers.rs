@@ -234,12 +234,9 @@ pub(crate) fn short_fingerprint(fingerprint: &[u8]) -> String {
 }
 
 fn voucher_rejected_error(reason: &str) -> Error {
-    Error::new(
-        Code::BadSignature,
-        "the gateway rejected the proof of this permission",
-    )
-    .because(reason)
-    .next("run the command again; if it fails again: symbolon doctor")
+    Error::new(Code::BadSignature, "the gateway rejected the proof of this permission")
+        .because(reason)
+        .next("run the command again; if it fails again: symbolon doctor")
 }
 
 fn check_voucher_age(age_s: u64) -> Result<(), Error> {

@@ -184,9 +184,8 @@ impl From<symbolon_hsm::RootError> for RunError {
 pub(crate) fn address_mismatch_warning(config: &Config, roster: &Roster) -> Option<String> {
     let roster_address = &roster.node(config.node)?.address;
     let own_address = config.advertised_address();
-    (*roster_address != own_address).then(|| {
-        format!("the roster lists this node at {roster_address}, but its `address` setting is {own_address}")
-    })
+    (*roster_address != own_address)
+        .then(|| format!("the roster lists this node at {roster_address}, but its `address` setting is {own_address}"))
 }
 
 /// Opens the HSM token, and unwraps the keys that need no operators.

@@ -180,7 +180,10 @@ async fn wait_for_recovery() {
             Ok(output) if output.status.success() => return,
             Ok(output) if output.status.code() == Some(EXIT_DO_NOT_RESTART.into()) => {
                 let stderr = String::from_utf8_lossy(&output.stderr);
-                tracing::error!(why = stderr.trim(), "the token rejected the PIN: this node stays sealed");
+                tracing::error!(
+                    why = stderr.trim(),
+                    "the token rejected the PIN: this node stays sealed"
+                );
                 return std::future::pending().await;
             }
             Ok(output) => {

@@ -279,7 +279,10 @@ mod tests {
         let error = Settings::resolve(global, &Variables::default(), &fixture.places)
             .unwrap_err()
             .to_string();
-        assert!(error.contains("'prod'") && error.contains("defined contexts: dev"), "{error}");
+        assert!(
+            error.contains("'prod'") && error.contains("defined contexts: dev"),
+            "{error}"
+        );
     }
 
     #[test]

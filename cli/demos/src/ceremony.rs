@@ -159,7 +159,10 @@ impl DemoState {
     async fn verify_secrets(&self, count: usize) -> Result<(), Error> {
         for (path, value) in SECRETS.iter().take(count) {
             let output = self.runner.run_checked(&["get", path, "--reveal"], None).await?;
-            ensure(output.stdout.trim_end() == *value, format!("{path} has the wrong value"))?;
+            ensure(
+                output.stdout.trim_end() == *value,
+                format!("{path} has the wrong value"),
+            )?;
         }
         Ok(())
     }
@@ -177,7 +180,8 @@ impl DemoState {
         for node in self.cluster.nodes() {
             self.cluster.kill(node)?;
         }
-        self.runner.narrate("All nodes are killed simultaneously and restarted.")?;
+        self.runner
+            .narrate("All nodes are killed simultaneously and restarted.")?;
         for node in self.cluster.nodes() {
             self.cluster.start(node)?;
         }

@@ -69,9 +69,9 @@ pub(crate) async fn run_step(world: &mut DemoState) -> Result<String, Error> {
     tokio::time::sleep(LOAD_AFTER_KILL).await;
     let new_leader = world.cluster.leader(&operator).await?;
     is_node_down.store(false, Ordering::SeqCst);
-    world
-        .stage
-        .narrate(&format!("Node {new_leader} is the new leader. Restarting node {leader}."))?;
+    world.stage.narrate(&format!(
+        "Node {new_leader} is the new leader. Restarting node {leader}."
+    ))?;
     world.cluster.start(leader)?;
     world.cluster.wait_ready(READY_TIMEOUT).await?;
 

@@ -92,9 +92,15 @@ async fn main_demo(demo: &Demo) -> Result<u8, Error> {
         .as_ref()
         .map(|folder| format!(" --keep {}", folder.display()))
         .unwrap_or_default();
-    Err(symbolon_cli_common::failure::local("this build cannot show the evidence")
-        .because("the demo searches for data keys and fragments, which only a build with the 'evidence' feature exposes")
-        .next(format!("make demo, or cargo run -p symbolon-cli --features evidence -- demo{keep_option}")))
+    Err(
+        symbolon_cli_common::failure::local("this build cannot show the evidence")
+            .because(
+                "the demo searches for data keys and fragments, which only a build with the 'evidence' feature exposes",
+            )
+            .next(format!(
+                "make demo, or cargo run -p symbolon-cli --features evidence -- demo{keep_option}"
+            )),
+    )
 }
 
 #[cfg(test)]

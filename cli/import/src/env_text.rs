@@ -92,7 +92,10 @@ impl EnvText {
         )?;
         std::fs::set_permissions(&self.path, old_metadata.permissions()).map_err(file_error)?;
         if let Err(error) = chown(&self.path, Some(old_metadata.uid()), Some(old_metadata.gid())) {
-            symbolon_cli_common::output::say(&format!("warning: {} is now owned by you: {error}", self.path.display()));
+            symbolon_cli_common::output::say(&format!(
+                "warning: {} is now owned by you: {error}",
+                self.path.display()
+            ));
         }
         Ok(())
     }
@@ -161,10 +164,7 @@ impl EnvText {
                     "write the literal value in single quotes",
                 )
             }
-            "" if raw_value.contains("\\$") => (
-                "a backslash before $",
-                "write the literal value in single quotes",
-            ),
+            "" if raw_value.contains("\\$") => ("a backslash before $", "write the literal value in single quotes"),
             _ if after_dollars().map(leading_name).any(is_defined) || raw_value.contains("$(") => (
                 "a $ without braces",
                 "write ${NAME} for a variable, or put the value in single quotes",

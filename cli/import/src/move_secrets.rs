@@ -367,7 +367,12 @@ pub(super) async fn undo(env_path: &FilePath, settings: &Settings) -> Result<(),
             .filter(|text| !text.contains('\0'));
         secrets.push(Variable::new(
             &reference.name,
-            text.ok_or_else(|| local(format!("{} is not text, so {file_name} was not changed", reference.path)))?,
+            text.ok_or_else(|| {
+                local(format!(
+                    "{} is not text, so {file_name} was not changed",
+                    reference.path
+                ))
+            })?,
         ));
     }
     let changes: Vec<(&Variable, Zeroizing<String>)> = file

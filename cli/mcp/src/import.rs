@@ -58,9 +58,7 @@ pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, E
         paths => paths.to_vec(),
     };
     if files.is_empty() {
-        return Err(
-            usage("no client settings were found").next("name the file: symbolon mcp import FILE --to FOLDER")
-        );
+        return Err(usage("no client settings were found").next("name the file: symbolon mcp import FILE --to FOLDER"));
     }
     let (files_read, mut to_import) = find_servers_with_keys(import, &files, &folder, settings)?;
     if to_import.is_empty() {
@@ -380,9 +378,7 @@ fn find_servers_with_keys(
         }
     }
     match import.keep.iter().find(|name| !names.contains(name)) {
-        Some(unknown) => Err(usage(format!(
-            "--keep: no server and no variable is named '{unknown}'"
-        ))),
+        Some(unknown) => Err(usage(format!("--keep: no server and no variable is named '{unknown}'"))),
         None => Ok((files_read, to_import)),
     }
 }

@@ -256,7 +256,11 @@ mod tests {
             ),
             ("close", r#"{"ids": [1, 3]}"#, "ids=1 or 2"),
             ("close", r#"{"ids": []}"#, "ids=1 or 2"),
-            ("query", r#"{"sql": "SELECT 1; DROP TABLE b"}"#, "not match a second statement"),
+            (
+                "query",
+                r#"{"sql": "SELECT 1; DROP TABLE b"}"#,
+                "not match a second statement",
+            ),
             (
                 "run",
                 r#"{"command": "git log; rm -rf ."}"#,

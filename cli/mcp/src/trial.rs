@@ -197,7 +197,9 @@ async fn start_and_list_tools(mut command: Command, time_limit: Duration) -> Res
     let mut child = command.spawn().map_err(start_failure)?;
     let streams = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let (Some(input), Some(output), Some(mut errors)) = streams else {
-        return Err(start_failure(std::io::Error::other("its stdin or stdout is unavailable")));
+        return Err(start_failure(std::io::Error::other(
+            "its stdin or stdout is unavailable",
+        )));
     };
     let stderr_text = tokio::spawn(async move {
         let mut stderr_text = Vec::new();

@@ -29,9 +29,7 @@ pub(crate) async fn handle_absolute_url(
     match scheme {
         Some("https" | "wss") => handle_tunneled(shared, target(HTTPS_PORT)?, request).await,
         Some("http" | "ws") => forward_plain(shared, target(HTTP_PORT)?, request).await,
-        _ => Err(Refusal::Ambiguous(
-            "its URL does not start with http:// or https://",
-        )),
+        _ => Err(Refusal::Ambiguous("its URL does not start with http:// or https://")),
     }
 }
 

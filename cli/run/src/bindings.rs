@@ -126,7 +126,11 @@ pub fn from_file(path: &FilePath) -> Result<EnvFileBindings, Error> {
         }
         // Do not quote the line: it may hold a value, as most such files do.
         let line_error = |reason: String, hint: &str| {
-            local(format!("line {number} of {} does not name a secret: {reason}", path.display())).next(hint)
+            local(format!(
+                "line {number} of {} does not name a secret: {reason}",
+                path.display()
+            ))
+            .next(hint)
         };
         match line.strip_prefix("proxy ") {
             Some(api) => {

@@ -175,8 +175,7 @@ impl Run {
 /// Runs the command with its secrets, and returns the exit code.
 pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
     if !run.check && !run.needs_cluster() && run.given.env_file.is_empty() {
-        let message =
-            "no secrets specified: pass a key with --proxy <API=PATH>, or a value with --env <NAME=PATH>";
+        let message = "no secrets specified: pass a key with --proxy <API=PATH>, or a value with --env <NAME=PATH>";
         return Err(usage(message).next("symbolon run --help"));
     }
     let outcome = run_with(run, None::<fn(Arc<RunLog>) -> Arc<dyn LineFilter>>, settings).await?;

@@ -200,7 +200,10 @@ impl Findings {
         let mut state = self.state();
         state.unreadable_count += 1;
         if state.unreadable_count <= PRINTED_MAX {
-            self.print_line(&format!("warning: {} was not scanned: {reason}", self.display_path(path)));
+            self.print_line(&format!(
+                "warning: {} was not scanned: {reason}",
+                self.display_path(path)
+            ));
         }
     }
 
@@ -253,7 +256,9 @@ impl Findings {
             () if is_one_of(&MCP_CONFIGS_IN_HOME) || is_one_of(&MCP_CONFIGS_IN_PROJECT) => {
                 "symbolon mcp import --to FOLDER".to_owned()
             }
-            () if is_one_of(&CREDENTIAL_HELPER_FILES) => "have the tool fetch it from symbolon: docs/tools.md".to_owned(),
+            () if is_one_of(&CREDENTIAL_HELPER_FILES) => {
+                "have the tool fetch it from symbolon: docs/tools.md".to_owned()
+            }
             () if location.path.parent()?.ends_with(".ssh") => {
                 format!("give it a passphrase: ssh-keygen -p -f {argument}")
             }

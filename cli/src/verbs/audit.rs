@@ -106,9 +106,9 @@ impl Verify {
     fn pinned_genesis(&self, settings: &Settings) -> Result<Hash, Error> {
         match self.genesis {
             Some(hash) => Ok(hash),
-            None => endpoint(settings)
-                .map(|endpoint| *endpoint.genesis())
-                .map_err(|error| error.next("--genesis HASH, which `symbolon init check` prints; no cluster is contacted")),
+            None => endpoint(settings).map(|endpoint| *endpoint.genesis()).map_err(|error| {
+                error.next("--genesis HASH, which `symbolon init check` prints; no cluster is contacted")
+            }),
         }
     }
 }

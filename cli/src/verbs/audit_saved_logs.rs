@@ -91,7 +91,7 @@ pub(super) fn scan(
     let directory = log_directory(client, node, settings);
     if !directory.exists() {
         say(&format!(
-                "warning: the log of node {node} is missing, because that node was replaced. Entries that only it \
+            "warning: the log of node {node} is missing, because that node was replaced. Entries that only it \
                  recorded are not shown, such as requests that it refused. If you have its exported log, copy that \
                  to {}",
             directory.display()

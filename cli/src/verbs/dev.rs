@@ -186,7 +186,11 @@ async fn open_or_create(folder: &Path, dev: &Dev) -> Result<Cluster, Error> {
     };
 
     let existed = folder.exists();
-    let result = while_waiting("creating HSM tokens and a genesis roster", Cluster::create(folder, spec)).await;
+    let result = while_waiting(
+        "creating HSM tokens and a genesis roster",
+        Cluster::create(folder, spec),
+    )
+    .await;
     if result.is_err() {
         // An incomplete cluster is useless, and the folder was empty before. The next start reports what cannot be
         // removed.

@@ -83,9 +83,7 @@ pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Err
         Issuer::Add(add) => self::add(add, settings).await,
         Issuer::List => {
             let client = connect(settings).await?;
-            let issuers = while_waiting("fetching issuers", client.issuers())
-                .await?
-                .issuers;
+            let issuers = while_waiting("fetching issuers", client.issuers()).await?.issuers;
             let records: Vec<Record> = issuers.iter().map(|issuer| issuer_record(&client, issuer)).collect();
             settings.output.list(&records, "no issuers are configured")?;
             Ok(DONE)
@@ -142,9 +140,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     }
 
     let client = connect_without_deadline(settings).await?;
-    let issuers = while_waiting("fetching issuers", client.issuers())
-        .await?
-        .issuers;
+    let issuers = while_waiting("fetching issuers", client.issuers()).await?.issuers;
     let existing = issuers.into_iter().find(|issuer| {
         issuer
             .set
@@ -262,9 +258,7 @@ fn read_keys(json: &[u8]) -> Result<Vec<v1::IssuerKey>, Error> {
 
 /// Fetches the settings of the OIDC issuer that is registered in the cluster under `name`.
 pub(super) async fn find(client: &Client, name: &str) -> Result<v1::Issuer, Error> {
-    let issuers = while_waiting("fetching issuers", client.issuers())
-        .await?
-        .issuers;
+    let issuers = while_waiting("fetching issuers", client.issuers()).await?.issuers;
     let names: Vec<String> = issuers
         .iter()
         .filter_map(|issuer| Some(issuer.set.as_ref()?.name.clone()))

@@ -152,7 +152,9 @@ async fn add(cluster: &ClusterRecords, args: &Add) -> Result<(), Error> {
     let path = args.role.path();
     let ttl_s = args.term.as_secs();
     if !(TTL_S_MIN..=TTL_S_MAX).contains(&ttl_s) {
-        return Err(usage("--for must be between 30s and 24h").because("a program renews its lease for as long as it runs"));
+        return Err(
+            usage("--for must be between 30s and 24h").because("a program renews its lease for as long as it runs")
+        );
     }
 
     let record = read_database(cluster, &name.database).await.map_err(failed)?;

@@ -502,7 +502,9 @@ fn describe_progress(answers: &[Answer], version: u64) -> Option<String> {
 
     let total = statuses.iter().map(|(_, status)| status.fragments).max().unwrap_or(0);
     let pending = answers.iter().filter_map(|(node, answer)| match answer {
-        Ok(status) if status.state == "serving" && status.counting => Some(format!("node {node} is counting its fragments")),
+        Ok(status) if status.state == "serving" && status.counting => {
+            Some(format!("node {node} is counting its fragments"))
+        }
         // Values may be written in the meantime. A node that has just started has not counted its fragments yet.
         Ok(status)
             if status.state == "serving" && status.fragments_missing == 0 && (status.fragments > 0 || total == 0) =>

@@ -176,7 +176,9 @@ fn risk_warnings(answers: &[Answer], leaving: &BTreeSet<u16>) -> Vec<String> {
     for (node, answer) in answers {
         let Ok(status) = answer else { continue };
         if leaving.contains(node) {
-            risks.push(format!("node {node} is still responding. This change excludes it permanently"));
+            risks.push(format!(
+                "node {node} is still responding. This change excludes it permanently"
+            ));
         } else if status.fragments_missing + status.fragments_unproven > 0 {
             risks.push(format!(
                 "node {node} lacks {} fragments and cannot prove {}: their values may depend on the nodes that leave",

@@ -240,11 +240,7 @@ async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings
         // Waiting nodes have not yet agreed on later changes of operators, so use the roster's number. They report it
         // if more operators must sign.
         true => client.roster().operators_needed,
-        false => {
-            while_waiting("fetching operators", client.operators())
-                .await?
-                .needed
-        }
+        false => while_waiting("fetching operators", client.operators()).await?.needed,
     };
     loop {
         let reading = last_reading(&answers, node);

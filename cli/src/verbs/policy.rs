@@ -194,9 +194,7 @@ pub(super) fn compile(sources: &[Source]) -> Result<PolicySet, Error> {
             .iter()
             .any(|source| source.text.contains(['“', '”', '„', '‘', '’']))
         {
-            true => {
-                error.because("the text contains typographic (curly) quotes; names need straight quotes (\")")
-            }
+            true => error.because("the text contains typographic (curly) quotes; names need straight quotes (\")"),
             false => error,
         }
     })

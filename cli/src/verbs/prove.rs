@@ -165,10 +165,7 @@ fn read_limited(path: &Path) -> Result<String, Error> {
 /// Parses the JSON of a file of proofs or receipts.
 fn parse_json<T: serde::de::DeserializeOwned>(path: &Path, text: &str, next: &str) -> Result<T, Error> {
     serde_json::from_str(text).map_err(|error| {
-        let message = format!(
-            "{} is not a valid proof or receipt file",
-            path.display()
-        );
+        let message = format!("{} is not a valid proof or receipt file", path.display());
         Error::new(Code::AuditBroken, message)
             .because(error.to_string())
             .next(next)

@@ -46,10 +46,10 @@ impl SaveOptions {
         };
         if self.sign_within.is_some_and(|within| ms(within) > limit_ms) {
             let needed = format_signature_count(signatures_needed);
-            return Err(usage(format!(
-                "a command that needs {needed} must expire within {limit_text}"
-            ))
-            .next(format!("--sign-within {limit_text}, or less")));
+            return Err(
+                usage(format!("a command that needs {needed} must expire within {limit_text}"))
+                    .next(format!("--sign-within {limit_text}, or less")),
+            );
         }
         let limit = Duration::from_millis(limit_ms).saturating_sub(EXPIRY_MARGIN);
         Ok(self.sign_within.unwrap_or(DEFAULT_SIGNING_PERIOD).min(limit))

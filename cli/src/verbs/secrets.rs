@@ -518,9 +518,7 @@ fn write_value(opened: &Opened, path: &str, settings: &Settings) -> Result<(), E
             write_bytes(b"\n")?;
         }
         if !is_unchanged {
-            say(
-                "note: control characters are shown as \\u{..} or \\x..; a pipe or --out FILE gets the raw bytes",
-            );
+            say("note: control characters are shown as \\u{..} or \\x..; a pipe or --out FILE gets the raw bytes");
         }
         return Ok(());
     }

@@ -250,10 +250,7 @@ fn open(path: &Path) -> Result<BufReader<File>, Error> {
     let file = File::open(path).map_err(|error| damaged_export_error(path, &error))?;
     let bytes = file.metadata().map_err(|error| io_error(path, &error))?.len();
     if bytes > EXPORT_BYTES_MAX {
-        let message = format!(
-            "{} has {bytes} bytes; the limit is {EXPORT_BYTES_MAX}",
-            path.display()
-        );
+        let message = format!("{} has {bytes} bytes; the limit is {EXPORT_BYTES_MAX}", path.display());
         return Err(Error::new(Code::TooLarge, message));
     }
     Ok(BufReader::new(file))

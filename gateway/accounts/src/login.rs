@@ -693,6 +693,9 @@ mod tests {
             );
         }
         let ambiguity_error = error_for("postgres://a:1@db/shop postgres://b:2@db/shop");
-        assert_eq!(ambiguity_error.message, "the value contains credentials for several users: a, b");
+        assert_eq!(
+            ambiguity_error.message,
+            "the value contains credentials for several users: a, b"
+        );
     }
 }

@@ -66,7 +66,10 @@ impl Programs {
         let candidates = candidates.filter_map(|path| Some((std::fs::metadata(&path).ok()?, path)));
         let Some((file, path)) = candidates.into_iter().find(|(file, _)| is_valid_name && file.is_file()) else {
             let message = format!("the machine that rotates it has no rotation program {name}");
-            return Err(AccountError::new(message, format!("install it in: {}", searched_paths())));
+            return Err(AccountError::new(
+                message,
+                format!("install it in: {}", searched_paths()),
+            ));
         };
         let display_path = path.display();
         if file.permissions().mode() & 0o111 == 0 {

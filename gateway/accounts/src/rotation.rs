@@ -229,8 +229,7 @@ pub async fn add_program<R: Records>(
     programs.map(|local| local.find(name)).transpose()?;
     let stored = read_secret(records, path).await?;
     if !prints_value && is_structured(value_as_text(&stored)?) {
-        let message =
-            format!("{path} contains more than a password, and a new random value would replace all of it");
+        let message = format!("{path} contains more than a password, and a new random value would replace all of it");
         let next =
             "store the password in a separate secret; or have the program print the whole new value: --prints-value";
         return Err(AccountError::new(message, next).into());

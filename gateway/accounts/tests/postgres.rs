@@ -334,7 +334,10 @@ async fn what_cannot_work_is_told_before_anything_is_changed() {
     records.put("twice", records.history(PATH).last().unwrap());
     let taken = (PATH.to_owned(), server.address.clone(), "shop".to_owned());
     let (message, ..) = error_parts(add(&*records, "twice", ("main", 1), &[taken], 0).await.unwrap_err());
-    assert!(message.starts_with("prod/shop/db contains the same credentials"), "{message}");
+    assert!(
+        message.starts_with("prod/shop/db contains the same credentials"),
+        "{message}"
+    );
 
     let shop = Password::new("s3cret");
     let login_error =

@@ -162,7 +162,10 @@ pub(crate) async fn continue_without_nodes(
             return Err(error(Code::Conflict, message, "symbolon status"));
         }
     }
-    tracing::warn!(?lost, "operators allowed this node to participate without the lost nodes");
+    tracing::warn!(
+        ?lost,
+        "operators allowed this node to participate without the lost nodes"
+    );
     member.lost.send_replace(lost);
     Ok(response::Result::Reported(v1::Reported {}))
 }

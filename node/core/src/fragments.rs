@@ -250,7 +250,10 @@ impl PendingWork {
                 let Some(chain) = chain else { return };
                 self.complained.insert((index, chain));
                 count(&member.counters.complaints);
-                tracing::warn!(index, "this node's fragment of a dealing is invalid; filing a complaint");
+                tracing::warn!(
+                    index,
+                    "this node's fragment of a dealing is invalid; filing a complaint"
+                );
                 self.complaints.push((index, chain, *fragment_key.expose()));
             }
             Ok(None) => {

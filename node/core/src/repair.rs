@@ -221,11 +221,7 @@ impl RepairRun {
                 }
                 // This helper may need the mask key of another helper that did not respond.
                 Ok((peer_response::Result::Error(rejection), _)) => {
-                    tracing::debug!(
-                        node,
-                        why = rejection.message,
-                        "a node did not help to repair fragments"
-                    );
+                    tracing::debug!(node, why = rejection.message, "a node did not help to repair fragments");
                 }
                 Ok(_) => {}
                 Err(_) => drop(self.unreachable_helpers.insert(*node)),

@@ -149,7 +149,9 @@ fn send_netlink(netlink: &OwnedFd, message: &[u8]) -> io::Result<()> {
     match error.map(i32::from_ne_bytes) {
         Some(0) => Ok(()),
         Some(error) => Err(io::Error::from_raw_os_error(-error)),
-        None => Err(io::Error::other("the kernel did not respond to the network setup request")),
+        None => Err(io::Error::other(
+            "the kernel did not respond to the network setup request",
+        )),
     }
 }
 

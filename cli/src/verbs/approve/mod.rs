@@ -161,9 +161,7 @@ async fn decide(
         if is_approval {
             let question = format!("Approve this for {}?", humantime::format_duration(duration));
             confirmation::confirm(&question).map_err(|error| {
-                error.next(
-                    "type the full word yes; to approve without a prompt, name the agent and the paths",
-                )
+                error.next("type the full word yes; to approve without a prompt, name the agent and the paths")
             })?;
         }
     }

@@ -148,7 +148,9 @@ pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Err
         .iter()
         .map(|(name, attempts)| request_record(name, attempts, client.now_ms(), settings))
         .collect();
-    settings.output.list(&records, "no requests are waiting for your approval")?;
+    settings
+        .output
+        .list(&records, "no requests are waiting for your approval")?;
     if let Some(last) = records.last().filter(|_| settings.output.is_human_readable()) {
         say(&format!(
             "  next     symbolon approve {}   (shows the details and asks for confirmation)",

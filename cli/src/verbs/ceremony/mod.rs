@@ -313,7 +313,9 @@ fn next_generation(nodes: &[NodeUnsealState], is_rekey: bool, path: &Path) -> Re
     let keys = || reachable().flat_map(|(_, node)| &node.keys);
     let path = path.display();
     match (keys().any(|node_keys| node_keys.opens), is_rekey) {
-        (true, false) => Err(usage("the nodes already have unseal keys").next(format!("symbolon ceremony rekey {path}"))),
+        (true, false) => {
+            Err(usage("the nodes already have unseal keys").next(format!("symbolon ceremony rekey {path}")))
+        }
         (false, true) => Err(usage("the nodes have no unseal keys yet").next(format!("symbolon ceremony init {path}"))),
         _ => Ok(keys()
             .map(|node_keys| node_keys.keys.generation)

@@ -94,8 +94,10 @@ pub(super) fn no_share_error(keys: &Keys, name: &str, uses_paper: bool) -> Error
             .next("use the paper share of the newest keys; an operator who has their identity does not need it");
     }
     if keys.holders.iter().any(|holder| holder.name == name) {
-        return usage(format!("the nodes' unseal keys belong to an earlier identity of {name}"))
-            .next("once the others have unsealed the nodes: symbolon ceremony rekey FILE, with all operators");
+        return usage(format!(
+            "the nodes' unseal keys belong to an earlier identity of {name}"
+        ))
+        .next("once the others have unsealed the nodes: symbolon ceremony rekey FILE, with all operators");
     }
     usage("this identity has no share of the nodes' unseal keys")
         .because(format!("the holders are {}", join_holder_names_except(keys, &[])))
@@ -175,8 +177,9 @@ fn parse(text: &str) -> Result<Secret<32>, Error> {
         phrase.push(' ');
     }
     if count != SHARE_WORDS {
-        return Err(usage(format!("got {count} words, but a share has {SHARE_WORDS}"))
-            .next("type all of them, in order"));
+        return Err(
+            usage(format!("got {count} words, but a share has {SHARE_WORDS}")).next("type all of them, in order")
+        );
     }
     let mnemonic = Mnemonic::parse_in_normalized(Language::English, phrase.trim_end());
     let mnemonic = mnemonic.map_err(|_| {

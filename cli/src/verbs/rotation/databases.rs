@@ -126,7 +126,8 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     server.lock(&admin).await.map_err(from_account_error)?;
     for replica in &replicas {
         let connection = while_waiting("logging in", log_in(replica, &admin, &password)).await;
-        connection.map_err(|error| from_account_error(error).because("it is a replica of the server that you are adding"))?;
+        connection
+            .map_err(|error| from_account_error(error).because("it is a replica of the server that you are adding"))?;
     }
 
     // Reuse the existing account, if there is one, so that none is left behind.

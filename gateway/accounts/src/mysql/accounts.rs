@@ -45,7 +45,10 @@ impl Setup for Mysql {
         match self.query_column(query).await?.is_empty() {
             false => Ok(()),
             true => Err(AccountError::new(
-                format!("{} cannot grant the privilege to create accounts on {}", self.user, self.address),
+                format!(
+                    "{} cannot grant the privilege to create accounts on {}",
+                    self.user, self.address
+                ),
                 "use an admin that has CREATE USER ON *.* WITH GRANT OPTION",
             )),
         }

@@ -363,7 +363,11 @@ fn to_account_error(address: &Address, user: &str, error: &sqlx::Error) -> Accou
             "see the reason",
             ErrorCategory::NewPassword,
         ),
-        _ => (format!("{address} rejected the request"), "see the reason", ErrorCategory::Other),
+        _ => (
+            format!("{address} rejected the request"),
+            "see the reason",
+            ErrorCategory::Other,
+        ),
     };
     AccountError {
         category,

@@ -71,9 +71,7 @@ impl Setup for Postgres {
             )
         })?;
         if !row.get::<_, bool>(0) && row.get(2) {
-            let message = format!(
-                "{account} has REPLICATION or BYPASSRLS, so only superusers can change its password"
-            );
+            let message = format!("{account} has REPLICATION or BYPASSRLS, so only superusers can change its password");
             return Err(AccountError::new(message, "give the program an ordinary account"));
         }
         match (row.get(0), row.get(1)) {

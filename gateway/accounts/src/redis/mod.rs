@@ -163,20 +163,19 @@ impl Redis {
                 let address = self.address.clone();
                 let replica = Address { host, port, ..address };
                 let session = Self::log_in(&replica, &self.user, &self.password).await;
-                sessions.push(
-                    session.map_err(|error| match error.is_login_failure() {
-                        true => AccountError::new(
-                            format!("{replica} replicates {}, but has no account {}", self.address, self.user),
-                            "run the same symbolon database add again",
+                sessions.push(session.map_err(|error| match error.is_login_failure() {
+                    true => AccountError::new(
+                        format!(
+                            "{replica} replicates {}, but has no account {}",
+                            self.address, self.user
                         ),
-                        false => AccountError {
-                            next_step:
-                                "configure replicas to announce a reachable address: replica-announce-ip"
-                                    .to_owned(),
-                            ..error
-                        },
-                    })?,
-                );
+                        "run the same symbolon database add again",
+                    ),
+                    false => AccountError {
+                        next_step: "configure replicas to announce a reachable address: replica-announce-ip".to_owned(),
+                        ..error
+                    },
+                })?);
             }
         }
         Ok(sessions)
