@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_word_of_another_tool_leads_to_our_verb() {
         insta::assert_snapshot!(error_text(&["symbolon", "kv", "get", "prod/key"]), @r"
-        error[SY0701]: there is no verb 'kv'
+        error[SY0701]: unknown command 'kv'
           because  what other tools call 'kv get' is 'get' here
           next     symbolon get --help
         ");
