@@ -41,6 +41,7 @@ fn errors_of_invalid_dealings_keep_their_text() {
         BadDealing::CoefficientLength { place: 1, found: 3 },
         BadDealing::CoefficientNotCanonical { place: 1 },
         BadDealing::SealedCount { expected: 3, found: 2 },
+        BadDealing::SealedLength { index: 1, found: 3 },
     ];
     assert_eq!(
         errors.map(|error| error.to_string()),
@@ -53,6 +54,7 @@ fn errors_of_invalid_dealings_keep_their_text() {
             "coefficient 1 of z has 3 bytes, not 32",
             "coefficient 1 of z is not canonical",
             "2 sealed fragments for 3 nodes",
+            "the sealed fragment of node 1 has 3 bytes, not 80",
         ]
     );
 }

@@ -318,7 +318,7 @@ async fn run_now(path: &str, leaked: bool, settings: &Settings) -> Result<u8, Er
     let report_step = |step| {
         say(match step {
             Step::Recorded => "made     a new password",
-            Step::Changed => "changed  the password on the server",
+            Step::Changed => "changed  it in the target system",
             Step::Verified => "tried    it: it logs in",
             Step::Published => "put      it into the secret",
             Step::Revoked => "ended    the old login, with its sessions",
