@@ -31,7 +31,7 @@ impl Draft {
         Self::from_message(message)
     }
 
-    /// Parses a draft. Its signatures are kept, but only [`Draft::finish`] verifies them.
+    /// Parses a draft of the genesis roster. Its signatures are kept, but only [`Draft::finish`] verifies them.
     pub(crate) fn parse(encoded: Bytes) -> Result<Self, Error> {
         if encoded.len() > ROSTER_BYTES_MAX {
             return Err(to_cli_error(&RosterError::TooLarge { bytes: encoded.len() }));
@@ -47,7 +47,7 @@ impl Draft {
         Ok(Self { message, body, hash })
     }
 
-    /// Returns the content of the draft, which is unverified until [`Draft::finish`].
+    /// Returns the content of this draft of the genesis roster. It is unverified until [`Draft::finish`].
     pub(crate) fn body(&self) -> &v1::RosterBody {
         &self.body
     }

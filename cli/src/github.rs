@@ -16,8 +16,8 @@ pub(crate) fn format_env_entry(name: &str, value: &str) -> Zeroizing<String> {
     lines
 }
 
-/// Asks the runner to mask a secret in the log. Each line is masked separately, because the runner matches single
-/// lines.
+/// Asks the GitHub Actions runner to mask a secret in the job's log. Each line is masked separately, because the runner
+/// matches single lines.
 pub(crate) fn mask(secret: &str) {
     // Skip short lines: masking a lone `{` from multi-line JSON would hide too much.
     for line in secret.lines().map(str::trim).filter(|line| line.len() > 3) {

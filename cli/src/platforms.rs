@@ -8,22 +8,23 @@ use symbolon_wire::v1;
 
 /// An identity provider for which `issuer add` has a preset.
 pub(crate) struct Platform {
-    /// The provider's name on the command line, and its default name in policies.
+    /// The identity provider's name on the command line, such as `github`. It is also the provider's default name in
+    /// policies.
     pub(crate) name: &'static str,
     /// The issuer URL, which is the `iss` claim of the provider's tokens. `None` if the URL differs for each customer.
     pub(crate) url: Option<&'static str>,
     /// The claims that identify a job and are never reassigned to another.
     pub(crate) identity_claims: &'static [&'static str],
-    /// The claim that holds the job's human-readable name.
+    /// The claim of the OIDC token that holds the CI job's human-readable name.
     name_claim: &'static str,
     /// Additional claims that audit entries record.
     audited_claims: &'static [&'static str],
-    /// The claims and values that mark jobs which outside contributors can trigger.
+    /// The OIDC token claims, each with a value, that mark CI jobs which outside contributors can trigger.
     outsider_claims: &'static [(&'static str, &'static str)],
-    /// Whether the provider's jobs cannot choose a token's audience, and therefore get a separate OIDC token for each
-    /// node.
+    /// Whether jobs at this identity provider get a separate OIDC token for each node. That is needed if a job cannot
+    /// choose its token's audience.
     has_token_per_node: bool,
-    /// The claims that hold a job's branch, tag and environment.
+    /// The names of the OIDC token's claims that hold a CI job's branch, tag and environment.
     pub(crate) ref_claims: RefClaims,
     /// How builds of forks can be distinguished from the project's own builds.
     pub(crate) fork_identity: ForkIdentity,
@@ -56,15 +57,19 @@ pub(crate) const GITHUB_REF_CLAIMS: RefClaims = RefClaims {
 /// The way in which the OIDC token of a fork's build differs from the tokens of the project's own builds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ForkIdentity {
-    /// A fork's build has a different identity than the project, or gets no token at all.
+    /// The CI build of a forked repository has a different identity than the project's own builds, or gets no OIDC
+    /// token at all.
     Distinct,
-    /// A fork's build has the project's identity, and differs only in the named claim.
+    /// A CI build from a forked repository gets the same OIDC identity as the original project. Its OIDC token differs
+    /// only in the named claim.
     DiffersInClaim(&'static str),
-    /// A fork's build has the project's identity in every claim.
+    /// A CI build from a forked repository gets the same OIDC identity as the original project. No claim in its OIDC
+    /// token tells them apart.
     Indistinguishable,
 }
 
-/// The presets for all known providers. The claims and pitfalls come from the providers' own documentation.
+/// The preset settings for all known OIDC identity providers, such as GitHub Actions. The claims and pitfalls come from
+/// the providers' own documentation.
 pub(crate) const PLATFORMS: [Platform; 8] = [
     Platform {
         name: "github",
@@ -270,9 +275,9 @@ impl Platform {
 /// The job or agent to which a policy applies, given by the permanent claims that identify it and by its display name.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SubjectClaims {
-    /// The human-readable name.
+    /// The human-readable name of the job or agent.
     pub(crate) name: String,
-    /// Pairs of a claim and its value.
+    /// The OIDC token claims that identify the job or agent, as pairs of name and value.
     pub(crate) claims: Vec<(String, String)>,
 }
 
@@ -393,7 +398,8 @@ fn parse_claims(issuer: &v1::SetIssuer, text: &str) -> Result<SubjectClaims, Err
     })
 }
 
-/// Fetches a JSON document from a provider's API, in order to look up the id of `name`.
+/// Fetches a JSON document from the API of an identity provider such as GitHub, in order to look up the id of `name`.
+/// `token` is sent as a bearer token, and `next` is the advice that an error shows.
 async fn fetch_json<T: serde::de::DeserializeOwned>(
     url: &str,
     token: Option<String>,

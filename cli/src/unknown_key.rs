@@ -7,8 +7,8 @@ use symbolon_cli_common::session;
 use symbolon_cli_common::settings::Settings;
 use symbolon_wire::Code;
 
-/// Adds the likely reasons why the nodes do not accept the caller's key, because nodes reveal little to unregistered
-/// clients.
+/// Adds to `error` the likely reasons why the nodes do not accept the key of the caller's identity. The nodes
+/// themselves reveal little to unregistered clients.
 pub(crate) fn explain_unknown_key(error: Error, settings: &Settings) -> Error {
     if error.code != Code::UnknownKey {
         return error;

@@ -107,7 +107,8 @@ fn quotes_input(kind: ErrorKind) -> bool {
     )
 }
 
-/// Describes the error without quoting the input, which may be a secret value and must not reach a log.
+/// Describes a command-line parsing error without quoting the arguments, because one may be a secret value that must
+/// not reach a log.
 fn error_without_input(error: &clap::Error, verb: &str) -> Error {
     let text = |kind: ContextKind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),

@@ -103,11 +103,12 @@ pub(crate) struct Inner {
     pub(crate) command_bytes: Semaphore,
     /// The queued queries about the outcomes of commands.
     pub(crate) outcome_queries: OutcomeQueries,
-    /// The delays after which an additional node is asked.
+    /// How long to wait for slow nodes before sending the same request to an additional node (a hedged request).
     pub(crate) hedge_delays: HedgeDelays,
     /// The cluster's address, which is used to fetch a newer roster.
     endpoint: Endpoint,
-    /// The connections and caches for a later roster. They replace these once the cluster's nodes have changed.
+    /// The client's connections and caches for a later roster. The client uses them instead of this struct once the
+    /// cluster's nodes have changed.
     successor: OnceLock<Arc<Inner>>,
     /// The lock that is held while a later roster is fetched.
     roster_update_lock: tokio::sync::Mutex<()>,
@@ -207,9 +208,10 @@ impl std::fmt::Debug for Client {
 /// The condition under which a client stops waiting for more connections to open.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WaitFor {
-    /// t nodes are connected.
+    /// Wait until the client is connected to t nodes.
     Threshold,
-    /// t nodes are connected, or one shows a later roster. Nodes that have left the cluster would never answer.
+    /// Wait until t nodes are connected, or until one node shows a later roster. The missing nodes may then have left
+    /// the cluster, and would never answer.
     ThresholdOrNewRoster,
 }
 
@@ -258,8 +260,8 @@ impl Inner {
         })
     }
 
-    /// Returns the client's connections and caches for the newest known roster. If the nodes have changed, it starts
-    /// fetching the new roster in the background.
+    /// Returns the client's connections and caches for the newest roster that it has fetched. If a node has shown a
+    /// later roster, this also starts fetching that roster in the background.
     pub(crate) fn latest(self: &Arc<Self>) -> &Arc<Self> {
         let current = self.last_in_chain();
         if current.net.roster_changed.load(Ordering::Acquire)
@@ -272,8 +274,8 @@ impl Inner {
         current
     }
 
-    /// Follows the `successor` links, and returns the client's connections and caches for the newest roster that it has
-    /// fetched.
+    /// Returns the client's connections and caches for the newest roster that it has fetched. Each roster has its own
+    /// `Inner`, which links to the next through `successor`.
     fn last_in_chain(self: &Arc<Self>) -> &Arc<Self> {
         let mut current = self;
         while let Some(next) = current.successor.get() {
@@ -448,8 +450,9 @@ pub async fn later_rosters(endpoint: &Endpoint, after: Option<u64>, options: &Op
     fetch_roster(endpoint.hosts(), endpoint.genesis(), options, ALPN_CLIENT, after).await
 }
 
-/// Fetches the rosters with a throwaway key, from the first host that proves them starting at the pinned genesis. If
-/// `known_version` is given, only a newer roster is accepted.
+/// Fetches the cluster's roster history from `hosts`, connecting with a temporary identity. Returns the first history
+/// that verifies against the trusted hash `genesis`. If `known_version` is given, the newest roster must have a higher
+/// version.
 pub(crate) async fn fetch_roster(
     hosts: &[String],
     genesis: &Hash,

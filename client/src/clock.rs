@@ -10,9 +10,9 @@ use tokio::time::Instant;
 pub(crate) struct LogClock(Mutex<Option<(u64, Instant)>>);
 
 impl LogClock {
-    /// Sets the estimate to the log time that a single node reported, but only if that time is earlier than the
-    /// estimate. If the client signed a command for a later time, a node could hold the command back, report it as
-    /// expired, and have it applied when nobody expects it any more.
+    /// Lowers the client's estimate of log time to the time that a single node reported. A later time is ignored. If
+    /// the client signed a command for a later time, a node could hold the command back, report it as expired, and have
+    /// it applied when nobody expects it any more.
     pub(crate) fn set_if_earlier(&self, log_time_ms: u64) {
         if log_time_ms < self.now_ms() {
             self.set(log_time_ms);

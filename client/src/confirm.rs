@@ -21,9 +21,9 @@ use tokio::time::Instant;
 /// log.
 type NodeOutcome = (v1::RecordedOutcome, u64);
 
-/// The two nodes that identify a queue of queries about command outcomes: the node that is asked, and the node whose
-/// reported outcome is being checked. Each pair has its own queue, so a lying node that invents a log index delays only
-/// the queries about its own answers.
+/// The key of a queue of queries that check a command's outcome with a second node. It holds the node that is asked,
+/// and the node that first reported the outcome. Each pair has its own queue, so a lying node that invents a log index
+/// delays only the checks of its own answers.
 type NodePair = (u16, u16);
 
 /// The queues of queries about command outcomes. A query waits until the previous request to the same node is answered,
@@ -39,7 +39,8 @@ struct OutcomeQuery {
 }
 
 impl OutcomeQueries {
-    /// Queues a query. Returns `true` if no task is sending queries for this pair yet.
+    /// Queues a query about a command's outcome. `pair` names the node to ask and the node whose reported outcome is
+    /// being checked. Returns `true` if no task is sending the queries for that pair yet.
     fn add(&self, pair: NodePair, query: OutcomeQuery) -> bool {
         let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_idle = !queues.contains_key(&pair);
@@ -47,7 +48,9 @@ impl OutcomeQueries {
         is_idle
     }
 
-    /// Removes and returns the next batch of queries. If it is empty, the task that sends them must exit.
+    /// Removes and returns the next batch of queries about the outcomes of commands. `pair` selects the queue, by the
+    /// node to ask and the node whose report is being checked. If the batch is empty, the task that sends these queries
+    /// must exit.
     fn take_batch(&self, pair: NodePair) -> Vec<OutcomeQuery> {
         let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(queue) = queues.get_mut(&pair) else {
@@ -108,10 +111,11 @@ impl Inner {
         Ok(())
     }
 
-    /// Checks that t nodes confirm that a write has reached the durability `level`, counting `claimant`, the node that
-    /// reported it first. The other nodes are sent the same command `bytes`, which are applied only once, and each
-    /// waits for that level. The error names the first node that reports that the written version no longer exists, if
-    /// any does.
+    /// Checks that t nodes confirm that a write has reached the durability `level`. `claimant`, the node that reported
+    /// it first, counts as one of them. The other nodes are sent the same command `bytes`, which are applied only once,
+    /// and each waits for that level.
+    ///
+    /// If a node reports that the written version no longer exists, the error names the first such node.
     pub(crate) async fn confirm_level(
         self: &Arc<Self>,
         level: Level,
@@ -187,7 +191,8 @@ impl Inner {
         reply_receiver.await.map_err(aborted)?
     }
 
-    /// Sends the queued queries to one node until none are left for it.
+    /// Sends `node` the queries about command outcomes that are queued under `pair`, in batches, until that queue is
+    /// empty.
     async fn send_queued_queries(&self, node: Arc<Node>, pair: NodePair) {
         loop {
             let mut queries = self.outcome_queries.take_batch(pair);

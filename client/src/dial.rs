@@ -42,7 +42,8 @@ pub(crate) enum DialError {
     Timeout { host: String, timeout_ms: u128 },
     #[error("{host}: {reason}")]
     ConnectionLost { host: String, reason: String },
-    /// The certificate or the handshake is not what the roster requires, as this client sees it.
+    /// The TLS handshake failed, because this client found that the node's certificate or handshake is not what the
+    /// roster requires.
     #[error("{host}: TLS handshake failed: {reason}")]
     Handshake { host: String, reason: String },
     /// A certificate is out of date by the clock of this machine or of the node.

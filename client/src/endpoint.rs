@@ -24,7 +24,7 @@ pub enum BadEndpoint {
     /// The genesis hash is missing.
     #[error("the address has no '?genesis=<64 hex>': the genesis hash is required to verify the cluster")]
     NoGenesis,
-    /// The query contains more than the genesis hash.
+    /// The cluster's address contains something other than `?genesis=HASH` after its hosts.
     #[error("the address may contain only '?genesis=<64 hex>' after its hosts")]
     Query,
     /// The genesis hash is not 32 bytes in lower-case hex.

@@ -109,11 +109,11 @@ impl fmt::Display for Culprit {
 /// The content of an [`Error`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
-    /// The code of the error catalogue; it determines the exit code.
+    /// The stable code that identifies the kind of error. It determines the exit code.
     pub code: Code,
     /// The description of what went wrong.
     pub message: String,
-    /// The reasons, one per line.
+    /// The reasons for the error, each printed on its own line.
     pub because: Vec<String>,
     /// The advice on what to do next.
     pub next: Option<String>,
@@ -125,7 +125,8 @@ pub struct Report {
     pub unknown_outcome_command: Option<Bytes>,
 }
 
-/// The error of a failed call. It displays as a complete message, with the lines `because`, `next` and `proof`.
+/// The error of a failed client call. It displays as a complete message, with lines for the causes (`because`), the
+/// suggested next step (`next`) and the evidence (`proof`).
 #[derive(Clone, PartialEq, Eq)]
 pub struct Error(Box<Report>);
 
@@ -144,7 +145,7 @@ impl Error {
         }))
     }
 
-    /// Adds a reason.
+    /// Adds a line that explains why the error occurred.
     #[must_use]
     pub fn because(mut self, reason: impl Into<String>) -> Self {
         self.0.because.push(reason.into());

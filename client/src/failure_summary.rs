@@ -52,11 +52,11 @@ pub(crate) fn as_request_rejection(failure: &Failure) -> Option<(Code, u64)> {
 pub(crate) struct AttemptSummary<'a> {
     /// The name of the operation in the message, such as "read prod/stripe/key".
     pub(crate) operation_name: &'a str,
-    /// The number of answers that were needed.
+    /// The number of nodes that had to answer for the request to succeed.
     pub(crate) required_answers: usize,
     /// The number of usable answers.
     pub(crate) answer_count: usize,
-    /// The number of nodes that must say the same before it counts as the cluster's answer.
+    /// The number of nodes that must give the same answer before it counts as the cluster's answer.
     pub(crate) threshold: usize,
     /// The number of nodes that must refuse the request for the refusal to be final.
     pub(crate) refusal_threshold: usize,
@@ -81,8 +81,10 @@ pub(crate) fn error_from_failures(
 }
 
 /// Returns the error with which the cluster rejects a request, if so many nodes reject it that no other outcome is
-/// possible. If their errors differ, some nodes lag behind in the replicated log. Any t nodes include one with the
-/// newest committed state, so the error of the most advanced node is right.
+/// possible.
+///
+/// The nodes' errors differ if some of them lag behind in the replicated log. The error of the most advanced node is
+/// then used, because any t nodes include one with the newest committed state.
 fn cluster_refusal(summary: &AttemptSummary<'_>, failures: &[(u16, Failure)]) -> Option<Error> {
     let refusals: Vec<(Code, u64, &Failure)> = failures
         .iter()

@@ -50,7 +50,8 @@ struct ResponseTimeStats {
 }
 
 impl HedgeDelay {
-    /// Creates a delay that is never shorter than `minimum`.
+    /// Creates the estimate of how long the client waits for answers before it asks one more node. That delay is never
+    /// shorter than `minimum`.
     pub(crate) fn new(minimum: Duration) -> Self {
         Self {
             minimum,

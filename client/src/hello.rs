@@ -33,7 +33,8 @@ pub enum BadHello {
         /// The hash of the node's roster, in hex.
         found: String,
     },
-    /// The node shows a roster after genesis that is not the newest one that this client knows.
+    /// The node's first message shows that the cluster's nodes have changed since genesis, but its roster is not the
+    /// newest one that this client knows.
     #[error("the cluster's nodes have changed: it shows {count} other roster after genesis")]
     LaterRosters {
         /// The number of rosters after genesis in the message.
@@ -63,25 +64,25 @@ pub enum BadBoot {
     /// There is no boot statement.
     #[error("the boot statement is missing")]
     Missing,
-    /// The statement belongs to another node.
+    /// The boot statement belongs to another node.
     #[error("the boot statement belongs to node {found}")]
     OtherNode {
-        /// The node that the statement names.
+        /// The index of the node that the boot statement names.
         found: u32,
     },
-    /// The statement was made under another roster.
+    /// The boot statement names a different roster than the expected one.
     #[error("the boot statement belongs to another roster")]
     OtherRoster,
     /// A field of the boot statement has the wrong length.
     #[error(transparent)]
     Field(#[from] CommandError),
-    /// A key that does not parse.
+    /// A public key in the boot statement cannot be parsed.
     #[error("the {which} key of the boot statement does not parse")]
     Key {
         /// The kind of key: "signing", "TLS" or "checkpoint".
         which: &'static str,
     },
-    /// The statement is not signed by the identity key that the roster names.
+    /// The boot statement is not signed by the node's identity key from the roster.
     #[error("the boot statement is not signed by the identity key that the roster names")]
     Signature,
     /// The feature level that the boot statement announces is not signed by the boot's signing key.
@@ -213,7 +214,8 @@ pub(crate) fn verify(
     Ok(boot)
 }
 
-/// Checks the protocol version, and returns the genesis roster and the later rosters of a first message.
+/// Checks the protocol version in `hello`, a node's first message on a connection. Returns the genesis roster and the
+/// later rosters from that message.
 fn rosters(hello: &v1::Hello) -> Result<(&v1::Roster, &[v1::Roster]), BadHello> {
     if hello.protocol != PROTOCOL {
         return Err(BadHello::Protocol { found: hello.protocol });
@@ -221,7 +223,7 @@ fn rosters(hello: &v1::Hello) -> Result<(&v1::Roster, &[v1::Roster]), BadHello> 
     hello.rosters.split_first().ok_or(BadHello::NoRoster)
 }
 
-/// Converts a rejected first message into an error that blames the node.
+/// Returns an error that blames `node` for an invalid hello, the first message that a node sends on a connection.
 pub(crate) fn to_error(node: u16, reason: &BadHello) -> Error {
     Error::at_fault(node, Misdeed::NotTheNode).because(reason.to_string())
 }

@@ -40,7 +40,7 @@ use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::path::{BadPath, SpiffeId};
 use zeroize::{Zeroize, Zeroizing};
 
-/// The version of the file format.
+/// The version of the identity file's format.
 const FILE_VERSION: u32 = 1;
 
 const PEM_LABEL: &str = "PRIVATE KEY";
@@ -58,7 +58,7 @@ pub enum IdentityError {
         /// The path of the identity file.
         path: PathBuf,
     },
-    /// Reading or writing failed.
+    /// The identity file could not be read or written.
     #[error("{} cannot be {doing}: {source}", path.display())]
     Io {
         /// The path of the identity file.
@@ -110,7 +110,7 @@ pub enum IdentityError {
         /// The version that the file names.
         found: u32,
     },
-    /// A field that does not parse. The message shows nothing of its content.
+    /// A field of the identity file does not parse. The error message shows nothing of its content.
     #[error("{}: '{field}' is malformed", path.display())]
     Field {
         /// The path of the identity file.
@@ -373,7 +373,7 @@ impl Identity {
         self.save_with(path, overwrite, None)
     }
 
-    /// Writes the file like [`Self::save`], and encrypts the key if there is a passphrase.
+    /// Saves the identity to the file `path`, like [`Self::save`]. Encrypts the private key if `passphrase` is given.
     ///
     /// # Errors
     /// As [`Self::save`].

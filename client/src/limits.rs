@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// The maximum number of hosts in one address: more than any roster has nodes, and few enough to try concurrently.
+/// The maximum number of hosts in a cluster's address. It is more than any roster has nodes, and few enough to try
+/// concurrently.
 pub const HOSTS_MAX: usize = 16;
 
 /// The maximum size of an identity file, in bytes. A PKCS#8 key, two ids and a name take about 700.
@@ -26,16 +27,17 @@ pub const LEADERLESS_WITHIN: Duration = Duration::from_secs(8);
 /// The pause before retrying a call that failed because nodes were still starting. They serve within two seconds.
 pub(crate) const BOOTING_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a node counts as starting after it has reported that it is.
+/// How long the client assumes that a node is still starting, after the node has answered that it is starting.
 pub(crate) const BOOTING_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The number of times a write is attempted before a version conflict is returned to the caller. With this many
 /// attempts, 16 writers that always collide almost certainly succeed.
 pub const CONFLICT_ATTEMPTS: u32 = 16;
 
-/// The maximum number of sealing sessions that the client opens for one write. A sealing session is a key exchange with
-/// all nodes, which gives the keys that encrypt their fragments. Only in a race does the cluster reject a session that
-/// it has just accepted.
+/// The maximum number of sealing sessions that the client opens for one write. Few are needed, because only a race
+/// makes the cluster reject a session that it has just accepted.
+///
+/// A sealing session is a key exchange with all nodes, which gives the keys that encrypt their fragments.
 pub const SESSION_ATTEMPTS: u32 = 3;
 
 /// How long the client reuses a sealing session, the key exchange that gives the keys for encrypting the nodes'
@@ -84,8 +86,8 @@ pub const SILENT_FOR: Duration = Duration::from_millis(250);
 /// How long a node stays last in the order of nodes to ask, after a request to it has failed.
 pub const ASKED_LAST_FOR: Duration = Duration::from_secs(1);
 
-/// The longest delay before an additional node is asked, however long answers usually take. If nothing makes progress,
-/// one more request costs nothing.
+/// The longest time that the client waits for slow answers before it sends the request to an additional node. It
+/// applies however long answers usually take, because one more request costs nothing when nothing makes progress.
 pub const SPARE_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The initial pause before a write that no node has accepted is retried. It doubles up to [`RETRY_PAUSE_MAX`], because
@@ -127,7 +129,7 @@ pub const PROOF_PAUSE: Duration = Duration::from_millis(500);
 /// the entry. With `audit = "buffered"`, the entry may be written after the answer.
 pub const DURABLE_WITHIN: Duration = Duration::from_secs(3);
 
-/// The maximum number of proofs in one file: more than any cluster has nodes.
+/// The maximum number of audit entry proofs in one file. It is more than any cluster has nodes.
 pub const PROOFS_MAX: usize = 64;
 
 /// The number of operations of one batch that run concurrently. One connection carries this many well, and it is far
@@ -159,7 +161,8 @@ const _: () = assert!(WATCH_WAIT.as_millis() * 3 / 2 < WATCH_STALLED_AFTER.as_mi
 pub(crate) const LOGIN_RENEWAL_MARGIN: Duration = Duration::from_secs(45);
 /// The minimum time for which a job's connection is used, because an OIDC issuer may give out tokens that expire soon.
 pub(crate) const LOGIN_LIFETIME_MIN: Duration = Duration::from_secs(5);
-/// The maximum time for which a job's connection is used, whatever its token says.
+/// The maximum time for which the client uses a connection after an OIDC login, even if the OIDC token is valid for
+/// longer.
 pub(crate) const LOGIN_LIFETIME_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The time limit for a login. A node may have to fetch the OIDC issuer's keys first.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(12);

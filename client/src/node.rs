@@ -89,7 +89,7 @@ impl NodeConnection {
 
 /// A snapshot of a connection's activity just before a request, which later shows whether the node has been silent.
 pub(crate) struct ActivitySnapshot {
-    /// The connection, or `None` if there was none.
+    /// The connection to the node just before the request was sent, or `None` if there was none.
     connection: Option<Arc<NodeConnection>>,
     datagrams_received: u64,
     rtt: Duration,
@@ -121,13 +121,13 @@ pub(crate) struct SharedContext {
     /// Hosts to try when the roster's address of a node fails.
     pub(crate) fallback_hosts: Vec<String>,
     pub(crate) started_at: Instant,
-    /// The identity under which a node most recently accepted this job's login.
+    /// The identity that a node most recently assigned to this client, if the client logs in with an OIDC token.
     pub(crate) login: Mutex<Option<v1::LoginReply>>,
-    /// Whether a node has shown a different roster than `roster`.
+    /// Whether a node has presented a different roster from the one that this client uses.
     pub(crate) roster_changed: AtomicBool,
 }
 
-/// A node of the roster.
+/// The client's handle to one node of the cluster, with the connection to it.
 pub(crate) struct Node {
     pub(crate) index: u16,
     member: roster::Node,
@@ -493,19 +493,20 @@ impl Node {
         }
     }
 
-    /// Moves this node to the end of the order of nodes to ask for a while, because other nodes do not confirm its
-    /// answer.
+    /// Makes the client ask this node last for a while, because other nodes did not confirm its answer.
     pub(crate) fn deprioritize(&self) {
         self.latency.record_failure(self.net.started_at);
     }
 
-    /// Returns the key by which nodes are sorted for asking, lowest first. Nodes without a connection come last.
+    /// Returns the sort key that decides in which order nodes are asked, lowest first. It holds whether the node is
+    /// failing or has no connection, and then its latency in microseconds.
     pub(crate) fn rank(&self) -> (bool, u64) {
         let (is_failing, latency_us) = self.latency.rank(self.net.started_at);
         (is_failing || self.usable_connection().is_none(), latency_us)
     }
 
-    /// Returns a snapshot of the connection's activity, for [`Self::is_silent_since`].
+    /// Returns the current state of the connection to this node, including the number of datagrams received.
+    /// [`Self::is_silent_since`] later uses it to check whether anything has arrived since.
     pub(crate) fn last_activity(&self) -> ActivitySnapshot {
         let connection = self.usable_connection();
         let (received, rtt) = connection.as_ref().map_or_else(Default::default, |connection| {
@@ -530,7 +531,7 @@ impl Node {
         }
     }
 
-    /// Opens a missing connection in the background, so that no request has to wait for it.
+    /// Connects to this node in the background if there is no connection, so that no request has to wait for one.
     pub(crate) fn reconnect(self: &Arc<Self>) {
         if self.usable_connection().is_some() || self.is_reconnecting.swap(true, Ordering::AcqRel) {
             return;
@@ -543,8 +544,8 @@ impl Node {
         });
     }
 
-    /// Checks the connection after a request was abandoned. If nothing at all is received for a while, the connection
-    /// is dead: the node was killed or cut off, and may be back under the same address.
+    /// Checks whether the connection is alive after a request on it was abandoned. If nothing at all is received for a
+    /// while, the connection is dead. The node was then killed or cut off, and may be back under the same address.
     fn probe_connection(self: &Arc<Self>, connection: &Arc<NodeConnection>, received: u64) {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else {
             return;

@@ -307,7 +307,8 @@ impl Client {
             .await
     }
 
-    /// Returns, for each node by ascending index, the versions whose fragment it has lost.
+    /// Asks each node for the secret versions whose fragment it has lost. The results are in ascending order of node
+    /// index.
     pub async fn lost_fragments(&self) -> Vec<(u16, Result<v1::LostFragmentsReply, Error>)> {
         self.query_fragments(false).await
     }
@@ -423,8 +424,9 @@ impl Inner {
         self.fetch_statuses(None).await
     }
 
-    /// Updates the estimate of log time. It does not wait for silent nodes, because a node that has misled this client
-    /// about the time could also delay it.
+    /// Asks the nodes for their status, to update this client's estimate of log time. Once t nodes agree, it waits only
+    /// briefly for the rest. Otherwise a node that has misled the client about the time could also delay the
+    /// correction.
     pub(crate) async fn refresh_log_time(self: &Arc<Self>) {
         self.fetch_statuses(Some(OTHERS_WITHIN)).await;
     }
@@ -482,8 +484,8 @@ impl Inner {
             .collect()
     }
 
-    /// Asks silent nodes again at the addresses where other nodes reach them. The server there must prove that it is
-    /// that node.
+    /// Repeats the status request to nodes that did not answer, this time at the addresses where other nodes reach
+    /// them. The server at such an address must prove that it is the expected node.
     async fn retry_at_moved_addresses(
         &self,
         answers: &mut [(u16, Result<v1::StatusReply, Failure>)],

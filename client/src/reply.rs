@@ -33,8 +33,9 @@ const ANCHOR_INTERVAL: u64 = 256;
 pub(crate) struct VerifiedGroupCache(Mutex<VecDeque<(Hash, P256Signature)>>);
 
 impl VerifiedGroupCache {
-    /// Verifies the signature over a group's root, unless it is cached. The lock is held during the verification:
-    /// replies of one group arrive together, and the later ones then save the 50 µs.
+    /// Verifies a node's signature over `root`, the Merkle root of a batch of replies, unless the cache shows that it
+    /// is valid. The cache stays locked during the verification. Replies of one batch arrive together, so the later
+    /// ones then save the 50 µs.
     fn check(&self, boot: &Boot, root: Hash, signature: P256Signature) -> Result<(), BadSignature> {
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.contains(&(root, signature)) {
@@ -202,8 +203,9 @@ impl Reply {
 pub(crate) struct BadReceipt;
 
 /// Returns the hash of the audit entry that the node signed together with `reply`, or `None` if the reply names none.
-/// The receipt for that entry must be the leaf next to the reply in the signed Merkle tree. The caller must already
-/// have verified the reply's inclusion path in that tree.
+///
+/// A node signs a batch of replies as one Merkle tree. The receipt that names the audit entry must be the leaf next to
+/// the reply. The caller must already have verified the reply's inclusion proof in that tree.
 fn receipted_leaf_hash(
     signer: &Signer,
     request_hash: &Hash,
@@ -237,7 +239,7 @@ pub(crate) fn verify_saved_reply(
     Some((reply.audit_index, leaf))
 }
 
-/// The fixed-length fields of a reply.
+/// The hashes and the signature from a node's reply to a read, parsed into fixed-length types.
 struct ReplyFields {
     record_hash: Hash,
     fragment_hash: Hash,

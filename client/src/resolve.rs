@@ -55,7 +55,8 @@ pub(crate) struct ResolvedSecret {
 }
 
 impl Inner {
-    /// Looks up `path` at t nodes, which must agree.
+    /// Looks up the secret at `path` on t nodes, which must agree. `intent` is the action that the client wants to take
+    /// there.
     pub(crate) async fn resolve(self: &Arc<Self>, path: &Path, intent: Intent) -> Result<ResolvedSecret, Error> {
         self.resolve_with_purpose(path, intent, "").await
     }

@@ -112,8 +112,8 @@ impl Client {
         }
     }
 
-    /// Fetches a marker that changes whenever this client's permissions do (the reply's `known` field), from the node
-    /// at `position` in the newest roster.
+    /// Fetches an opaque value that changes whenever this client's permissions change. It is the `known` field in the
+    /// reply of the node at `position` in the newest roster.
     async fn fetch_change_marker(&self, position: usize, request: v1::RightsRequest) -> Result<Bytes, Error> {
         let inner = self.inner();
         let node = inner
@@ -125,8 +125,8 @@ impl Client {
         Ok(reply.map_err(Failure::into_error)?.known)
     }
 
-    /// Checks whether this client is allowed to make `change` to the secret at `path`, without making it. Approvers see
-    /// the purpose.
+    /// Checks whether this client is allowed to make `change` to the secret at `path`, without making the change.
+    /// `purpose` is the reason that approvers see.
     ///
     /// # Errors
     /// [`Code::ApprovalMissing`], [`Code::Denied`]; node errors as for [`Client::get`].
@@ -138,8 +138,8 @@ impl Client {
             .map(drop)
     }
 
-    /// Returns the requests that nodes denied for lack of an approval, and that this client may approve. They are
-    /// collected from all nodes. A lying node can only add attempts that any agent could make.
+    /// Returns the access requests that were denied for lack of an approval, and that this client may approve. They are
+    /// collected from all nodes. A dishonest node can add only requests that any agent could have made anyway.
     ///
     /// # Errors
     /// The error of one node, if none answers.

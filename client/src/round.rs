@@ -14,9 +14,9 @@ use tokio::time::Instant;
 pub(crate) enum Event<T> {
     /// The answer or failure of the node with this index.
     Response(u16, Result<T, Failure>),
-    /// No answer came for a while, or a node is silent: the caller may ask another.
+    /// No answer has arrived for a while, or nothing at all is received from one node. The caller may ask another node.
     Slow,
-    /// No answers are pending.
+    /// The client is not waiting for an answer from any node.
     Idle,
 }
 
@@ -34,7 +34,8 @@ pub(crate) struct Round<'a, T> {
 }
 
 impl<'a, T: Send + 'static> Round<'a, T> {
-    /// Creates a round in which no node has been asked yet. `nodes` are in the order in which to ask them.
+    /// Creates a round, which is one attempt to collect answers from the nodes. No node is asked yet. `nodes` are in
+    /// the order in which to ask them, and `hedge_delay` says how long to wait before asking an additional node.
     pub(crate) fn new(nodes: Vec<Arc<Node>>, hedge_delay: &'a HedgeDelay) -> Self {
         Self {
             remaining_nodes: nodes.into(),
@@ -78,17 +79,17 @@ impl<'a, T: Send + 'static> Round<'a, T> {
         self.remaining_nodes.is_empty()
     }
 
-    /// Returns the number of pending answers.
+    /// Returns the number of nodes that were asked and have yet to answer.
     pub(crate) fn pending_count(&self) -> usize {
         self.pending.len()
     }
 
-    /// Returns whether any answers are pending.
+    /// Returns whether any node that was asked has yet to answer.
     pub(crate) fn has_pending(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    /// Waits for the next event.
+    /// Waits until a node responds, until it is time to ask another node, or until no request is pending.
     pub(crate) async fn next(&mut self) -> Event<T> {
         loop {
             let next_check = self.liveness_checks.front().map(|(at, ..)| *at);
@@ -138,14 +139,15 @@ pub(crate) enum Agreement {
     /// t answers are equal, and no node that has applied more of the log answered differently. Holds the positions of
     /// these answers in the compared list, the most up-to-date first.
     Agreed(Vec<usize>),
-    /// The answers differ, and no group of t equal answers is at least as recent as the differing ones.
+    /// The nodes' answers differ. No t nodes that agree have applied as much of the replicated log as the nodes that
+    /// contradict them.
     Split,
     /// More answers are needed.
     TooFew,
 }
 
-/// Checks whether t of the nodes' answers are equal and recent enough. Each answer is its content and the log index
-/// that its node had applied.
+/// Checks whether t of the nodes' answers are equal and recent enough. Each element of `answers` holds an answer's
+/// content and the log index that its node had applied.
 ///
 /// A group of equal answers counts only if t of them have an index at least as high as that of every differing answer.
 /// Then at least one honest node of the t has seen all that the differing nodes saw.

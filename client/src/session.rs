@@ -88,7 +88,8 @@ impl SessionSlot {
         }))
     }
 
-    /// Stops using a session that the cluster rejected.
+    /// Stops using a sealing session that the cluster rejected. Does nothing if another session has already replaced
+    /// it.
     pub(crate) async fn discard(&self, rejected: &SealingSession) {
         let mut slot = self.0.lock().await;
         if slot

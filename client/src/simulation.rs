@@ -49,7 +49,7 @@ pub trait Line: Send + Sync + 'static {
 pub enum Lost {
     /// The request was not sent.
     NotSent,
-    /// The request may have arrived.
+    /// The request got no answer, but may have reached the node.
     Perhaps,
 }
 
@@ -63,7 +63,8 @@ thread_local! {
     static INSTALLED: RefCell<Option<ThreadSimulation>> = const { RefCell::new(None) };
 }
 
-/// Makes the clients of this thread use `world`, until the guard is dropped.
+/// Makes the clients on this thread use the simulated clock and network of `world`, and randomness from `seed`. This
+/// lasts until the returned guard is dropped.
 #[must_use = "the world lasts only while the guard lives"]
 pub fn install(seed: u64, world: impl World) -> Guard {
     let installed = ThreadSimulation {

@@ -32,9 +32,9 @@ pub enum Level {
     /// The write is committed to the replicated log, so every node can get its fragment.
     #[default]
     Committed = 0,
-    /// t+1 nodes have opened and checked their fragments.
+    /// The write is answered once t+1 nodes have decrypted and checked their fragments.
     Verified = 1,
-    /// All nodes have opened and checked their fragments.
+    /// All nodes have decrypted and verified their fragments of the written secret.
     Full = 2,
 }
 
@@ -47,7 +47,7 @@ pub struct Submitted {
     pub index: u64,
     /// The consensus term of the command's log entry.
     pub term: u64,
-    /// The value of the log's hash chain at the command's entry.
+    /// The value of the replicated log's hash chain at the command's entry. It is a hash over the log up to that entry.
     pub chain: Hash,
     /// The number of the secret version that the command created, or 0 if the command creates none.
     pub version: u64,
@@ -118,8 +118,8 @@ impl Inner {
         Ok(command)
     }
 
-    /// Waits until a large command of this size fits within the limit on bytes in flight. Returns `None` immediately
-    /// for a small command.
+    /// Waits until a large command of `bytes` bytes fits within the client's limit on bytes in flight, and reserves
+    /// them. Returns `None` immediately for a small command.
     async fn reserve_capacity(&self, bytes: usize) -> Result<Option<SemaphorePermit<'_>>, Error> {
         if bytes <= COMMAND_LARGE_FROM {
             return Ok(None);
@@ -241,8 +241,9 @@ impl Inner {
         }
     }
 
-    /// Sends an encoded command to one node after the other, the leader first, until one reports an outcome. Asks an
-    /// additional node whenever an answer takes long.
+    /// Sends an encoded command to the nodes in turn, starting with the leader, until one reports an outcome. If an
+    /// answer is slow, the next node is asked in parallel. `level` says how many nodes must have checked their
+    /// fragments of a write.
     async fn offer(self: &Arc<Self>, bytes: &Bytes, level: Level, deadline: Instant) -> OfferResult {
         let (node_timeout, hedge_delay) = self.timing_for(bytes);
         let send = |node: Arc<Node>| {
@@ -296,11 +297,12 @@ impl Inner {
         }
     }
 
-    /// Checks one node's claim that a command was refused without a recorded outcome, by sending the command to t - 1
-    /// other nodes.
+    /// Checks one node's claim that a command was refused and that no outcome was recorded, by sending the command to t
+    /// - 1 other nodes.
     ///
-    /// They get the command itself because a node that invented the refusal could still log the command later. An
-    /// answer that differs must be confirmed too, because its node may lie as well.
+    /// They get the command itself, because a node that invented the refusal could still add the command to the
+    /// replicated log later. If one of them answers differently, that answer must be confirmed too, because any node
+    /// may lie.
     async fn confirm_refusal(
         self: &Arc<Self>,
         id: &CommandId,
@@ -350,7 +352,7 @@ impl Inner {
         RefusalCheck::Confirmed
     }
 
-    /// Makes the client ask this node last for a while, because other nodes did not confirm its answer.
+    /// Makes the client try node `index` last for a while, because other nodes did not confirm that node's answer.
     fn deprioritize_node(&self, index: u16) {
         if let Some(node) = self.node(index) {
             node.deprioritize();
@@ -376,8 +378,10 @@ fn encode_submission(command: &v1::Command, level: Level) -> Bytes {
     crate::query::encode(v1::request::Kind::Submit(submit))
 }
 
-/// Converts the outcome that a node recorded into the result for the caller. Returns an error if the outcome is still
-/// unknown, because an earlier copy of the command may have been applied.
+/// Converts the outcome that `node` recorded for a command into the result for the caller.
+///
+/// `may_be_proposed` says that an earlier copy of the command may have reached the replicated log. Some refusals then
+/// leave the outcome unknown, and this function returns an error.
 fn final_outcome(
     operation: &str,
     command: &v1::Command,
@@ -423,14 +427,15 @@ fn level_unconfirmed_error(operation: &str, outcome: CommandOutcome, node_report
     }
 }
 
-/// The result of asking other nodes about a command that one node has refused.
+/// The result of checking one node's refusal of a command, by asking other nodes about that command.
 enum RefusalCheck {
     /// Enough other nodes refuse the command too.
     Confirmed,
-    /// The refusal was wrong. Holds the index of a node that has recorded an outcome for the command, and that outcome,
-    /// which t nodes confirm.
+    /// One node refused the command, but t nodes confirm that it has a recorded outcome. Holds the index of a node that
+    /// reported this outcome, and the outcome.
     Overruled(u16, ReportedOutcome),
-    /// Too few nodes answer.
+    /// Too few other nodes answered to confirm one node's refusal of the command. Holds the index and the error of each
+    /// node that failed.
     TooFewAnswers(Vec<(u16, Failure)>),
 }
 
@@ -466,8 +471,8 @@ impl ReportedOutcome {
         }
     }
 
-    /// Returns whether both outcomes are refusals with the same error code, and that code is one that nodes may not
-    /// record.
+    /// Returns whether both outcomes are refusals with the same error code, of a kind that nodes might not record in
+    /// the replicated state.
     fn is_same_refusal(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Refused { error, .. }, Self::Refused { error: other_error, .. }) => {
@@ -487,7 +492,7 @@ impl ReportedOutcome {
         }
     }
 
-    /// Returns whether another node has recorded the same outcome.
+    /// Returns whether `other`, the outcome that another node has recorded for the same command, agrees with this one.
     pub(crate) fn matches_outcome(&self, other: &v1::RecordedOutcome) -> bool {
         let Some(outcome) = &other.outcome else { return false };
         match self {
@@ -512,7 +517,8 @@ impl ReportedOutcome {
     }
 }
 
-/// Returns the failure for an answer that other nodes do not confirm.
+/// Returns the "outcome unknown" failure for a command whose outcome one node reported, but too few other nodes
+/// confirmed.
 fn unconfirmed_claim(recorded: &ReportedOutcome) -> Failure {
     let message = match recorded {
         ReportedOutcome::Applied(_) => "says that it was applied",

@@ -33,7 +33,8 @@ impl Client {
         highest.unwrap_or_default().saturating_add(1)
     }
 
-    /// Returns the next roster, after checking the operators' signatures, or `None` if there is none.
+    /// Fetches the proposed next roster, which is not active yet, and checks the operators' signatures on it. Returns
+    /// `None` if no roster is proposed.
     ///
     /// # Errors
     /// Node errors as for [`Client::get`].

@@ -68,11 +68,12 @@ pub struct KeysSeen {
     pub confirmed: Vec<u16>,
     /// Whether these unseal keys are the ones that unseal the node from now on.
     pub opens: bool,
-    /// An additional curve point that the node has chosen to test new unseal keys. Until they are tested, a sealed node
-    /// asks operators to apply their shares to this point too.
+    /// An additional curve point that the node has chosen to test new unseal keys. Operators unseal a node by applying
+    /// their shares to a curve point. Until the new keys are tested, a sealed node asks them to apply their shares to
+    /// this point too.
     test_point: Option<NodePoint>,
-    /// The operators whose shares the node has already tested, so that it needs nothing from them while it is unsealed.
-    /// Each is a position in `keys.holders`, starting at 1.
+    /// The operators whose shares of these unseal keys the node has already tested. It needs nothing more from them
+    /// while it is unsealed. Each is a position in `keys.holders`, starting at 1.
     already_provided: Vec<u16>,
 }
 
@@ -86,8 +87,9 @@ impl KeysSeen {
     }
 }
 
-/// The inputs for one unseal part, which an operator computes for one node by applying their share to a curve point.
-/// They are the unseal keys, the share, and the node's test point (`None` for its regular point).
+/// The inputs from which an operator computes their contribution to unsealing one node: the unseal keys, the operator's
+/// share, and the curve point to apply the share to. The point is `None` for the node's regular point, and is set if
+/// the node has chosen another one to test new unseal keys.
 type RequestedPart<'a> = (&'a Keys, &'a Share, Option<&'a NodePoint>);
 
 impl Unsealer {
@@ -129,7 +131,7 @@ impl Unsealer {
         }
     }
 
-    /// Returns whether the operator uses a share that was kept on paper.
+    /// Returns whether the operator's share of the unseal keys comes from a paper backup.
     #[must_use]
     pub fn has_paper(&self) -> bool {
         self.paper_share.is_some()
@@ -169,7 +171,7 @@ impl Unsealer {
         &self.roster
     }
 
-    /// Returns the operator's name.
+    /// Returns the name of the operator who is unsealing the nodes.
     #[must_use]
     pub fn name(&self) -> &str {
         self.identity.name()
@@ -284,12 +286,12 @@ impl Unsealer {
     }
 }
 
-/// One operator's exchange with one node, over one connection.
+/// One operator's connection to one node, over which the operator sends contributions to unseal the node.
 struct UnsealExchange<'a> {
     operator: &'a Unsealer,
     node: &'a Node,
-    /// The node for which the operator's unseal contributions are computed. It is the connected node, except in a
-    /// demonstration of an attack.
+    /// The node that the operator's contributions are meant to unseal. This is the node at the other end of the
+    /// connection, except in a demonstration of an attack.
     parts_for: &'a Node,
     connection: Connection,
 }
@@ -376,8 +378,8 @@ impl UnsealExchange<'_> {
         }
     }
 
-    /// Checks that `reply` has the node's signature over `nonce` and this TLS connection. That proves that the peer can
-    /// use the node's HSM token now, and does not merely have an old TLS key.
+    /// Checks that `reply` has the node's signature over `nonce` and this TLS connection. The signature proves that the
+    /// peer can use the node's HSM token now. An old TLS key alone would not be enough.
     fn check_channel_binding(&self, reply: &v1::UnsealReply, nonce: &[u8]) -> Result<(), Error> {
         let not_the_node = || Error::at_fault(self.node.index, Misdeed::NotTheNode);
         let mut exported: Hash = [0; 32];

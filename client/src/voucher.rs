@@ -50,7 +50,7 @@ impl fmt::Debug for Voucher {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Vouched {
-    /// The reader's id.
+    /// The id of the principal that was allowed to read the path, according to the voucher.
     pub principal: Bytes,
     /// The reader's name.
     pub name: String,
@@ -81,13 +81,13 @@ pub enum BadVoucher {
     /// The purpose that the reader gave for the read does not end with the expected tag in brackets (see [`marked`]).
     #[error("it was made for another purpose")]
     OtherPurpose,
-    /// The voucher's entries name different readers.
+    /// The nodes' audit entries in the voucher name different principals as the reader.
     #[error("its entries name different readers")]
     Mixed,
 }
 
 impl Voucher {
-    /// Encodes the voucher as a single word, for the header of a request.
+    /// Encodes the voucher as a string without spaces, for the header of a request.
     #[must_use]
     pub fn expose(&self) -> String {
         let encode_part = |(receipt, leaf): &(SignedReply, Bytes)| {
@@ -115,8 +115,8 @@ impl Voucher {
         parts.map(Self).ok_or(BadVoucher::Malformed)
     }
 
-    /// Checks that t nodes allowed the same reader to read `path`, for a purpose that ends with the tag `mark`. The
-    /// caller must check the voucher's age.
+    /// Checks that t nodes allowed the same principal to read `path`. The purpose stated for that read must end with
+    /// the tag `mark`, which binds the voucher to one use. The caller must check the voucher's age.
     ///
     /// # Errors
     /// [`BadVoucher`].

@@ -33,7 +33,8 @@ pub struct PutOptions {
     /// The expected latest version, for check-and-set. The write succeeds only if this is still the latest version; 0
     /// means that no version may exist. With `None`, the write follows whichever version is the latest.
     pub cas: Option<u64>,
-    /// The level of confirmation that the write must reach before it is answered.
+    /// How far the write must get before it is answered: committed to the replicated log, or also checked by the nodes
+    /// that hold its fragments.
     pub level: Level,
 }
 
@@ -59,8 +60,8 @@ pub struct Put {
     pub index: u64,
     /// The value of the log's hash chain at the write's entry.
     pub chain: Hash,
-    /// The hash that identifies the stored version. It covers the version's dealing, and the metadata that the value's
-    /// encryption and the data key's splitting are bound to.
+    /// The hash that identifies the stored version of the secret. It covers the version's dealing, and the metadata
+    /// that is cryptographically bound to the encrypted value and to its fragments.
     pub record_hash: Hash,
     /// Whether this was a retry of an identical command that had already been applied.
     pub repeated: bool,
@@ -199,7 +200,8 @@ fn check_size(subject: &str, size: usize, max: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether a write may have failed because the client had wrong information about the path.
+/// Returns whether the error `code` of a write may be due to the client's outdated information about the secret, such
+/// as its latest version.
 fn may_be_stale_lookup(code: Code) -> bool {
     matches!(
         code,

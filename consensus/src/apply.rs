@@ -29,7 +29,8 @@ use crate::types::{
 /// The adapter that implements openraft's state machine on top of the application and the store.
 pub(crate) struct StateAdapter {
     shared: Arc<Shared>,
-    /// The application. Only one task uses it; the lock is there to make the type `Sync`.
+    /// The application's state machine, to which committed log entries are applied. Only one task uses it. The lock is
+    /// there to make the type `Sync`.
     machine: Mutex<Box<dyn StateMachine>>,
     chain_start: ChainValue,
     /// The position up to which the log has been applied, or `None` before the first entry.
@@ -57,8 +58,8 @@ struct Shared {
 struct Snapshots {
     /// The snapshot that is sent to members that have fallen behind the log.
     current: Option<RetainedSnapshot>,
-    /// The newest snapshot whose metadata has been computed. It replaces `current` when the node adopts it, once enough
-    /// members have signed it.
+    /// The newest snapshot whose metadata has been computed. Once enough members have signed it, it replaces `current`
+    /// as the snapshot that is sent to lagging members.
     newest_marked: Option<RetainedSnapshot>,
 }
 
@@ -89,7 +90,7 @@ pub(crate) struct OpenArgs {
     pub(crate) fault: Arc<FaultCell>,
     pub(crate) chain_start: ChainValue,
     pub(crate) incarnation: u64,
-    /// The last purged entry and the last entry of the log.
+    /// The ids of two Raft log entries: the last one that was purged, and the newest one.
     pub(crate) log: LogState<TypeConfig>,
 }
 
@@ -184,7 +185,8 @@ impl StateAdapter {
         shared.store.delete_frozen_states(u64::MAX, &retained_indices)
     }
 
-    /// Returns a weak reference to the shared state, with which the caller can detect when no task uses it any more.
+    /// Returns a weak reference to the data that this adapter shares with its snapshot tasks. With it, the caller can
+    /// detect when no task uses that data any more.
     pub(crate) fn weak_shared_state(&self) -> Weak<dyn Send + Sync> {
         let shared: Arc<dyn Send + Sync> = Arc::<Shared>::clone(&self.shared);
         Arc::downgrade(&shared)
@@ -275,8 +277,8 @@ impl StateAdapter {
         Ok(replies)
     }
 
-    /// Copies another node's snapshot into a staging area and checks it. Only openraft's own tests use this path;
-    /// between nodes, the receiver stages and checks records as they arrive.
+    /// Copies another node's snapshot into a staging area and checks it. Only openraft's own tests use this function.
+    /// Between real nodes, the receiver stages and checks a snapshot's records as they arrive.
     async fn stage_copy(&self, meta: &SnapshotMeta, source: &dyn Frozen) -> Result<Box<dyn Staging>, StoreFault> {
         let mut staging = self.shared.store.stage()?;
         let mut root = StateRootHasher::default();
@@ -346,8 +348,8 @@ impl StateAdapter {
 }
 
 impl Shared {
-    /// Computes the snapshot metadata of a frozen state in a background task while more entries are applied, then
-    /// announces it.
+    /// Computes a snapshot's metadata in a background task, and then announces it. `frozen` is a read-only copy of the
+    /// state, so more log entries can be applied in the meantime.
     fn compute_metadata_in_background(self: &Arc<Self>, frozen: Arc<dyn Frozen>) {
         let shared = Arc::downgrade(self);
         let incarnation = self.incarnation;

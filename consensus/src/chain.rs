@@ -16,10 +16,10 @@ use symbolon_crypto::enc::{hash_enc, sha256};
 use crate::limits::{CONFIGS_MAX, MEMBERS_MAX};
 use crate::types::Membership;
 
-/// The domain separation label for each step of the hash chain.
+/// The domain separation label for each step of the hash chain over the Raft log's entries.
 const LABEL_STEP: &[u8] = b"symbolon/v1/chain";
 
-/// The domain separation label for the first value of the hash chain.
+/// The domain separation label for the first value of the hash chain over the Raft log's entries.
 const LABEL_START: &[u8] = b"symbolon/v1/chain/start";
 
 /// A value of the hash chain: a hash that covers all log entries up to one index.
@@ -82,10 +82,12 @@ pub enum MembershipMalformed {
     /// A field is shorter than its declared length, or its length is not a multiple of 8.
     #[error("a membership field is truncated")]
     Truncated,
-    /// The membership has more than two configurations, or more members than a roster can name.
+    /// The Raft membership has more than the two voter sets of a joint configuration, or more members than a roster can
+    /// name.
     #[error("a membership has too many configurations or members")]
     TooLarge,
-    /// Indices repeat or do not ascend, so that the same membership would have two encodings.
+    /// The member indices in an encoded Raft membership are not strictly ascending. Accepting this would give one
+    /// membership two encodings.
     #[error("membership indices are not strictly ascending")]
     NotAscending,
     /// A voter set is empty, or a learner is a voter too.
@@ -93,7 +95,8 @@ pub enum MembershipMalformed {
     Inconsistent,
 }
 
-/// Decodes the output of [`membership_bytes`], and rejects every other encoding.
+/// Decodes a Raft membership from a log entry's payload. Only the exact encoding that [`membership_bytes`] produces is
+/// accepted.
 pub(crate) fn membership_from_bytes(bytes: &[u8]) -> Result<Membership, MembershipMalformed> {
     let mut fields = Vec::new();
     let mut rest = bytes;

@@ -424,7 +424,7 @@ fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// A decoder for the fields of a frame. It does not copy payloads.
+/// A decoder for the fields of a frame, which is a message between Raft members. It does not copy payloads.
 struct Reader(Bytes);
 
 impl Reader {

@@ -9,10 +9,11 @@ use parking_lot::Mutex;
 
 use crate::types::{LogId, log_id, term_of};
 
-/// A member's term and last log position. Members report it to a booted member, which keeps the maximum of all reports.
+/// A Raft member's term and the position of its last log entry. A member that has just booted collects these from the
+/// other members, and keeps the highest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TermAndLogEnd {
-    /// The highest term.
+    /// A member's Raft term, or the highest term among the reports of several members.
     pub term: u64,
     /// The term and index of the last log entry, or `None` if the log is empty.
     pub last: Option<(u64, u64)>,
@@ -47,7 +48,8 @@ impl TermAndLogEnd {
 pub(crate) struct AdmissionGate(Mutex<Option<TermAndLogEnd>>);
 
 impl AdmissionGate {
-    /// Creates an open gate, for a member that need not wait for admission and knows of no log but its own.
+    /// Creates a gate that is already open, so that the member takes part in Raft immediately. It is for a member that
+    /// need not wait for admission, and knows of no log but its own.
     pub(crate) fn new_open() -> Self {
         Self(Mutex::new(Some(TermAndLogEnd::default())))
     }
@@ -57,13 +59,13 @@ impl AdmissionGate {
         *state = Some(state.unwrap_or_default().max(floor));
     }
 
-    /// Closes the gate permanently: the member never takes part again.
+    /// Permanently stops this Raft member from taking part in consensus.
     pub(crate) fn close(&self) {
         *self.0.lock() = None;
     }
 
-    /// Returns the vote floor: the term that a candidate must exceed and the log position that it must reach to get
-    /// this member's vote. Returns `None` while the gate is closed.
+    /// Returns the minimum requirements for getting this member's Raft vote: a candidate must exceed the returned term,
+    /// and its log must reach the returned position. Returns `None` while this member is not yet admitted to consensus.
     pub(crate) fn vote_floor(&self) -> Option<TermAndLogEnd> {
         *self.0.lock()
     }

@@ -133,7 +133,7 @@ pub struct AppliedProposal {
     pub reply: Bytes,
 }
 
-/// The reason why a proposal has no result.
+/// The reason why an attempt to add an entry to the replicated log returned no result.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The entry was not proposed, because this node is not the leader.
@@ -162,7 +162,7 @@ pub enum ProposeError {
     /// The node has stopped, and the outcome is unknown.
     #[error("the node has stopped{}", .fault.as_ref().map(|f| format!(": {f}")).unwrap_or_default())]
     Fatal {
-        /// The store's fault, if that stopped the node.
+        /// The storage failure that stopped the node, or `None` if it stopped for another reason.
         fault: Option<StoreFault>,
     },
 }
@@ -178,11 +178,11 @@ pub struct Status {
     pub last: u64,
     /// The index of the last applied entry.
     pub applied: u64,
-    /// The last index in the member's snapshot.
+    /// The index of the last log entry that the Raft member's snapshot covers.
     pub snapshot: Option<u64>,
     /// The last index that was purged from the member's log.
     pub purged: Option<u64>,
-    /// Current voters.
+    /// The ids of the members that currently have a vote in Raft.
     pub voters: BTreeSet<u64>,
     /// Current learners.
     pub learners: BTreeSet<u64>,
@@ -304,10 +304,10 @@ impl Consensus {
         }
     }
 
-    /// Returns this member's term and the end of its own log, to report to a member that has just booted.
+    /// Returns this member's Raft term and the end of its own log, to report to a member that has just booted.
     ///
-    /// It ignores the log positions that others reported when this member booted. Otherwise a position that no log has
-    /// could be passed on, and block one member after another.
+    /// The result ignores the log positions that other members reported during this member's own boot. Otherwise a
+    /// position that exists in no log could spread, and block one member after another.
     ///
     /// # Errors
     /// [`AdmitError::Stopped`].
@@ -349,8 +349,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// Returns the vote floor: the term that a candidate must exceed and the log position that it must reach to get
-    /// this member's vote, as set when the member was admitted. Returns `None` before admission.
+    /// Returns the term that a candidate must exceed, and the log position that it must reach, to get this member's
+    /// vote. Both are set when the member is admitted to take part in Raft after a boot. Returns `None` before that.
     #[must_use]
     pub fn vote_floor(&self) -> Option<TermAndLogEnd> {
         self.inner.gate.vote_floor()
@@ -363,12 +363,12 @@ impl Consensus {
         self.inner.gate.vote_floor().is_some()
     }
 
-    /// Returns whether another member that has just booted may rely on this member's term and log position to rejoin
-    /// Raft. `last` is the term and index of that member's last entry.
+    /// Returns whether another member, which has just booted, may rely on this member's term and log position to rejoin
+    /// Raft. `last` is the term and index of the booting member's last entry.
     ///
-    /// This member must itself take part in Raft already. Also, one of the two logs must have reached the furthest
-    /// position that others reported when this member booted. Otherwise both may lack an entry that was committed with
-    /// their help before their disks were restored.
+    /// Two conditions must hold. This member must already take part in Raft. And its log, or the booting member's, must
+    /// have reached the furthest position that others reported when this member booted. Otherwise both may have been
+    /// restored from old disks, and lack an entry that they helped to commit.
     #[must_use]
     pub fn counts_for_admission(&self, last: Option<(u64, u64)>) -> bool {
         let own_last = TermAndLogEnd::of(0, self.inner.log.last()).last;
@@ -456,8 +456,8 @@ impl Consensus {
         self.inner.raft.metrics().borrow_watched().current_leader
     }
 
-    /// Returns whether a quorum confirms now that this member is the leader, and the member has applied all that was
-    /// committed before.
+    /// Asks a quorum to confirm that this member is still the leader. Returns `true` if the quorum does, and this
+    /// member has applied every entry that was committed before.
     pub async fn confirm_leadership(&self) -> bool {
         let confirmation = self.inner.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         let result = tokio::time::timeout(self.inner.settings.call_timeout, confirmation).await;
@@ -593,7 +593,7 @@ impl Consensus {
             .map_err(|_| self.fault().unwrap_or(StoreFault::Stopped))
     }
 
-    /// Returns the store's fault, if that stopped this member.
+    /// Returns the storage failure that stopped this Raft member, if there was one.
     #[must_use]
     pub fn fault(&self) -> Option<StoreFault> {
         self.inner.fault.get()

@@ -65,7 +65,7 @@ pub const TRUNCATIONS_MAX: usize = 256;
 /// Maximum number of proposals in flight.
 pub const PROPOSALS_MAX: usize = 4096;
 
-/// Maximum total size of the proposals in flight.
+/// The maximum total size of the proposed log entries that are still waiting for their result.
 pub const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The number of most recent log entries whose hash chain values are all kept. Of older values, every
@@ -75,7 +75,8 @@ pub const PROPOSAL_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// others can still compare their history with that of a member that lags far enough to need a snapshot.
 pub const CHAIN_KEPT: u64 = 262_144;
 
-/// Maximum number of log entries between two entries at which a snapshot is taken.
+/// The maximum number of log entries between two snapshot marks. A mark is a log entry at which the nodes take a
+/// snapshot.
 pub const MARK_ENTRIES_MAX: u64 = 100_000;
 
 /// The interval, in log entries, between the hash chain values that are kept permanently.

@@ -41,7 +41,8 @@ struct Shared {
 pub(crate) struct FaultCell(Mutex<Option<StoreFault>>);
 
 impl FaultCell {
-    /// Records the fault, if it is the first, and converts it for openraft.
+    /// Remembers a storage failure unless an earlier one is already stored, and converts it to the I/O error that
+    /// openraft expects.
     pub(crate) fn record(&self, fault: StoreFault) -> io::Error {
         self.0.lock().get_or_insert_with(|| fault.clone());
         fault.into()
@@ -91,7 +92,7 @@ impl LogAdapter {
         self.shared.tail.lock().last
     }
 
-    /// Returns the ids of the last purged entry and of the last entry.
+    /// Returns the ids of two Raft log entries: the last one that was purged, and the newest one.
     pub(crate) fn state(&self) -> LogState<TypeConfig> {
         let tail = self.shared.tail.lock();
         LogState {
@@ -105,7 +106,7 @@ impl LogAdapter {
         self.shared.tail.lock().bytes_appended
     }
 
-    /// Returns the newest known log index after which at least `bytes` bytes were appended.
+    /// Returns the highest known log index that is followed by at least `bytes` bytes of log entries.
     pub(crate) fn index_followed_by(&self, bytes: u64) -> Option<u64> {
         self.shared.tail.lock().index_followed_by(bytes)
     }

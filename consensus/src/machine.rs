@@ -40,7 +40,7 @@ pub enum Fatal {
     /// The applied state that this node stored cannot be decoded, so it is inconsistent with the log.
     #[error("applied state is inconsistent: {what}")]
     Inconsistent {
-        /// The affected record or rule.
+        /// A description of the stored record or the rule that the inconsistency affects.
         what: &'static str,
     },
     /// The log requires a feature that this version of Symbolon does not support.

@@ -17,11 +17,12 @@ use crate::types::{Entry, EntryPayload, Membership, Payload, StoredMembership, V
 /// it sends as leader; its own log keeps the true entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lie {
-    /// Changes one byte of every payload, in the same way for all other members.
+    /// Changes one byte in the payload of every log entry that is sent, in the same way for all other members.
     Forge,
-    /// Changes one byte of every payload, for one member only.
+    /// Changes one byte in the payload of every log entry that is sent to one chosen member. The others get the
+    /// original.
     Fork {
-        /// The member that receives the changed payloads.
+        /// The only Raft member that receives log entries with altered payloads.
         victim: u64,
     },
     /// Sends blank entries in place of proposals to all other members, so that acknowledged writes are lost.
@@ -37,25 +38,26 @@ pub enum Lie {
     ForeignSnapshot,
     /// As a follower, acknowledges entries that it does not keep, and so claims a state that it does not have.
     Hollow,
-    /// Sends a membership of only one member in place of each proposal, to all other members.
+    /// Replaces each proposed log entry with a Raft membership change that leaves only one member, and sends that to
+    /// all other members.
     Alone {
-        /// The only member.
+        /// The only member in the false membership that is sent.
         member: u64,
     },
     /// Sends snapshots whose membership has only one voter.
     SnapshotAlone {
-        /// The only member.
+        /// The only voter in the false membership that the snapshots claim.
         member: u64,
     },
-    /// Sends snapshots that claim a later term for their last entry, with this member as its leader, and an inflated
-    /// size.
+    /// The misbehaving member sends snapshots with an inflated size and a false, later term for their last entry. It
+    /// names itself as the leader of that term.
     SnapshotTerm {
         /// The lying member.
         member: u64,
     },
-    /// As a follower, answers each frame of its leader by claiming to be the leader of a later term.
+    /// As a follower, answers each message from its leader by claiming to be the leader of a later term.
     Depose {
-        /// The lying member.
+        /// The id of the malicious member that falsely claims to be the leader.
         member: u64,
     },
 }
@@ -79,7 +81,8 @@ impl Lie {
     }
 }
 
-/// The lies that a member is configured to tell, and a count of the lies told so far. Clones share it.
+/// The faults (lies) that a simulated malicious Raft member puts into its messages, and a count of those sent so far.
+/// Clones share this state.
 #[derive(Clone, Default)]
 pub struct Lies(Arc<Shared>);
 
@@ -88,12 +91,13 @@ struct Shared {
     is_active: AtomicBool,
     lie_count: AtomicU64,
     lies: Vec<Lie>,
-    /// An application payload that was sent before.
+    /// The payload of an earlier log entry, which [`Lie::Replay`] sends in place of each later proposal.
     earlier_payload: parking_lot::Mutex<Option<Payload>>,
 }
 
 impl Lies {
-    /// Creates a set of lies that is inactive until [`Lies::begin`].
+    /// Creates the set of lies that a Raft member tells in a test. The member stays honest until [`Lies::begin`] is
+    /// called.
     #[must_use]
     pub fn new(lies: Vec<Lie>) -> Self {
         let shared = Shared {
@@ -103,12 +107,12 @@ impl Lies {
         Self(Arc::new(shared))
     }
 
-    /// Starts lying.
+    /// Makes this Raft member start lying to the others, to test how they react.
     pub fn begin(&self) {
         self.0.is_active.store(true, Ordering::Relaxed);
     }
 
-    /// Stops lying.
+    /// Stops the deliberate misbehaviour that a test has enabled in this Raft member.
     pub fn end(&self) {
         self.0.is_active.store(false, Ordering::Relaxed);
     }
@@ -119,12 +123,14 @@ impl Lies {
         self.0.is_active.load(Ordering::Relaxed)
     }
 
-    /// Counts a lie that was told outside of the member's Raft frames.
+    /// Increments the count of lies that this simulated malicious member has told. Call it for a lie that is not part
+    /// of a Raft message.
     pub fn record_lie(&self) {
         self.0.lie_count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the number of falsified frames and of lies told elsewhere.
+    /// Returns how often this member has lied: the number of Raft messages that it falsified, plus the lies counted
+    /// with [`Lies::record_lie`].
     #[must_use]
     pub fn lie_count(&self) -> u64 {
         self.0.lie_count.load(Ordering::Relaxed)
@@ -139,7 +145,8 @@ impl Lies {
         })
     }
 
-    /// Returns the false reply to a frame from the member's leader, or `None` if the member should handle the frame.
+    /// Returns a false reply to `frame`, a message from the Raft leader, for tests in which this member misbehaves.
+    /// Returns `None` if the member should handle the message normally.
     #[must_use]
     pub fn false_reply(&self, frame: &Bytes) -> Option<Bytes> {
         let is_follower_lie = |lie: &&Lie| matches!(lie, Lie::Hollow | Lie::Depose { .. });
@@ -168,7 +175,8 @@ impl Lies {
         Some(Reply::Append(AppendReply::Done).encode())
     }
 
-    /// Applies the configured lies to `frame`, and returns the frame to send to member `to` instead.
+    /// Falsifies `frame`, a Raft message for member `to`, in the ways that a test has configured. Returns the message
+    /// to send instead.
     fn falsify(&self, to: u64, frame: Bytes) -> Bytes {
         if !self.is_active() {
             return frame;

@@ -43,7 +43,7 @@ pub(crate) struct Network {
     pub(crate) gate: Arc<AdmissionGate>,
     /// Timeout of one exchange other than a vote; votes have openraft's shorter timeouts.
     pub(crate) call_timeout: Duration,
-    /// The rate limit on each member's claims that there is a later leader.
+    /// The limit on how often each other member may claim that a leader with a later Raft term exists.
     pub(crate) leader_claim_limit: RateLimit,
 }
 
@@ -148,8 +148,9 @@ impl Peer {
         }
     }
 
-    /// Returns the vote that this leader should adopt after the receiver of a snapshot has replied with `reply_vote`.
-    /// Fails if the reply names a later leader and the receiver has exceeded its rate limit for such claims.
+    /// Returns the Raft vote that this leader should hold after sending a snapshot: its own `vote`, unless the peer's
+    /// `reply_vote` shows a later leader. Fails if the peer has claimed a later leader more often than its rate limit
+    /// allows.
     fn vote_to_follow(&self, reply_vote: Vote, vote: Vote) -> Result<Vote, StreamingError<TypeConfig>> {
         match deposing_vote(reply_vote, vote, self.target) {
             None => Ok(vote),

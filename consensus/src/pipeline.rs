@@ -16,7 +16,8 @@ use crate::types::TypeConfig;
 
 /// The maximum time for which an append request to a follower is held back while the previous one is unanswered.
 const SEND_DELAY_MAX: Duration = Duration::from_millis(3);
-/// Maximum number of requests in flight. Each may be as large as one frame.
+/// The maximum number of Raft requests that have been sent but not yet answered. Each may be as large as the largest
+/// message (frame).
 const IN_FLIGHT_MAX: usize = 16;
 
 type Answer = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;

@@ -19,9 +19,10 @@ use crate::limits::TRUNCATIONS_MAX;
 /// applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
-    /// The highest accepted index when the sample was taken.
+    /// The highest index that this node had accepted into its Raft log at the moment of this sample. The entry may not
+    /// have been applied yet.
     pub accepted: u64,
-    /// The number of log truncations that had happened when the sample was taken.
+    /// The number of times that the Raft log had been truncated when this log position was recorded.
     truncation_count: u64,
 }
 
@@ -29,9 +30,9 @@ pub struct Sample {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {target} was not applied in time; applied: {applied}")]
 pub struct ApplyTimeout {
-    /// The index that had to be applied.
+    /// The log index that this node did not apply in time.
     pub target: u64,
-    /// The applied index.
+    /// The highest log index that had been applied when the wait timed out.
     pub applied: u64,
 }
 
@@ -54,10 +55,11 @@ pub struct Progress {
     installing: AtomicBool,
     /// The number of snapshots whose metadata is being computed.
     metadata_task_count: AtomicUsize,
-    /// The number of log truncations. It is read before and after `accepted`, to detect a truncation between reading
-    /// the two values.
+    /// The number of times that the log has been truncated. A reader loads this counter before and after it loads the
+    /// accepted log index, to detect a truncation in between.
     truncation_count: AtomicU64,
-    /// The most recent log truncations as (sequence number, first removed index), newest last.
+    /// The most recent truncations of this node's Raft log, newest last. Each is a pair of the truncation's sequence
+    /// number and the first log index that it removed.
     truncations: Mutex<VecDeque<(u64, u64)>>,
     /// The notification that the progress has changed. It wakes waiters in the order in which they began to wait. A
     /// `watch` would wake them in random order, and no run of the simulation could be repeated.
@@ -98,7 +100,7 @@ impl Progress {
         self.accepted.load(Ordering::SeqCst)
     }
 
-    /// Returns the highest index that is applied and visible to readers.
+    /// Returns the highest Raft log index that is applied and visible to readers.
     #[must_use]
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::SeqCst)
@@ -138,8 +140,9 @@ impl Progress {
         }
     }
 
-    /// Returns the index that must be applied to reach `sample`: its own, or a lower one if the log was truncated after
-    /// it was taken. Returns `None` if more truncations happened than are remembered.
+    /// Returns the log index that must be applied before a wait for `sample`, an earlier log position, is over. This is
+    /// the sample's index, or a lower one if the log has been truncated since. Returns `None` if more truncations
+    /// happened than are remembered.
     fn target_index(&self, sample: Sample) -> Option<u64> {
         let truncation_count = self.truncation_count.load(Ordering::SeqCst);
         if truncation_count == sample.truncation_count {

@@ -34,7 +34,8 @@ pub(crate) struct Receiver {
     pub(crate) guard: Arc<dyn SnapshotGuard>,
     pub(crate) gate: Arc<AdmissionGate>,
     pub(crate) incarnation: u64,
-    /// The voters according to the roster; if empty, memberships are not checked.
+    /// The ids of the Raft voters according to the roster. If the set is empty, Raft memberships from other members are
+    /// not checked.
     pub(crate) voters: BTreeSet<u64>,
     /// The kinds of log entries that are accepted even when the disk is full, because they are needed to free space.
     pub(crate) vital_kinds: &'static [u16],
@@ -44,19 +45,22 @@ pub(crate) struct Receiver {
     pub(crate) last_refusal: Mutex<Option<SnapshotRefused>>,
     /// The rate limit on how often each other member may raise this member's term.
     pub(crate) term_raise_limit: RateLimit,
-    /// The last Raft vote (term and candidate) of each member that was counted against `term_raise_limit`, so that it
-    /// is not counted twice.
+    /// For each other member, the last Raft vote (term and candidate) that was counted against `term_raise_limit`, the
+    /// rate limit on raising this member's term. This keeps one vote from being counted twice.
     pub(crate) counted_votes: Mutex<BTreeMap<u64, Vote>>,
-    /// The rate limit on the KiB of log entries that each other member may still send once this member's disk is full.
+    /// The rate limit that applies once this Raft member's disk is full. It limits how many KiB of log entries each
+    /// other member may still send.
     pub(crate) reserve_limit: RateLimit,
     /// What this member knows about its log from leaders' messages. The lock is held from the check of a message until
     /// openraft has it, so that nothing is committed in between.
     pub(crate) leader_progress: tokio::sync::Mutex<LeaderProgress>,
 }
 
-/// Returns the rate limit on how often a member may raise the term. Each later term deposes the current leader, and a
-/// receiver cannot tell whether the sender was elected, or stands for election because it hears no leader. Honest
-/// members seldom raise the term; a malicious one can depose a leader once in ten seconds, but not all the time.
+/// Returns the rate limit on how often another member may raise the Raft term.
+///
+/// Each higher term deposes the current leader. A receiver cannot tell whether the sender was really elected, or really
+/// hears no leader. Honest members seldom raise the term. With this limit, a malicious one can depose a leader only
+/// once in ten seconds.
 pub(crate) fn term_raise_limit() -> RateLimit {
     RateLimit::new(10, Duration::from_secs(10))
 }
@@ -74,11 +78,12 @@ const REORDER_POLLS_MAX: u32 = 50;
 /// order.
 const REORDER_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The state of the log as this member knows it from the frames of leaders.
+/// What this member has learned about the Raft log from leaders' messages, such as where the log ends. Later messages
+/// are checked against it.
 #[derive(Default)]
 pub(crate) struct LeaderProgress {
-    /// The end of the log after the newest entries, and the vote of the leader that sent them. Entries that follow this
-    /// end cannot conflict with existing ones.
+    /// The id of the last log entry received, and the Raft vote (term and leader) of the leader that sent it. Entries
+    /// that directly follow that entry cannot conflict with existing ones.
     end: Option<(Vote, LogId)>,
     /// The last of the leader's log entries that is known to be on this member's disk. From the index
     /// `leader_term_start` on, all entries are of that leader's term.
@@ -86,21 +91,25 @@ pub(crate) struct LeaderProgress {
     /// No commit position beyond this entry is passed to openraft. openraft believes any position that a leader calls
     /// committed, and compares terms before indices, so an invented one would make it skip or change entries.
     last_durable: Option<LogId>,
-    /// The first known index with an entry of the leader's own term, or `u64::MAX`.
+    /// The lowest log index that is known to hold an entry of the leader's own Raft term, or `u64::MAX` if none is
+    /// known.
     leader_term_start: u64,
-    /// A counter that changes whenever entries may have been removed, so that the reply to an earlier frame does not
-    /// affect `last_durable`.
+    /// A counter that changes whenever log entries may have been removed. It keeps the reply to a Raft message from
+    /// before that change from updating `last_durable`.
     generation: u64,
-    /// The vote of a leader, and the furthest entry that it has sent. A leader that then sends a different entry for an
-    /// earlier index is not honest; openraft would truncate its log, and debug builds would stop.
+    /// The Raft vote that identifies a leader, and the furthest log entry that this leader has sent. A leader that
+    /// later sends a different entry for an earlier index is dishonest. Passing that entry on would make openraft
+    /// truncate the log, and would stop debug builds.
     furthest_sent: Option<(Vote, LogId)>,
-    /// The vote of the last leader that contradicted committed entries or its own earlier entries. Its frames are
-    /// refused: even its heartbeats would keep the others from electing an honest leader.
+    /// The Raft vote (term and member) of the last leader that contradicted committed entries or its own earlier
+    /// entries. All messages of that leader are rejected, because even its heartbeats would keep the others from
+    /// electing an honest leader.
     faulty_leader: Option<Vote>,
 }
 
 impl LeaderProgress {
-    /// Resets the tracked log end to `end`, because frames come from another leader or repeat earlier entries.
+    /// Restarts the tracking of this member's log at `end`: the leader's vote and the id of the last entry. This is
+    /// needed when messages come from another leader, or repeat earlier entries.
     pub(crate) fn reset(&mut self, end: Option<(Vote, LogId)>) {
         self.end = end;
         self.last_durable = None;
@@ -119,15 +128,16 @@ impl LeaderProgress {
         previous == Some(end) || has_no_entries && previous.is_none_or(is_existing_entry)
     }
 
-    /// Returns the furthest entry that the leader of `vote` has sent.
+    /// Returns the id of the furthest log entry that a leader has sent to this member. `vote` identifies the leader and
+    /// its term.
     pub(crate) fn furthest_sent(&self, vote: &Vote) -> Option<LogId> {
         self.furthest_sent
             .filter(|(leader_vote, _)| leader_vote == vote)
             .map(|(_, id)| id)
     }
 
-    /// Returns the commit position to pass to openraft: the one that the leader claims, limited to the leader's entries
-    /// that are known to be on disk here.
+    /// Returns the commit position to pass to openraft. This is the position that the leader claims, but no later than
+    /// the last of that leader's entries known to be on this member's disk.
     fn verified_commit(&self, vote: &Vote, claimed: Option<LogId>) -> Option<LogId> {
         let claimed = claimed?;
         let last_durable = self.last_durable?;
@@ -234,9 +244,8 @@ impl Receiver {
         }
     }
 
-    /// Checks a leader's append request and passes its entries to openraft. The check is needed because openraft
-    /// assumes that an entry at a committed index equals the committed one, and panics in debug builds if that is
-    /// impossible.
+    /// Checks a leader's append request, and passes its entries to openraft. Openraft assumes that the leader never
+    /// contradicts a committed entry, and may panic in debug builds if it does.
     async fn append(
         &self,
         mut rpc: AppendEntriesRequest<TypeConfig>,
@@ -318,8 +327,9 @@ impl Receiver {
         Ok(response)
     }
 
-    /// Waits for earlier frames of the same leader that this one has overtaken; without them, entries would seem to be
-    /// missing. Frames can overtake each other because a leader sends some before earlier ones are answered.
+    /// Waits for earlier messages (frames) from the same leader that the current message has overtaken. Without them,
+    /// log entries would seem to be missing. Messages can overtake each other because a leader sends some before
+    /// earlier ones are answered.
     async fn wait_for_earlier_frames(&self, vote: &Vote, previous: Option<LogId>) {
         for _ in 0..REORDER_POLLS_MAX {
             let is_out_of_order = match (self.leader_progress.lock().await.end, previous) {
@@ -333,11 +343,11 @@ impl Receiver {
         }
     }
 
-    /// Rejects a message whose term is too high to come from elections, and raises this member's term only by the
-    /// largest allowed step, to that of `clamped`.
+    /// Rejects a message whose Raft term is higher than elections could have reached. This member still raises its own
+    /// term, but only by the largest allowed step, to the term in `clamped`.
     ///
-    /// The term still rises because a malicious member may have raised an honest sender's term step by step. The other
-    /// members then have to catch up.
+    /// The term rises because the sender may be honest: a malicious member may have raised the sender's term step by
+    /// step. The other members then have to catch up.
     async fn step_towards_term(&self, from: u64, clamped: Vote) -> Refusal {
         if !self.may_raise_term(from) {
             return Refusal::TooManyTerms;
@@ -368,8 +378,9 @@ impl Receiver {
         }
     }
 
-    /// Returns whether the rate limit lets `from` replace this member's vote with `vote`. Each vote is counted only
-    /// once, because until it is on disk here, each of its frames seems to replace the current vote.
+    /// Returns whether the rate limit lets the node `from` replace this member's Raft vote with `vote`. Each vote
+    /// counts against the limit only once. Until the vote is on disk here, every message that carries it would
+    /// otherwise count as another replacement.
     fn may_replace_vote(&self, from: u64, vote: Vote) -> bool {
         let mut counted_votes = self.counted_votes.lock();
         let allowed = counted_votes.get(&from) == Some(&vote) || self.may_raise_term(from);
@@ -387,9 +398,9 @@ impl Receiver {
         self.term_raise_limit.take(from)
     }
 
-    /// Compares an append request with this member's log. Refuses a request that contradicts a committed entry, or an
-    /// earlier entry of the same leader. Late frames of an earlier leader may differ; openraft refuses them by their
-    /// vote.
+    /// Compares a leader's append request with this member's Raft log. Refuses a request that contradicts a committed
+    /// entry, or an entry that the same leader sent earlier. A delayed request from a former leader may differ from the
+    /// log, but openraft refuses it because its Raft vote is outdated.
     async fn compare_with_log(
         &self,
         rpc: &AppendEntriesRequest<TypeConfig>,
@@ -425,8 +436,9 @@ impl Receiver {
         Ok(comparison)
     }
 
-    /// Refuses a candidate whose last entry contradicts committed ones. It may have entries of a later term from a
-    /// malicious leader, and would win against members that have everything committed.
+    /// Refuses a vote request if the candidate's last log entry contradicts committed entries. Such a candidate may
+    /// have received entries of a later term from a malicious leader. It would then win the election against members
+    /// that have all committed entries.
     async fn check_last_entry(&self, ballot: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
         let claimed = Vec::from_iter(ballot.last_log_id);
         let contradicts = self.raft.with_raft_state(move |state| {
@@ -439,9 +451,9 @@ impl Receiver {
         Ok(())
     }
 
-    /// Returns a reply that denies a vote to a candidate that is behind `floor`, the term and log position that others
-    /// reported when this member booted. The reply tells the candidate what it needs to succeed later: the term, which
-    /// openraft adopts, and the log position to reach.
+    /// Returns a reply that denies a vote to a Raft candidate that is behind `floor`. `floor` is the term and log
+    /// position that the other members reported when this member booted. The reply tells the candidate what it needs to
+    /// succeed later: the term, which openraft adopts, and the log position to reach.
     async fn deny_vote(&self, floor: TermAndLogEnd) -> Result<Reply, Refusal> {
         Ok(Reply::Vote {
             vote: self.current_vote().await?,
@@ -463,14 +475,14 @@ impl Receiver {
     }
 }
 
-/// The result of comparing a leader's frame with this member's log.
+/// The result of comparing the log entries in a leader's message with this member's log.
 struct LogComparison {
-    /// This member's current vote.
+    /// This member's current Raft vote: its term, and whom it voted for.
     vote: Vote,
     contradicts: bool,
-    /// Whether this member has the entry that precedes the frame's entries.
+    /// Whether this member's log has the entry that precedes the entries in the leader's append request.
     has_previous: bool,
-    /// This member's last entry.
+    /// The id of the last entry in this member's Raft log.
     last: Option<LogId>,
 }
 
@@ -496,8 +508,8 @@ pub(crate) fn clamp_term(vote: Vote, term: u64) -> Vote {
     }
 }
 
-/// Moves a member to a later term without a vote for any candidate. Returns `false` if it has reached that term
-/// already.
+/// Moves this Raft member to the later `term` without voting for any candidate. Returns `false` if the member has
+/// already reached that term.
 pub(crate) async fn enter_term(raft: &Raft, term: u64) -> Result<bool, Refusal> {
     let last = raft.with_raft_state(|state| state.log_ids.last().copied());
     let vote = Vote::new(term, NOBODY);
@@ -553,7 +565,8 @@ pub(crate) fn check_leader(from: u64, vote: &Vote) -> Result<(), Refusal> {
     if is_valid { Ok(()) } else { Err(Refusal::Inconsistent) }
 }
 
-/// Checks that entries follow their predecessor without gaps, in terms that never fall and never exceed the leader's.
+/// Checks a leader's request to append `entries` after the log entry `previous`. The indices must be consecutive. The
+/// terms must never decrease, and never exceed the leader's term in `vote`.
 fn check_append(from: u64, vote: &Vote, previous: Option<LogId>, entries: &[Entry]) -> Result<(), Refusal> {
     check_leader(from, vote)?;
     #[cfg(feature = "sabotage")]
@@ -576,8 +589,9 @@ fn check_append(from: u64, vote: &Vote, previous: Option<LogId>, entries: &[Entr
     Ok(())
 }
 
-/// Refuses any membership but the roster's. A membership takes effect as soon as it is appended: a malicious leader
-/// could make itself the only voter, and the others could never elect a leader again.
+/// Rejects `entries` if one of them sets a Raft membership other than the roster's `voters`. A membership takes effect
+/// as soon as it is appended. Without this check, a malicious leader could make itself the only voter, and the others
+/// could never elect a leader again.
 fn check_members(voters: &BTreeSet<u64>, entries: &[Entry]) -> Result<(), Refusal> {
     let is_allowed = |entry: &Entry| match &entry.payload {
         EntryPayload::Membership(membership) => {

@@ -50,7 +50,8 @@ impl RecordCache {
         Some(value)
     }
 
-    /// Caches the current record under `key`.
+    /// Caches `value` as the current record under `key` in the replicated state. `None` means that there is no such
+    /// record.
     pub fn put(&mut self, key: Vec<u8>, value: Option<Bytes>) {
         let bytes = key.len() + value.as_ref().map_or(0, Bytes::len) + RECORD_OVERHEAD_BYTES;
         if self.newest_bytes + bytes > self.bytes_max / 2 {

@@ -38,10 +38,11 @@ pub trait View: Send + Sync {
     /// As [`View::get`].
     fn name_get(&self, kind: u8, parent: &[u8], name: &[u8]) -> Result<Option<Bytes>, StoreFault>;
 
-    /// Lists at most `limit` names with their values, from the namespace `kind` and the scope `parent` of the name
-    /// index. They ascend by name, and start strictly after `after` if given.
+    /// Lists at most `limit` names with their values from a name index. `kind` selects the index, and `parent` is what
+    /// contains the names, such as a folder. The names are in ascending order, and start strictly after `after` if it
+    /// is given.
     ///
-    /// This reads all names of the parent, because the disk orders them by keyed hash.
+    /// This reads all names under `parent`, because they are ordered on disk by a keyed hash.
     ///
     /// # Errors
     /// As [`View::get`].
@@ -77,9 +78,9 @@ pub trait RecordsMut: View {
 pub struct NameKey {
     /// The namespace of the name, a number that the application chooses.
     pub kind: u8,
-    /// The parent within which the name is unique.
+    /// The scope within which a record's name is unique, such as the folder that contains a secret.
     pub parent: Vec<u8>,
-    /// The name.
+    /// The name under which a record is looked up.
     pub name: Vec<u8>,
 }
 
@@ -99,7 +100,8 @@ pub(crate) struct Overlay<'a> {
     base: &'a dyn View,
     cache: Mutex<RecordCache>,
     changes: Changes,
-    /// The error for the first key, name or record that exceeded its size limit.
+    /// The error from the first write whose record, record key or name exceeded its size limit, if there was such a
+    /// write.
     oversized: Option<StoreFault>,
 }
 
@@ -112,7 +114,8 @@ impl std::fmt::Debug for Overlay<'_> {
 }
 
 impl<'a> Overlay<'a> {
-    /// Creates an overlay without changes. `cache` holds cached records of `base`.
+    /// Creates an overlay, which collects changes on top of the replicated state `base`. It has no changes yet. `cache`
+    /// holds cached records of `base`.
     pub(crate) fn new(base: &'a dyn View, cache: RecordCache) -> Self {
         Self {
             base,
@@ -122,7 +125,8 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// Returns the changes, and the cache that is valid once they are in the store.
+    /// Returns the changes to records that this overlay has collected, and a record cache that includes them. The cache
+    /// is valid once the changes are written to the store.
     ///
     /// # Errors
     /// [`StoreFault::TooLarge`] if a key, name or record exceeded its limit.

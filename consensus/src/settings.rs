@@ -37,13 +37,13 @@ pub struct Settings {
     pub awaits_admission: bool,
     /// The number of entries that stay in the log even though a snapshot covers them.
     pub log_kept: u64,
-    /// The approximate maximum size of the log entries that are kept even though a snapshot covers them. If entries are
-    /// large, fewer than `log_kept` are kept.
+    /// The approximate maximum size, in bytes, of the log entries that are kept even though a snapshot covers them. If
+    /// entries are large, this keeps fewer of them than the number in `log_kept`.
     pub log_bytes_kept: u64,
     /// The kinds of log entries without which a full disk could never be freed. Small entries of these kinds may use
     /// the disk space that the store holds in reserve.
     pub vital_kinds: &'static [u16],
-    /// The maximum number of proposals in flight.
+    /// The maximum number of proposed log entries that may wait for their result at the same time.
     pub proposals_max: usize,
     /// The maximum total size of the proposals in flight.
     pub proposal_bytes_max: usize,
@@ -112,8 +112,8 @@ impl Settings {
     }
 }
 
-/// Returns whether an entry with this payload may be written even when the disk is full, into the space that is held in
-/// reserve. It must be small, and its kind must be one of `kinds`.
+/// Returns whether a log entry with this payload is vital, which means that it may use reserved space when the disk is
+/// full. The payload must be small, and its kind (the number that says how to interpret it) must be one of `kinds`.
 pub(crate) fn is_vital(kinds: &[u16], payload: &Payload) -> bool {
     kinds.contains(&payload.kind) && payload.bytes.len() <= VITAL_BYTES_MAX
 }

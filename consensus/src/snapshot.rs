@@ -33,9 +33,9 @@ pub struct SnapshotMeta {
     pub chain: ChainValue,
     /// The SHA-256 hash over all records of the snapshot.
     pub state_root: [u8; 32],
-    /// Number of records.
+    /// The number of key-value records in the snapshot.
     pub records: u64,
-    /// The total size of the record keys and records.
+    /// The total size in bytes of the snapshot's records, including their storage keys.
     pub bytes: u64,
     /// The Raft membership as of the last log entry that the snapshot covers.
     pub(crate) membership: StoredMembership,
@@ -126,10 +126,10 @@ impl SnapshotMeta {
 /// The reason why a snapshot was rejected. The state is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotRefused {
-    /// The signatures that came with the snapshot do not prove its metadata.
+    /// The members' signatures that came with the snapshot are not sufficient to confirm its metadata.
     #[error("the snapshot at {index} is not vouched for: {reason}")]
     NotVouchedFor {
-        /// The snapshot's index.
+        /// The log index at which the rejected snapshot was taken.
         index: u64,
         /// The reason why the signatures are insufficient, as the [`SnapshotGuard`] reports it.
         reason: &'static str,
@@ -142,7 +142,7 @@ pub enum SnapshotRefused {
         /// This node's incarnation number, which changes when the cluster is restored from a backup.
         ours: u64,
     },
-    /// The received records do not hash to the state root in the signed metadata.
+    /// The hash of the received records differs from the hash (the state root) in the snapshot's signed metadata.
     #[error("the snapshot at {index} does not have the state root that was vouched for")]
     StateRoot {
         /// The snapshot's index.
@@ -164,7 +164,7 @@ pub enum SnapshotRefused {
     Unsettled {
         /// The snapshot's index.
         index: u64,
-        /// The index that this node has applied.
+        /// The index of the last log entry that this node has applied.
         applied: u64,
     },
 }
@@ -184,8 +184,9 @@ pub trait SnapshotGuard: Send + Sync + 'static {
     /// Until then, the snapshot is not sent.
     fn evidence(&self, meta: &SnapshotMeta, to: u64) -> Option<Bytes>;
 
-    /// Returns whether the other nodes' logs agree with this node's up to `applied`, so that a snapshot may replace its
-    /// state. If that is not known yet, this asks them, and the caller calls it again.
+    /// Returns whether the other nodes' logs agree with this node's up to the index `applied`, so that a received
+    /// snapshot may replace this node's state. If that is not known yet, this method asks the other nodes, and must be
+    /// called again later.
     fn may_replace_state(&self, applied: u64) -> bool;
 }
 
@@ -241,7 +242,7 @@ pub(crate) struct StateRootHasher {
 }
 
 impl StateRootHasher {
-    /// Adds records. Returns `false` if a key does not come after the one before it.
+    /// Adds a snapshot's records to the hash. Returns `false` unless their keys are in strictly ascending order.
     pub(crate) fn add(&mut self, records: &[Record]) -> bool {
         for (key, value) in records {
             if self.last_key.as_ref().is_some_and(|last| last >= key) {
@@ -269,9 +270,9 @@ impl StateRootHasher {
     }
 }
 
-/// Computes the [`SnapshotMeta`] of a frozen state, which means reading all its records. That may take minutes, and
-/// other work needs the processors more, so this works for at most 1/[`SNAPSHOT_HASH_DUTY_DIVISOR`] of the time and
-/// pauses for the rest.
+/// Computes the [`SnapshotMeta`] of a read-only copy of the state by reading all its records, which may take minutes.
+/// To leave the processors to other work, it runs for at most 1/[`SNAPSHOT_HASH_DUTY_DIVISOR`] of the time and pauses
+/// for the rest.
 pub(crate) async fn compute_metadata(frozen: &dyn Frozen, incarnation: u64) -> Result<SnapshotMeta, StoreFault> {
     let applied = AppliedState::decode(&frozen.applied()?)?;
     let mut root = StateRootHasher::default();

@@ -45,14 +45,14 @@ pub enum StoreFault {
     /// The store is in use by another process.
     #[error("the store is open in another process")]
     Locked,
-    /// An item exceeds its limit.
+    /// The data to store exceeds its size limit.
     #[error("{what} of {bytes} bytes exceeds {bytes_max}")]
     TooLarge {
-        /// A description of the item.
+        /// A description of the data that is too large to store.
         what: &'static str,
         /// The item's size.
         bytes: usize,
-        /// The item's maximum size.
+        /// The size limit that was exceeded, in bytes.
         bytes_max: usize,
     },
     /// The store has been shut down, or an earlier failure stopped it.
@@ -110,7 +110,7 @@ pub enum LogOp {
     Append {
         /// The entry's index.
         index: u64,
-        /// The encoded entry.
+        /// The encoded Raft log entry.
         bytes: Bytes,
     },
     /// Removes all entries from `index` on.
@@ -176,7 +176,8 @@ pub trait Storage: Send + Sync + 'static {
     /// [`StoreFault`].
     fn applied(&self) -> Result<Option<Bytes>, StoreFault>;
 
-    /// Returns a view of the applied records, which is consistent while it lives.
+    /// Returns a view of the records that the applied log entries have produced. The view stays consistent until it is
+    /// dropped.
     fn view(&self) -> Box<dyn View + '_>;
 
     /// Writes the changes of an applied batch, its hash chain values and the new applied position. The write is atomic
@@ -232,14 +233,15 @@ pub trait Storage: Send + Sync + 'static {
 pub enum WriteKind {
     /// Newly proposed data, which may not use the reserved disk space.
     New,
-    /// Log entries that a leader has already accepted, which may use half of the reserved disk space. Otherwise members
-    /// whose disks fill up a little before the leader's would block the commit of the entries that free space.
+    /// Log entries that a leader has already accepted. They may use half of the disk space that the store holds in
+    /// reserve. Otherwise members whose disks fill up a little before the leader's would block the commit of the
+    /// entries that free space.
     Replicated,
 }
 
-/// A read-only copy of the state at one log index.
+/// A read-only copy of the replicated state at one log index.
 pub trait Frozen: Send + Sync {
-    /// Returns the index at which the state was frozen.
+    /// Returns the log index at which this read-only copy of the replicated state was made.
     fn index(&self) -> u64;
 
     /// Returns the encoded position up to which the log had been applied when this copy was taken (see
@@ -266,20 +268,22 @@ pub trait Staging: Send + Sync {
     /// [`StoreFault`].
     fn put(&mut self, records: &[Record]) -> Result<(), StoreFault>;
 
-    /// Adds entries to the name index of the staged state.
+    /// Adds entries to the index that looks up records by name, for the snapshot that is being received.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn put_names(&mut self, names: &[(NameKey, Bytes)]) -> Result<(), StoreFault>;
 
-    /// Returns staged records ascending by key, strictly after `after`: at most `limit` and about `bytes_max` bytes,
-    /// but at least one if there is one.
+    /// Returns the records of the snapshot that is being received, in ascending order of key, starting strictly after
+    /// `after`. The result has at most `limit` records and about `bytes_max` bytes, but is empty only if no records
+    /// remain.
     ///
     /// # Errors
     /// [`StoreFault`].
     fn scan(&self, after: Option<&[u8]>, limit: usize, bytes_max: usize) -> Result<Vec<Record>, StoreFault>;
 
-    /// Replaces the state with the staged records, atomically and durably.
+    /// Replaces the replicated state with the records of the received snapshot, atomically and durably. `index` is the
+    /// snapshot's last log index, and `chain` is the log's running hash at that index.
     ///
     /// # Errors
     /// [`StoreFault`]; the old state stays.

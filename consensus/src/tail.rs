@@ -20,17 +20,18 @@ const GROWTH_SAMPLE_BYTES: u64 = 64 * 1024;
 /// The newest entries of the log, held in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
-    /// Consecutive entries, ending with the log's last.
+    /// The newest entries of the Raft log, without gaps, ending with the last one.
     entries: VecDeque<Entry>,
     bytes: usize,
     /// The highest index that can be read from the store.
     durable_index: u64,
     pub(crate) last: Option<LogId>,
     pub(crate) purged: Option<LogId>,
-    /// The number of bytes added since this process started, including entries that are not durable or were truncated.
+    /// The number of bytes appended to the Raft log since this process started, including entries that are not durable
+    /// or were truncated.
     pub(crate) bytes_appended: u64,
-    /// Pairs of a log index and the value of [`Tail::bytes_appended`] at that index, taken every
-    /// [`GROWTH_SAMPLE_BYTES`]. Pairs for purged entries are dropped.
+    /// Samples of the Raft log's growth, taken every [`GROWTH_SAMPLE_BYTES`] bytes. Each is a log index and the total
+    /// number of bytes appended up to that index ([`Tail::bytes_appended`]). Samples for purged entries are dropped.
     growth_samples: VecDeque<(u64, u64)>,
 }
 
@@ -55,7 +56,7 @@ impl Tail {
         samples.next().map(|(index, _)| *index)
     }
 
-    /// Returns the index of the first entry held here.
+    /// Returns the index of the oldest Raft log entry that is held in memory, or `None` if there is none.
     pub(crate) fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.log_id.index)
     }
@@ -101,7 +102,7 @@ impl Tail {
         self.last = last;
     }
 
-    /// Drops the entries up to `upto`.
+    /// Drops the log entries up to `upto` from this in-memory copy of the newest part of the Raft log.
     pub(crate) fn purge(&mut self, upto: LogId) {
         while self
             .entries
@@ -129,7 +130,8 @@ impl Tail {
         }
     }
 
-    /// Drops the oldest durable entries from memory while the tail exceeds its size limit.
+    /// Drops the oldest log entries from memory until this in-memory end of the log fits its size limit. Only entries
+    /// that are already durable on disk are dropped.
     fn evict(&mut self) {
         while self.bytes > TAIL_BYTES_MAX
             && self
@@ -141,7 +143,8 @@ impl Tail {
         }
     }
 
-    /// Returns the entries of `from..until` held here: about `bytes_max` bytes of them, but at least one.
+    /// Returns the log entries with indices in `from..until` that are held in memory. It stops after about `bytes_max`
+    /// bytes, but returns the first entry even if that is larger.
     pub(crate) fn range(&self, from: u64, until: u64, bytes_max: usize) -> Vec<Entry> {
         let Some(first) = self.first() else { return Vec::new() };
         let skip = usize::try_from(from.saturating_sub(first)).unwrap_or(usize::MAX);
@@ -158,8 +161,8 @@ impl Tail {
             .collect()
     }
 
-    /// Returns whether `visit` returns `true` for all entries after `applied`. Also returns `false` if one is no longer
-    /// in memory.
+    /// Returns whether `visit` returns `true` for every Raft log entry after the index `applied`. Returns `false` if
+    /// one of those entries is no longer in memory.
     pub(crate) fn all_unapplied_satisfy(&self, applied: u64, visit: &mut dyn FnMut(UnappliedEntry) -> bool) -> bool {
         let Some(last) = self.last else { return true };
         if last.index <= applied {

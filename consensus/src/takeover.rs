@@ -162,9 +162,9 @@ impl Receiver {
         Ok(Reply::Installed { vote: response.vote })
     }
 
-    /// Waits until everything committed here is applied and the other members' logs agree with it. After a snapshot has
-    /// replaced the state, nobody can detect that this member was given a different history. No further entries are
-    /// accepted while the caller holds the returned lock.
+    /// Waits until this member has applied all committed entries, and the other members' logs agree with its own. This
+    /// must happen before a snapshot replaces the state, because a diverging history cannot be detected afterwards. No
+    /// further entries are accepted while the caller holds the returned lock.
     async fn wait_for_agreement(
         &self,
         vote: &Vote,

@@ -48,16 +48,16 @@ pub struct Checkpoint {
 /// The reason why an audit log checkpoint, or the signed note (C2SP's text format) that contains it, is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadCheckpoint {
-    /// The note is longer than allowed.
+    /// The signed checkpoint's text (the note) is longer than allowed.
     #[error("the note has {found} bytes, more than {NOTE_BYTES_MAX}")]
     TooLong {
-        /// The note's length in bytes.
+        /// The length of the signed checkpoint, in bytes.
         found: usize,
     },
-    /// The note is not UTF-8, or has control characters other than newline.
+    /// The signed text of the checkpoint is not UTF-8, or has control characters other than newline.
     #[error("the note is not plain text")]
     NotText,
-    /// The note does not consist of a text, a blank line and signature lines.
+    /// The checkpoint is not in the signed note format: a text, a blank line and signature lines.
     #[error("the note is not a text, a blank line and signatures")]
     NotANote,
     /// A signature line is malformed.
@@ -75,13 +75,14 @@ pub enum BadCheckpoint {
     /// The Merkle root is not 32 bytes in base64.
     #[error("the root is not a hash in base64")]
     Root,
-    /// An extension line is empty or has control characters.
+    /// An extension line, which is an additional line after the checkpoint's Merkle root, is empty or has control
+    /// characters.
     #[error("an extension line is empty or not plain text")]
     Extension,
-    /// The note has no signature by the requested key.
+    /// The checkpoint has no signature by the requested key.
     #[error("the note has no signature by this log's key")]
     NotSigned,
-    /// The note's signature by the requested key is invalid.
+    /// The checkpoint has a signature line for the requested public key, but that signature is invalid.
     #[error("the signature of this log's key is not valid")]
     BadSignature,
 }
@@ -129,7 +130,7 @@ impl Checkpoint {
         &self.origin
     }
 
-    /// Returns the number of leaves.
+    /// Returns the number of audit log entries that the checkpoint covers.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.size
@@ -221,7 +222,7 @@ impl Checkpoint {
         Self::parse(text)
     }
 
-    /// Returns the tree's size and root.
+    /// Returns the size and Merkle root of the audit log that the checkpoint describes.
     #[must_use]
     pub fn head(&self) -> TreeHead {
         TreeHead {
@@ -263,7 +264,8 @@ pub fn key_id(name: &str, key: &Ed25519VerifyingKey) -> KeyId {
     key_id_of(name, ED25519, key)
 }
 
-/// Returns the id of a key: the first four bytes of SHA-256(name ‖ newline ‖ algorithm ‖ key).
+/// Returns the id by which a checkpoint's signature line names its signing key: the first four bytes of SHA-256(name ‖
+/// newline ‖ algorithm ‖ key).
 pub(crate) fn key_id_of(name: &str, algorithm: u8, key: &Ed25519VerifyingKey) -> KeyId {
     let hash = sha256(&[name.as_bytes(), b"\n", &[algorithm], key.as_bytes()].concat());
     let [a, b, c, d, ..] = hash;
@@ -296,7 +298,7 @@ pub(crate) fn split_note(note: &[u8]) -> Result<(&str, &str), BadCheckpoint> {
     Ok((text, signatures))
 }
 
-/// Parses a signature line into key name, key id and signature.
+/// Parses one signature line of a signed checkpoint into the signing key's name, that key's id, and the signature.
 pub(crate) fn parse_signature(line: &str) -> Result<(&str, KeyId, Vec<u8>), BadCheckpoint> {
     let line = line
         .strip_prefix(SIGNATURE_PREFIX)

@@ -19,7 +19,8 @@ const HEADER_LABEL: &[u8] = b"symbolon/v1/header";
 const DEALING_LABEL: &[u8] = b"symbolon/v1/dealing";
 const RECORD_LABEL: &[u8] = b"symbolon/v1/record";
 
-/// The tag bytes that encode the two variants of [`Origin`].
+/// The byte that encodes the [`Origin`] of fragments that the value's writer (the dealer) created. The next constant
+/// encodes the other variant.
 const ORIGIN_DEALER: u8 = 0x00;
 const ORIGIN_RESHARING: u8 = 0x01;
 
@@ -62,18 +63,22 @@ impl ValueContext<'_> {
 /// The way in which the fragments of one epoch were created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin<'a> {
-    /// The writer, whose principal id is given, dealt the fragments together with the value.
+    /// The secret's writer created the fragments when it wrote the value. The field is the writer's principal id.
     Dealer(&'a Id),
-    /// The nodes of an earlier epoch derived the fragments from their own, in one batch for many values.
+    /// The fragments come from a resharing: the nodes of an earlier epoch derived them from their own fragments, in one
+    /// batch for many values.
     Resharing(Resharing),
 }
 
-/// The identifier of one batch of a resharing, in which nodes derive the fragments of a new epoch from their own.
+/// The identifier of one batch of a resharing. In a resharing, the nodes of an earlier epoch use their fragments to
+/// derive fragments of the same data keys for a new epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Resharing {
-    /// The log index at which the batch was formed.
+    /// The log index that identifies one batch of a resharing, in which nodes derive the fragments of a new epoch from
+    /// their own. The batch was formed at this index.
     pub batch: u64,
-    /// The number of the attempt that succeeded for this batch.
+    /// The number of the attempt in which the nodes succeeded in deriving the new epoch's fragments for this batch of
+    /// values.
     pub attempt: u32,
 }
 
@@ -91,7 +96,8 @@ impl Origin<'_> {
 /// The parameters to which one set of fragments of a value's data key is cryptographically bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharingContext<'a> {
-    /// The hash of the value's [`ValueContext`].
+    /// The hash of the identifiers to which the encrypted value is bound, such as its secret, version and author
+    /// ([`ValueContext`]).
     pub vctx: &'a Hash,
     /// The epoch whose nodes hold the fragments.
     pub epoch: u64,
@@ -101,13 +107,13 @@ pub struct SharingContext<'a> {
     pub n: u16,
     /// The threshold: the number of fragments that are needed to decrypt the value.
     pub t: u16,
-    /// The way in which the fragments were created.
+    /// Who created the fragments: the value's writer, or the nodes of an earlier epoch.
     pub origin: Origin<'a>,
 }
 
 impl SharingContext<'_> {
-    /// Returns the hash of these parameters, which is called `sctx`. It binds the fragments to this value, epoch and
-    /// roster.
+    /// Returns the hash of this sharing context, which the specification calls `sctx`. It binds the fragments of a data
+    /// key to one secret value, epoch and roster.
     #[must_use]
     pub fn hash(&self) -> Hash {
         hash_enc(&[
@@ -138,7 +144,7 @@ pub fn header(content_type: &str) -> Vec<u8> {
 /// The reason why the header of an encrypted value is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadHeader {
-    /// The header is longer than allowed.
+    /// The header of the encrypted value is longer than allowed.
     #[error("the header has {found} bytes, more than {HEADER_BYTES_MAX}")]
     TooLong {
         /// The header's length in bytes.
@@ -167,7 +173,7 @@ pub enum BadHeader {
     },
 }
 
-/// Parses a header and returns its content type.
+/// Parses the header that accompanies an encrypted secret value, and returns the value's content type.
 ///
 /// # Errors
 /// [`BadHeader`], for any bytes that [`header`] cannot produce.
@@ -197,8 +203,11 @@ pub fn parse_header(bytes: &[u8]) -> Result<&str, BadHeader> {
     std::str::from_utf8(content_type).map_err(|_| BadHeader::ContentTypeNotUtf8)
 }
 
-/// Returns the dealing digest (`dd`): the hash over all public data of a dealing. The key that encrypts each fragment
-/// to its node is derived from it.
+/// Returns the dealing digest (`dd`): the hash over all public data of a dealing. The key that encrypts each node's
+/// fragment is derived from this digest.
+///
+/// `sctx` is the hash of the sharing parameters, such as epoch and threshold. `z` holds the coefficients of the public
+/// polynomial with which fragments are verified.
 #[must_use]
 pub fn dealing_digest(
     sctx: &Hash,

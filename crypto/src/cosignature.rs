@@ -58,7 +58,7 @@ pub fn cosign(note: &[u8], name: &str, time_s: u64, key: &Ed25519SigningKey) -> 
     Ok(format!("{SIGNATURE_PREFIX}{name} {}\n", BASE64.encode(bytes)))
 }
 
-/// Verifies that the witness `name` has cosigned `note`, a log's signed checkpoint, with its public key `key`.
+/// Verifies that the witness `name` has cosigned the signed checkpoint `note`. `key` is the witness's public key.
 ///
 /// # Errors
 /// [`BadCheckpoint::NotSigned`] if there is none by that key; [`BadCheckpoint::BadSignature`] if it is invalid.

@@ -92,7 +92,7 @@ impl<'a> Reader<'a> {
         Self { rest: bytes }
     }
 
-    /// Reads the next field.
+    /// Reads the next length-prefixed field, and returns its bytes.
     ///
     /// # Errors
     /// [`BadEncoding::Truncated`].

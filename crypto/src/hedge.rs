@@ -42,8 +42,9 @@ pub struct Hedge {
 }
 
 impl Hedge {
-    /// Creates the extra inputs for a client's random values from its secret, with a seed counter that starts at zero.
-    /// Each process must create only one `Hedge` per identity.
+    /// Creates the extra inputs that a writer mixes into its random values, in case its random number generator is
+    /// broken. They are `client_secret` and a counter that starts at zero. Each process must create only one `Hedge`
+    /// per identity.
     #[must_use]
     pub fn new(client_secret: Secret<32>) -> Self {
         Self {
@@ -111,13 +112,15 @@ impl Seed {
         *self.0.expand::<32>(&[WRITE_NONCE_LABEL]).expose()
     }
 
-    /// Derives the secret scalar that is split into fragments, and from which the data key is derived. It is f(0) of
-    /// the Shamir polynomial f, and is the same however one value is shared.
+    /// Derives the secret scalar that is split into fragments, and from which the data key is derived. The scalar is
+    /// f(0) of the Shamir polynomial f. It depends on the hashes of the value's context (`vctx`) and header, but not on
+    /// how the value is shared among nodes.
     pub(crate) fn secret(&self, vctx: &Hash, header_hash: &Hash) -> Zeroizing<Scalar> {
         self.scalar(&[SECRET_LABEL, vctx, header_hash])
     }
 
-    /// Derives the k-th coefficient of the sharing polynomial f, for k ≥ 1.
+    /// Derives the k-th coefficient, for k ≥ 1, of the Shamir polynomial f that splits a data key. It is bound to
+    /// `sctx`, the hash of the sharing's parameters, and to the hash of the value's header.
     pub(crate) fn coefficient(&self, sctx: &Hash, header_hash: &Hash, k: u16) -> Zeroizing<Scalar> {
         self.scalar(&[COEFFICIENT_LABEL, sctx, header_hash, &k.to_be_bytes()])
     }

@@ -25,10 +25,12 @@ pub const TAG_BYTES: usize = 16;
 /// The longest ciphertext of a value, in bytes.
 pub const CIPHERTEXT_BYTES_MAX: usize = PADDED_BYTES_MAX + TAG_BYTES;
 
-/// The longest content type, in bytes: RFC 6838 allows 127 for each half; the rest is room for parameters.
+/// The maximum length of a secret's content type (a MIME type), in bytes. RFC 6838 allows 127 each for the type and the
+/// subtype, and the rest is room for parameters.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 1024;
 
-/// The longest header, in bytes: its label, suite, padding rule and content type, each with a length.
+/// The maximum size in bytes of an encrypted value's header. The header holds a label, the cryptographic suite, the
+/// padding rule and the content type, each with its length.
 pub const HEADER_BYTES_MAX: usize = 4 * 4 + 18 + 2 + 2 + CONTENT_TYPE_BYTES_MAX;
 
 /// The size of a plaintext fragment, in bytes. It consists of the Shamir share s_i and the blinding factor γ_i.

@@ -28,8 +28,8 @@ const STATE_LABEL: &[u8] = b"symbolon/v1/state-key";
 pub type WrappedKey = [u8; 40];
 
 /// Derives the key that encrypts one of the node's own fragments on disk, from the node's storage key for the epoch
-/// (E_e). The key encrypts only that fragment, because `dd`, the hash of the dealing's public data, determines the
-/// plaintext.
+/// (E_e). `sctx` is the hash of the secret sharing parameters, and `dd` is the hash of the dealing's public data.
+/// Because `dd` determines the fragment, the key never encrypts anything else.
 fn own_fragment_key(epoch_storage_key: &Secret<32>, sctx: &Hash, dd: &Hash) -> Secret<32> {
     #[cfg(feature = "sabotage")]
     let sctx = if symbolon_sabotage::Bug::OwnFragmentWithoutContext.on() {
@@ -54,7 +54,8 @@ pub fn seal_own_fragment(
     seal_fragment(aead, &own_fragment_key(epoch_storage_key, sctx, dd), dd, fragment)
 }
 
-/// Decrypts a node's own fragment that was read from its disk.
+/// Decrypts a node's own fragment that was read from its disk. `sctx` is the hash of the sharing parameters, such as
+/// epoch and threshold. `dd` is the hash over the dealing's public data.
 ///
 /// # Errors
 /// [`OpenFragmentError`]: the record belongs to another epoch or dealing, or is damaged.
@@ -68,14 +69,18 @@ pub fn open_own_fragment(
     open_fragment(aead, &own_fragment_key(epoch_storage_key, sctx, dd), dd, sealed)
 }
 
-/// Derives the storage key for a repaired fragment that cannot be verified against a commitment. Another repair may
-/// yield another fragment, so each repair session has its own key.
+/// Derives the key that encrypts a repaired fragment on disk, if that fragment cannot be verified against its dealing.
+/// Another repair may yield another fragment, so the key depends on the repair's id, `session`. `sctx` is the hash of
+/// the sharing parameters, and `dd` is the hash of the dealing's public data.
 fn unproven_fragment_key(epoch_storage_key: &Secret<32>, sctx: &Hash, dd: &Hash, session: &Hash) -> Secret<32> {
     Prk::from_key(epoch_storage_key).expand_enc(&[UNPROVEN_FRAGMENT_LABEL, sctx, dd, session])
 }
 
-/// Encrypts, for storage on disk, a repaired fragment that cannot be verified against a commitment. `session` is the id
-/// of the repair session, which yields only one fragment.
+/// Encrypts a repaired fragment for storage on disk. The fragment is unproven, which means that it cannot be checked
+/// against the hashes of its dealing.
+///
+/// `session` is the id of the repair session, which yields only one fragment. `sctx` is the hash of the sharing's
+/// parameters, and `dd` is the hash of the dealing's public data.
 ///
 /// # Errors
 /// [`SealError`] if the library fails.
@@ -90,8 +95,9 @@ pub fn seal_unproven_fragment(
     seal_fragment(aead, &key, dd, fragment)
 }
 
-/// Decrypts a repaired fragment that was stored on disk without being verified against a commitment. `session` is the
-/// id of the repair session that produced it.
+/// Decrypts a stored fragment that this node recovered with the help of other nodes, but did not verify against the
+/// dealing's hashes. `session` is the id of that repair. `sctx` and `dd` are the hashes of the secret sharing
+/// parameters and of the dealing's public data.
 ///
 /// # Errors
 /// As [`open_own_fragment`].
@@ -119,8 +125,8 @@ pub fn kek(k_token: &Secret<32>, y: Option<&Secret<32>>, cluster: &Id, node: u16
     ])
 }
 
-/// Derives a key for one purpose from `state_key`, such as the random key that protects a node's stored state. Each
-/// `label` and list of `fields` gives a different key.
+/// Derives a key for one purpose from `state_key`. An example of a `state_key` is the random key that protects a node's
+/// stored state. Each combination of `label` and `fields` gives a different key.
 #[must_use]
 pub fn sub_key(state_key: &Secret<32>, label: &str, fields: &[&[u8]]) -> Secret<32> {
     let info: Vec<&[u8]> = std::iter::once(label.as_bytes())
@@ -129,12 +135,13 @@ pub fn sub_key(state_key: &Secret<32>, label: &str, fields: &[&[u8]]) -> Secret<
     Prk::extract(STATE_LABEL, &[state_key.expose()]).expand_enc(&info)
 }
 
-/// The key cannot be unwrapped, because another key wrapped it or it is damaged.
+/// The error when a wrapped (encrypted) key cannot be unwrapped, because the wrapping key is the wrong one or the data
+/// is damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the wrapped key does not unwrap under this key")]
 pub struct UnwrapError;
 
-/// Wraps a key (RFC 3394).
+/// Encrypts `key` under the key-encryption key `kek` with AES key wrap (RFC 3394).
 ///
 /// # Errors
 /// [`SealError`] if the library fails, which happens only for other key sizes.

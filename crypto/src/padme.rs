@@ -8,7 +8,7 @@ use crate::{
     secret::SecretBytes,
 };
 
-/// The size of the length prefix, in bytes.
+/// The size in bytes of the prefix that stores a padded value's original length.
 pub const LENGTH_BYTES: usize = 4;
 
 /// The value is too long to be stored.
@@ -27,7 +27,7 @@ pub enum BadPadding {
     /// The size does not match the length prefix.
     #[error("the padded value has a size that does not match its length prefix")]
     Size,
-    /// A byte after the value is not zero.
+    /// A padding byte after the value is not zero.
     #[error("the padding holds bytes other than zero")]
     NotZero,
 }
@@ -43,14 +43,14 @@ pub const fn padded_len(len: usize) -> usize {
     (size + mask) & !mask
 }
 
-/// Returns whether `len` is a valid padded size.
+/// Returns whether Padmé padding, which hides a value's exact length, can produce a result of `len` bytes.
 #[must_use]
 pub const fn is_padme_size(len: usize) -> bool {
     len >= PADDED_BYTES_MIN && padded_len(len) == len
 }
 
-/// Pads `value`, which may have up to `max` bytes (at most [`VALUE_BYTES_MAX`]). The result has room for a tag, so that
-/// it can be encrypted in place.
+/// Pads `value` to hide its exact length. `max` is the longest value that is allowed, and is at most
+/// [`VALUE_BYTES_MAX`]. The result has room for an authentication tag, so that it can be encrypted in place.
 ///
 /// # Errors
 /// [`ValueTooLong`].

@@ -40,7 +40,8 @@ const _: () = assert!(SEALING_PUBLIC_KEY_BYTES == 1216 && SEALING_CIPHERTEXT_BYT
 #[error("the sealing key is not an X-Wing public key of {SEALING_PUBLIC_KEY_BYTES} bytes")]
 pub struct BadSealingKey;
 
-/// A node's X-Wing public key, to which dealers encrypt that node's fragments.
+/// A node's public key for X-Wing, a post-quantum key encapsulation. Clients that write a secret encrypt that node's
+/// fragment to this key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SealingPublicKey(Box<EncapsulationKey>);
 
@@ -160,7 +161,7 @@ pub enum SessionError {
     /// A node index is zero, repeated or out of order. Indices must ascend and start at 1 or above.
     #[error("node index {index} is zero, repeated or out of order")]
     IndexOrder {
-        /// The invalid index.
+        /// The node index that is zero, repeated or out of order.
         index: u16,
     },
 }

@@ -108,8 +108,8 @@ impl<const N: usize> Secret<N> {
         secret
     }
 
-    /// Creates a secret as [`Secret::fill`] does, for a `write` that may fail. On failure the bytes that it wrote are
-    /// wiped.
+    /// Creates a secret by letting `write` fill a zeroed buffer in place. Unlike with [`Secret::fill`], `write` may
+    /// fail, and the bytes that it wrote are then wiped.
     ///
     /// # Errors
     /// Any error of `write`.

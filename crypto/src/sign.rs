@@ -57,7 +57,8 @@ const P256_SPKI_PREFIX: [u8; 26] = [
     0x30, 0x59, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86, 0x48, 0xce,
     0x3d, 0x03, 0x01, 0x07, 0x03, 0x42, 0x00,
 ];
-/// The size of the uncompressed SEC1 point, 04 ‖ X ‖ Y, that follows the prefix.
+/// The size in bytes of a P-256 public key as an uncompressed SEC1 point, 04 ‖ X ‖ Y. In a SubjectPublicKeyInfo, the
+/// point follows a fixed prefix.
 const P256_POINT_BYTES: usize = 65;
 const SEC1_UNCOMPRESSED: u8 = 0x04;
 
@@ -270,7 +271,7 @@ impl SigningKey {
         zeroize::Zeroizing::new(*self.key.as_nonzero_scalar().as_ref())
     }
 
-    /// Returns the private scalar, to import the key into another provider.
+    /// Returns the private scalar, so that another cryptographic library can import the key.
     #[cfg(feature = "aws-lc")]
     pub(crate) fn scalar(&self) -> Secret<32> {
         use zeroize::Zeroize;
@@ -309,7 +310,8 @@ impl fmt::Debug for SigningKey {
     }
 }
 
-/// An Ed25519 public key: canonical, and not of small order, so that all providers accept the same signatures.
+/// An Ed25519 public key. It is canonically encoded and not of small order, so that all cryptographic libraries accept
+/// the same signatures.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Ed25519VerifyingKey {
     key: ed25519_dalek::VerifyingKey,

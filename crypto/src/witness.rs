@@ -13,28 +13,32 @@ pub struct TreeHead {
     pub root: Hash,
 }
 
-/// The result of comparing a log's new size and Merkle root with those that a witness, which checks that the log only
-/// grows, has stored.
+/// A witness's verdict on whether a log has only grown. The witness compares the log's new size and Merkle root with
+/// those that it has stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judged {
     /// The log's new Merkle tree extends the one that the witness has stored, or the witness has stored none yet.
     Extends,
-    /// The log's size and Merkle root equal those that the witness has stored.
+    /// The offered checkpoint has the same size and Merkle root as the one that the witness has stored for this audit
+    /// log.
     Same,
     /// The log's new Merkle tree is smaller than the one that the witness has stored. Either the report is old, or the
     /// log was truncated.
     Behind,
-    /// The consistency proof does not start at the size and Merkle root that the witness has stored. The log must send
-    /// a proof that does.
+    /// The consistency proof does not start at the size and Merkle root that the witness has stored for this audit log.
+    /// The log's node must send a proof that starts there.
     OtherStart,
-    /// The consistency proof does not show that the new tree extends the stored one.
+    /// The consistency proof does not show that the audit log's new Merkle tree extends the tree that the witness last
+    /// stored.
     Unproved,
-    /// The log reports a different root for the stored size. If it signed both roots, they are evidence of a fork.
+    /// The log reports the same size that the witness has stored, but a different Merkle root. If the log signed both
+    /// roots, they prove that it has two conflicting histories.
     Forked,
 }
 
-/// Checks whether a log has only grown between `known`, its stored size and Merkle root, and `offered`, its new ones.
-/// `start` is where the log says that the consistency proof `proof` begins.
+/// Checks, for a witness, whether an audit log has only grown. `known` is the size and Merkle root that the witness has
+/// stored, and `offered` is the new pair. `proof` is a Merkle consistency proof, which is claimed to lead from `start`
+/// to `offered`.
 #[must_use]
 pub fn judge(known: Option<TreeHead>, start: Option<TreeHead>, offered: TreeHead, proof: &[Hash]) -> Judged {
     let Some(known) = known else {

@@ -13,11 +13,13 @@ use crate::roles::{Role, Verification};
 /// The characters that are percent-encoded in a URL's path and query.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'_').remove(b'-').remove(b'.');
 const ESCAPED_IN_FILE_NAMES: &AsciiSet = &ESCAPED.remove(b'/');
-/// The largest CA file that is written into a URL, in bytes. An environment variable holds 128 KiB.
+/// The size in bytes of the largest CA file whose content is embedded in a database's connection URL. The URL must fit
+/// in an environment variable, which holds 128 KiB.
 const INLINE_CA_BYTES_MAX: usize = 32 * 1024;
 
 impl Role {
-    /// Returns the libpq `sslmode` with which programs connect, or `None` if the database has no TLS.
+    /// Returns the libpq `sslmode` with which programs that hold a lease connect to the database, or `None` if the
+    /// database has no TLS.
     #[must_use]
     pub fn ssl_mode(&self) -> Option<&'static str> {
         match (&self.verification, self.address.tls) {

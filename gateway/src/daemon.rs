@@ -134,7 +134,8 @@ impl Gateway {
         Ok(active)
     }
 
-    /// Reports a warning in the log and in `symbolon status`. `None` clears the topic's warning.
+    /// Reports a warning about `topic` in the gateway's log output and in `symbolon status`. If `warning` is `None`,
+    /// clears the earlier warning about that topic.
     pub(crate) async fn report_warning(&self, topic: &str, warning: Option<String>) {
         let name = &self.contact.name;
         let warning = warning.map(|warning| format!("the gateway {name} {warning}"));

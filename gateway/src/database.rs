@@ -22,7 +22,7 @@ use crate::records::from_account_error;
 pub(crate) struct ServedDatabase {
     pub(crate) name: String,
     current: Mutex<CurrentRecord>,
-    /// The idle sessions, each with the time of its last use.
+    /// The pool of idle connections to the database server, each with the time of its last use.
     idle_sessions: Mutex<Vec<(Instant, LeaseSession)>>,
     session_permits: Semaphore,
     pub(crate) report: Mutex<DatabaseReport>,
@@ -172,7 +172,7 @@ pub(crate) struct DatabaseReport {
     pub(crate) replica_error: Option<String>,
     /// The accounts that could not be locked or dropped, each with the time of the last attempt and the error.
     pub(crate) stuck_accounts: BTreeMap<Id, (Instant, String)>,
-    /// For each role, when its latest lease failed or lacked privileges, and why.
+    /// For each lease role, the time at which its latest lease failed or lacked privileges, and the reason.
     role_problems: BTreeMap<String, (Instant, String)>,
     /// The number of leases that this process has created.
     pub(crate) leases_created: u64,
@@ -196,7 +196,7 @@ impl DatabaseReport {
         };
     }
 
-    /// Records whether locking or dropping an account succeeded.
+    /// Records whether locking or dropping the database account of the lease `id` succeeded.
     pub(crate) fn record_outcome(&mut self, id: &Id, result: &Result<(), Error>) {
         match result {
             Ok(()) => self.stuck_accounts.remove(id),

@@ -95,8 +95,8 @@ impl Gateway {
         })
     }
 
-    /// Extends a lease by the TTL that its lease role sets. `token` is the nodes' proof that the caller may use that
-    /// role. While the cluster does not answer, the last known TTL is used for a limited time.
+    /// Extends a lease by the TTL that its lease role sets. `token` is a voucher: the nodes' proof that the caller may
+    /// use that role. While the cluster does not answer, the last known TTL is used for a limited time.
     pub(crate) async fn renew(&self, token: &str, lease_id: LeaseId) -> Result<LeaseResponse<()>, Error> {
         let grant = self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_mark())?;
         let database = self.served_database(&lease_id.role.database)?;
@@ -173,8 +173,8 @@ impl Gateway {
         result.map_err(|error| voucher_rejected_error(&error.to_string()))
     }
 
-    /// Checks that `token` is a recent voucher, a proof from the nodes, that allows the caller to list and revoke this
-    /// database's leases. It must carry the tag `mark`, which binds it to this request.
+    /// Checks that the caller may list and revoke the leases of `database`. `token` must be a recent voucher for that
+    /// permission. The voucher must carry the tag `mark`, which binds it to this request.
     fn authorize_operator(&self, token: &str, database: &str, mark: &str) -> Result<(), Error> {
         let grant = self.verify_voucher(token, &database_leases_path(database), mark)?;
         check_voucher_age(self.voucher_age_s(&grant))
@@ -251,9 +251,9 @@ fn check_voucher_age(age_s: u64) -> Result<(), Error> {
     }
 }
 
-/// Returns the TTL, in seconds, for a lease that is renewed while the cluster does not answer. `age_s` is the age of
-/// the nodes' last proof of permission. The TTL is `ttl_s`, cut to the rest of the grace period for outages, or `None`
-/// if that period has passed.
+/// Returns the TTL, in seconds, for a lease that is renewed while the cluster does not answer. Such renewals are
+/// allowed only for a grace period after the lease's latest voucher, whose age is `age_s`. The TTL is `ttl_s`, but at
+/// most the rest of that period. Returns `None` if the period has passed.
 fn ttl_during_outage(ttl_s: u64, age_s: u64) -> Option<u64> {
     Some(ttl_s.min(OUTAGE_GRACE_S.checked_sub(age_s)?))
 }

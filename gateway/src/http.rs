@@ -49,8 +49,8 @@ pub(crate) fn acceptor(identity: &Identity) -> Result<TlsAcceptor, Error> {
     Ok(Arc::new(config).into())
 }
 
-/// Accepts and serves connections. At the connection limit, the newest connection is still accepted and evicts another,
-/// so a flood evicts its own connections.
+/// Accepts and serves the gateway's HTTPS connections. At the connection limit, a new connection is still accepted, and
+/// another one is closed. A client that floods the gateway thus displaces its own connections.
 pub(crate) async fn serve(gateway: &Arc<Gateway>, listener: TcpListener, tls: TlsAcceptor) -> Infallible {
     let connections = SlotPool::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
     loop {

@@ -37,8 +37,7 @@ pub struct Lease {
     client: Client,
     lease_id: LeaseId,
     purpose: String,
-    /// The settings of the lease's role, as the nodes returned them with their latest proof that this client may use
-    /// it.
+    /// The settings of the database role that was leased. The nodes returned them together with the latest voucher.
     role: Role,
     voucher: Voucher,
     user: String,
@@ -160,7 +159,8 @@ impl Lease {
         }
     }
 
-    /// Renews the lease once, with the nodes' latest proof that this client may use its role. Returns the new TTL.
+    /// Renews the lease once, and returns the new TTL. It sends the latest voucher, the nodes' proof that this client
+    /// may use the lease's role.
     ///
     /// # Errors
     /// Fails with [`Code::LeaseOver`] if the lease is over. After any other error, a retry may succeed.

@@ -40,7 +40,7 @@ pub fn is_refusal(error: &Error) -> bool {
 }
 
 /// Returns whether the error means that too few nodes answered. Only after such an error may a lease be renewed with an
-/// old proof of permission from the nodes.
+/// old voucher.
 fn is_outage(error: &Error) -> bool {
     matches!(
         error.code,

@@ -16,8 +16,8 @@ pub(crate) const VOUCHER_AGE_S_MAX: u64 = 60;
 /// How long a lease can still be renewed while the cluster does not answer, in seconds. It is counted from the nodes'
 /// latest proof of permission for that lease.
 pub(crate) const OUTAGE_GRACE_S: u64 = 3_600;
-/// How long an account is kept after its lease has expired or was revoked, in seconds. After this time, none of the
-/// nodes' proofs of permission for that lease is valid any more.
+/// How long a database account is kept after its lease has expired or was revoked, in seconds. After this time, all
+/// vouchers for that lease have expired.
 pub(crate) const ACCOUNT_RETENTION_S: u64 = 120;
 
 /// The interval between two sweeps of a database for leases that must be revoked. Suspended agents lose their accounts
@@ -40,7 +40,7 @@ pub(crate) const ROLE_WARNING_DURATION: Duration = Duration::from_secs(86_400);
 pub(crate) const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request may take at the database.
 pub(crate) const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a program waits for a gateway's handshake.
+/// How long a program that requests a lease waits for the TLS handshake with a gateway.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a program waits for a gateway's response, and how long the gateway keeps the connection open.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(16);

@@ -34,8 +34,8 @@ impl LeaseId {
         format!("lease {}", self.id)
     }
 
-    /// Returns the tag that an operator's voucher must carry to revoke this lease. A voucher is the nodes' proof of the
-    /// caller's permission.
+    /// Returns the tag that authorizes the revocation of this lease. An operator who revokes the lease must present a
+    /// voucher (the nodes' proof of permission) that carries this tag.
     pub(crate) fn revocation_mark(&self) -> String {
         format!("lease revoke {}", self.id)
     }

@@ -16,21 +16,24 @@ pub(crate) const PATH: &str = "rotation/overdue";
 const VALUE: &[u8] = b"symbolon status shows what the metadata says";
 /// The metadata key for the time at which the next rotation is due, in milliseconds since 1970.
 const NEXT_DUE_KEY: &str = "next";
-/// The metadata key for the time at which the oldest password was set, in milliseconds since 1970.
+/// The metadata key under which the report of overdue rotations stores when the oldest password was set, in
+/// milliseconds since 1970.
 const OLDEST_PASSWORD_KEY: &str = "oldest";
 /// The prefix of the metadata keys that hold the rotation times of one database or rotation program: when its next
 /// rotation is due, and when its oldest password was set.
 const TIMES_PREFIX: &str = "times:";
-/// The prefix of the metadata keys that hold gateways' warnings. The keys of rotation problems have no prefix: they are
-/// numbers.
+/// The prefix of the metadata keys under which gateways store warnings for `symbolon status`. Reports of overdue
+/// rotations are stored in the same metadata, but their keys are plain numbers.
 const NOTE_PREFIX: &str = "note:";
 /// The separator in a reported rotation problem, between the secret's path and the reason why it is not rotated.
-/// Released builds show every metadata entry that contains the separator as a rotation problem.
+/// Problems are stored as metadata entries. Published versions of Symbolon show every entry that contains this
+/// separator as a problem.
 const SEPARATOR: &str = ": ";
-/// The replacement for [`SEPARATOR`] in gateways' warnings, so that they are not read as problems of rotations.
+/// The text that replaces [`SEPARATOR`] in a gateway's warning. Released builds show any metadata entry with that
+/// separator as a problem with a password rotation, which a warning is not.
 const ESCAPED_SEPARATOR: &str = ":\u{a0}";
-/// The maximum number of metadata entries that hold rotation times. The same limit applies separately to entries that
-/// hold gateways' warnings.
+/// The maximum number of metadata entries in which the report of overdue rotations stores rotation times. The same
+/// limit applies separately to the entries that hold gateways' warnings.
 const ENTRIES_PER_KIND_MAX: usize = (METADATA_ENTRIES_MAX - 2) / 3;
 /// The age in milliseconds at which a due rotation counts as late and a gateway's warning as stale. Rotations run every
 /// hour, and gateways repeat their warnings as often.
@@ -39,14 +42,14 @@ pub const LATE_MS: u64 = 2 * 3_600_000;
 /// The set of rotations that the caller is allowed to list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RotationScope {
-    /// The caller may list all rotations. If the stored overdue report names a rotation that the caller does not see,
-    /// that entry is therefore stale.
+    /// The caller may list all password rotations. The stored report of overdue rotations may name one that the caller
+    /// does not see. Such an entry is therefore stale.
     All,
     /// The caller sees only the rotations of one gateway.
     OneGateway,
 }
 
-/// The overdue rotations and the gateways' warnings, as of the latest runs.
+/// A report of the password rotations that are overdue and of the gateways' warnings, as of the latest rotation runs.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct OverdueReport {
     /// For each secret, the reason why its password is not rotated.
@@ -79,7 +82,8 @@ pub async fn create_report_secret(client: &Client) -> Result<(), Error> {
     }
 }
 
-/// Updates the stored report of overdue rotations from these rotation records.
+/// Updates the cluster's report of overdue password rotations, which `symbolon status` shows. `rotations` holds the
+/// rotation state of each secret, and `scope` says whether that list covers all gateways or only one.
 pub(crate) async fn publish_overdue(
     client: &Client,
     rotations: &[(Path, Rotation)],
@@ -147,7 +151,8 @@ fn earliest(times: impl IntoIterator<Item = u64>) -> u64 {
 }
 
 impl OverdueReport {
-    /// Reads the stored report from the cluster. The report is empty if no rotations have run yet.
+    /// Reads the report of overdue password rotations from the cluster. The report is empty if no rotations have run
+    /// yet.
     ///
     /// # Errors
     /// Fails if the nodes deny access or do not answer.
@@ -292,7 +297,8 @@ pub(crate) mod tests {
         )
     }
 
-    /// Updates `overdue` from one rotation record, and returns the report as the next reader would parse it.
+    /// Updates the report `overdue` from the stored state of one rotation. Then encodes the report and parses it again,
+    /// to return what its next reader would see.
     fn apply_and_reparse(mut overdue: OverdueReport, record: (Path, Rotation), scope: RotationScope) -> OverdueReport {
         overdue.update_from(&[record], scope);
         OverdueReport::from_entries(&overdue.to_entries())

@@ -29,10 +29,11 @@ impl ClusterRecords {
         }
     }
 
-    /// Creates a store for rotating passwords, which checks that rotation records agree with the gateways' policies.
+    /// Creates a store for the records of password rotations, which checks each record against the gateways' policies.
     ///
-    /// A gateway writes the records of its own rotations. Without the check, it could name another database there, and
-    /// wait for somebody with more permissions to put credentials for that database into its secret.
+    /// A gateway writes the records of its own rotations. Without the check, it could name another database in a
+    /// record. It could then wait for somebody with more permissions to put that database's credentials into the
+    /// rotated secret.
     ///
     /// # Errors
     /// Fails if the nodes do not answer.

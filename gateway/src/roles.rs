@@ -31,7 +31,7 @@ pub fn database_leases_path(database: &str) -> String {
 pub struct RoleName {
     /// The database's name, as given to `database add`.
     pub database: String,
-    /// The role's name within the database.
+    /// The name of the lease role, without the database's name. A lease role sets the privileges and TTL of its leases.
     pub role: String,
 }
 
@@ -76,18 +76,18 @@ pub struct Role {
     pub address: Address,
     /// The gateways that serve the database.
     pub gateways: Vec<GatewayContact>,
-    /// How programs verify the database's certificate. It is missing if the database has no TLS, and in roles of earlier
-    /// builds.
+    /// The settings with which programs that use a lease verify the database's certificate. `None` if the database has
+    /// no TLS, or if an earlier build of Symbolon created this role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
-    /// The rule for when a lease's PostgreSQL sessions use `SET ROLE` to switch to the account that the field `like`
-    /// names.
+    /// The rule for when a lease's PostgreSQL sessions run `SET ROLE` to act as the template account. The field `like`
+    /// names that account, whose privileges the lease gets.
     #[serde(default)]
     pub set_role: SetRole,
 }
 
 impl Role {
-    /// Returns the settings for the accounts of this role.
+    /// Returns the settings with which database accounts are created for the leases of this role.
     #[must_use]
     pub fn options(&self) -> AccountOptions {
         AccountOptions {
@@ -100,10 +100,11 @@ impl Role {
 /// The settings with which programs verify the database's certificate chain and host name, as the gateway does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verification {
-    /// Whether a program trusts only `ca`, and not the CAs of its own machine too.
+    /// Whether a program that uses a lease trusts only the certificates in the field `ca`. Otherwise it also trusts the
+    /// CAs of its own machine.
     #[serde(default)]
     pub only_ca: bool,
-    /// The certificates to trust, as PEM.
+    /// The CA certificates against which the database server's certificate is verified, as PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
 }
@@ -111,7 +112,7 @@ pub struct Verification {
 /// The address and key of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayContact {
-    /// The last segment of the gateway's name.
+    /// The last path segment of the name under which the gateway is registered.
     pub name: String,
     /// The gateway's URL, as `https://HOST:PORT`.
     pub url: String,
@@ -136,11 +137,11 @@ pub(crate) fn parse_record<T: DeserializeOwned>(path: &str, opened: &Opened) -> 
     serde_json::from_slice(opened.value.expose()).map_err(invalid)
 }
 
-/// Adds this gateway to the record at `path`, and removes gateways whose keys are not in `active_keys`. Returns the TTL
-/// if the record is a role.
+/// Adds this gateway's contact details to the record of a lease role or database, which is stored as the secret at
+/// `path`. Also removes gateways whose keys are not in `active_keys`. Returns the TTL if the record is a role.
 ///
-/// Another address of the same gateway is replaced only in records that are not in `registered_paths` yet. Otherwise
-/// two processes with one identity would overwrite each other forever.
+/// If the record lists another address for this gateway, that address is replaced only if `path` is not in
+/// `registered_paths` yet. Otherwise two processes with one identity would overwrite each other forever.
 pub(crate) async fn register_gateway(
     cluster: &ClusterRecords,
     path: &str,

@@ -13,7 +13,7 @@ use symbolon_wire::path::Path;
 use crate::overdue::{self, RotationScope, restored_ms};
 use crate::records::{ClusterRecords, failed};
 
-/// The maximum number of databases and programs that are rotated concurrently.
+/// The maximum number of databases and user-supplied rotation programs for which passwords are rotated concurrently.
 const CONCURRENCY_MAX: usize = 32;
 
 /// A callback that receives progress messages, and errors that do not stop the other rotations.
@@ -40,8 +40,9 @@ impl ClusterTimes {
         }
     }
 
-    /// Returns whether the secret's password dates from before the cluster's last restore. The server may then have a
-    /// newer password, so the rotation is repeated. This is never true for a paused rotation.
+    /// Returns whether a rotated secret's password dates from before the cluster's last restore from a backup. The
+    /// database server may then have a newer password, so the password must be rotated again. Always returns false for
+    /// a paused rotation.
     #[must_use]
     pub fn is_stale(self, rotation: &Rotation) -> bool {
         !rotation.paused && rotation.since_ms < self.restored_ms
@@ -128,7 +129,7 @@ pub async fn run_due(
     publish_overdue(client, scope, on_progress).await
 }
 
-/// Runs the rotations of one database or program, one after the other.
+/// Runs, one after the other, the password rotations that use the same database or the same rotation program.
 async fn run_group(
     cluster: &ClusterRecords,
     programs: &Programs,
@@ -191,7 +192,8 @@ async fn run_group(
     }
 }
 
-/// Describes the outcome of a rotation. Returns `None` if it was not due, because cron sends a mail for any output.
+/// Returns a message that describes the outcome of a password rotation. Returns `None` if the rotation was not due or
+/// is paused, because cron sends a mail for any output.
 ///
 /// # Errors
 /// Fails if the rotation must wait for sessions to close.

@@ -50,7 +50,7 @@ pub(crate) enum BackupCommandError {
         /// The node to restore.
         node: u16,
     },
-    /// The node has data already.
+    /// The node's data directory already contains data, which a restore never overwrites.
     #[error(
         "{} already holds a node's data, which a restore never overwrites. Move it away, and keep it until the node serves: \
          mv {0} {0}.before", data.display()
@@ -206,7 +206,7 @@ fn pack(staging: &Path, to: &Path) -> Result<(), BackupCommandError> {
     result
 }
 
-/// Reads a packed backup back, and compares it with what was packed.
+/// Reads the backup archive at `archive_path`, and compares it with the directory `staging` from which it was packed.
 fn verify_archive(staging: &Path, archive_path: &Path) -> io::Result<()> {
     let mut archive = tar::Archive::new(io::BufReader::new(File::open(archive_path)?));
     let mismatch_error = || io::Error::other("the backup differs from what was written; the disk may be faulty");

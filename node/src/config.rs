@@ -74,7 +74,7 @@ pub(crate) struct Config {
     /// The path of the signed genesis roster. It is unset only until the cluster is created.
     pub(crate) genesis: Option<PathBuf>,
     /// The address of the cluster, as clients use it. A node that joins a running cluster sets this instead of
-    /// `genesis`. If both are set, its hosts are used to find nodes that have moved.
+    /// `genesis`. If both are set, the hosts in this address are used to find nodes that have moved.
     pub(crate) cluster: Option<String>,
     /// Whether an audit log entry must be synced to disk, or only written, before the fragment is sent to the client.
     #[serde(default)]
@@ -209,7 +209,7 @@ pub(crate) enum TokenConfig {
     Pkcs11 {
         /// The path of the PKCS#11 module.
         module: PathBuf,
-        /// The token's label.
+        /// The label of the HSM token.
         #[serde(default)]
         label: Option<String>,
         /// The token's serial number, for when several tokens have the same label.
@@ -274,7 +274,7 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// The verbosity of the log.
+/// The verbosity of the node's diagnostic logging.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogLevel {
@@ -286,7 +286,7 @@ pub(crate) enum LogLevel {
 }
 
 impl TokenConfig {
-    /// Returns how long the token may be unresponsive before the node seals itself.
+    /// Returns how long the HSM token may be unresponsive before the node seals itself.
     pub(crate) fn unresponsive_timeout(&self) -> Duration {
         Duration::from_millis(match self {
             Self::Pkcs11 { patience_ms, .. } => *patience_ms,

@@ -11,11 +11,12 @@ use tokio::sync::oneshot;
 
 /// The maximum number of unfinished handshakes.
 const HANDSHAKES_MAX: usize = 512;
-/// The maximum number of connections with unregistered keys.
+/// The maximum number of connections from clients whose keys do not belong to a registered principal.
 const UNREGISTERED_MAX: usize = 1_024;
-/// The maximum number of connections with registered keys.
+/// The maximum number of connections from clients whose public keys are registered.
 const CLIENTS_MAX: usize = 20_000;
-/// The maximum number of connections of one registered key, which needs one for each running command.
+/// The maximum number of connections from clients that use the same registered key. Each running command needs its own
+/// connection.
 const PER_KEY_MAX: usize = 64;
 /// The maximum number of connections from each other node. A node needs only one, but has more until its broken
 /// connections are detected.
@@ -56,7 +57,8 @@ impl InboundConnections {
         open < self.clients.occupied_count() + self.peers.occupied_count() + UNKNOWN_MAX
     }
 
-    /// Takes a slot for a handshake. The receiver completes when another handshake evicts it.
+    /// Reserves one of the limited slots for connection handshakes in progress. The returned receiver completes if
+    /// another handshake evicts this one from its slot.
     pub(crate) fn admit_handshake(&self, from: IpAddr) -> (SlotGuard<oneshot::Sender<()>>, oneshot::Receiver<()>) {
         let (eviction_sender, evicted) = oneshot::channel();
         // Dropping the displaced sender ends its handshake.
@@ -78,8 +80,8 @@ impl InboundConnections {
         close_displaced(admission, b"too many connections by this key")
     }
 
-    /// Takes a slot for a connection from another node. The node's oldest connection is evicted first, because it may
-    /// belong to a process that has exited.
+    /// Counts a connection from another node against the connection limits, until the returned guard is dropped. If
+    /// that node has too many connections, its oldest is closed, because it may belong to a process that has exited.
     pub(crate) fn admit_peer(&self, node: u16, connection: &Connection) -> SlotGuard<Connection> {
         let admission = self.peers.admit(SlotOwner::Node(node), connection.clone());
         close_displaced(admission, b"too many connections by this node")

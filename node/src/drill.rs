@@ -31,7 +31,7 @@ pub(crate) enum DrillError {
     /// The restored data cannot be opened.
     #[error("cannot open the backup: {0}")]
     Open(#[from] RunError),
-    /// The backup's keys can be unsealed only with the operators.
+    /// The backup's keys cannot be decrypted without operators who unseal them.
     #[error(
         "each block of the backup is intact, but its keys can only be unsealed by operators on a running \
          node, so no fragment was tried"
@@ -59,7 +59,8 @@ impl From<symbolon_state::Fault> for DrillError {
     }
 }
 
-/// Tests the backup at `from`, and returns a report of its contents.
+/// Tests whether the backup at `from` can restore this node, and returns a report of its contents. The test restores it
+/// beside the node's data, and reads every fragment and audit entry.
 pub(crate) async fn drill(mut config: Config, from: &Path) -> Result<String, DrillError> {
     config.data = backup::working_directory(&config.data, SCRATCH_DIR)?;
     let report = restore_and_verify(&config, from).await;

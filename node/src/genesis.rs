@@ -100,7 +100,8 @@ pub(crate) fn check_own_entry(config: &Config, token: &Token, entry: &Node) -> R
     Ok(())
 }
 
-/// Returns the cluster's address, once all operators and nodes have signed its roster.
+/// Returns the `symbolon://` address of the cluster with the encoded genesis `roster`. Returns `None` until all
+/// operators and nodes have signed that roster.
 pub(crate) fn address(roster: Vec<u8>) -> Option<String> {
     let roster = Roster::genesis(roster.into(), None, &AwsLc).ok()?;
     let hosts: Vec<&str> = roster.nodes.iter().map(|node| node.address.as_str()).collect();

@@ -59,8 +59,8 @@ pub(crate) fn waiting_routes(node: u16, state: &'static str, wait_reason: watch:
         )
 }
 
-/// Serves until the process exits. The newest connection always gets a slot, so that a probe is answered even while
-/// other clients are slow.
+/// Serves health checks and metrics over HTTP until the process exits. At the connection limit, a new connection
+/// displaces an existing one, so that a health check is answered even while other clients are slow.
 pub(crate) async fn serve(routes: Router, listen: SocketAddr) {
     let listener = match TcpListener::bind(listen).await {
         Ok(listener) => listener,
@@ -122,8 +122,10 @@ fn json(code: StatusCode, body: String) -> impl IntoResponse {
     (code, [(header::CONTENT_TYPE, "application/json")], body)
 }
 
-/// Responds with 200 while the process works, even if it does not serve requests yet. Responds with 503 once the node
-/// is sealed, has failed or was removed, other nodes contradict its log, or a newer boot of it has replaced this one.
+/// Answers the HTTP health check. The status is 200 while the process works, even if it does not serve requests yet.
+///
+/// The status is 503 once the node is sealed, has failed or was removed. It is also 503 if other nodes contradict this
+/// node's replicated log, or if a newer boot has replaced this one.
 async fn health(State(member): State<Arc<Member>>) -> impl IntoResponse {
     let alive = member.serving_state().stopped_code().is_none() && !member.is_removed();
     json(
@@ -136,8 +138,8 @@ async fn health(State(member): State<Arc<Member>>) -> impl IntoResponse {
     )
 }
 
-/// Responds with 200 while requests are answered: the node serves, knows a leader, its log advances, and log time
-/// matches its clock.
+/// Handles the readiness probe. Responds with 200 if the node is serving, it knows a leader, its replicated log
+/// advances, and log time matches its clock. Otherwise responds with 503.
 async fn ready(State(member): State<Arc<Member>>) -> impl IntoResponse {
     let is_clock_in_sync = describe_clock_skew(clocks::wall_ms(), member.published.load().clocks_ms).is_none();
     let is_ready = member.serving_state() == ServingState::Serving

@@ -16,7 +16,8 @@ use symbolon_node_core::IssuerKeySource;
 
 /// The maximum size, in bytes, of the set of signing keys (JWKS) that an OIDC issuer publishes.
 const KEYS_BYTES_MAX: usize = 256 * 1024;
-/// The maximum length of the error message that is taken from the fetch process's standard error.
+/// The maximum length in bytes of an error message from the child process that fetches an OIDC issuer's keys. The
+/// message is taken from its standard error.
 const REASON_BYTES_MAX: usize = 1024;
 /// The timeout for fetching both the discovery document and the key set.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(35);
@@ -58,7 +59,8 @@ pub(crate) const FETCH_KEYS_COMMAND: &str = "fetch-keys";
 
 /// A fetcher of OIDC issuers' signing keys, which starts a sandboxed process for each fetch.
 pub(crate) struct KeyFetchProcess {
-    /// Whether the process may run even if the kernel cannot sandbox it.
+    /// Whether the node runs in development mode. The process that fetches OIDC issuers' keys may then run even if the
+    /// kernel cannot sandbox it.
     pub(crate) development: bool,
 }
 

@@ -22,9 +22,10 @@ use symbolon_wire::v1;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// How often the node polls the cluster.
+/// How often a joining node asks the cluster whether operators have added it to a roster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The handshake timeout for a connection that tests this node's address. Such connections are answered one at a time.
+/// The handshake timeout for an incoming connection that tests whether this joining node is reachable at its address.
+/// Such connections are answered one at a time.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The name with which the joining node connects to the cluster as an unregistered client. Certificates do not show it.
 const CLIENT_NAME: &str = "spiffe://symbolon.invalid/newcomer";

@@ -14,12 +14,12 @@ use symbolon_wire::v1;
 /// A 32-byte key after AES key wrap, as the key file stores it.
 pub(crate) type WrappedKey = [u8; 40];
 
-/// The contents of the key file, which must be readable before the encrypted store is open. Everything in it is wrapped
-/// or public.
+/// The contents of a node's key file, which holds the keys that the node needs before it can open its encrypted store.
+/// Everything in the file is either wrapped (encrypted) or public.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct KeyFile {
-    /// The secret K_token, wrapped by the HSM token's wrapping key W_0. It is an input for deriving the key that wraps
-    /// the state key, which encrypts the node's store.
+    /// The secret K_token, wrapped by the HSM token's wrapping key W_0. The node derives a key-encryption key from
+    /// K_token, and uses that to unwrap the encryption key of its store.
     pub(crate) k_token: Option<WrappedKey>,
     /// The wrapped state key, which encrypts the node's store. It is set only if the HSM token alone can unwrap it,
     /// without operators.
@@ -27,8 +27,8 @@ pub(crate) struct KeyFile {
     /// The wrapped seed of the node's sealing key pair, to which writers encrypt fragments. The first boot moves it
     /// into the encrypted store.
     pub(crate) seed: Option<WrappedKey>,
-    /// The sets of operators' unseal keys, oldest first. Each has a wrapped copy of the store's encryption key that
-    /// needs both the HSM token and a quorum of operators to unwrap.
+    /// The sets of operators' unseal keys, oldest first. Each set has its own wrapped copy of the store's encryption
+    /// key. Unwrapping that copy needs both the HSM token and a quorum of operators.
     pub(crate) quorums: Vec<UnsealGeneration>,
 }
 
@@ -53,9 +53,10 @@ pub(crate) struct UnsealGeneration {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ProvisionalWrapping {
     /// The random curve point that this node chose, with its proof. Operators apply their shares of the unseal keys to
-    /// it.
+    /// this point. The results unwrap a temporary copy of the store's encryption key.
     pub(crate) point: DrawnPoint,
-    /// The store's encryption key, wrapped by a key that is derived from the operators' contributions for `point`.
+    /// The key that encrypts the node's store, in wrapped form. The wrapping key is derived from the results of the
+    /// operators applying their unseal shares to the curve point `point`.
     pub(crate) state_key: WrappedKey,
 }
 
@@ -141,7 +142,8 @@ impl KeyFile {
         Ok(file)
     }
 
-    /// Replaces the file atomically: writes a new one beside it, syncs and renames that, and syncs the directory.
+    /// Writes the node's wrapped keys to the key file in the data directory `data`. The file is replaced atomically: a
+    /// new file is written, synced and renamed, and then the directory is synced.
     pub(crate) fn write(&self, data: &Path) -> Result<(), TokenError> {
         let path = Self::path(data);
         let io_error = |reason| TokenError::KeyFile {

@@ -9,7 +9,7 @@ use symbolon_client::{Endpoint, Options, later_rosters};
 use symbolon_crypto::Hash;
 use symbolon_node_core::Member;
 
-/// How often a node asks for later rosters while its log does not advance.
+/// How often a node asks the other nodes for newer rosters while its copy of the replicated log does not advance.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Polls the other nodes for newer rosters that this node has missed, until `member` stops.

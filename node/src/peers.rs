@@ -30,12 +30,13 @@ use tokio::sync::{Mutex, mpsc};
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// The timeout for connecting to a peer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The head start that an address gets before the next address is tried in parallel.
+/// How long a connection attempt to one of a node's addresses runs before the next address is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
 /// The maximum size of a node's first message on a connection.
 const HELLO_BYTES_MAX: usize = 256 * 1024;
 
-/// The maximum number of addresses of unknown nodes that are remembered.
+/// The maximum number of addresses that are remembered for nodes that are not in this node's roster. Such nodes may
+/// have joined under a roster that this node has missed.
 const UNKNOWN_PEERS_MAX: usize = 8;
 
 /// The address, TLS configuration and connection of one other node.
@@ -70,7 +71,8 @@ pub(crate) struct Peers {
     received_roster_steps: parking_lot::Mutex<Vec<v1::RosterStep>>,
     /// The source address of each node's last connection. A node listens there too, because it has only one socket.
     source_addresses: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
-    /// The actual addresses of the nodes that answer only at an address other than the roster's.
+    /// The addresses at which moved nodes actually answer, by node index. A node is listed only if it does not answer
+    /// at its address in the roster.
     moved_addresses: parking_lot::Mutex<BTreeMap<u16, SocketAddr>>,
     /// Additional hosts to try for nodes that may have moved.
     fallback_hosts: Vec<String>,
@@ -79,7 +81,9 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Creates the connection set. `configs` holds the address and TLS configuration of each other node.
+    /// Creates the set of connections to the other nodes. `configs` holds the index, address and TLS configuration of
+    /// each. `introduction` is this node's boot statement, and `fences` holds the newest known boot of each other node.
+    /// `fallback_hosts` are additional hosts to try for nodes that may have moved.
     pub(crate) fn new(
         endpoint: Endpoint,
         configs: Vec<(u16, String, ClientConfig)>,
@@ -137,7 +141,8 @@ impl Peers {
         }
     }
 
-    /// Returns the addresses of unknown nodes since the last call.
+    /// Returns and clears the source addresses of connections that claimed to be from a node that is not in the roster.
+    /// Such a node may have joined under a roster that this node has missed.
     pub(crate) fn take_unknown_peers(&self) -> BTreeSet<SocketAddr> {
         std::mem::take(&mut self.unknown_peers.lock())
     }
@@ -322,7 +327,8 @@ impl Peers {
     }
 }
 
-/// Resolves a host and appends its addresses. Returns the total number of addresses.
+/// Resolves `host`, and appends its socket addresses to `addresses`, or the error to `failures`. Returns the new length
+/// of `addresses`.
 async fn resolve(host: &str, addresses: &mut Vec<SocketAddr>, failures: &mut Vec<String>) -> usize {
     match tokio::net::lookup_host(host).await {
         Ok(resolved) => addresses.extend(resolved),

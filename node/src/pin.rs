@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use symbolon_hsm::Pin;
 use zeroize::Zeroizing;
 
-/// The maximum size of a PIN file.
+/// The maximum size, in bytes, of the file that holds the HSM token's PIN.
 const PIN_BYTES_MAX: u64 = 4096;
 
 pub(crate) fn read_pin(file: Option<&Path>, credential: Option<&str>) -> Result<Pin, TokenError> {

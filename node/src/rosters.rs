@@ -14,7 +14,8 @@ use symbolon_wire::rosters::Rosters;
 /// The file in the data directory that holds all rosters that this node has seen active.
 const ROSTERS_FILE: &str = "rosters";
 
-/// Returns the path of the roster file.
+/// Returns the path of the file that holds all rosters that this node has seen active. `data` is the node's data
+/// directory.
 pub(crate) fn path(data: &Path) -> PathBuf {
     data.join(ROSTERS_FILE)
 }
@@ -43,7 +44,7 @@ pub(crate) fn load(config: &Config) -> Result<Option<Rosters>, RunError> {
     Ok(saved.or_else(|| genesis.map(Rosters::since)))
 }
 
-/// Loads the rosters of a node that has already joined, and fails for any other.
+/// Loads the roster history of this node. Fails if the node has not joined the cluster yet.
 pub(crate) fn load_for_member(config: &Config) -> Result<Rosters, RunError> {
     load(config)?.ok_or(RunError::NotJoined(config.node))
 }
@@ -54,8 +55,8 @@ pub(crate) fn cluster_endpoint(config: &Config) -> Result<Endpoint, RunError> {
     Ok(Endpoint::parse(address)?)
 }
 
-/// Returns the hosts to try for nodes that do not answer at the roster's address: the other hosts of the cluster's
-/// address. If this node has taken another node's address, others may have done the same.
+/// Returns the hosts to try when a node does not answer at its address in the roster. They are the other hosts in the
+/// configured cluster address. If this node has taken another node's address, others may have done the same.
 pub(crate) fn fallback_hosts(config: &Config, roster: &Roster) -> Result<Vec<String>, RunError> {
     let own_address = config.advertised_address();
     let mut hosts = match config.cluster {
@@ -92,7 +93,7 @@ fn read_saved(path: &Path, pinned: &Hash) -> Result<Option<Rosters>, RunError> {
     }
 }
 
-/// Saves the rosters atomically for the next start.
+/// Saves the roster history atomically in the data directory `data`, for the node's next start.
 pub(crate) fn save(data: &Path, rosters: &Rosters) -> Result<(), RunError> {
     let (path, temporary) = (path(data), data.join("rosters.new"));
     let encoded = rosters.encoded();

@@ -57,8 +57,9 @@ const BIND_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The prefix of the database key under which the node stores E_e, the key that encrypts its fragments of an epoch. E_e
 /// is stored wrapped by the HSM token's wrapping key W_e.
 const EPOCH_KEY_PREFIX: u8 = 0x03;
-/// The prefix of the database key under which the node stores the seed of an epoch's sealing key pair, to which writers
-/// encrypt fragments. The seed is stored wrapped by the HSM token's wrapping key W_e.
+/// The prefix of the database key under which the node stores the seed of its sealing key pair for one epoch. Writers
+/// encrypt the node's fragments to that key pair. The seed is stored wrapped by the HSM token's wrapping key for the
+/// epoch (W_e).
 const EPOCH_SEED_PREFIX: u8 = 0x04;
 
 /// The reason why a node does not start, or stops running.
@@ -116,7 +117,8 @@ pub(crate) enum RunError {
     /// The node's core service, [`Member`], failed to start or to keep running.
     #[error(transparent)]
     Member(#[from] StartError),
-    /// The node sealed itself, and its HSM token responds again. Only a restart opens its keys.
+    /// The node sealed itself because its HSM token failed, and the token now responds again. The node must restart to
+    /// use its keys again.
     #[error("the token answers again: restarting the node")]
     TokenRecovered,
     #[error(transparent)]
@@ -188,7 +190,8 @@ pub(crate) fn address_mismatch_warning(config: &Config, roster: &Roster) -> Opti
         .then(|| format!("the roster lists this node at {roster_address}, but its `address` setting is {own_address}"))
 }
 
-/// Opens the HSM token, and unwraps the keys that need no operators.
+/// Starts unsealing the node: opens its HSM token, and unwraps those of its keys that the token can unwrap without
+/// operators.
 pub(crate) fn start_unsealing(config: &Config, roster: &Roster) -> Result<Unsealing, RunError> {
     let token = open_own_token(config, roster)?;
     let member = roster
@@ -202,7 +205,7 @@ pub(crate) fn start_unsealing(config: &Config, roster: &Roster) -> Result<Unseal
     )?)
 }
 
-/// Opens the token, and checks that it is the one that the roster names for this node.
+/// Opens the HSM token, and checks that it is the one that the roster names for this node.
 pub(crate) fn open_own_token(config: &Config, roster: &Roster) -> Result<Token, RunError> {
     let token = Token::open(config)?;
     token.verify()?;
@@ -215,7 +218,7 @@ pub(crate) fn open_own_token(config: &Config, roster: &Roster) -> Result<Token, 
     }
 }
 
-/// Returns the options for opening the store.
+/// Returns the options for opening the node's store. `state_key` is the key that encrypts the store on disk.
 pub(crate) fn store_options(state_key: Secret<32>) -> Result<Options, TokenError> {
     Ok(Options::new(state_key, Arc::new(AwsLc), Box::new(rng()?)))
 }
@@ -321,7 +324,8 @@ pub(crate) fn issue_certificate(
     issue_certificate_valid_from(roster.created_ms / 1000, identity, token, tls_key)
 }
 
-/// Issues a certificate for a node with this identity key, valid from `from_s` on.
+/// Issues the node's TLS certificate for `tls_key`, signed with the node's identity key in the HSM token. It is valid
+/// from `from_s`, in seconds since 1970.
 pub(crate) fn issue_certificate_valid_from(
     from_s: u64,
     identity: &symbolon_crypto::sign::VerifyingKey,
@@ -428,11 +432,12 @@ struct NodeResources {
     leaf: tls::Identity,
     provider: Arc<Remembering<AwsLc>>,
     store: Arc<Store>,
-    /// The roster chain that holds only the genesis roster.
+    /// The cluster's roster history cut off at its start: it contains only the genesis roster.
     genesis_chain: Arc<Rosters>,
 }
 
-/// The inputs for starting a [`Member`]. A new member starts whenever the cluster's nodes change.
+/// The inputs for starting a [`Member`], the node's core service. The service restarts whenever the cluster's nodes
+/// change.
 struct MemberSetup {
     rosters: Rosters,
     boot: Boot,
@@ -531,7 +536,8 @@ pub(crate) async fn run(config: Config, stop: Stop) -> Result<(), RunError> {
     }
 }
 
-/// Returns the newer of two roster chains: the one in the store, and the one from the roster file.
+/// Returns the newer of two roster histories: the one in the node's store, and `from_file`, which comes from the roster
+/// file.
 pub(crate) fn newest_rosters(store: &Store, genesis_chain: &Rosters, from_file: Rosters) -> Result<Rosters, RunError> {
     let stored = known_rosters(store, genesis_chain)?;
     let is_newer = stored.newest().version > from_file.newest().version;

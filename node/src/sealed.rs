@@ -21,8 +21,8 @@ use symbolon_wire::v1;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// The maximum number of concurrent connections of clients that are not operators. The newest always gets a slot, so
-/// that a flood keeps no operator out.
+/// The maximum number of concurrent connections to a sealed node from clients that are not operators. The newest
+/// connection is always accepted, so that a flood of connections cannot keep an operator out.
 const UNREGISTERED_MAX: usize = 256;
 /// How long connections may take to finish once the node is unsealed. The operator who unsealed it still needs the
 /// response.
@@ -103,10 +103,11 @@ pub(crate) async fn wait_until_unsealed(
     Ok(true)
 }
 
-/// Closes the sealed node's connections, and stops reading from its socket.
+/// Closes the connections that the node accepted while it was sealed, and stops reading from its socket, so that the
+/// unsealed node can take over.
 ///
-/// A client that connects meanwhile must reach the open node: its packets wait in the socket, or it sends them again. So
-/// the endpoint is not closed, because a closed endpoint refuses new connections.
+/// The QUIC endpoint is not closed, because it would then refuse new connections. A client that connects meanwhile must
+/// reach the unsealed node: its packets wait in the socket, or it sends them again.
 async fn release_socket(endpoint: Endpoint, mut connections: JoinSet<()>) -> std::io::Result<()> {
     let finished = async { while connections.join_next().await.is_some() {} };
     // Connections that take longer are closed when their tasks are dropped.

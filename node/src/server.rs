@@ -25,11 +25,11 @@ use tokio::sync::oneshot;
 pub(crate) struct Server {
     /// The node's core service, which answers requests.
     pub(crate) member: Arc<Member>,
-    /// The connections that this node has opened.
+    /// The connections that this node has opened to the other nodes.
     pub(crate) peers: Arc<Peers>,
     /// The connections that others have opened to this node.
     pub(crate) inbound: InboundConnections,
-    /// The unseal state, which answers operators' unseal requests.
+    /// This node's progress in being unsealed. It handles the unseal requests of operators.
     pub(crate) unsealing: Arc<Unsealing>,
 }
 
@@ -41,17 +41,17 @@ const PENDING_CONNECTIONS_MAX: usize = 4_096;
 const PENDING_BYTES_EACH: u64 = 16 * 1024;
 /// The maximum number of bytes that are buffered for all connections that wait to be accepted.
 const PENDING_BYTES_TOTAL: u64 = 8 * 1024 * 1024;
-/// The maximum number of streams that one client may have open.
+/// The maximum number of QUIC streams that one client may have open.
 const CLIENT_STREAMS: u32 = 256;
-/// The maximum number of streams that a peer may have open, for appends and forwarded commands.
+/// The maximum number of QUIC streams that another node may have open, for Raft append requests and forwarded commands.
 const PEER_STREAMS: u32 = 4_096;
-/// The receive window of a client connection, in bytes. It bounds the memory of streams whose data arrives out of
-/// order. Such gaps cost more memory than their bytes, which quinn bounds: it closes a connection whose stream is in
+/// The QUIC receive window of a client connection, in bytes. It bounds the memory of streams whose data arrives out of
+/// order. Each gap in a stream costs extra memory, but quinn bounds that too: it closes a connection whose stream is in
 /// more than 1,024 pieces.
 const CLIENT_WINDOW: u32 = 1024 * 1024;
 /// The receive window of another node's connection, in bytes.
 pub(crate) const PEER_WINDOW: u32 = 16 * 1024 * 1024;
-/// The receive window of a connection with an unregistered key, in bytes.
+/// The receive window, in bytes, of a connection from a client whose key is not registered.
 const UNREGISTERED_WINDOW: u32 = 64 * 1024;
 /// The maximum number of streams that a connection with an unregistered key may have open.
 const UNREGISTERED_STREAMS: u32 = 4;
@@ -59,17 +59,18 @@ const UNREGISTERED_STREAMS: u32 = 4;
 const SEND_WINDOW: u64 = 4 * 1024 * 1024;
 /// How long a client may take to read a whole response. After that, the response is dropped and its memory is released.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long another node may take to read a response. It has room for the response, so only a dead or malicious node
-/// takes longer.
+/// How long another node may take to read a response. A peer always has room to receive the response, so only a dead or
+/// malicious one takes longer.
 const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout of a handshake.
+/// The time limit for the handshake of a new connection.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of the first message from another node.
 const INTRODUCTION_BYTES_MAX: usize = 64 * 1024;
 /// How long an unregistered client's connection may be idle before it is closed.
 const UNREGISTERED_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the endpoint's transport settings. Every connection starts with the limits of an unregistered client.
+/// Returns the QUIC transport settings of the node's server. Every connection starts with the limits of an unregistered
+/// client.
 pub(crate) fn transport() -> quinn::TransportConfig {
     let mut transport = quinn::TransportConfig::default();
     transport
@@ -151,8 +152,9 @@ async fn handle_connection(server: &Server, incoming: Incoming, (slot, evicted):
     serve_client(server, &connection, client, client_slot).await;
 }
 
-/// The slot of a client's connection, which is in the pool of unregistered clients until its key is registered.
-/// Registered keys have their own pool, so that a flood of unregistered clients does not keep them out.
+/// The place that a client's connection takes under the node's connection limits. It counts against the pool for
+/// unregistered clients until the client's key is registered. Registered clients have their own pool, so that a flood
+/// of unregistered clients cannot keep them out.
 struct ClientSlot {
     is_unregistered: bool,
     _slot: SlotGuard<Connection>,
@@ -207,7 +209,8 @@ async fn serve_client(server: &Server, connection: &Connection, client: Client, 
     }
 }
 
-/// Raises a client's limits as soon as its key is registered.
+/// Raises the resource limits of an unregistered client's connection, if the client's key has been registered in the
+/// meantime.
 fn upgrade_if_registered(server: &Server, connection: &Connection, client: &Client, client_slot: &mut ClientSlot) {
     if client_slot.is_unregistered && is_registered(&server.member, client) {
         *client_slot = self::client_slot(server, connection, client);

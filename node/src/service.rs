@@ -20,7 +20,8 @@ pub(crate) const USER: &str = "symbolon";
 /// The directory for the decrypted PIN. It is in memory, so it is empty after a reboot, however this process exits.
 const RUNTIME_DIR: &str = "/run";
 
-/// An error in running a command as the service.
+/// An error in running a `symbolon-node` subcommand in the environment of the node's systemd service: as its user, and
+/// with its HSM PIN.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
     /// The service's user does not exist.
@@ -31,12 +32,12 @@ pub(crate) enum ServiceError {
     /// systemd failed to decrypt or encrypt the PIN.
     #[error("systemd-creds {verb} failed for {CREDENTIAL}: {reason}")]
     Credential {
-        /// The subcommand: `encrypt` or `decrypt`.
+        /// The subcommand of `systemd-creds` that failed: `encrypt` or `decrypt`.
         verb: &'static str,
         /// The error message of `systemd-creds`.
         reason: String,
     },
-    /// A file cannot be accessed, or the program cannot be started.
+    /// A file cannot be accessed, or an executable cannot be started.
     #[error("{}: {reason}", path.display())]
     File {
         /// The path of the file or program.
@@ -44,13 +45,14 @@ pub(crate) enum ServiceError {
         /// The underlying I/O error.
         reason: std::io::Error,
     },
-    /// The command failed with this exit code, and has already printed its error.
+    /// A node command was run in the environment of the systemd service, and failed with this exit code. It has already
+    /// printed its error.
     #[error("the command failed")]
     Failed(u8),
 }
 
 impl ServiceError {
-    /// Returns the command's own exit code, if it has already printed why it failed.
+    /// Returns the exit code if this error is the failure of a child process that has already printed its own error.
     pub(crate) fn exit_code(&self) -> Option<ExitCode> {
         match self {
             Self::Failed(code) => Some(ExitCode::from(*code)),
@@ -59,8 +61,9 @@ impl ServiceError {
     }
 }
 
-/// Returns whether a command that needs the HSM token must be rerun as the user of the systemd service. That is the
-/// case when root runs it outside systemd, and the PIN is stored as the service's encrypted credential.
+/// Returns whether a command that needs the HSM token must be rerun as the user of the node's systemd service. That is
+/// necessary if root runs the command outside systemd, and the token's PIN is stored as an encrypted credential of the
+/// service.
 pub(crate) fn must_run_as_service(config: &Config) -> bool {
     let uses_credential = matches!(&config.token, TokenConfig::Pkcs11 { pin_file: None, .. });
     uses_credential
@@ -90,8 +93,8 @@ pub(crate) fn run(
     check_exit_status(output.status).map(|()| output.stdout)
 }
 
-/// Runs the subcommand `verb` as the service's user, and passes it a backup on standard input, because only root may be
-/// able to read the backup.
+/// Runs the subcommand `verb` as the systemd service's user, with the file `backup` on its standard input. The file is
+/// passed this way because it may be readable only by root.
 pub(crate) fn run_with_backup((config, path): (&Config, &Path), verb: &str, backup: &Path) -> Result<(), ServiceError> {
     let file_error = |reason| ServiceError::File {
         path: backup.to_owned(),
@@ -196,7 +199,8 @@ fn run_with_input(command: &mut Command, input: &[u8]) -> std::io::Result<std::p
     child.wait_with_output()
 }
 
-/// A temporary directory that holds the PIN as systemd would pass it to the unit. It is removed on drop.
+/// A temporary directory that holds the HSM token's PIN, as systemd would pass it to the node's service. It is removed
+/// on drop.
 struct CredentialsDirectory(PathBuf);
 
 impl CredentialsDirectory {

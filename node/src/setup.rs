@@ -48,7 +48,7 @@ pub(crate) enum SetupError {
     OtherNode {
         /// The configuration file.
         path: PathBuf,
-        /// The index of the node that the file belongs to.
+        /// The index of the node that the existing configuration file belongs to.
         existing_node: u16,
     },
     /// The existing configuration, from an earlier run, has a different region, address or cluster.
@@ -62,7 +62,7 @@ pub(crate) enum SetupError {
     SoftHsm(#[from] softhsm::NotInstalled),
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The service's user or PIN cannot be set up.
+    /// The systemd service's user account or its HSM token PIN cannot be set up.
     #[error(transparent)]
     Service(#[from] ServiceError),
     #[error("{}: {reason}", path.display())]

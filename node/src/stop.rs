@@ -21,7 +21,7 @@ pub(crate) struct Stop {
 }
 
 impl Stop {
-    /// Installs the signal handlers.
+    /// Installs the handlers for SIGTERM and SIGINT, which request that the node stop.
     pub(crate) fn listen() -> std::io::Result<Self> {
         let requested = Arc::new(AtomicBool::new(false));
         for signal in [SIGTERM, SIGINT] {
@@ -34,7 +34,8 @@ impl Stop {
         })
     }
 
-    /// Waits for a signal and wakes the waiting tasks. Exits the process if no task notices the request.
+    /// Waits for SIGTERM or SIGINT, and wakes the tasks that wait for a shutdown request. Exits the process if no task
+    /// notices the request.
     pub(crate) async fn watch(self) {
         while !self.requested.load(Ordering::Relaxed) {
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -48,7 +48,7 @@ pub(crate) enum TokenError {
          CREDENTIALS_DIRECTORY to a directory that holds the PIN in a file of that name"
     )]
     NoCredentials,
-    /// The key file cannot be read or written.
+    /// The file in which the node stores its wrapped keys cannot be read or written.
     #[error("{}: {reason}", path.display())]
     KeyFile {
         /// The key file.
@@ -62,29 +62,30 @@ pub(crate) enum TokenError {
         /// The key file.
         path: PathBuf,
     },
-    /// The node has run before, so the seed of its key pair for receiving fragments has moved from the key file into
-    /// the encrypted store.
+    /// The key file belongs to a node that has run before. The seed of that node's key pair for receiving fragments has
+    /// therefore moved from the file into the encrypted store.
     #[error("{} is from a node that has already run: it already belongs to a cluster, and its keys stay with it", path.display())]
     HasRun {
-        /// The key file.
+        /// The path of the file that holds the node's wrapped keys.
         path: PathBuf,
     },
-    /// The token holds a node's keys, but the key file is missing.
+    /// The HSM token already holds a node's keys, but the node's key file is missing on disk.
     #[error(
         "the token already holds a node's keys, but {} is missing. If that node has run, restore its data: symbolon-node restore. \
          For another node, or to start over, use an empty token", path.display()
     )]
     TokenInUse {
-        /// The key file.
+        /// The path of the node's key file, which is missing.
         path: PathBuf,
     },
-    /// The key file is missing, because `prepare` was not run or the data is lost.
+    /// The file with the node's wrapped keys is missing. Either `symbolon-node prepare` was not run, or the node's data
+    /// is lost.
     #[error(
         "{} is missing. A new node has to be prepared: symbolon-node prepare. One that has run before needs its data back: \
          symbolon-node restore", path.display()
     )]
     NotPrepared {
-        /// The key file.
+        /// The path of the node's missing key file.
         path: PathBuf,
     },
     /// A wrapped key cannot be unwrapped, because it belongs to another HSM token, cluster or node.
@@ -175,7 +176,7 @@ impl Token {
         }
     }
 
-    /// Opens the configured token.
+    /// Opens the HSM token that the node's configuration names.
     pub(crate) fn open(config: &Config) -> Result<Self, TokenError> {
         let root: Arc<dyn RootOfTrust> = match &config.token {
             TokenConfig::Pkcs11 {
@@ -259,8 +260,8 @@ impl Token {
         Ok(SealingKeyPair::from_seed(&seed).public_key().to_bytes().to_vec())
     }
 
-    /// Unwraps K_token with the HSM token. K_token is the secret in the key file from which the key that wraps the
-    /// store's encryption key is derived.
+    /// Unwraps K_token, a secret in the node's key file that the HSM token protects. The node derives a key from
+    /// K_token, and that key wraps the store's encryption key.
     pub(crate) fn unwrap_k_token(&self, wrapped: &WrappedKey) -> Result<Secret<32>, TokenError> {
         match self.root.unwrap(&self.wrapping, wrapped) {
             Err(RootError::WrappedRefused { .. }) => Err(TokenError::WrongToken),

@@ -16,25 +16,25 @@ use symbolon_wire::roster::Roster;
 
 /// The default time for which an HSM token may be unresponsive before the node seals itself, in milliseconds.
 pub(crate) const DEFAULT_TOKEN_TIMEOUT_MS: u64 = 1_200;
-/// The pause between two probes while the token is healthy.
+/// The pause between two health checks of the HSM token while it is healthy.
 const PROBE_INTERVAL: Duration = Duration::from_millis(700);
-/// The pause before a failed probe is repeated.
+/// The pause before a failed health check of the HSM token is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// How often a sealed node checks whether its token is back.
+/// How often a node that is sealed because its HSM token failed checks whether the token responds again.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(2);
-/// The timeout of the process that checks the token.
+/// The timeout of the child process with which a sealed node checks whether its HSM token works again.
 const CHECK_PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
-/// The number of consecutive successful probes that show that a token is back.
+/// The number of consecutive successful health checks after which a failed HSM token counts as working again.
 const RECOVERY_PROBES: usize = 3;
 
 /// The number of bytes that the node hashes during each health check of the HSM token, to measure CPU load. Hashing
 /// them takes about a millisecond, as long as the token needs to respond.
 const LOAD_TEST_BYTES: usize = 256 * 1024;
-/// The duration of the test hash above which the CPUs count as overloaded. A late response then says nothing about the
-/// HSM token's health.
+/// The time limit for a test hash that the node computes to measure CPU load. If the hash takes longer, the CPUs count
+/// as overloaded. A late response from the HSM token then says nothing about its health.
 const LOAD_TEST_LIMIT: Duration = Duration::from_millis(100);
-/// The time without a response after which the token counts as failed, however busy the machine is.
+/// The time without a response after which the HSM token counts as failed, even if the machine's CPUs are overloaded.
 const CPU_STARVATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of one health check of the HSM token.
@@ -42,7 +42,7 @@ const CPU_STARVATION_TIMEOUT: Duration = Duration::from_secs(10);
 enum ProbeResult {
     Good,
     Failed(String),
-    /// The token did not respond in time, but the CPUs are so busy that the token may not be the cause.
+    /// The HSM token did not respond in time, but the CPUs are so busy that the token may not be the cause.
     Starved,
 }
 
@@ -90,12 +90,14 @@ pub(crate) async fn watch(member: Arc<Member>, token: Arc<Token>, token_timeout:
     }
 }
 
-/// Returns the timeout of one probe, so that two probes and the pause between them fit in `token_timeout`.
+/// Returns the timeout of one health check (probe) of the HSM token. Two checks and the pause between them must fit in
+/// `token_timeout`.
 fn probe_timeout(token_timeout: Duration) -> Duration {
     token_timeout.saturating_sub(RETRY_DELAY) / 2
 }
 
-/// Checks that a token has recovered from a failure: several probes in a row must succeed within the timeout.
+/// Checks that the node's HSM token has recovered from a failure. Several test operations in a row must succeed within
+/// the timeout.
 pub(crate) fn check_stable(config: &Config, roster: &Roster, token: &Token) -> Result<(), String> {
     let node = roster.node(config.node).ok_or("the roster does not have this node")?;
     for _ in 0..RECOVERY_PROBES {
@@ -111,7 +113,8 @@ pub(crate) fn check_stable(config: &Config, roster: &Roster, token: &Token) -> R
     Ok(())
 }
 
-/// Probes the token once while measuring the CPU load, and classifies the result.
+/// Runs one health check of the HSM token, and classifies the result. It also measures the CPU load, so that a busy
+/// machine is not mistaken for a failed token.
 async fn probe_outcome(token: &Arc<Token>, identity: &[u8], timeout: Duration) -> ProbeResult {
     let started = Instant::now();
     let hashing_time = tokio::task::spawn_blocking(move || {
@@ -127,7 +130,9 @@ async fn probe_outcome(token: &Arc<Token>, identity: &[u8], timeout: Duration) -
     classify(answer, hashing_time, timeout)
 }
 
-/// Classifies a probe. `answer` is `None` if the token did not respond in time.
+/// Classifies the result of one health check of the HSM token. `answer` is `None` if the token did not respond within
+/// `timeout`. That is not counted as a failure if `hashing_time`, the duration of a CPU load test, shows that the
+/// machine is overloaded.
 fn classify(answer: Option<Result<(), String>>, hashing_time: Duration, timeout: Duration) -> ProbeResult {
     match answer {
         Some(Ok(())) => ProbeResult::Good,
@@ -141,7 +146,8 @@ fn timeout_message(timeout: Duration) -> String {
     format!("no answer in {} ms", timeout.as_millis())
 }
 
-/// Probes the token with a random nonce. Returns `None` if it does not respond within `timeout`.
+/// Checks the health of the HSM token by having it sign a random nonce. Returns `None` if the token does not respond
+/// within `timeout`.
 async fn probe_once(token: &Arc<Token>, identity: &[u8], timeout: Duration) -> Option<Result<(), String>> {
     let mut nonce = [0; 32];
     if let Err(reason) = getrandom::fill(&mut nonce) {
@@ -158,8 +164,8 @@ async fn probe_once(token: &Arc<Token>, identity: &[u8], timeout: Duration) -> O
     })
 }
 
-/// Waits until the token responds again. Each check runs in a new process, because a PKCS#11 module that has lost its
-/// token often finds it only after being reloaded.
+/// Waits until the HSM token responds again. Each check runs in a new process, because a PKCS#11 module that has lost
+/// its token often finds it only after being reloaded.
 async fn wait_for_recovery() {
     loop {
         tokio::time::sleep(RECOVERY_INTERVAL).await;

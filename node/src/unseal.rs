@@ -49,7 +49,7 @@ pub(crate) struct Unsealing {
     mode: Unseal,
     cluster: ClusterId,
     node: Node,
-    /// The roster chain, for clients that know only the genesis roster.
+    /// The history of rosters, which is sent to clients that know only the genesis roster.
     rosters: Mutex<Option<Arc<Rosters>>>,
     token: Arc<Token>,
     inner: Mutex<Inner>,
@@ -65,11 +65,13 @@ pub(crate) struct Unsealing {
 #[derive(Default)]
 struct Inner {
     state_key: Option<Secret<32>>,
-    /// The operators' unseal contributions for this node's fixed curve point, by the ceremony that created the unseal
-    /// keys and by operator index. They are never written to disk.
+    /// The contributions that operators have sent to unseal this node. Each is an operator's share applied to the
+    /// node's fixed curve point. They are keyed by the ceremony that created the unseal keys and by operator index, and
+    /// are never written to disk.
     parts: Parts,
-    /// The operators' unseal contributions for the random curve points that this node chose when it accepted new unseal
-    /// keys. They unwrap the temporary copies of the store's encryption key.
+    /// The operators' contributions that unwrap the temporary copies of the store's encryption key. Each is an
+    /// operator's share of the unseal keys, applied to a random curve point. This node chose those points when it
+    /// accepted new unseal keys.
     random_point_parts: Parts,
 }
 
@@ -87,8 +89,9 @@ const FREE_BYTES_MIN: u64 = 32 * 1024 * 1024;
 /// How long a connection from a client with an unknown key stays open. This is long enough to read the roster.
 const UNKNOWN_CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves a connection that speaks [`ALPN_UNSEAL`](symbolon_wire::frame::ALPN_UNSEAL). `operators` returns the current
-/// operators, which only an unsealed node knows. `slot` is the connection's slot among unregistered clients.
+/// Serves a connection that uses the unsealing protocol, [`ALPN_UNSEAL`](symbolon_wire::frame::ALPN_UNSEAL).
+/// `operators` returns the current operators, which only an unsealed node knows. `slot` is the connection's place under
+/// the limit on connections from unregistered clients.
 pub(crate) async fn serve(
     connection: &Connection,
     key: &VerifyingKey,
@@ -153,7 +156,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Serves a connection on which only requests for the roster chain are answered.
+/// Serves a connection on which only requests for the roster history are answered.
 async fn serve_rosters_only(connection: &Connection, unsealing: &Unsealing) {
     while let Ok((mut send, mut receive)) = connection.accept_bi().await {
         let Ok(frame) = receive.read_to_end(REQUEST_BYTES_MAX).await else {
@@ -172,8 +175,9 @@ fn internal_error(failure: &TokenError) -> v1::Error {
     error(Code::Internal, failure.to_string(), "look at the node's log")
 }
 
-/// Combines the operators' unseal contributions for `point` into the secret Y, which is needed to unwrap the store's
-/// encryption key. Returns `None` until there are enough.
+/// Combines the operators' contributions into the secret that is needed to unwrap the store's encryption key. Each
+/// contribution (part) is an operator's share of the unseal keys, applied to this node's curve point `point`. Returns
+/// `None` until there are enough.
 fn combine_parts(parts: &Parts, keys: &Keys, point: &NodePoint) -> Option<Secret<32>> {
     let parts = parts.get(&keys.ceremony)?.iter().take(keys.needed.into());
     let parts: Vec<(u16, &Part)> = parts.map(|(holder_index, part)| (*holder_index, part)).collect();
@@ -185,8 +189,8 @@ fn is_confirmed(quorum: &UnsealGeneration) -> bool {
     quorum.confirmed.len() == quorum.keys.holders.len()
 }
 
-/// Checks that everyone with a share of the new unseal keys is a current operator. There must also be at least as many
-/// of them as must sign a change of operators.
+/// Checks that everyone with a share of the new unseal keys is a current operator. Their number must also reach the
+/// number of signatures that a change of operators needs.
 fn check_holders(keys: &Keys, operators: &Operators) -> Result<(), v1::Error> {
     let outsider = keys.holders.iter().find(|holder| !operators.has(&holder.key));
     #[cfg(feature = "sabotage")]
@@ -244,10 +248,12 @@ impl UnsealKeys for Unsealing {
     }
 }
 
-/// Returns the indices of the operators who have shown that their share of the unseal keys in `quorum` works.
+/// Returns the indices of the operators who have shown that their share of a set of unseal keys works. `quorum` is that
+/// set.
 ///
-/// New keys take effect only when enough contributions are in memory together, and a restart loses them. Until then,
-/// only contributions in memory count, so that the other operators submit theirs again.
+/// New unseal keys take effect only once enough operators' contributions are in memory together, and a restart loses
+/// those. Until the keys take effect, only contributions in memory count, so that the other operators submit theirs
+/// again.
 fn confirmed_holders(quorum: &UnsealGeneration, inner: &Inner) -> Vec<u32> {
     match quorum.state_key {
         Some(_) => quorum.confirmed.clone(),
@@ -310,7 +316,7 @@ impl Unsealing {
         Ok(unsealing)
     }
 
-    /// Returns the queue of operators' actions, for the audit log.
+    /// Returns the queue of audit entries about operators' actions that wait to be written to the audit log.
     pub(crate) fn pending_audit_entries(&self) -> PendingAuditEntries {
         self.pending_audit_entries.clone()
     }
@@ -683,8 +689,8 @@ impl Unsealing {
         Ok(())
     }
 
-    /// Tells the subscribers of `sealed` how many operators have contributed to unsealing. Sends `None` once the node
-    /// is unsealed.
+    /// Publishes on the watch channel `self.sealed` how many operators have contributed to unsealing this node.
+    /// Publishes `None` once the node is unsealed.
     fn publish_progress(&self, file: &KeyFile, inner: &Inner) {
         let wait_reason = inner.state_key.is_none().then(|| {
             let progress = file.quorums.iter().filter_map(|quorum| {

@@ -18,9 +18,9 @@ const MESSAGES_PER_HOUR_MAX: usize = 10;
 /// The maximum number of audit entries that are remembered to suppress duplicates. An entry that recurs after this many
 /// others is reported again.
 const REMEMBERED_MAX: usize = 20_000;
-/// The maximum number of paths that a message lists.
+/// The maximum number of secret paths that one notification lists.
 const LISTED_PATHS_MAX: usize = 5;
-/// The maximum number of characters that a message quotes from a principal's text.
+/// The maximum number of characters that a notification quotes from text that a principal supplied.
 const QUOTED_CHARS_MAX: usize = 200;
 
 /// Returns the short id of a principal's pending request for one action, which approvers pass to
@@ -96,8 +96,8 @@ impl Event {
 pub struct ReportedEvents {
     /// The deduplication key (a digest) and the log time of each audit entry that was reported.
     entries: BTreeSet<(String, u64)>,
-    /// The log indices of the latest approval decisions, by the name of the principal who asked. A request that is
-    /// repeated after a decision is reported again.
+    /// The log indices of the latest decisions on requests for approval, by the name of the principal who asked. A
+    /// request that is repeated after such a decision triggers a new notification.
     answered: BTreeMap<String, BTreeSet<u64>>,
     /// The log times of the messages about each principal's requests for approval, used for rate limiting.
     asks: BTreeMap<String, Vec<u64>>,
@@ -288,8 +288,8 @@ fn build_event(group: &str, kind: Kind, leaf: &AuditLeaf, resources: Vec<String>
     }
 }
 
-/// Rewrites text so that a chat shows it literally. An agent could otherwise show approvers a link, or close its
-/// quotation early.
+/// Rewrites text so that a chat service shows it literally in a notification. An agent could otherwise show approvers a
+/// link, or break out of the quotation that surrounds its text.
 fn sanitize(text: &str) -> String {
     let mut sanitized = String::new();
     for character in text.chars().take(QUOTED_CHARS_MAX) {

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 pub struct Entry {
     /// The node whose log has the entry.
     pub node: u16,
-    /// The position of the entry in that log.
+    /// The index of the entry in the audit log of the node that wrote it.
     pub index: u64,
     /// The content of the entry.
     pub leaf: AuditLeaf,
@@ -46,16 +46,17 @@ pub struct PollResult {
     pub has_more: bool,
 }
 
-/// The entries read from one node, the index of its next entry, and whether it has more.
+/// One page of a node's audit log: the entries that were read, the index of the next entry, and whether the log has
+/// more.
 type NodePage = (Vec<Entry>, u64, bool);
 
 /// A reader that follows the audit logs of several nodes.
 #[derive(Debug)]
 pub struct Follower {
     client: Client,
-    /// The position in each log after the entries returned so far.
+    /// The position in each node's audit log, just after the entries that have been returned so far.
     pub cursor: Cursor,
-    /// The number of existing entries to read from a node's log if the cursor has no position for that node.
+    /// The number of existing entries to read from a node's audit log when no read position is known for that node.
     backlog: u32,
     pending_reads: JoinSet<(u16, Result<NodePage, Error>)>,
     busy_nodes: BTreeSet<u16>,
@@ -63,8 +64,8 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Creates a follower that continues from `cursor`. In logs for which the cursor has no position, it starts with
-    /// the last `backlog` entries.
+    /// Creates a reader that follows the nodes' audit logs from the positions in `cursor`. In a log for which `cursor`
+    /// has no position, it starts with the last `backlog` entries.
     #[must_use]
     pub fn new(client: Client, cursor: Cursor, backlog: u32) -> Self {
         Self {
@@ -77,8 +78,8 @@ impl Follower {
         }
     }
 
-    /// Polls these nodes once for new entries. After the first response, it waits up to `slow_node_timeout` for each
-    /// further one. Later responses are returned by a later poll.
+    /// Polls `nodes` once for new audit log entries. After the first response, it waits up to `slow_node_timeout` for
+    /// each further one. Later responses are returned by a later poll.
     ///
     /// # Errors
     /// Returns the error of one node if no node responds.
@@ -121,7 +122,8 @@ impl Follower {
     }
 }
 
-/// Reads a page of one node's log, but only if the log has grown, because nodes log each read by an auditor.
+/// Reads a page of new entries from one node's audit log. It reads only if that log has grown, because each read by an
+/// auditor adds an entry of its own.
 async fn read_new_entries(client: &Client, node: u16, next: Option<u64>, backlog: u32) -> Result<NodePage, Error> {
     let (range, size) = match next {
         None => (AuditRange::Tail { limit: backlog }, 0),

@@ -13,8 +13,8 @@ pub fn decision(leaf: &AuditLeaf) -> String {
     }
 }
 
-/// Formats the requested resource. Clients may request any text, so text that is not a path is quoted. It then cannot
-/// be mistaken for the rest of the line or for another line.
+/// Formats the resource that an audit entry names, such as a secret's path. Clients may request any text, so text that
+/// is not a path is quoted. It then cannot be mistaken for the rest of the line or for another line.
 pub fn resource(leaf: &AuditLeaf) -> String {
     if leaf.resource.is_empty() && leaf.action == "list" {
         "/".to_owned()

@@ -17,7 +17,8 @@ use symbolon_wire::limits::AUDIT_PAGE_MAX;
 
 use crate::follow::{Entry, decode};
 
-/// The maximum difference between a node's own clock and log time while the node decides requests.
+/// The assumed maximum difference between a node's own clock and log time while the node decides requests. A scan of
+/// the audit log widens its time range by this much at both ends.
 const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
 /// The time range of the audit entries to scan.
@@ -29,7 +30,8 @@ pub struct ScanRange {
     pub until_ms: u64,
 }
 
-/// The numbers of audit entries that a scan has read and has had to skip.
+/// The counts from one pass over a node's audit log: how many entries were read, and how many were skipped because
+/// their archive was unavailable.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct ScanCounts {
     /// The number of entries that were read.
@@ -44,7 +46,7 @@ pub struct ScanCounts {
 pub struct Archives(BTreeMap<(u16, u64), PathBuf>);
 
 impl Archives {
-    /// Finds the archive files in these folders.
+    /// Finds the files with archived audit log entries in the directories `folders`.
     pub fn open(folders: &[PathBuf]) -> Result<Self, Error> {
         let mut files = BTreeMap::new();
         for folder in folders {
@@ -73,8 +75,8 @@ impl Archives {
         Ok(Self(files))
     }
 
-    /// Reads a node's archived entries from index `first` on, out of one file. Stops at the first entry that does not
-    /// match its hash in `hashes`.
+    /// Reads a node's archived audit entries from one archive file, starting at index `first`. Stops at the first entry
+    /// that does not match its hash in `hashes`.
     fn entries(&self, node: u16, first: u64, hashes: &[Hash]) -> Result<Vec<Bytes>, Error> {
         let Some(((_, begin), path)) = self.0.range((node, 0)..=(node, first)).next_back() else {
             return Ok(Vec::new());
@@ -100,7 +102,7 @@ fn read_archive_file(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
     Ok(leaves)
 }
 
-/// Passes each entry of a node's log in this time range to `on_entry`, oldest first.
+/// Passes each entry of a node's audit log within the time range `span` to `on_entry`, oldest first.
 pub async fn scan(
     client: &Client,
     node: u16,
@@ -148,8 +150,8 @@ pub async fn scan(
     Ok(counts)
 }
 
-/// Reads a page of a node's log, starting at index `from`. If those entries are archived and unavailable, the inner
-/// `Err` holds their number.
+/// Reads up to `limit` entries of a node's audit log, starting at index `from`. If those entries are archived and
+/// unavailable, the inner `Err` holds the number of unavailable entries.
 async fn read_page(
     client: &Client,
     node: u16,

@@ -24,17 +24,17 @@ const TEAMS_HOSTS: [&str; 7] = [
 /// The text that precedes the real HTTP status in the body of a Teams connector's response. Connectors respond with 200
 /// even after a failure.
 const TEAMS_ERROR: &str = "Microsoft Teams endpoint returned HTTP error ";
-/// Statuses with which receivers and their firewalls reject the content of a message.
+/// The HTTP status codes with which a webhook's receiver, or its firewall, rejects the content of a message.
 const REJECTION_STATUSES: [u16; 6] = [400, 403, 406, 413, 422, 451];
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
-/// A failure to deliver an event.
+/// A failure to deliver an audit event to a webhook.
 #[derive(Debug)]
 pub struct DeliveryError {
     /// The error that prevented the delivery.
     pub error: Error,
-    /// Whether the receiver may have rejected this message for its content.
+    /// Whether the webhook's receiver may have rejected this message because of its content.
     pub is_rejected: bool,
     /// The time to wait before a retry, as requested by the receiver's `Retry-After` header.
     pub retry_after: Duration,
@@ -60,12 +60,12 @@ impl DeliveryError {
     }
 }
 
-/// The message format that a receiver expects.
+/// The message format that the receiver of a webhook expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// An incoming webhook of Slack.
     Slack,
-    /// A workflow of Teams.
+    /// The message format for the webhook of a Microsoft Teams workflow.
     Teams,
     /// The event itself, as JSON.
     Json,
@@ -168,7 +168,8 @@ impl Webhook {
     }
 }
 
-/// Returns the status of a failure that Teams reports in the body of a successful answer.
+/// Returns the error status in the body of a webhook response, if there is one. Microsoft Teams reports some failures
+/// in the body of a successful response.
 fn status_in_body(body: &[u8]) -> Option<u16> {
     let (_, rest) = std::str::from_utf8(body).ok()?.split_once(TEAMS_ERROR)?;
     rest.get(..3)?.parse().ok()

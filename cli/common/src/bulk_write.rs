@@ -26,7 +26,7 @@ pub struct ImportItem {
 }
 
 impl ImportItem {
-    /// Creates an item without expiry or metadata.
+    /// Creates a secret to be imported, without expiry or metadata.
     pub fn new(path: Path, value: &[u8]) -> Self {
         Self {
             path,
@@ -49,24 +49,24 @@ impl ImportItem {
 /// The effect that importing an item has on the stored secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// The secret has no readable version.
+    /// The import creates the secret's value, because the secret has no readable version yet.
     New,
     /// The imported value replaces a stored version of the secret. The stored content type is kept if the imported item
     /// has none.
     Changed {
-        /// The stored version.
+        /// The number of the secret's stored version, which the imported value replaces.
         version: u64,
-        /// The content type of that version.
+        /// The content type of the stored version that the imported value replaces.
         content_type: String,
     },
     /// Only the metadata changes.
     Metadata,
-    /// Nothing changes.
+    /// The stored secret already matches, so nothing needs to be written.
     None,
 }
 
 impl Change {
-    /// Returns the label of this change in the output.
+    /// Returns the label, such as `new` or `changed`, that tells the user how a secret differs from its stored version.
     pub fn label(&self) -> &'static str {
         match self {
             Self::New => "new",
@@ -83,7 +83,8 @@ const EXPIRY_TOLERANCE_MS: u64 = 60_000;
 /// The number of secrets that are written in one batch. The remaining TTLs are computed again for each batch.
 const WRITE_BATCH_SIZE: usize = 256;
 
-/// Rejects items that could not be written, before anything is written.
+/// Checks the secrets of an import before any is written. Fails if there are none, if two have the same path, or if a
+/// size limit is exceeded.
 pub fn check(items: &[ImportItem]) -> Result<(), Error> {
     let mut paths: Vec<&Path> = items.iter().map(|item| &item.path).collect();
     paths.sort_unstable();
@@ -109,7 +110,7 @@ pub fn check(items: &[ImportItem]) -> Result<(), Error> {
     }
 }
 
-/// Reads the stored values, and returns the change that each item would make.
+/// Compares the secrets to import with those in the cluster, and returns the change that importing each one would make.
 pub async fn compare(client: &Client, items: &[ImportItem]) -> Result<Vec<Change>, Error> {
     let paths: Vec<&str> = items.iter().map(|item| item.path.as_str()).collect();
     let stored = client.get_many(&paths, "compare before an import").await;
@@ -157,8 +158,8 @@ pub async fn compare(client: &Client, items: &[ImportItem]) -> Result<Vec<Change
     Ok(changes)
 }
 
-/// Writes the values and metadata of the items that differ from the stored secrets. A failed write does not stop the
-/// others.
+/// Writes the values and metadata of those `items` that differ from the stored secrets, as `changes` indicates. A
+/// failed write does not stop the others.
 pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) -> Result<(), Error> {
     let planned: Vec<(&ImportItem, &Change)> = items.iter().zip(changes).collect();
     let mut failures: Vec<(&str, Error)> = Vec::new();
@@ -204,7 +205,8 @@ pub async fn write(client: &Client, items: &[ImportItem], changes: &[Change]) ->
     }
 }
 
-/// Returns the write request for an item whose value is new or differs.
+/// Returns the path, value and options with which to write an imported secret. Returns `None` if `change` says that the
+/// cluster already has this value.
 fn write_request<'a>(
     item: &'a ImportItem,
     change: &Change,

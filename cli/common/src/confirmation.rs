@@ -11,9 +11,10 @@ pub struct SigningPrompt {
     pub hash: String,
     /// A phrase that names the expected content in error messages, such as "the command of that body hash".
     pub description: &'static str,
-    /// The command line that shows the content to the user.
+    /// The command line with which the user can review the content to be signed.
     pub show_command: String,
-    /// The command line that signs the content without a prompt, by specifying its hash.
+    /// The command line with which the user can sign without a confirmation prompt. It specifies the hash of the
+    /// content to be signed.
     pub sign_command: String,
 }
 

@@ -16,13 +16,15 @@ pub struct Consents {
     lines: BTreeSet<String>,
     /// The genesis hash of the selected cluster, in hex. It is empty if no cluster is selected.
     cluster: String,
-    /// Whether to accept consents that name no cluster, which earlier versions of this program wrote. They count only
-    /// if the user selected the cluster, and not if a project's configuration did.
+    /// Whether to accept stored consents that name no cluster, which earlier versions of `symbolon` wrote. A consent
+    /// records what the user has allowed a project's files to do. Those without a cluster count only if the user
+    /// selected the cluster, and not if a project's configuration did.
     accepts_unbound: bool,
 }
 
 impl Consents {
-    /// Reads the consents in this file. A missing file has none.
+    /// Reads from `file` what the user has agreed to, such as letting a `.env` file read a certain secret. A missing
+    /// file contains no consents.
     pub fn load(file: PathBuf, settings: &Settings) -> Result<Self, Error> {
         let text = match file.exists() {
             true => symbolon_settings::text::read(&file)?,
@@ -38,13 +40,15 @@ impl Consents {
         })
     }
 
-    /// Returns whether the file has no consents for any cluster.
+    /// Returns whether no consent is stored for any cluster. A consent records something that the user has allowed a
+    /// project's files to do.
     pub fn is_empty(&self) -> bool {
         self.lines.is_empty()
     }
 
-    /// Returns whether the user has agreed to `subject` for the selected cluster. Earlier versions of this program
-    /// stored consents without a cluster. Such a consent is bound to the first cluster for which it is used.
+    /// Returns whether the user has allowed a project's files to do what `subject` describes, on the selected cluster.
+    /// Earlier versions of Symbolon stored consents without a cluster. Such a consent is bound to the first cluster for
+    /// which it is used.
     pub fn covers(&mut self, subject: &str) -> bool {
         if self.lines.contains(&self.line(subject)) {
             return true;
@@ -59,7 +63,8 @@ impl Consents {
         is_unbound
     }
 
-    /// Records the user's consent to these subjects, for the selected cluster.
+    /// Saves the user's consent to `subjects`, for the selected cluster. A subject is a text that names what is
+    /// allowed, such as a `.env` file reading a certain secret.
     pub fn add(&mut self, subjects: impl IntoIterator<Item = String>) -> Result<(), Error> {
         for subject in subjects {
             self.lines.remove(&subject);

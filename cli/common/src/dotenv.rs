@@ -183,7 +183,9 @@ fn parse_variable(text: &str, above: &[Variable]) -> Result<(Option<Variable>, u
     build(value, false, begin..begin + length, begin + length + end)
 }
 
-/// Reads a value in quotes, which may span several lines; also returns its length with the quotes.
+/// Parses the quoted `.env` value at the start of `text`, which may span several lines. Returns the value, and the
+/// length of its source text including the quotes. `above` holds the file's earlier variables, to which the value may
+/// refer.
 fn parse_quoted(text: &str, quote: char, above: &[Variable]) -> Option<(Zeroizing<String>, usize)> {
     let mut escaped = false;
     let (end, _) = text.char_indices().skip(1).find(|(_, letter)| {
@@ -254,7 +256,8 @@ fn resolve_reference<'a>(text: &'a str, above: &'a [Variable]) -> Option<(&'a st
     Some((value.or(default)?, inner.len() + 3))
 }
 
-/// Returns the nested reference at the start of the text, such as `${A:-${B}}`, unexpanded and with its length.
+/// Returns the nested variable reference, such as `${A:-${B}}`, with which `text` starts, and its length. The reference
+/// is not expanded.
 fn nested_reference(text: &str) -> Option<(&str, usize)> {
     let mut depth = 0_usize;
     let (last, _) = text.match_indices(['{', '}']).find(|(_, brace)| {
@@ -268,7 +271,8 @@ fn nested_reference(text: &str) -> Option<(&str, usize)> {
     Some((text.get(..=last)?, last + 1))
 }
 
-/// Returns an upper bound for the length of `text` after each `${NAME}` in it is expanded.
+/// Returns an upper bound for the length of `text` after each `${NAME}` in it is expanded. `above` holds the variables
+/// that earlier lines of the `.env` file define.
 fn expanded_length_max(text: &str, above: &[Variable]) -> usize {
     let longest = above.iter().map(|variable| variable.value.len()).max().unwrap_or(0);
     text.len() + text.matches("${").count() * longest

@@ -39,14 +39,15 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
 }
 
 impl Members<'_> {
-    /// Returns the members of the first member with this name, if that is an object.
+    /// Returns the members of the nested JSON object called `name`. If several members have that name, uses the first.
+    /// Returns `None` if it is missing or is not an object.
     #[must_use]
     pub fn object(&self, name: &str) -> Option<Self> {
         let &(_, value) = self.0.iter().find(|(key, _)| key == name)?;
         serde_json::from_str(value.get()).ok()
     }
 
-    /// Returns whether a member has exactly this name.
+    /// Returns whether the JSON object has a member with exactly this name.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(key, _)| key == name)

@@ -17,7 +17,8 @@ pub const MASK_FLUSH_DELAY: Duration = Duration::from_millis(20);
 /// Linux's limit for one variable (`MAX_ARG_STRLEN`), in bytes: name, equals sign, value and a zero byte.
 pub const VARIABLE_BYTES_MAX: usize = 128 * 1024;
 
-/// The time that a newly started `symbolon run` has to lock its directory of temporary files.
+/// The time that a newly started `symbolon run` has to lock its directory of temporary files. After that time, other
+/// runs treat an unlocked directory as abandoned.
 pub const RUN_LOCK_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The maximum number of secret values that one `symbolon run` passes to its program. No real environment has more.
@@ -70,8 +71,8 @@ pub const LOGGED_ARGUMENTS_BYTES_MAX: usize = 2_000;
 
 /// The time limit for a newly added MCP server to list its tools. `npx` may have to download it first.
 pub const SERVER_LIST_TOOLS_TIMEOUT: Duration = Duration::from_secs(180);
-/// The time limit for an MCP server to list its tools in a test start. It applies to servers that an MCP client has
-/// started before.
+/// The time limit for an MCP server to list its tools when `symbolon` starts it as a test. This limit is for servers
+/// that an MCP client has started before.
 pub const SERVER_TRIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time that an MCP server gets to exit after its input is closed.

@@ -120,7 +120,8 @@ impl Output {
         }
     }
 
-    /// Writes a record like [`Self::stream`], and returns false if the reader has closed the pipe.
+    /// Writes one result of a continuous output, like [`Self::stream`]. Returns false if the reader has closed the
+    /// pipe.
     pub fn stream_until_closed(&self, record: &Record, line: &str) -> Result<bool, Error> {
         let text = match (&self.field, self.format) {
             (Some(field), _) => render_field(record, field)?,
@@ -259,7 +260,7 @@ pub fn write_all(text: &str) -> Result<(), Error> {
     write_bytes(text.as_bytes())
 }
 
-/// Writes raw bytes to stdout, like [`write_all`].
+/// Writes raw bytes to stdout. A closed pipe is not an error.
 pub fn write_bytes(bytes: &[u8]) -> Result<(), Error> {
     write_or_closed(bytes).map(|_| ())
 }

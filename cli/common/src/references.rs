@@ -52,12 +52,12 @@ pub fn target<'a>(variable: &'a Variable, text: &str) -> Option<&'a str> {
 /// user's configuration.
 pub struct ConfirmedReferences {
     env_file: PathBuf,
-    /// The user's stored confirmations for this `.env` file.
+    /// The stored record of what the user has allowed this `.env` file to do.
     pub consents: Consents,
 }
 
 impl ConfirmedReferences {
-    /// Loads the consents for the `.env` file at this path.
+    /// Loads the list of references to secrets that the user has confirmed for the `.env` file at `path`.
     pub fn load(path: &Path, settings: &Settings) -> Result<Self, Error> {
         // Symbolic links are not resolved, because one could lead to the file of another project.
         let mut absolute = PathBuf::new();

@@ -48,7 +48,8 @@ pub struct Global {
 }
 
 impl Global {
-    /// Returns the output settings from flags and variables alone, for commands that read no configuration file.
+    /// Returns the output settings from command-line flags and environment variables alone, for commands that read no
+    /// configuration file.
     pub fn output(&self, variables: &Variables) -> Result<Output, Error> {
         Ok(Output {
             format: self.format(variables)?.unwrap_or_default(),

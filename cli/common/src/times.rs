@@ -33,7 +33,7 @@ pub enum Expiry {
 }
 
 impl Expiry {
-    /// Returns the expiry in Unix milliseconds, assuming that the object is created now.
+    /// Returns the expiry time in Unix milliseconds. A relative expiry is counted from now.
     pub fn ms(self) -> Result<u64, Error> {
         match self {
             Self::After(lifetime) => Ok(now_ms()?.saturating_add(ms(lifetime))),

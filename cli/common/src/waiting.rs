@@ -39,7 +39,8 @@ impl Waiting {
         }
     }
 
-    /// Runs `attempt`, and while an approval is missing, retries it whenever the caller's permissions change.
+    /// Runs `attempt`. If it fails because an approval is missing, retries it each time the caller's permissions
+    /// change.
     pub async fn until_approved<T>(
         self,
         client: &Client,

@@ -61,7 +61,7 @@ struct DemoState {
     cluster: Cluster,
 }
 
-/// Runs the demo, and returns exit code 0 only if every step succeeded.
+/// Runs the demo of operators' ceremonies, and returns exit code 0 only if every step succeeded.
 pub async fn run_demo() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("cannot create a temp directory: {error}")))?;
     let runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));

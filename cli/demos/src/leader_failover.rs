@@ -16,7 +16,7 @@ use super::story::{DemoState, client, secret_path};
 
 /// How long the load runs before the leader is killed.
 const LOAD_BEFORE_KILL: Duration = Duration::from_secs(1);
-/// How long the load runs while the former leader is down.
+/// How long the demo keeps sending requests after it has killed the leader, while that node is down.
 const LOAD_AFTER_KILL: Duration = Duration::from_secs(3);
 /// The number of concurrent writers, each with its own secrets.
 const WRITERS: u64 = 4;
@@ -106,7 +106,8 @@ struct WriterResult {
     unknown: u64,
 }
 
-/// Returns a value that contains its own path, so that it can be checked later.
+/// Returns the test value to write to the secret at `path`. It contains the path and `number`, so that a later read can
+/// be checked.
 fn value_of(path: &str, number: u64) -> Vec<u8> {
     format!("{path}#{number}").into_bytes()
 }

@@ -21,15 +21,16 @@ use super::story::{DemoState, client, secret_path};
 /// The size in bytes of the Shamir share at the start of a fragment. The rest of the fragment is its blinding value.
 const SCALAR_BYTES: usize = 32;
 
-/// The maximum number of reads to try until a given node has released its fragment.
+/// The maximum number of reads that the demo tries in order to obtain one particular node's fragment.
 const READS_MAX: usize = 32;
 
 /// The name in the leak report for the canary: a random string that the demo plants on purpose, to prove that the
 /// search works.
 const CANARY: &str = "the canary";
 
-/// The label under which the leak report lists the secret's name. Nodes know that name, so the search must find it in
-/// each core dump, or the dump would prove nothing. It must not find the name on disks or in logs.
+/// The label under which the leak report lists the name of the demo's secret. Nodes know that name, so the leak scan
+/// must find it in each core dump, or the dump would prove nothing. The scan must not find the name on disks or in
+/// logs.
 const SECRET_NAME_LABEL: &str = "the secret's name";
 
 /// The key material that the leak search looks for, and the dumps and metrics that it searches.

@@ -65,7 +65,8 @@ const SCENARIOS: [Scenario; 2] = [
     },
 ];
 
-/// Runs the demo, and returns exit code 0 only if every step succeeded.
+/// Runs `demo --members`, which destroys nodes and replaces them with new ones. Returns exit code 0 only if every step
+/// succeeded.
 pub(super) async fn run_demo() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("cannot create a temp directory: {error}")))?;
     let mut runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));
@@ -240,7 +241,7 @@ fn subsets(nodes: &[u16], size: usize) -> Vec<Vec<u16>> {
     }
 }
 
-/// Runs an operation on each secret, several concurrently.
+/// Calls `operation` with the path and value of each of the demo's secrets. Several calls run concurrently.
 async fn for_each_secret<F>(client: &Client, operation: F) -> Result<(), Error>
 where
     F: AsyncFn(Client, String, String) -> Result<(), Error>,

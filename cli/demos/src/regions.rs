@@ -17,7 +17,8 @@ use tokio::time::sleep;
 use super::runner::DemoRunner;
 
 const POLICY: &str = "@id(\"operators\") permit(principal in Group::\"operators\", action, resource);\n";
-/// The regions, which are assigned to the nodes in turn, so that the first two have two nodes each.
+/// The names of the demo's simulated regions. The nodes are assigned to them in turn, so the first two regions have two
+/// nodes each.
 const REGIONS: [&str; 3] = ["eu-west", "us-east", "ap-northeast"];
 /// The client's region.
 const CLIENT_REGION: &str = "eu-west";
@@ -26,7 +27,7 @@ const SECRET: &str = "prod/db/password";
 const SAMPLES: usize = 100;
 /// The region whose nodes the demo kills.
 const LOST_REGION: &str = "us-east";
-/// How long the load lasts before a region is lost, and after that.
+/// How long the demo generates load before it takes a region down, and again afterwards.
 const LOAD_DURATION: Duration = Duration::from_secs(5);
 /// The number of reading workers, and also the number of writing workers.
 const WORKERS: usize = 8;
@@ -56,7 +57,7 @@ struct DemoState {
     _relays: Relays,
 }
 
-/// Runs the demo, and returns exit code 0 only if every step succeeded.
+/// Runs the demo of a cluster that spans several regions, and returns exit code 0 only if every step succeeded.
 pub(super) async fn run_demo() -> Result<u8, Error> {
     let root = tempfile::tempdir().map_err(|error| local(format!("cannot create a temp directory: {error}")))?;
     let runner = DemoRunner::new(root.path(), &root.path().join("config.toml"));
@@ -121,8 +122,8 @@ fn region(node: u16) -> &'static str {
     name.copied().unwrap_or_default()
 }
 
-/// Returns the read latency and the write latency that distance alone causes for a client in `CLIENT_REGION`, with these
-/// nodes.
+/// Returns the read latency and the write latency that network distance alone causes between a client in
+/// `CLIENT_REGION` and `nodes`.
 fn network_latency(nodes: &[u16], leader: u16, threshold: usize) -> Option<(Duration, Duration)> {
     let nth = |mut times: Vec<Duration>, nth: usize| {
         times.sort_unstable();
@@ -217,7 +218,8 @@ fn ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
-/// The results of one worker.
+/// The results of one of the demo's workers, each of which repeats one operation: its successes, its errors, and the
+/// longest time between two successes.
 struct WorkerResult {
     successes: usize,
     errors: Vec<Error>,

@@ -160,7 +160,8 @@ impl DemoRunner {
         })
     }
 
-    /// Starts `symbolon` with its streams connected to pipes.
+    /// Starts `symbolon` in a new process, with its standard output and error connected to pipes. Standard input is a
+    /// pipe only if `has_input` is set.
     pub(crate) fn start(&self, arguments: &[&str], has_input: bool) -> Result<Child, Error> {
         let program = std::env::current_exe().map_err(spawn_error)?;
         let mut command = Command::new(program);

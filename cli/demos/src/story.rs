@@ -39,7 +39,7 @@ forbid(principal in Group::"contractors", action, resource in Folder::"prod");
 /// The file and line at which the last policy of `POLICIES` begins. The demo checks that a denial names this location.
 const FORBID_LOCATION: &str = "policies/demo.cedar:11";
 
-/// The titles of the planned steps.
+/// The titles of the main demo's steps, in order.
 const TITLES: [&str; 9] = [
     "three nodes, three tokens",
     "a policy and two agents",
@@ -52,7 +52,7 @@ const TITLES: [&str; 9] = [
     "nobody ever held it",
 ];
 
-/// The state that all steps share.
+/// The state that all steps of the demo share.
 pub(crate) struct DemoState {
     pub(crate) stage: DemoRunner,
     pub(crate) cluster: Cluster,
@@ -206,7 +206,7 @@ async fn apply_policies(world: &DemoState) -> Result<String, Error> {
     Ok("signed by the operator, and verified and applied by every node".to_owned())
 }
 
-/// Runs step 3: stores the secret.
+/// Runs step 3 of the demo, which stores the demo's secret in the cluster.
 async fn put(world: &DemoState) -> Result<String, Error> {
     world
         .stage
@@ -218,7 +218,7 @@ async fn put(world: &DemoState) -> Result<String, Error> {
     Ok("committed by a quorum; all three nodes have decrypted and verified their fragment".to_owned())
 }
 
-/// Runs step 4: the allowed agent reads the secret.
+/// Runs step 4 of the demo, in which an agent with permission reads the demo's secret.
 async fn read(world: &DemoState) -> Result<String, Error> {
     let arguments = [
         "--context",
@@ -242,7 +242,7 @@ async fn read(world: &DemoState) -> Result<String, Error> {
     Ok("two of three nodes released a fragment each; the key commitment held".to_owned())
 }
 
-/// Runs step 5: the other agent is denied.
+/// Runs step 5 of the demo, in which an agent without permission tries to read the secret and is denied.
 async fn read_denied(world: &DemoState) -> Result<String, Error> {
     let arguments = ["--context", "contractor-bot", "get", SECRET];
     let output = world.stage.run_symbolon(&arguments, None).await?;

@@ -34,7 +34,7 @@ pub enum OpenError {
     /// The cluster's description file, `cluster.toml`, cannot be read.
     #[error("{}: {source}", path.display())]
     File {
-        /// The file.
+        /// The path of the file that caused the error.
         path: PathBuf,
         /// The underlying I/O error.
         source: io::Error,
@@ -42,7 +42,7 @@ pub enum OpenError {
     /// The cluster's description file, `cluster.toml`, is invalid.
     #[error("{} is not a valid cluster description: {source}", path.display())]
     Description {
-        /// The file.
+        /// The path of the file that describes the cluster.
         path: PathBuf,
         /// The parser's error.
         source: toml::de::Error,
@@ -84,11 +84,11 @@ pub enum ClusterError {
     /// A node exited before it was ready.
     #[error("node {node} exited ({status}); the end of its log:\n{log}")]
     Exited {
-        /// The node.
+        /// The node whose process exited.
         node: u16,
-        /// Its exit status.
+        /// The exit status of the node's process.
         status: ExitStatus,
-        /// The last lines of its log.
+        /// The last lines of the log file of the node that exited.
         log: String,
     },
     /// A node did not become ready in time.
@@ -100,7 +100,7 @@ pub enum ClusterError {
         timeout: Duration,
         /// The node's last response, or the last error.
         last_response: String,
-        /// The last lines of its log.
+        /// The last lines of the node's diagnostic log.
         log: String,
     },
     /// A file or directory could not be used.

@@ -15,7 +15,7 @@ pub enum CommandError {
     /// The program could not be started.
     #[error("{} could not be started: {source}", program.display())]
     Start {
-        /// The program.
+        /// The path of the program that could not be started.
         program: PathBuf,
         /// The underlying I/O error.
         source: io::Error,

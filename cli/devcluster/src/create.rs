@@ -54,7 +54,7 @@ pub struct Spec {
     pub log_level: &'static str,
     /// The number of log entries between two snapshots, or `None` for the nodes' default.
     pub snapshot_entries: Option<u64>,
-    /// The size of the log between two snapshots in MiB, or `None` for the nodes' default.
+    /// The amount by which the replicated log grows between two snapshots, in MiB, or `None` for the nodes' default.
     pub snapshot_mib: Option<u64>,
 }
 
@@ -89,7 +89,7 @@ pub enum CreateError {
     /// A file or port could not be used.
     #[error("{resource}: {source}")]
     Io {
-        /// The file or port.
+        /// The file or port that could not be used.
         resource: String,
         /// The underlying I/O error.
         source: io::Error,

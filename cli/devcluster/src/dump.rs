@@ -22,7 +22,7 @@ pub enum DumpError {
     /// gcore did not finish in time.
     #[error("gcore did not finish dumping process {pid} within {} s", STEP_TIMEOUT.as_secs())]
     TimedOut {
-        /// The process.
+        /// The id of the process whose core dump timed out.
         pid: u32,
     },
     /// gcore failed, usually because the process or the kernel forbids tracing.
@@ -30,7 +30,7 @@ pub enum DumpError {
         "gcore could not dump process {pid}: {last_error_line}\n(tracing needs root or kernel.yama.ptrace_scope=0, and a node whose configuration says development = true)"
     )]
     Failed {
-        /// The process.
+        /// The id of the process that could not be dumped.
         pid: u32,
         /// The last line of gcore's standard error.
         last_error_line: String,

@@ -53,7 +53,7 @@ pub const PARTS_SEARCHED: u8 = 16;
 /// with fewer may occur in any file, as padding, separator lines or blanks.
 pub const PART_DISTINCT_MIN: usize = 8;
 
-/// The number of bytes that are read from a file at a time.
+/// The number of bytes that the scan for leaked secrets reads from a file at a time.
 pub const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// The maximum number of hits that the leak scan lists for one secret in one location. All hits are counted.

@@ -32,7 +32,8 @@ impl Paths {
         &self.root
     }
 
-    /// Returns the path of the cluster's description, which [`crate::Cluster::open`] reads.
+    /// Returns the path of the file that describes this development cluster, so that [`crate::Cluster::open`] can
+    /// reopen it.
     pub fn description(&self) -> PathBuf {
         self.root.join("cluster.toml")
     }
@@ -57,7 +58,7 @@ impl Paths {
         self.root.join(format!("data/node-{node}"))
     }
 
-    /// Returns the path of a node's log.
+    /// Returns the path of a node's diagnostic log file.
     pub fn log(&self, node: u16) -> PathBuf {
         self.root.join(format!("logs/node-{node}.log"))
     }

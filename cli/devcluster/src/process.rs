@@ -17,9 +17,9 @@ pub enum ProcessError {
     /// The process could not be started.
     #[error("node {node}: {} could not be started: {source}", program.display())]
     Start {
-        /// The node.
+        /// The index of the node whose process could not be started.
         node: u16,
-        /// The program.
+        /// The path of the executable that could not be started.
         program: PathBuf,
         /// The underlying I/O error.
         source: io::Error,
@@ -27,9 +27,9 @@ pub enum ProcessError {
     /// The log file or the pid file could not be opened.
     #[error("node {node}: {}: {source}", path.display())]
     File {
-        /// The node.
+        /// The index of the node whose log file or pid file could not be opened.
         node: u16,
-        /// The file.
+        /// The path of the log file or pid file that could not be opened.
         path: PathBuf,
         /// The underlying I/O error.
         source: io::Error,
@@ -37,21 +37,21 @@ pub enum ProcessError {
     /// The node is already running.
     #[error("node {node} is already running")]
     Running {
-        /// The node.
+        /// The index of the node that is already running.
         node: u16,
     },
     /// The node is not running.
     #[error("node {node} is not running")]
     NotRunning {
-        /// The node.
+        /// The index of the node that is not running.
         node: u16,
     },
     /// A signal could not be sent.
     #[error("node {node}: {signal} could not be sent: {source}")]
     Signal {
-        /// The node.
+        /// The node whose process could not be signalled.
         node: u16,
-        /// The signal.
+        /// The signal that could not be sent to the node's process.
         signal: Signal,
         /// The operating system's error.
         source: nix::Error,
@@ -59,7 +59,7 @@ pub enum ProcessError {
     /// Waiting for the process to exit failed.
     #[error("node {node}: waiting for its process to exit failed: {source}")]
     Wait {
-        /// The node.
+        /// The index of the node whose process could not be waited for.
         node: u16,
         /// The underlying I/O error.
         source: io::Error,

@@ -71,7 +71,8 @@ impl Ord for Datagram {
 }
 
 impl Relays {
-    /// Starts one relay for each node. Senders that are not nodes count as being in `client_region`.
+    /// Starts one UDP relay in front of each node, to simulate the network delay between regions. Senders that are not
+    /// nodes count as being in `client_region`.
     pub(crate) fn start(
         relayed_nodes: Vec<RelayedNode>,
         client_region: &str,
@@ -102,7 +103,7 @@ impl Relays {
     }
 }
 
-/// Sends each datagram when it is due.
+/// Queues the UDP datagrams from `incoming`, and forwards each one once its simulated network delay has passed.
 fn deliver_when_due(incoming: &mpsc::Receiver<Datagram>) {
     let mut queue = BinaryHeap::new();
     let mut number = 0;

@@ -49,7 +49,7 @@ pub enum TokenError {
     /// A file could not be written.
     #[error("{}: {source}", path.display())]
     File {
-        /// The file.
+        /// The path of the file that could not be written.
         path: PathBuf,
         /// The underlying I/O error.
         source: io::Error,

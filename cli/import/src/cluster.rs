@@ -10,7 +10,8 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
-/// Reads all secrets below `folder` of the cluster.
+/// Reads all secrets below `folder` from the cluster to import from. If `to` is given, it replaces `folder` in the
+/// paths of the returned secrets.
 pub(super) async fn read(client: &Client, folder: &str, to: Option<&str>) -> Result<Vec<ImportItem>, Error> {
     let folder = folder.trim_matches('/');
     let paths = while_waiting("listing", client.secrets_below(folder)).await?;

@@ -8,7 +8,7 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::json::Members;
 use zeroize::Zeroizing;
 
-/// The fields of a JSON object, with Vault's metadata if it has any.
+/// A JSON object to import: its fields, and its custom metadata if it was exported from HashiCorp Vault.
 pub(crate) struct Object {
     /// The name and value of each field, in the order of the file.
     pub(crate) fields: Vec<(String, Zeroizing<String>)>,

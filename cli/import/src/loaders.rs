@@ -8,7 +8,8 @@ use walkdir::WalkDir;
 
 /// The maximum directory depth of the search through a project's source files.
 const DEPTH_MAX: usize = 4;
-/// The maximum number of directory entries that the search visits.
+/// The maximum number of directory entries that are visited when a project's source files are searched for code that
+/// loads `.env` files.
 const FILES_MAX: usize = 5_000;
 /// The maximum size of a source file that the search reads.
 const FILE_BYTES_MAX: u64 = 256 * 1024;
@@ -121,8 +122,8 @@ impl Project {
             .collect()
     }
 
-    /// Returns the names of the project's modes: `development`, `test` and `production`, and any other mode that has a
-    /// `.env.*` file, such as `staging`.
+    /// Returns the project's modes, the environment names that select a file such as `.env.production`. They are
+    /// `development`, `test`, `production`, and any other name that has a `.env.*` file, such as `staging`.
     fn modes(&self) -> Vec<&str> {
         let mut modes = MODES.to_vec();
         for name in self.loadable_files() {
@@ -186,8 +187,9 @@ impl Project {
     }
 }
 
-/// Returns the order in which a framework loads `.env` files in each mode, such as `production`. The order is `.env`,
-/// the two files whose suffixes `middle_suffixes` returns, and `.env.MODE.local`.
+/// Returns the order in which the framework `loader` loads `.env` files in each mode, such as `production`. First comes
+/// `.env`, then two files, and last `.env.MODE.local`. `middle_suffixes` returns the suffixes of the two files in the
+/// middle.
 fn orders_for_modes(loader: &str, modes: &[&str], middle_suffixes: impl Fn(&str) -> [String; 2]) -> Vec<LoadOrder> {
     let order = |mode: &str| {
         let endings = [String::new()]

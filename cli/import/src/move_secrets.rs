@@ -29,7 +29,7 @@ use super::env_text::EnvText;
 use super::loaders::Project;
 use super::{Import, other_files};
 
-/// The metadata key that marks a version of a secret as one that others could have seen.
+/// The metadata key that marks a version of a secret as leaked, meaning that other people could have seen its value.
 pub const LEAKED: &str = "leaked";
 /// The prefixes of references to other secret stores. Each store's own tool resolves such references in the
 /// environment.
@@ -278,7 +278,8 @@ fn keys_to_move<'a>(
     Ok(keys)
 }
 
-/// Returns, for each secret value in `keys`, the reason why others could have seen it, if there is one.
+/// Returns, for each secret value in `keys`, the reason why others could have seen it in the `.env` file `file`, if
+/// there is one.
 fn leak_reasons(file: &EnvText, keys: &[(&Variable, KeyMatch)]) -> Vec<Option<&'static str>> {
     if history::was_ever_committed(&file.path) {
         return vec![Some("its file has been committed to git"); keys.len()];

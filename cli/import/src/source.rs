@@ -35,7 +35,8 @@ pub(super) fn read(source: &FilePath, to: &str) -> Result<Vec<ImportItem>, Error
 pub(crate) enum NameCase {
     /// The case is preserved, so `http_proxy` and `HTTP_PROXY` are two secrets.
     Preserved,
-    /// Names become lower case, as `put --batch` stores them. All of them are later read back as upper-case variables.
+    /// The names of imported variables become lower-case secret names, as with `put --batch`. All of these secrets are
+    /// later read back as upper-case variables.
     Lower,
 }
 
@@ -99,7 +100,8 @@ pub(crate) fn items_from_text(text: &str, folder: &Path, case: NameCase) -> Resu
     items.collect()
 }
 
-/// Returns the secret name for a field or a file. It is the name in lower case, unless the name has mixed case.
+/// Returns the secret name for an imported field or file called `name`. It is `name` in lower case, except that a name
+/// with mixed case is kept.
 fn secret_name(name: &str) -> Result<String, Error> {
     let has_letter = |predicate: fn(&char) -> bool| name.chars().any(|letter| predicate(&letter));
     let is_variable_name = name

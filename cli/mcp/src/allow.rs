@@ -15,7 +15,7 @@ use super::reviewed_tools;
 use super::rules::{Patterns, format_restriction, is_sql, matches_pattern};
 use super::servers;
 
-/// A tool argument from the command line, written as `ARGUMENT=TEXT`.
+/// An argument for an MCP tool, written on the command line as `ARGUMENT=TEXT`.
 #[derive(Debug, Clone)]
 struct Argument(String, String);
 
@@ -99,7 +99,7 @@ pub(super) fn allow(allow: &Allow, settings: &Settings) -> Result<(), Error> {
     Ok(())
 }
 
-/// Rejects a rule for a tool or an argument that the server does not have.
+/// Fails if the rule in `allow` names a tool or a tool argument that the MCP server does not have.
 fn check_names_exist(allow: &Allow, settings: &Settings) -> Result<(), Error> {
     let Some(tools) = reviewed_tools::load(&settings.user_file, &allow.server)? else {
         return Ok(());

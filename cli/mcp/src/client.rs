@@ -41,7 +41,7 @@ pub(super) fn settings_files() -> Result<Vec<PathBuf>, Error> {
 
 /// An MCP client's settings file. Edits change only the entries of MCP servers, and leave the rest as it is.
 pub(super) trait Document {
-    /// Returns the local servers, which the client starts itself.
+    /// Returns the local MCP servers in this settings file, which the MCP client starts itself.
     fn entries(&self) -> Vec<Entry>;
 
     /// Returns the remote servers.
@@ -51,14 +51,14 @@ pub(super) trait Document {
     /// from that server.
     fn replace(&mut self, index: usize, command: &[String], removed_variables: &[String]);
 
-    /// Returns the command of the server `name` in the table `key`, if the server exists. The command of a remote
-    /// server is empty.
+    /// Returns the command line of the MCP server `name`, if the server exists. `key` names the table in which the
+    /// settings file lists its servers. The command line of a remote server is empty.
     fn command(&self, key: &str, name: &str) -> Option<Vec<String>>;
 
     /// Adds the server `name`, with its command and environment variables, to the table `key`.
     fn add(&mut self, key: &str, name: &str, command: &[String], variables: &[(String, String)]) -> Result<(), Error>;
 
-    /// Removes the server `name` from the table `key`.
+    /// Removes the MCP server `name` from the settings file. `key` names the table in which the file lists its servers.
     fn remove(&mut self, key: &str, name: &str);
 
     /// Returns the text of the file, with all edits applied.
@@ -76,7 +76,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// Returns the variables with each `${NAME}` expanded, as the client would pass them.
+    /// Returns an MCP server's environment variables with each `${NAME}` expanded, as the MCP client would pass them.
     pub(super) fn expand_references(variables: &[(String, String)]) -> Vec<(String, String)> {
         variables
             .iter()

@@ -48,7 +48,7 @@ pub struct Import {
 
 /// The maximum number of lines that are reported for a settings file that may still hold API keys after the import.
 const REPORTED_LINES_MAX: usize = 10;
-/// The number of servers that are test-started concurrently.
+/// The number of MCP servers that the import starts concurrently to test them.
 const CONCURRENT_TRIALS: usize = 4;
 
 pub(crate) async fn import(import: &Import, settings: &Settings) -> Result<u8, Error> {
@@ -383,7 +383,7 @@ fn find_servers_with_keys(
     }
 }
 
-/// Warns that a remote server's credentials stay in the client's settings, and explains how to move them.
+/// Warns that a remote MCP server's credentials stay in the MCP client's settings file, and explains how to move them.
 fn warn_of_remote_credentials(remote: &RemoteServer, path: &FilePath) {
     let (name, file_name) = (&remote.name, path.display());
     let address = remote.url.split(['?', '#']).next().unwrap_or_default();

@@ -26,19 +26,20 @@ use super::servers::{self, Server};
 /// The host names that refer to this machine.
 const LOCAL_HOSTS: [&str; 2] = ["localhost", "127.0.0.1"];
 
-/// An API key or password found in a client's settings.
+/// An API key or password found in the settings of an MCP client.
 pub(super) struct Key {
     pub(super) variable: String,
     pub(super) value: Zeroizing<String>,
     pub(super) delivery: KeyDelivery,
-    /// The position of the key if it is part of the server's command: the index of the argument, and the byte range
-    /// within that argument.
+    /// The position of the API key in the MCP server's command line, if it appears there: the index of the argument,
+    /// and the byte range within that argument.
     pub(super) argument_position: Option<(usize, Range<usize>)>,
     pub(super) path: Path,
 }
 
 impl Key {
-    /// Returns the secret path from which an already registered server reads this key.
+    /// Returns the path of the secret from which the already registered MCP server `server` gets this API key, if it
+    /// does.
     fn registered_path(&self, server: &Server) -> Option<Path> {
         let name = match &self.delivery {
             KeyDelivery::Proxy(api) => api,
@@ -206,9 +207,9 @@ pub(super) fn find_keys(entry: &Entry, apis: &Apis, folder: &Path) -> Vec<Key> {
     found_keys
 }
 
-/// Returns whether the argument `word` of an MCP server still works if the MCP client no longer expands references such
-/// as `${NAME}` in it. References to the server's own variables do, because servers such as `mcp-remote` and shells
-/// expand them.
+/// Returns whether `word`, a command-line argument of an MCP server, still works if the MCP client no longer expands
+/// `${NAME}` in it. Uses of the server's own environment variables keep working, because shells and servers such as
+/// `mcp-remote` expand them.
 pub(super) fn works_without_client_expansion(entry: &Entry, word: &str) -> bool {
     let is_shell = package::program(&entry.command).is_some_and(|(_, program)| program.ends_with("sh"));
     let is_variable = |after: &str| after.starts_with(|first: char| first.is_ascii_uppercase());
@@ -226,7 +227,8 @@ pub(super) fn works_without_client_expansion(entry: &Entry, word: &str) -> bool 
 /// or in options such as `--gh-host`. `key` is the name of the variable that holds the API key.
 fn has_custom_host(api: &str, key: &str, entry: &Entry, apis: &Apis) -> bool {
     let service = format!("{api}=x").parse().ok().and_then(|spec| apis.find(&spec).ok());
-    // The first part of a variable's name identifies the vendor. Some servers use one setting for several vendors.
+    // Pairs of prefixes of environment variable names that count as the same vendor. Some MCP servers use one setting
+    // for several vendors.
     const VENDOR_ALIASES: [[&str; 2]; 3] = [["GITHUB", "GH"], ["GITLAB", "GL"], ["GEMINI", "GOOGLE"]];
     const GENERIC_PREFIXES: [&str; 7] = ["LLM", "AI", "MODEL", "API", "BASE", "CHAT", "EMBEDDING"];
     let vendor = key.split('_').next().unwrap_or_default();
@@ -276,7 +278,7 @@ impl ServerToImport {
         Ok(())
     }
 
-    /// Returns whether both entries describe the same server, for example in two clients.
+    /// Returns whether `self` and `other` describe the same MCP server, for example in the settings of two MCP clients.
     fn is_same(&self, other: &Self) -> bool {
         let keys = |server: &Self| -> Vec<(String, String)> {
             let keys = server.keys.iter();
@@ -324,8 +326,8 @@ impl ServerToImport {
         Entry::expand_references(&remaining.cloned().collect::<Vec<_>>())
     }
 
-    /// Returns the local `host:port` addresses in the server's settings, which it cannot reach from its own network
-    /// namespace.
+    /// Returns the `host:port` addresses on this machine that appear in the MCP server's settings. The server cannot
+    /// reach them from its own network namespace.
     fn local_addresses(&self) -> BTreeSet<String> {
         let values = self.entry.variables.iter().map(|(_, value)| value);
         let texts = values.chain(&self.entry.command);

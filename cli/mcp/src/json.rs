@@ -17,7 +17,7 @@ impl Json {
         root.map(|root| Self { root }).map_err(|error| error.range().start)
     }
 
-    /// Returns the local servers, each with its JSON object.
+    /// Returns the local MCP servers in this settings file, each as its parsed entry and its JSON object.
     fn local_servers(&self) -> Vec<(Entry, CstObject)> {
         let servers = self.servers().into_iter();
         servers
@@ -157,11 +157,13 @@ impl Document for Json {
 /// array.
 const OPENCODE_KEY: &str = "mcp";
 
-/// The layout in which a client stores a server's command and variables.
+/// The layout in which an MCP client's JSON settings store the command and environment variables of an MCP server.
 struct CommandLayout {
-    /// The object with the command and its variables. Older versions of Zed use a nested object.
+    /// The JSON object that holds an MCP server's command line and environment variables. Older versions of the Zed
+    /// editor use a nested object.
     object: CstObject,
-    /// The JSON key of the program's name, or `None` if the whole command is one array.
+    /// The JSON key under which an MCP server's settings name its executable, or `None` if the whole command line is
+    /// one array.
     program_key: Option<&'static str>,
     /// The JSON key of the object with the environment variables.
     variables_key: &'static str,
@@ -229,7 +231,7 @@ fn string_value(property: &CstObjectProp) -> Option<String> {
     property.value()?.as_string_lit()?.decoded_value().ok()
 }
 
-/// Parses the entry of a local server. Returns `None` for a remote server.
+/// Parses the entry of a local MCP server in an MCP client's settings file. Returns `None` for a remote server.
 fn parse_entry(name: String, object: &CstObject) -> Option<Entry> {
     let layout = CommandLayout::of(object);
     let command = layout.command()?;

@@ -9,9 +9,10 @@ use symbolon_proxy::forms::variables::{KEY_CHARS_MIN, holds_key, is_key_by_name,
 /// How an MCP server gets an API key after the key has moved from the MCP client's settings into the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KeyDelivery {
-    /// The server gets a placeholder, and the proxy adds the key to requests to the named API.
+    /// The MCP server gets a placeholder, and the credential proxy adds the real API key to requests to the named API.
     Proxy(String),
-    /// The server gets the real value in a variable, because the key belongs to no known API.
+    /// The MCP server gets the real API key in an environment variable, because the key belongs to no API that the
+    /// proxy knows.
     Variable,
 }
 
@@ -48,7 +49,7 @@ fn api_for_variable(variable: &str, apis: &Apis) -> Option<String> {
 pub(super) struct KeyInArgument {
     /// The name of the environment variable that will carry the key.
     pub(super) variable: String,
-    /// The byte range of the key within the argument.
+    /// The byte range of the API key within the MCP server's command-line argument.
     pub(super) range: Range<usize>,
 }
 
@@ -107,7 +108,8 @@ pub(super) fn find_in_argument(previous: &str, word: &str, apis: &Apis) -> Vec<K
     keys
 }
 
-/// Returns whether an argument is just a long random string, and not the name of a package or an image.
+/// Returns whether a command-line argument looks like an API key on its own. It must be a long random string, and not
+/// the name of a package or an image.
 fn is_bare_key(word: &str) -> bool {
     let has = |is: fn(&u8) -> bool| word.bytes().any(|byte| is(&byte));
     word.len() >= KEY_CHARS_MIN

@@ -64,7 +64,7 @@ pub enum Mcp {
     Serve(serve::Serve),
 }
 
-/// Runs a subcommand, and returns the exit code.
+/// Runs a subcommand of `symbolon mcp`, and returns the exit code.
 pub async fn mcp(subcommand: Mcp, settings: &Settings) -> Result<u8, Error> {
     ensure_outside_run()?;
     match subcommand {

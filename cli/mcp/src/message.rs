@@ -14,7 +14,7 @@ pub struct Call {
     pub(super) id: Value,
     /// The name of the tool.
     pub tool: String,
-    /// The arguments of the call.
+    /// The arguments of the MCP tool call.
     pub arguments: Map<String, Value>,
 }
 

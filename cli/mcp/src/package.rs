@@ -19,7 +19,8 @@ pub(super) struct Package {
     registry: Registry,
     /// The index of the argument that names the package, among the arguments of `symbolon run`.
     argument_index: usize,
-    /// The byte range of the package within that argument, if the argument is a shell script.
+    /// The byte range of the package within the command-line argument at `argument_index`, if that argument is a shell
+    /// script.
     script_range: Option<Range<usize>>,
     pub(super) name: String,
     /// The separator between the name and the version: `@` or `==`.
@@ -34,7 +35,7 @@ enum Registry {
 }
 
 impl Package {
-    /// Returns the package that the server's command downloads by name, if there is one.
+    /// Returns the npm or PyPI package that an MCP server's command line downloads by name, if there is one.
     pub(super) fn of(server: &Server) -> Option<Self> {
         let command_offset = server.run.len() - server.command().len();
         let mut package = find_package(server.command())?;

@@ -115,7 +115,8 @@ impl PinnedTools {
         visible
     }
 
-    /// Reloads the reviewed and pending tools from their file, which another process of the user may have changed.
+    /// Reloads from disk which of the MCP server's tools the user has reviewed, and which still wait for review.
+    /// Another process of the user may have changed the file.
     fn reload(&self, state: &mut State) {
         // If the file is missing, the state in memory remains valid.
         if !state.is_unsaved

@@ -15,16 +15,17 @@ use symbolon_cli_common::settings::{MCP_TOOLS, Readers, replace_file};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Tools {
-    /// The definitions that the user has reviewed.
+    /// The definitions of an MCP server's tools that the user has reviewed, by tool name.
     pub(super) seen: BTreeMap<String, Value>,
     /// The definitions of new and changed tools, which are pending review.
     pub(super) waiting: BTreeMap<String, Value>,
-    /// Whether a client has received all pages of the server's first tool list. The tools of that list count as
-    /// reviewed.
+    /// Whether an MCP client has received all pages of the first tool list that the MCP server sent. The tools in that
+    /// first list count as reviewed by the user.
     pub(super) complete: bool,
 }
 
-/// The pseudo tool name under which a server's instructions for the agent are stored. No real tool can have this name.
+/// The pseudo tool name under which an MCP server's instructions for the AI agent are stored. No real tool can have
+/// this name.
 pub(super) const INSTRUCTIONS: &str = "(instructions)";
 
 impl Tools {
@@ -38,7 +39,8 @@ fn file_path(user_file: &Path, server: &str) -> PathBuf {
     user_file.with_file_name(MCP_TOOLS).join(format!("{server}.json"))
 }
 
-/// Loads the tools of a server, or returns `None` if no client has listed them yet.
+/// Loads the saved tool definitions of the MCP server `server`, which are stored next to the configuration file
+/// `user_file`. Returns `None` if no MCP client has listed the tools yet.
 pub(super) fn load(user_file: &Path, server: &str) -> Result<Option<Tools>, Error> {
     let file_path = file_path(user_file, server);
     match fs::read(&file_path) {
@@ -51,8 +53,8 @@ pub(super) fn load(user_file: &Path, server: &str) -> Result<Option<Tools>, Erro
     }
 }
 
-/// Saves the reviewed and pending tools of `server`. Passing `None` deletes them, after which the server's next tool
-/// list counts as reviewed.
+/// Saves the tool definitions of the MCP `server`: those that the user has reviewed, and those that wait for a review.
+/// Passing `None` deletes them, after which the server's next tool list counts as reviewed.
 pub(super) fn save(user_file: &Path, server: &str, tools: Option<&Tools>) -> Result<(), Error> {
     let file_path = file_path(user_file, server);
     let Some(tools) = tools else {

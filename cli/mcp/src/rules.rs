@@ -53,7 +53,8 @@ impl Rules {
         Some((closest.0, closest.1))
     }
 
-    /// Checks whether a call is allowed. The error says why it is not, and what would be allowed.
+    /// Checks whether an agent may call the MCP `tool` with these arguments. The error says why the call is denied, and
+    /// what would be allowed.
     pub(crate) fn check(&self, tool: &str, arguments: &Map<String, Value>) -> Result<(), String> {
         let Some((name, restrictions)) = self.rule(tool) else {
             let names: Vec<&str> = self.0.keys().map(String::as_str).collect();
@@ -105,7 +106,7 @@ fn violation<'a>(name: &str, patterns: &Patterns, arguments: &'a Map<String, Val
     (!allowed).then(|| format!("{}{note}", format_restriction(name, patterns)))
 }
 
-/// Formats the restriction on an argument for people, such as `repo=web or docs-*`.
+/// Formats the values that are allowed for an MCP tool's argument as readable text, such as `repo=web or docs-*`.
 pub(super) fn format_restriction(name: &str, patterns: &Patterns) -> String {
     format!("{name}={}", patterns.0.join(" or "))
 }

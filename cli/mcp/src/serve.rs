@@ -94,7 +94,8 @@ pub(super) fn parse_run_arguments(server: &Server) -> Result<Run, Error> {
     Ok(run)
 }
 
-/// Returns whether a command starts a container, which runs outside the command's own network namespace.
+/// Returns whether `command` starts a container with Docker, Podman or nerdctl. A container runs outside the command's
+/// network namespace, so the credential proxy does not reach it.
 pub(super) fn is_container(command: &[String]) -> bool {
     const ENGINES: [&str; 3] = ["docker", "podman", "nerdctl"];
     let in_script = |word: &String| ENGINES.iter().any(|engine| word.contains(&format!("{engine} run")));

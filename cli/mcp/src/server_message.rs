@@ -8,7 +8,7 @@ use symbolon_cli_common::json::Members;
 use super::message::StrictValue;
 use super::rules::fold_case;
 
-/// Returns the values of the members with this name, ignoring case.
+/// Returns the values of a JSON object's members that are called `name`, ignoring case.
 fn values_named<'a>(members: &Members<'a>, name: &str) -> impl Iterator<Item = &'a RawValue> {
     let matching = members.0.iter().filter(move |(key, _)| fold_case(key) == name);
     matching.map(|(_, value)| *value)
@@ -43,8 +43,8 @@ pub(super) fn parse_tools_or_instructions(line: &[u8]) -> Result<Option<Value>, 
 /// The text that replaces a secret value in the server's output.
 const MASK: &[u8] = b"***";
 
-/// Repairs a line that is not valid JSON. A number in which a secret was masked becomes 0, and `NaN`, which Python
-/// writes, becomes null.
+/// Repairs a line of an MCP server's output that is not valid JSON. A number in which a secret was masked becomes 0,
+/// and `NaN`, which Python writes, becomes null.
 pub(super) fn repair_json(line: &[u8]) -> Vec<u8> {
     let (mut repaired, mut rest) = (Vec::new(), line);
     while !rest.is_empty() {

@@ -46,7 +46,8 @@ fn yes() -> bool {
 }
 
 impl Server {
-    /// Returns the server's own command, which follows the `--`.
+    /// Returns the command that starts the MCP server itself. It is the part after `--` in the server's arguments for
+    /// `symbolon run`.
     pub(super) fn command(&self) -> &[String] {
         let start = self.run.iter().position(|word| word == "--").map_or(0, |at| at + 1);
         self.run.get(start..).unwrap_or_default()
@@ -113,7 +114,7 @@ pub(super) fn load(user_file: &Path, name: &str) -> Result<Server, Error> {
     })
 }
 
-/// Validates a server's name, which appears in clients' settings, in paths and in messages.
+/// Validates an MCP server's name, which appears in MCP clients' settings, in paths and in messages.
 pub(super) fn check_name(name: &str) -> Result<(), Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     match name.bytes().all(is_allowed) && name.starts_with(|first: char| first.is_ascii_alphanumeric()) {
@@ -192,7 +193,8 @@ pub(super) fn update(user_file: &Path, changes: &BTreeMap<String, Option<Server>
     replace_file(&file_path, document.to_string().as_bytes(), Readers::Owner)
 }
 
-/// Formats a rule as an inline TOML table, the way people write it.
+/// Formats the rule for one MCP tool as an inline TOML table, the way people write it. The rule maps each argument's
+/// name to its allowed patterns.
 fn rule_to_toml(rule: &BTreeMap<String, Patterns>) -> toml_edit::Item {
     let rule = rule.iter().map(|(argument, texts)| {
         let text: toml_edit::Value = match texts.0.as_slice() {

@@ -5,7 +5,7 @@ use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, TableLike, value};
 
 use super::client::{Document, Entry, RemoteServer};
 
-/// The key under which Codex lists its servers.
+/// The TOML key under which Codex lists its MCP servers in its settings file.
 const SERVERS_KEY: &str = "mcp_servers";
 
 pub(super) struct Toml(DocumentMut);

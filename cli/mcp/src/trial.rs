@@ -26,7 +26,7 @@ use super::servers::{self, Server};
 
 /// The last MCP version whose sessions begin with `initialize`.
 const VERSION_WITH_SESSIONS: &str = "2025-11-25";
-/// The first MCP version without sessions.
+/// The first version of the MCP protocol that has no sessions.
 const VERSION_WITHOUT_SESSIONS: &str = "2026-07-28";
 
 /// The JSON-RPC error code for an unknown method.
@@ -43,15 +43,18 @@ pub(super) struct Trial<'a> {
 /// How a test start of an MCP server treats the tools that the user has already reviewed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReviewedToolsHandling {
-    /// The earlier review still applies, and new tools wait for a review.
+    /// The user's earlier review of the MCP server's tools still applies. Tools that are new since then wait for a
+    /// review.
     Keep,
-    /// The earlier review is replaced, because the caller shows all current tools.
+    /// The MCP server's current tools replace the list that the user reviewed earlier, because the caller shows all of
+    /// them to the user.
     Replace,
-    /// The trial lists all tools, including blocked ones, and the earlier review stays unchanged.
+    /// The test run of the MCP server lists all of its tools, including blocked ones. The user's earlier review of the
+    /// tools stays unchanged.
     Bypass,
 }
 
-/// Server definitions by name.
+/// The definitions of MCP servers, by name.
 pub(super) type Servers = BTreeMap<String, Server>;
 
 impl<'a> Trial<'a> {
@@ -101,7 +104,8 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// Starts a server through symbolon with these variables, as a client would, and returns its tools.
+    /// Starts the MCP server `server` through `symbolon mcp serve`, as an MCP client would, and returns its tools.
+    /// `variables` are added to its environment, and `folder` is its working directory.
     pub(super) async fn list_tools(
         &self,
         server: &str,
@@ -122,7 +126,8 @@ impl<'a> Trial<'a> {
     }
 }
 
-/// Test-starts a server, and saves it under this name if it lists its tools. Otherwise nothing changes.
+/// Starts an MCP server as a test. If it lists its tools, saves its definition under `name`; otherwise nothing changes.
+/// `tools` says what happens to the user's earlier review of its tools.
 pub(super) async fn test_and_save(
     name: &str,
     server: Server,
@@ -161,12 +166,14 @@ pub(super) struct TrialFailure {
 }
 
 impl TrialFailure {
-    /// Returns whether the user interrupted the trial, which says nothing about the server.
+    /// Returns whether the user interrupted the test start of the MCP server. Such a failure does not mean that the
+    /// server is broken.
     pub(super) fn is_interrupted(&self) -> bool {
         self.reason == INTERRUPTED
     }
 
-    /// Returns the reason in one line, with the last line of the server's standard error.
+    /// Returns one line that says why the test start of the MCP server failed. It includes the last line of the
+    /// server's standard error.
     pub(super) fn summary(&self) -> String {
         match self.stderr_text.lines().next_back() {
             Some(last) => format!("{}, with: {last}", self.reason),
@@ -175,7 +182,7 @@ impl TrialFailure {
     }
 }
 
-/// Starts a server directly, as its client would without symbolon, and returns its tools.
+/// Starts an MCP server directly, as an MCP client would without `symbolon`, and returns the tools that it lists.
 pub(super) async fn list_tools_directly(entry: &Entry, time_limit: Duration) -> Result<Tools, TrialFailure> {
     let mut words = entry.command.iter();
     let mut command = Command::new(words.next().map_or("", String::as_str));
@@ -289,7 +296,7 @@ impl Client {
         }
     }
 
-    /// Sends a request, and returns its result or the server's error.
+    /// Sends a JSON-RPC request to the MCP server, and returns its result or the server's error.
     async fn request(&mut self, method: &str, params: &Value) -> Result<Result<Value, Value>, String> {
         self.request_count += 1;
         self.send(&json!({"jsonrpc": "2.0", "id": self.request_count, "method": method, "params": params}))

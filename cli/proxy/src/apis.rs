@@ -12,7 +12,7 @@ use thiserror::Error;
 use crate::aws;
 use crate::host::{HTTPS_PORT, Host, Target};
 
-/// The built-in table of APIs, as TOML.
+/// The definitions of the APIs that the credential proxy knows without configuration, as TOML.
 const BUILT_IN_APIS: &str = include_str!("apis.toml");
 
 /// The minimum number of characters that must follow the prefix in the format of an API key. Placeholders imitate that
@@ -25,9 +25,9 @@ const PLACEHOLDER_CHARS: usize = 40;
 /// The part of an HTTP request that carries the API key, unless the program has put the placeholder elsewhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyPlacement {
-    /// `Authorization: Bearer KEY`.
+    /// The API key is sent in the header `Authorization: Bearer KEY`.
     Bearer,
-    /// A separate header field.
+    /// The API key is sent in the HTTP header with this name.
     Header(HeaderName),
     /// `Authorization: Basic`, with the key as the password of this user.
     Basic(String),
@@ -91,53 +91,59 @@ impl FromStr for Site {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
-    /// The API's hosts, each with the placement of the key ([`Site`]).
+    /// The API's hosts. Each string also says which part of an HTTP request carries the API key, and is parsed as a
+    /// [`Site`].
     #[serde(default)]
     pub hosts: Vec<String>,
     /// An example of the API's host, if each customer of the API has a separate host.
     #[serde(default)]
     pub own_host: Option<String>,
-    /// The variables in which the API's clients look for a key.
+    /// The environment variables in which the API's clients look for an API key.
     #[serde(default)]
     pub variables: Vec<String>,
-    /// Variables to remove, because they would make clients use another key or host.
+    /// The environment variables to remove for the proxied program, because they would make it use another API key or
+    /// host.
     #[serde(default)]
     pub unset: Vec<String>,
     /// The URL parameters in which the API also accepts a key.
     #[serde(default)]
     pub key_parameters: Vec<String>,
-    /// The variable in which clients look for a base URL, and the path that they expect in it.
+    /// The environment variable in which the API's clients look for a base URL, and the path that they expect in that
+    /// URL.
     #[serde(default)]
     pub base_url: Option<(String, String)>,
-    /// The user name with which git sends the key.
+    /// The user name that git sends together with the API key.
     #[serde(default)]
     pub git_user: Option<String>,
-    /// The key formats, each as a prefix and the number of characters after it. Some clients check the format.
+    /// The formats of this API's keys, each as a prefix and the number of characters after it. Some API clients check
+    /// the format.
     #[serde(default)]
     pub key_forms: Vec<(String, usize)>,
-    /// The web page on which users replace a key.
+    /// The URL of the provider's web page on which users replace their API key.
     pub renew: Option<String>,
 }
 
-/// An API that the proxy can serve, with its hosts and the variables of its clients.
+/// An API that the credential proxy can serve, with its hosts and the environment variables that configure its clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
     /// The API's name on the command line and in logs.
     pub name: String,
-    /// The API's hosts. A base URL points to the first one.
+    /// The hosts to which the proxy sends this API's key. A base URL for the API points to the first host.
     pub sites: Vec<Site>,
     /// URL parameters in which the API also accepts a key; the proxy removes them.
     pub key_parameters: Vec<String>,
-    /// The variables in which the API's clients look for a key.
+    /// The environment variables in which the API's client programs look for an API key.
     pub key_variables: Vec<String>,
     /// The environment variables to unset, because they would make the API's clients use another key.
     pub variables_to_unset: Vec<String>,
-    /// The variable for the clients' base URL, and the path that they expect in it. It is set only if the API is not at
-    /// its usual host, because some clients behave differently once they find the variable.
+    /// The environment variable that gives the API's clients their base URL, and the URL path that they expect in it.
+    /// The variable is set only if the API is not at its usual host, because some clients behave differently once they
+    /// find it.
     pub url_variable: Option<(String, String)>,
-    /// The user name with which git sends the key.
+    /// The user name that git sends with the API key.
     pub git_user: Option<String>,
-    /// The key formats, each as a prefix and the number of characters after it. The usual format comes first.
+    /// The formats of this API's keys, each as a prefix and the number of characters after it. The usual format comes
+    /// first.
     pub key_forms: Vec<(String, usize)>,
 }
 
@@ -148,19 +154,19 @@ pub enum BadService {
     /// The `--proxy` argument has no `=`, and so names no secret path.
     #[error("write it as SERVICE=path/of/secret, or NAME=path/of/secret@host")]
     NoPath,
-    /// An invalid service name.
+    /// The name of the API is invalid.
     #[error("a service name may contain only lowercase letters, digits and '-'")]
     Name,
     /// The `--proxy` argument names an unknown API and no host. The fields are that name and the list of known APIs.
     #[error("'{0}' is not one of {1}; for another API write {0}=path/of/secret@host")]
     Unknown(String, String),
-    /// No valid host after the `@`.
+    /// The `--proxy` argument has no valid host after its `@`.
     #[error("after '@' write a host, such as api.example.com or localhost:8000, without http://")]
     Host,
-    /// An invalid option after the host.
+    /// The host in the `--proxy` argument is followed by something other than `,header=NAME` or `,user=NAME`.
     #[error("only ',header=NAME' or ',user=NAME' may follow the host")]
     Placement,
-    /// A variable name that shells do not accept.
+    /// The API's definition names an environment variable whose name shells do not accept.
     #[error("'{0}' is not a valid variable name: use letters, digits and _")]
     Variable(String),
     /// A key format is so short that its placeholders could not be recognized reliably.
@@ -169,7 +175,7 @@ pub enum BadService {
     /// The description of the named API lists no host.
     #[error("'{0}' has no hosts")]
     NoHosts(String),
-    /// The argument names no host, but each customer of this API has a separate one.
+    /// The `--proxy` argument names no host, but this API has a separate host for each customer.
     #[error("{0} has a separate host for each customer; write {0}=path/of/secret@{1}")]
     CustomerHostRequired(String, String),
 }
@@ -300,8 +306,8 @@ pub struct ApiSpec {
     pub name: String,
     /// The path of the secret that holds the API key.
     pub path: String,
-    /// The host after the `@`, if there is one. The flag says whether the argument also specifies how requests carry
-    /// the API key, with `header=` or `user=`.
+    /// The host after the `@` in the `--proxy` argument, if there is one. The boolean says whether the argument also
+    /// has `header=` or `user=`, which specify how requests carry the API key.
     pub site: Option<(Site, bool)>,
 }
 

@@ -43,8 +43,8 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates an authority that is valid for these hosts only, so that its private key, if stolen, can impersonate no
-    /// other host.
+    /// Creates a certificate authority that is valid for `hosts` only, so that its private key, if stolen, can
+    /// impersonate no other host.
     ///
     /// # Errors
     /// Fails if a host name is not valid in a certificate.

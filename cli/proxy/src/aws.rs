@@ -28,7 +28,7 @@ const UNSIGNED_BODY: &str = "UNSIGNED-PAYLOAD";
 /// when it signs with the real credentials.
 const SIGNATURE_HEADERS: [&str; 4] = ["x-amz-date", "x-amz-security-token", "x-amz-region-set", CONTENT_HASH];
 
-/// The URL parameters of a presigned URL.
+/// The query parameters that carry the signature of a presigned AWS URL.
 const PRESIGNED_PARAMETERS: [&str; 11] = [
     "X-Amz-Algorithm",
     "X-Amz-Credential",
@@ -80,8 +80,8 @@ pub(crate) struct Scope {
     /// The value of `x-amz-content-sha256`: the hash of the body, or a keyword for a body that is unsigned or signed in
     /// chunks.
     content_hash: Option<String>,
-    /// Whether the signature is in a presigned URL, whose parameters are then replaced by a signature in a header
-    /// field.
+    /// Whether the program signed its AWS request with a presigned URL. The proxy then removes the URL's signature
+    /// parameters, and puts its own signature in a header field.
     is_presigned: bool,
 }
 
@@ -94,8 +94,8 @@ enum Regions {
 }
 
 impl Scope {
-    /// Reads the scope from the AWS signature of a request, in a header field or a presigned URL. Returns `None` unless
-    /// the proxied program signed with `placeholder`.
+    /// Reads the scope, such as the region and the AWS service, from a request's AWS signature. The signature is in a
+    /// header field or a presigned URL. Returns `None` unless the proxied program signed with `placeholder`.
     pub(crate) fn of(parts: &Parts, placeholder: &str) -> Option<Self> {
         let field = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
         let parameter = |name: &str| {

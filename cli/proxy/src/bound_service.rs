@@ -25,13 +25,13 @@ use crate::rules::Rules;
 /// The reason why a stored API key cannot be sent in an HTTP request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadKey {
-    /// The key is empty.
+    /// The API key is empty.
     #[error("it is empty")]
     Empty,
-    /// The key has several lines or control characters.
+    /// The API key has several lines or control characters.
     #[error("it contains line breaks or control characters, which are not allowed in a header")]
     NotOneLine,
-    /// The key is not a pair of AWS credentials.
+    /// The API key is not a pair of AWS credentials (an access key ID and a secret access key).
     #[error("AWS needs an access key and its ID: store ID:SECRET, or the output of `aws sts get-session-token`")]
     NotAwsCredentials,
 }
@@ -45,18 +45,18 @@ pub struct EncodedKeyFound;
 /// How a request that the proxy forwards carries the API key.
 #[derive(Debug, Clone)]
 pub(crate) enum AuthMethod {
-    /// A header field.
+    /// The API key is sent in the HTTP header field with this name and value.
     Field(HeaderName, HeaderValue),
     /// A signature made with these credentials.
     Aws(Credentials),
-    /// The key is sent only in place of the placeholder, wherever the program has put the placeholder.
+    /// The API key is sent only in place of the placeholder, wherever in the request the program has put that.
     InPlace,
 }
 
 /// The current API key of a service, ready to be sent, with the cancellation token that aborts its requests.
 pub(crate) struct ActiveKey {
     pub(crate) key: SecretBytes,
-    /// The parts of the key that are secret.
+    /// The secret parts of the API key. That is the whole key, except for AWS, where the access key id is left out.
     secrets: Vec<SecretBytes>,
     /// How requests carry the API key, for each of the API's hosts in the order of `Service::sites`.
     auth_methods: Vec<AuthMethod>,
@@ -64,7 +64,8 @@ pub(crate) struct ActiveKey {
     pub(crate) withdrawn: CancellationToken,
 }
 
-/// Builds a sensitive header value that is wiped when the last request with it is dropped.
+/// Builds an HTTP header value that holds a secret, and marks it as sensitive. Its memory is wiped when the last
+/// request that uses it is dropped.
 pub(crate) fn secret_value(value: Zeroizing<Vec<u8>>) -> Result<HeaderValue, BadKey> {
     let value = HeaderValue::from_maybe_shared(Bytes::from_owner(value));
     let mut value = value.map_err(|_| BadKey::NotOneLine)?;
@@ -130,21 +131,21 @@ fn secrets(service: &Service, key: &[u8]) -> Vec<SecretBytes> {
 
 /// An API that a program may use through the proxy, with its key and the placeholder that the program holds instead.
 pub struct BoundService {
-    /// The API's hosts and variables.
+    /// The API's definition, including its hosts and the environment variables that its clients read.
     pub service: Service,
     /// The rules for which requests to the API are allowed.
     pub rules: Rules,
     /// The program's placeholder for the key.
     pub placeholder: String,
     active_key: ArcSwapOption<ActiveKey>,
-    /// The reason why the service is blocked while it has no key.
+    /// The reason why the proxy rejects requests to this API while its API key is withdrawn.
     block_reason: ArcSwap<BlockReason>,
 }
 
 /// The reason why the proxy rejects a program's requests to an API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BlockReason {
-    /// The nodes deny access to the key.
+    /// The nodes deny access to the secret that holds the API key.
     Denied(String),
     /// No node of the cluster responds, so access to the key cannot be confirmed.
     Offline(String),
@@ -236,7 +237,7 @@ impl BoundService {
         self.active_key.load_full()
     }
 
-    /// Returns the error with which the proxy rejects a request while the service is blocked.
+    /// Returns the error with which the proxy rejects requests to this API while the API's key is withdrawn.
     pub(crate) fn refusal(&self) -> Refusal {
         let service = self.service.name.clone();
         match BlockReason::clone(&self.block_reason.load()) {
@@ -251,7 +252,8 @@ impl BoundService {
     }
 }
 
-/// Returns the error for a request that was aborted because the key of one of `services` was withdrawn.
+/// Returns the error for a request that the proxy aborted because it may no longer use the API key of one of
+/// `services`, the proxied APIs.
 pub(crate) fn abort_refusal(services: &[Arc<BoundService>]) -> Refusal {
     let blocked = services.iter().find(|bound| !bound.is_open());
     blocked.map_or(Refusal::Ambiguous("its key was withdrawn in the meantime"), |bound| {
@@ -260,8 +262,8 @@ pub(crate) fn abort_refusal(services: &[Arc<BoundService>]) -> Refusal {
 }
 
 /// Returns the placeholder for an API key. It contains `symbolon`, and imitates the key's format because some programs
-/// check it. It is the same each time that `symbolon run` starts, because some programs ask their user about each new
-/// key.
+/// check the format. The placeholder is the same on each start of `symbolon run`, because some programs ask their user
+/// about each new key.
 fn placeholder(service: &Service, key: &SecretBytes) -> String {
     let forms = || service.key_forms.iter();
     let matching = forms().find(|(prefix, _)| key.expose().starts_with(prefix.as_bytes()));

@@ -10,7 +10,7 @@ use crate::bound_service::BoundService;
 use crate::host::{HTTPS_PORT, Host, Target};
 use crate::proxy::Proxy;
 
-/// The variables in which clients look for the proxy. curl reads only the lower-case `http_proxy`.
+/// The environment variables in which HTTP clients look for a proxy. curl reads only the lower-case `http_proxy`.
 const PROXY_VARIABLES: [&str; 4] = ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
 
 /// The proxy variables that override the configuration files of cargo and npm. They are set only if those files name
@@ -212,9 +212,9 @@ fn no_proxy<'a>(user_value: &str, proxied_hosts: impl Iterator<Item = &'a str> +
         .join(",")
 }
 
-/// Returns the name and value of the variable that points an API's clients to the proxy as their base URL. It is only
-/// needed for an API that is not at its usual host. Returns `None` if the user has already set the variable to a host
-/// other than the API's.
+/// Returns the name and value of the environment variable that makes an API's clients use the proxy as their base URL.
+/// The variable is needed only for an API that is not at its usual host. Returns `None` if the user has already set it
+/// to a host other than the API's.
 fn base_url_variable(
     proxy: &Proxy,
     bound: &BoundService,
@@ -233,7 +233,8 @@ fn base_url_variable(
     Some((name, proxy.base_url(&bound.service.name) + &path))
 }
 
-/// Returns the options for Java, which ignores the usual variables and cannot authenticate to a proxy.
+/// Returns the JVM options that make Java use the proxy and the trust store `store`, appended to `user_options`. Java
+/// ignores the usual proxy environment variables, and cannot authenticate to a proxy.
 fn java_options(proxy: &Proxy, store: &Path, user_options: Option<String>) -> String {
     let host = proxy.address().ip();
     let port = proxy.address().port();

@@ -37,7 +37,8 @@ impl FakeDns {
         host.or_else(|| address.to_string().parse().ok())
     }
 
-    /// Returns the address of a host, and assigns one if necessary. Returns `None` if no address is left.
+    /// Returns the fake IPv4 address that stands for `host`, and assigns one if necessary. Returns `None` if no address
+    /// is left.
     fn address(&self, host: Host) -> Option<Ipv4Addr> {
         let mut names = self.0.lock();
         let number = match names.iter().position(|name| *name == host) {
@@ -62,7 +63,7 @@ impl FakeDns {
         }
     }
 
-    /// Returns the reply to a message, if it is a query (RFC 1035, section 4).
+    /// Returns the reply to a DNS message, or `None` if the message is not a query (RFC 1035, section 4).
     fn reply(&self, message: &[u8]) -> Option<Vec<u8>> {
         let id = message.get(..2)?;
         let questions = message.get(4..6)?;

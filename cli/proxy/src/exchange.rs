@@ -49,7 +49,8 @@ impl Exchange {
         refusal
     }
 
-    /// Counts bytes sent to the API. Fails if a service's byte limit is exceeded.
+    /// Adds `bytes` to the amount that this request has sent upstream. Fails if that exceeds the byte limit of one of
+    /// the request's proxied APIs.
     pub(crate) fn count_sent(&self, bytes: usize) -> Result<(), Refusal> {
         self.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.charge_limits(bytes)
@@ -61,7 +62,7 @@ impl Exchange {
         self.charge_limits(bytes)
     }
 
-    /// Counts the bytes of a connection that was forwarded unmodified.
+    /// Counts the bytes that were sent and received on a connection that the proxy forwarded unmodified.
     pub(crate) fn count_passthrough(&self, sent: u64, received: u64) {
         self.sent_bytes.fetch_add(sent, Ordering::Relaxed);
         self.received_bytes.fetch_add(received, Ordering::Relaxed);
@@ -99,7 +100,7 @@ pub(crate) struct OutgoingBody {
 }
 
 impl OutgoingBody {
-    /// Returns an empty body for the same exchange.
+    /// Returns an empty request body that is counted and logged as part of the same HTTP request as this one.
     pub(crate) fn without_body(&self) -> Self {
         Self {
             body: Either::Right(Full::default()),

@@ -71,7 +71,7 @@ impl ConnectionPools {
     }
 }
 
-/// Marks requests of clients that do not use HTTP/2.
+/// A marker for proxied requests whose client does not use HTTP/2.
 #[derive(Clone)]
 struct FromHttp1;
 
@@ -88,13 +88,13 @@ fn copy_for_retry(request: &Request<OutgoingBody>) -> Option<Request<OutgoingBod
 
 /// A request to forward, with its target host.
 pub(crate) struct ForwardRequest {
-    /// The keys that the proxy has for this host, if any.
+    /// The API keys that the proxy has for the request's host, if any.
     pub(crate) candidates: Candidates,
     pub(crate) target: Target,
     pub(crate) request: Request<Incoming>,
 }
 
-/// Sends a request to its host, and returns the masked response.
+/// Sends a proxied program's request to its host, and returns the response with the real API keys masked.
 pub(crate) async fn forward(
     shared: &Arc<ProxyState>,
     forward_request: ForwardRequest,
@@ -170,7 +170,8 @@ struct PreparedKeys {
     aws_signing: Option<(Credentials, Scope)>,
 }
 
-/// Checks that a request is allowed, rewrites it for the upstream host, and inserts the selected keys.
+/// Checks that a proxied request is allowed, rewrites it for the upstream host, and inserts the real API keys in
+/// `selected`.
 fn prepare(
     shared: &ProxyState,
     selected: &[SelectedKey],

@@ -5,8 +5,10 @@ use http::{HeaderName, HeaderValue, Request, header};
 use crate::host::{HTTPS_PORT, Target};
 use crate::request;
 
-/// Checks that any request goes to the tunnel's host, without the parameter that holds a key and without hop-by-hop
-/// fields. The input has lines: the tunnel's target, the request's target, and then header fields.
+/// Fuzzes the proxy's rewriting of a request inside a tunnel. Panics unless the forwarded request goes to the tunnel's
+/// host, without hop-by-hop header fields and without the URL parameter that holds an API key.
+///
+/// The lines of `data` are the tunnel's target, the request's target, and then the header fields.
 pub fn request(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut lines = text.lines();

@@ -36,7 +36,7 @@ impl Host {
         self.0.parse().ok()
     }
 
-    /// The names of this machine, which clients use interchangeably.
+    /// The loopback names and addresses of this machine, which clients use interchangeably.
     pub(crate) const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
     /// Returns whether `pattern` matches this host. A pattern is an exact name, or `*.domain` for every host below that
@@ -165,8 +165,8 @@ impl ReachRule {
                 .is_ok_and(|address| address.is_loopback())
     }
 
-    /// Returns whether the rule covers the target without a wildcard, which shows that the user knows where the host
-    /// is.
+    /// Returns whether this `--reach` rule allows `target` by its exact host name, without a wildcard. Naming the host
+    /// shows that the user knows where it is.
     #[must_use]
     pub fn covers_explicitly(&self, target: &Target) -> bool {
         self.covers(target) && !self.host.starts_with('*')

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::host::Target;
 use crate::refusal::Refusal;
 
-/// A request that is about to be sent or refused.
+/// The entry in the proxy's request log for an HTTP request that is about to be forwarded or refused.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestStart<'a> {
     /// The request's sequence number within this `symbolon run`, starting at 1.

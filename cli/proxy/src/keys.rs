@@ -35,7 +35,8 @@ const CREDENTIAL_HEADERS: [HeaderName; 13] = [
     HeaderName::from_static("x-auth-key"),
 ];
 
-/// A header field in which some APIs accept a key, because WebSocket clients in browsers cannot set other fields.
+/// The `Sec-WebSocket-Protocol` header. Some APIs accept an API key in it, because WebSocket clients in browsers cannot
+/// set other headers.
 const WEBSOCKET_PROTOCOL_HEADER: HeaderName = header::SEC_WEBSOCKET_PROTOCOL;
 
 /// An API key that the proxy has selected to insert into a request.
@@ -43,12 +44,12 @@ pub(crate) struct SelectedKey {
     pub(crate) bound: Arc<BoundService>,
     /// The index of the entry that matches the request's host, in the API's list of hosts (`sites`).
     site_index: usize,
-    /// The scope of the request's AWS signature.
+    /// The scope of the request's AWS Signature Version 4, if the request has one.
     scope: Option<Scope>,
 }
 
-/// The proxied APIs that have a key for one host. Each comes with the index of the matching entry in its list of hosts
-/// (`sites`).
+/// The proxied APIs whose API key may be sent to one given host. Each comes with the index of that host in the API's
+/// list of hosts (`Service::sites`).
 pub(crate) type Candidates = Vec<(Arc<BoundService>, usize)>;
 
 /// Selects the API keys to insert into a request: those whose placeholders it contains. Without a placeholder, the
@@ -118,7 +119,7 @@ fn has_placeholder_parameter(parts: &Parts, bound: &BoundService) -> bool {
 }
 
 impl SelectedKey {
-    /// Returns the current key, or the reason why there is none.
+    /// Returns the current value of the selected API key, or the reason why the proxy blocks that API.
     pub(crate) fn active_key(&self) -> Result<Arc<ActiveKey>, Refusal> {
         self.bound.active_key().ok_or_else(|| self.bound.refusal())
     }
@@ -132,8 +133,8 @@ impl SelectedKey {
     }
 }
 
-/// Sets the keys in a request, and removes all other credentials. Returns the AWS credentials if the request must be
-/// signed.
+/// Inserts the real API keys into a request's headers, and removes all other credentials. Returns the AWS credentials
+/// if the request must be signed.
 pub(crate) fn insert_keys(
     headers: &mut HeaderMap,
     selected: &[SelectedKey],
@@ -191,7 +192,7 @@ pub(crate) fn insert_keys(
     Ok(aws_signing)
 }
 
-/// Returns a header value with the key in place of the placeholder, or `None` if it has no placeholder.
+/// Returns a header value with the real API key `key` in place of the placeholder, or `None` if it has no placeholder.
 fn substitute_key(value: &[u8], placeholder: &str, key: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     const BASIC: &[u8] = b"Basic ";
     match value.split_at_checked(BASIC.len()) {

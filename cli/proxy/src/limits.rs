@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Longest host name (RFC 1035).
+/// The maximum length of a host name, in bytes (RFC 1035).
 pub(crate) const HOST_BYTES_MAX: usize = 253;
 
 /// The delay before a connection to a host's next IP address is attempted in parallel (RFC 8305 recommends 250 ms).
@@ -38,7 +38,8 @@ pub(crate) const CERTIFICATE_DAYS: i64 = 398;
 /// Interval between the events that the mock API streams. It is long enough to see each one arrive.
 pub(crate) const MOCK_EVENT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How many names a program can resolve: each takes an address of its own from 198.18.0.0/15.
+/// The maximum number of host names that a proxied program can resolve. The proxy gives each name its own fake address
+/// from 198.18.0.0/15.
 pub(crate) const DNS_NAMES_MAX: usize = 100_000;
 
 /// Maximum size of a DNS query with extensions (RFC 6891 suggests 4,096 bytes).

@@ -82,13 +82,13 @@ async fn accept_next(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// The origin of the requests on a connection.
+/// How the requests on a connection reach the proxy: directly from the proxied program, or inside a tunnel to one host.
 #[derive(Clone)]
 pub(crate) enum Source {
     /// A direct connection from the program. The client's address is set only if other users of this machine could
     /// connect too.
     Client(Option<SocketAddr>),
-    /// A tunnel to this host.
+    /// The connection runs inside a tunnel that the program opened through the proxy to this host.
     Tunnel(Target),
 }
 

@@ -32,10 +32,10 @@ use crate::proxy::StartError;
 
 type ResponseBody = UnsyncBoxBody<Bytes, Infallible>;
 
-/// Number of events in a stream, unless `max_tokens` sets another.
+/// The number of events in a streamed response of the mock API, unless the request's `max_tokens` sets another number.
 const DEFAULT_EVENT_COUNT: u64 = 5;
 
-/// Maximum size of the pieces in which `/bytes/COUNT` is sent.
+/// Maximum size of the chunks in which the mock API sends its response to `/bytes/COUNT`.
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// A request that the mock API has received.
@@ -43,11 +43,12 @@ const CHUNK_BYTES: usize = 64 * 1024;
 pub struct ReceivedRequest {
     /// The URL path.
     pub path: String,
-    /// Whether the request carried the expected key.
+    /// Whether the request carried the API key that the mock API expects.
     pub has_key: bool,
 }
 
-/// A mock API, which listens until it is dropped.
+/// A local HTTP server that responds like OpenAI's API, for tests, demos and benchmarks. It listens until it is
+/// dropped.
 pub struct MockApi {
     authority: Authority,
     address: SocketAddr,

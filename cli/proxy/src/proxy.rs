@@ -29,7 +29,7 @@ use crate::upstream::Upstream;
 /// The length in characters of the random password with which a program authenticates to the proxy. It gives 190 bits.
 const TOKEN_CHARS: usize = 32;
 
-/// The proxy's own name in certificates.
+/// The loopback address, which is the name of the proxy itself in TLS certificates.
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
 /// The user name with which the proxied program authenticates to the proxy.
@@ -38,7 +38,7 @@ const USER: &str = "run";
 /// The reason why a proxy cannot start.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// Two services have the same name.
+    /// Two of the APIs to proxy have the same name.
     #[error("{0} was given twice; a second key for the same API needs a name of its own: {0}-2=path/of/secret@host")]
     DuplicateService(String),
     /// A certificate cannot be made or used.
@@ -52,7 +52,7 @@ pub enum StartError {
     Listen(io::Error),
 }
 
-/// State that all connections share.
+/// The state that all connections of one credential proxy share.
 pub(crate) struct ProxyState {
     pub(crate) bound: Vec<Arc<BoundService>>,
     pub(crate) placeholders: Vec<String>,
@@ -84,12 +84,13 @@ pub struct NamespaceSockets {
     pub dns: UdpSocket,
     /// The listener at the address in `HTTPS_PROXY`.
     pub proxy: TcpListener,
-    /// Listeners for connections to any other host, one for each port.
+    /// The listeners that catch the program's direct connections to hosts other than the proxy, one for each port.
     pub interceptors: Vec<TcpListener>,
 }
 
 impl Proxy {
-    /// Starts to listen, on the current runtime.
+    /// Starts the credential proxy on a loopback port, on the current Tokio runtime. `bound` holds the APIs to proxy,
+    /// with their keys.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -136,8 +137,8 @@ impl Proxy {
         })
     }
 
-    /// Serves the program in its own network namespace, and stops listening anywhere else, because other programs of
-    /// the same user must not use its keys.
+    /// Starts serving on `sockets`, which are inside the proxied program's network namespace. Stops listening anywhere
+    /// else, so that other programs of the same user cannot use the API keys.
     pub fn serve(&self, sockets: NamespaceSockets) {
         let dns = Arc::new(FakeDns::default());
         let shared = || Arc::clone(&self.shared);
@@ -166,7 +167,7 @@ impl Proxy {
         self.shared.address
     }
 
-    /// Returns the value for `HTTPS_PROXY`.
+    /// Returns the proxy's URL with its credentials, for the `HTTPS_PROXY` environment variable.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://{USER}:{}@{}", self.token, self.address())
@@ -179,7 +180,7 @@ impl Proxy {
         format!("http://{}/{}/{service}", self.address(), self.token)
     }
 
-    /// Returns the certificate authority that the program must trust.
+    /// Returns the proxy's certificate authority, which the proxied program must trust.
     #[must_use]
     pub fn authority(&self) -> &Authority {
         &self.shared.authority
@@ -203,7 +204,7 @@ impl Drop for Proxy {
 }
 
 impl ProxyState {
-    /// Returns the services that have a key for a host.
+    /// Returns the APIs whose API key the proxy may add to requests for `target`.
     pub(crate) fn candidates(&self, target: &Target) -> Candidates {
         let covers = |bound: &Arc<BoundService>| Some((Arc::clone(bound), bound.site_index(target)?));
         self.bound.iter().filter_map(covers).collect()
@@ -220,7 +221,7 @@ impl ProxyState {
         targets.find(|target| !self.candidates(target).is_empty())
     }
 
-    /// Logs a request before it is sent, and returns its number.
+    /// Logs an HTTP request before the proxy forwards it, and returns the request's number in that log.
     pub(crate) fn log_request(
         &self,
         bound: Option<&BoundService>,

@@ -17,18 +17,18 @@ pub enum Refusal {
     /// The proxy credentials are missing or wrong.
     #[error("this proxy belongs to one run of symbolon, and the request lacks its credentials")]
     Unauthenticated,
-    /// Servers could interpret the request in two ways.
+    /// The HTTP request is ambiguous: servers could interpret it in two ways. The text says what is ambiguous.
     #[error("the request is ambiguous: {0}")]
     Ambiguous(&'static str),
-    /// The tunnel leads to one host, the request names another.
+    /// The proxied program opened a tunnel to one host, but a request inside that tunnel names another host.
     #[error("the connection is to {tunnel}, but the request is for {named}")]
     HostMismatch {
         /// The host and port to which the tunnel leads.
         tunnel: Target,
-        /// The host in the request.
+        /// The host that the request names, which differs from the host that its connection leads to.
         named: String,
     },
-    /// The HTTP method is unknown, or would echo the request with its key.
+    /// The HTTP method is unknown, or would make the host echo the request, including its API key.
     #[error("the method {0} is not allowed with a key")]
     MethodNotAllowed(Method),
     /// The proxy has no key for an API of this name.
@@ -37,41 +37,42 @@ pub enum Refusal {
     /// No `--allow` rule permits the request's method and path.
     #[error("no --allow of {service} covers {method} {path}")]
     NotAllowed {
-        /// The name of the service.
+        /// The name of the proxied API whose rules do not allow the request.
         service: String,
         /// The request's method.
         method: Method,
         /// The request's path.
         path: String,
     },
-    /// The service has reached its limit on the number of requests.
+    /// The program has reached the limit on the number of requests to this proxied API.
     #[error("{service} has used all of its {limit} requests")]
     RequestLimit {
-        /// The name of the service.
+        /// The name of the proxied API that has reached its request limit.
         service: String,
         /// The maximum number of requests.
         limit: u64,
     },
-    /// The service has reached its limit on the number of bytes transferred.
+    /// The proxied API has reached its limit on the number of bytes transferred.
     #[error("{service} has used all of its {limit} bytes")]
     ByteLimit {
-        /// The name of the service.
+        /// The name of the proxied API that has reached its byte limit.
         service: String,
-        /// The maximum number of bytes.
+        /// The maximum number of bytes that the program may exchange with the API.
         limit: u64,
     },
     /// The API's key has been withdrawn from the program, so the API is blocked for now.
     #[error("the proxy blocks {service}: {reason}")]
     Withdrawn {
-        /// The name of the service.
+        /// The name of the proxied API whose key the proxy may no longer use.
         service: String,
-        /// The reason why the key was withdrawn, and since when.
+        /// The reason why the proxy no longer uses the API key, and since when.
         reason: String,
     },
-    /// No node can confirm that the program may still use the key.
+    /// The proxy blocks the API, because no node can confirm that the program behind the proxy may still use the API
+    /// key.
     #[error("the proxy blocks {service}: {reason}")]
     Offline {
-        /// The name of the service.
+        /// The name of the proxied API that is blocked.
         service: String,
         /// The reason why the key is unavailable, and since when.
         reason: String,
@@ -88,13 +89,13 @@ pub enum Refusal {
     /// The request cannot be signed for AWS.
     #[error("the request cannot be signed: {0}")]
     NotSigned(&'static str),
-    /// The program may not reach this host.
+    /// The program that runs behind the proxy is not allowed to connect to this host.
     #[error("the proxy blocks {0}")]
     HostNotAllowed(Target),
-    /// The name resolves to this machine, a private network or a metadata service.
+    /// The requested host name resolves to this machine, a private network or a cloud metadata service.
     #[error("{target} resolves to {address}, which is {}", .inner.description())]
     InternalAddress {
-        /// The host that the program wanted.
+        /// The host that the program behind the proxy tried to reach.
         target: Target,
         /// The IP address to which the host resolves.
         address: IpAddr,
@@ -128,10 +129,11 @@ pub enum Refusal {
         /// The error of the TLS handshake.
         error: Arc<io::Error>,
     },
-    /// The response uses an unsupported compression method, so the proxy cannot search it for the key.
+    /// The API's response uses an unsupported compression method, so the proxy cannot check whether it contains the API
+    /// key.
     #[error("the response is compressed with '{0}' and could hide the key")]
     UnsupportedCompression(String),
-    /// A compressed response contains the key, which the proxy cannot mask there.
+    /// A compressed response contains the real API key, and the proxy cannot mask it in compressed data.
     #[error("the response is compressed and contains the key")]
     KeyInCompressedResponse,
     /// The request cannot be logged, so it is not sent.
@@ -157,7 +159,7 @@ impl Refusal {
         }
     }
 
-    /// Returns a stable code for programs.
+    /// Returns a stable, machine-readable code for the reason why the proxy refused the request.
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
@@ -204,7 +206,7 @@ impl Refusal {
         format!("{} {host_or_service}", self.code())
     }
 
-    /// Returns the command-line option that would allow the request, if there is one.
+    /// Returns the command-line option that would allow the refused request, if there is one.
     #[must_use]
     pub fn suggested_option(&self) -> Option<String> {
         match self {

@@ -58,7 +58,7 @@ pub(crate) fn check_host(parts: &Parts, target: &Target) -> Result<(), Refusal> 
     }
 }
 
-/// Checks that a request with this method may carry a key.
+/// Checks that the proxy may add an API key to a request with this HTTP method.
 pub(crate) fn check_method(method: &Method) -> Result<(), Refusal> {
     if ALLOWED_METHODS.contains(method) {
         Ok(())
@@ -92,7 +92,8 @@ pub(crate) fn strip_hop_by_hop_headers(headers: &mut HeaderMap) {
     }
 }
 
-/// Returns the URL of the request at the host, without the parameters that hold a key.
+/// Returns the URL with which the proxy forwards a request to `target`. Query parameters that hold an API key, as
+/// `is_removed` decides by their names, are left out.
 pub(crate) fn upstream_uri(uri: &Uri, target: &Target, is_removed: impl Fn(&str) -> bool) -> Result<Uri, Refusal> {
     let original = uri.path_and_query().map_or("/", PathAndQuery::as_str);
     let is_kept = |parameter: &&str| !is_removed(parameter.split('=').next().unwrap_or_default());
@@ -129,14 +130,15 @@ pub(crate) fn prepare(parts: &mut Parts) {
     parts.version = Version::HTTP_11;
 }
 
-/// Asks for an uncompressed response, in which the proxy can mask the key.
+/// Changes a request's headers to ask for an uncompressed response, so that the proxy can find and mask the API key in
+/// it.
 pub(crate) fn disable_compression(headers: &mut HeaderMap) {
     headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     // Extensions of WebSocket compress the data.
     headers.remove(header::SEC_WEBSOCKET_EXTENSIONS);
 }
 
-/// Refuses a request that still holds a placeholder.
+/// Refuses an HTTP request that still holds a placeholder instead of a real API key.
 pub(crate) fn check_no_placeholder(parts: &Parts, placeholders: &[String]) -> Result<(), Refusal> {
     let has_placeholder = |text: &str| placeholders.iter().any(|placeholder| text.contains(placeholder));
     if has_placeholder(&parts.uri.to_string()) {

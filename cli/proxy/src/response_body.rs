@@ -19,15 +19,16 @@ use crate::limits::FLUSH_DELAY;
 use crate::mask::{Mask, Stream};
 use crate::refusal::Refusal;
 
-/// A decompressor for a response that an API compressed although the request asked for none, as some do for stored
-/// files. The program gets the compressed response unchanged, unless it contains the key.
+/// A decompressor with which the proxy searches a compressed response for the real API key. Some APIs compress stored
+/// files even if the request asked for no compression. The proxied program gets the compressed response unchanged,
+/// unless it contains the API key.
 pub(crate) enum Decoder {
     Gzip(MultiGzDecoder<Vec<u8>>),
     Deflate(ZlibDecoder<Vec<u8>>),
 }
 
 impl Decoder {
-    /// Returns the decoder that the response needs, if any.
+    /// Returns the decoder that decompresses a response with these headers, or `None` if the response needs none.
     pub(crate) fn for_response(headers: &HeaderMap) -> Result<Option<Self>, Refusal> {
         let mut methods = headers.get_all(header::CONTENT_ENCODING).iter();
         let (Some(method), None) = (methods.next(), methods.next()) else {
@@ -62,7 +63,7 @@ impl Decoder {
     }
 }
 
-/// Masks the keys in the header fields of a response.
+/// Masks the real API keys in the header fields of a response, so that the proxied program does not see them.
 pub(crate) fn mask_headers(headers: &mut HeaderMap, active_keys: &[Arc<ActiveKey>]) {
     for key in active_keys {
         for value in headers.values_mut() {
@@ -74,7 +75,8 @@ pub(crate) fn mask_headers(headers: &mut HeaderMap, active_keys: &[Arc<ActiveKey
     }
 }
 
-/// Returns a future that completes once one of the keys is withdrawn. It never completes if there are no keys.
+/// Returns a future that completes once the proxy may no longer use one of these API keys. It never completes if the
+/// list is empty.
 pub(crate) fn wait_for_withdrawal(active_keys: &[Arc<ActiveKey>]) -> impl Future<Output = ()> + Send + use<> {
     let cancellations: Vec<_> = active_keys
         .iter()
@@ -88,7 +90,8 @@ pub(crate) fn wait_for_withdrawal(active_keys: &[Arc<ActiveKey>]) -> impl Future
     }
 }
 
-/// A chain of masking streams, one for each key, that replace each byte of a key with `*`.
+/// The filters that hide API keys in a response body, by replacing each byte of a key with `*`. There is one filter for
+/// each key, and the body passes through all of them in turn.
 pub(crate) struct KeyMasks(Vec<Stream>);
 
 impl KeyMasks {
@@ -101,7 +104,8 @@ impl KeyMasks {
         )
     }
 
-    /// Masks a chunk of data, and returns the bytes that need not be held back.
+    /// Masks the real API keys in a chunk of data, and returns the bytes that can be passed on now. Bytes that could be
+    /// the start of a key are held back.
     pub(crate) fn push(&mut self, data: Bytes) -> Bytes {
         self.0.iter_mut().fold(data, |data, mask| {
             let mut output = Vec::with_capacity(data.len());
@@ -110,7 +114,8 @@ impl KeyMasks {
         })
     }
 
-    /// Handles a pause in the input. Returns the held-back bytes that are too few to reveal anything about a key.
+    /// Flushes output when the response body pauses. Bytes are held back while they could be the start of an API key.
+    /// This returns those that are too few to reveal anything about the key.
     pub(crate) fn pause(&mut self) -> Bytes {
         self.0.iter_mut().fold(Bytes::new(), |data, mask| {
             let mut output = Vec::new();
@@ -120,7 +125,8 @@ impl KeyMasks {
         })
     }
 
-    /// Ends the streams, and returns the bytes that were held back.
+    /// Finishes masking at the end of the response. Returns the bytes that were held back because they might have been
+    /// the start of an API key.
     pub(crate) fn finish(self) -> Bytes {
         self.0.into_iter().fold(Bytes::new(), |data, mut mask| {
             let mut output = Vec::new();
@@ -130,7 +136,8 @@ impl KeyMasks {
         })
     }
 
-    /// Returns whether any bytes are held back.
+    /// Returns whether any response bytes are not forwarded yet, because they may be the start of an API key that must
+    /// be masked.
     pub(crate) fn is_holding_back(&self) -> bool {
         self.0.iter().any(Stream::is_holding_back)
     }
@@ -140,14 +147,15 @@ impl KeyMasks {
     }
 }
 
-/// A response body in which the keys are masked.
+/// An HTTP response body in which the proxy masks the real API keys.
 pub(crate) struct MaskedBody {
     body: Incoming,
     decoder: Option<Decoder>,
-    /// Compressed data that is held back, because its content may be the start of a key.
+    /// Compressed response data that is not forwarded yet, because its content may be the start of an API key that must
+    /// be masked.
     withheld: Vec<u8>,
     active_keys: Vec<Arc<ActiveKey>>,
-    /// The masking streams, or `None` after the end of the body.
+    /// The streaming filters that mask API keys in the response body, or `None` after the end of the body.
     masks: Option<KeyMasks>,
     trailers: Option<HeaderMap>,
     flush_timer: Option<Pin<Box<Sleep>>>,
@@ -178,7 +186,8 @@ impl MaskedBody {
         }
     }
 
-    /// Counts and masks a chunk of the response, and returns the bytes that the program may see now.
+    /// Counts the bytes of a chunk of the response, and masks the real API keys in it. Returns the bytes that the
+    /// proxied program may see now.
     fn process_chunk(&mut self, data: Bytes) -> Result<Bytes, Box<dyn std::error::Error + Send + Sync>> {
         self.exchange.count_received(data.len())?;
         let Some(masks) = &mut self.masks else {
@@ -199,7 +208,8 @@ impl MaskedBody {
         })
     }
 
-    /// Releases held-back bytes that reveal nothing about a key, once the API has sent nothing for [`FLUSH_DELAY`].
+    /// Handles a pause in the response. The proxy holds back bytes that could be the start of an API key. Once the API
+    /// has sent nothing for [`FLUSH_DELAY`], this returns those held-back bytes that reveal nothing about a key.
     fn pause(&mut self, cx: &mut Context<'_>) -> Bytes {
         let Some(masks) = self
             .masks
@@ -215,7 +225,8 @@ impl MaskedBody {
         }
     }
 
-    /// Ends the masking, and returns the bytes that were held back.
+    /// Finishes masking at the end of the response body. Returns the bytes that were held back because they might have
+    /// been the start of an API key.
     fn finish(&mut self) -> Bytes {
         let rest = self.masks.take().map(KeyMasks::finish).unwrap_or_default();
         match self.decoder {

@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use thiserror::Error;
 
-/// Variables that may name files with a company's certificates, in addition to the system's.
+/// The environment variables that may name files with a company's CA certificates, in addition to the system's.
 const EXTRA_CA_VARIABLES: [&str; 4] = [
     "NODE_EXTRA_CA_CERTS",
     "REQUESTS_CA_BUNDLE",
@@ -22,7 +22,7 @@ const EXTRA_CA_VARIABLES: [&str; 4] = [
 #[error("this machine trusts no certificate authority{0}")]
 pub struct NoRoots(String);
 
-/// Certificates of trusted authorities.
+/// A set of trusted root CA certificates.
 pub struct Roots(BTreeSet<Vec<u8>>);
 
 impl Roots {
@@ -50,7 +50,7 @@ impl Roots {
         Ok(Self(certificates))
     }
 
-    /// Returns a set with a single authority, for tests of clients.
+    /// Returns a set of trusted root certificates that contains only `authority`, for tests of clients.
     #[must_use]
     pub fn only(authority: &CertificateDer<'_>) -> Self {
         Self([authority.to_vec()].into())
@@ -69,7 +69,8 @@ impl Roots {
         store
     }
 
-    /// Returns all certificates and `run_ca` as PEM.
+    /// Returns all trusted CA certificates as PEM, together with `run_ca`, the certificate of the proxy's own CA for
+    /// this run.
     #[must_use]
     pub fn pem_with(&self, run_ca: &CertificateDer<'_>) -> String {
         let certificates = self.0.iter().map(Vec::as_slice).chain([run_ca.as_ref()]);
@@ -78,8 +79,9 @@ impl Roots {
             .collect()
     }
 
-    /// Returns all certificates and `run_ca` as a Java key store, because Java cannot read PEM. The digest at its end
-    /// stays zero, because Java checks it only if a password is set.
+    /// Returns all trusted CA certificates as a Java key store, because Java cannot read PEM. It includes `run_ca`, the
+    /// certificate of the proxy's own CA for this run. The digest at the end of the store stays zero, because Java
+    /// checks it only if a password is set.
     #[must_use]
     pub fn java_keystore_with(&self, run_ca: &CertificateDer<'_>) -> Vec<u8> {
         let certificates = self.0.iter().map(Vec::as_slice).chain([run_ca.as_ref()]);

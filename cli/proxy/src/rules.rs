@@ -57,16 +57,17 @@ impl FromStr for AllowRule {
 pub struct Rules {
     /// The allowed requests. An empty list allows any request.
     pub allowed: Vec<AllowRule>,
-    /// Maximum number of requests.
+    /// The maximum number of requests that the proxied program may send to this API.
     pub requests_max: Option<u64>,
-    /// Maximum bytes of request and response bodies together.
+    /// The maximum total size, in bytes, of the request and response bodies that the proxy transfers for this API.
     pub bytes_max: Option<u64>,
     requests_used: AtomicU64,
     bytes_used: AtomicU64,
 }
 
 impl Rules {
-    /// Creates rules whose limits are still unused.
+    /// Creates the rules for a program's use of a proxied API: the allowed methods and paths, and optional limits on
+    /// requests and bytes. The usage counts start at zero.
     #[must_use]
     pub fn new(allowed: Vec<AllowRule>, requests_max: Option<u64>, bytes_max: Option<u64>) -> Self {
         Self {
@@ -106,7 +107,8 @@ impl Rules {
         }
     }
 
-    /// Counts bytes of a body, or refuses them if they exceed the limit.
+    /// Counts `bytes` bytes of an HTTP body against the byte limit of the proxied API `service`. Fails if they exceed
+    /// the limit.
     pub(crate) fn count_bytes(&self, service: &str, bytes: usize) -> Result<(), Refusal> {
         let Some(limit) = self.bytes_max else { return Ok(()) };
         let bytes = bytes as u64;
@@ -125,7 +127,7 @@ impl Rules {
     }
 }
 
-/// Returns whether a server could interpret the path differently from how it is written.
+/// Returns whether a server could interpret this URL path differently from how it is written.
 fn is_ambiguous(path: &str) -> bool {
     let lower = path.to_ascii_lowercase();
     let is_encoded = ["%2e", "%2f", "%5c", "%25", "%00", "%3b"]
@@ -135,7 +137,8 @@ fn is_ambiguous(path: &str) -> bool {
     is_encoded || path.contains([';', '\\']) || path.contains("//") || path.split('/').any(is_dot_segment)
 }
 
-/// Returns whether the pattern matches the whole path.
+/// Returns whether `pattern` matches the whole URL path. `*` matches within one path segment, and `**` matches across
+/// segments.
 fn matches(pattern: &str, path: &str) -> bool {
     // Tries each length for a `*`, and then the rest of the pattern.
     let Some((before, after)) = pattern.split_once('*') else {

@@ -26,9 +26,10 @@ use crate::proxy::{LOOPBACK, ProxyState};
 use crate::refusal::Refusal;
 use crate::request;
 
-/// The far end of a client's tunnel.
+/// The destination of a client's `CONNECT` tunnel: the proxy itself, or the real host.
 pub(crate) enum TunnelEnd {
-    /// The proxy, which terminates TLS in place of an API for which it has a key.
+    /// The tunnel ends at the proxy itself, which holds the API key for the requested host. The proxy terminates TLS in
+    /// place of that host.
     Proxy,
     /// A connection to the real host, through which bytes pass unmodified. The `Exchange` counts these bytes for the
     /// request log.
@@ -36,8 +37,8 @@ pub(crate) enum TunnelEnd {
 }
 
 impl TunnelEnd {
-    /// Opens the far end of a tunnel: the proxy itself if it has a key for the host, and otherwise a connection to the
-    /// host.
+    /// Opens the far end of a client's `CONNECT` tunnel to `target`. If the proxy has an API key for that host, the
+    /// tunnel ends in the proxy itself. Otherwise it ends in a connection to the host.
     pub(crate) async fn open(shared: &Arc<ProxyState>, target: &Target) -> Result<Self, Refusal> {
         if !shared.candidates(target).is_empty() {
             return Ok(Self::Proxy);
@@ -150,8 +151,8 @@ pub(crate) async fn serve_direct_tls(shared: Arc<ProxyState>, stream: TcpStream,
     }
 }
 
-/// Forwards a request from a tunnel. The key is looked up for each request, so that a withdrawal takes effect
-/// immediately.
+/// Forwards a request that the program sent inside a tunnel through the proxy. The API key is looked up for each
+/// request, so that revoking access to it takes effect immediately.
 pub(crate) async fn handle_tunneled(
     shared: &Arc<ProxyState>,
     target: Target,

@@ -31,7 +31,7 @@ use crate::limits::{CONNECT_TIMEOUT, LOCAL_TLS_TIMEOUT, NEXT_ADDRESS_DELAY};
 use crate::refusal::Refusal;
 use symbolon_http::address::classify_internal;
 
-/// Name resolution and connections, so that a test can replace both.
+/// The proxy's interface for resolving host names and opening connections. It exists so that tests can replace both.
 pub trait Network: Send + Sync + 'static {
     /// Resolves a name.
     fn resolve<'a>(&'a self, host: &'a Host, port: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
@@ -40,7 +40,7 @@ pub trait Network: Send + Sync + 'static {
     fn dial(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<TcpStream>>;
 }
 
-/// The network of this machine.
+/// The real network, which the proxy reaches through this machine's operating system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemNetwork;
 
@@ -64,7 +64,8 @@ pub struct Upstream {
     pub roots: RootCertStore,
     /// Hosts that the user has allowed, even on this machine or in a private network.
     pub allowed_hosts: Vec<ReachRule>,
-    /// Whether hosts without a key are blocked unless the user has allowed them, as with `--lock`.
+    /// Whether the proxy blocks hosts for which it has no API key, as with `--lock`. Hosts that the user has allowed
+    /// stay reachable.
     pub blocks_other_hosts: bool,
     /// Whether loopback addresses are allowed, because the program could also reach them without the proxy.
     pub allows_loopback: bool,
@@ -147,7 +148,7 @@ impl Upstream {
         }
     }
 
-    /// Rejects a local or private address, unless the program is allowed to reach it.
+    /// Rejects a local or private IP address of `target`, unless the program behind the proxy is allowed to reach it.
     fn check_address(&self, target: &Target, address: IpAddr) -> Result<(), Refusal> {
         match classify_internal(address).filter(|_| !(self.allows_loopback && address.is_loopback())) {
             Some(inner) if !(inner.may_be_allowed() && self.is_explicitly_allowed(target)) => {
@@ -161,13 +162,14 @@ impl Upstream {
         }
     }
 
-    /// Returns whether the user has named exactly this host.
+    /// Returns whether the user has allowed the host of `target` by its exact name, without a wildcard, or has
+    /// overridden its address.
     fn is_explicitly_allowed(&self, target: &Target) -> bool {
         self.allowed_hosts.iter().any(|reach| reach.covers_explicitly(target))
             || self.address_override(&target.host).is_some()
     }
 
-    /// Checks that the program may reach a host for which it has no key.
+    /// Checks that the program behind the proxy may connect to `target`, a host for which the proxy has no API key.
     pub(crate) fn check_allowed(&self, target: &Target) -> Result<(), Refusal> {
         match self.blocks_other_hosts && !self.allowed_hosts.iter().any(|reach| reach.covers(target)) {
             true => Err(Refusal::HostNotAllowed(target.clone())),
@@ -223,7 +225,8 @@ async fn connect_to_first(network: &dyn Network, addresses: &[SocketAddr]) -> io
     }
 }
 
-/// A connector to the company's proxy, for [`Tunnel`].
+/// A connector that opens a TCP connection to the corporate HTTP proxy, through which a [`Tunnel`] then reaches the
+/// target host.
 #[derive(Clone)]
 struct CorporateProxyConnector(Arc<dyn Network>);
 
@@ -242,7 +245,7 @@ impl Service<Uri> for CorporateProxyConnector {
     }
 }
 
-/// Connects to the company's proxy.
+/// Opens a TCP connection to the corporate HTTP proxy at `proxy`.
 pub(crate) async fn connect_to_proxy(network: &dyn Network, proxy: &Uri) -> io::Result<TcpStream> {
     if proxy.scheme_str() != Some("http") {
         return Err(io::Error::other("the URL of a corporate proxy must start with http://"));

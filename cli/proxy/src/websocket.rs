@@ -14,7 +14,8 @@ use crate::exchange::Exchange;
 use crate::limits::{COPY_BYTES, FLUSH_DELAY};
 use crate::response_body::{KeyMasks, wait_for_withdrawal};
 
-/// Copies WebSocket data between the program and the API, until either side closes or a key is withdrawn.
+/// Copies WebSocket data between the proxied program and the API, until either side closes or one of the API keys in
+/// `active_keys` is withdrawn.
 pub(crate) async fn copy(client: OnUpgrade, api: OnUpgrade, active_keys: Vec<Arc<ActiveKey>>, exchange: Arc<Exchange>) {
     let (Ok(client), Ok(api)) = tokio::join!(client, api) else {
         return;

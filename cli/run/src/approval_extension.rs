@@ -18,7 +18,8 @@ use crate::child::print_or_defer;
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// The pause before access approvals are checked again, after the nodes did not answer.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The time added to a wait, because this machine knows the cluster's time only approximately.
+/// The margin that is added when waiting for an approval to near its expiry, because this machine knows the cluster's
+/// time only approximately.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
 /// Watches the temporary access approvals that cover `paths`. Before an approval expires, asks the approvers once to
@@ -46,8 +47,8 @@ pub(super) async fn request_before_expiry(
     }
 }
 
-/// Requests the approval extensions that are due, and returns the time until the next one is due. `requested` has the
-/// path and expiry of each earlier request.
+/// Asks for an extension of each approval for `paths` that is about to expire. Returns the time until the next such
+/// request is due. `requested` holds the path and expiry of each approval whose extension was already requested.
 async fn request_due_extensions(
     client: &Client,
     paths: &[String],

@@ -32,7 +32,8 @@ pub struct Binding {
 }
 
 impl Binding {
-    /// Formats the binding as an argument of `--env`.
+    /// Formats this mapping from an environment variable to a secret as an argument of `--env`: `NAME=PATH` or
+    /// `NAME=PATH#PART`.
     pub fn to_argument(&self) -> String {
         let part: String = self
             .part
@@ -216,7 +217,7 @@ pub(super) fn may_set_from_folder((name, path): &(String, Path)) -> bool {
     !is_protected
 }
 
-/// Lists the secrets in a folder, keyed by the names of their variables.
+/// Lists the secrets in a folder, keyed by the name of the environment variable that each one sets.
 pub async fn from_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
     let folder = secret_path(folder.trim_end_matches('/'))?;
     let mut secrets = BTreeMap::new();

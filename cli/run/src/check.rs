@@ -30,20 +30,21 @@ use super::guard::KeyGuard;
 /// The host name of the mock API. No DNS server resolves it (RFC 6761).
 const HOST: &str = "api.symbolon.test";
 
-/// The name and source of the Java test program. Java cannot run source code from its command line.
+/// The file name and source of the program with which `run --check` tests Java's HTTP client. It needs a file, because
+/// Java cannot run source code from its command line.
 const JAVA_PROGRAM: (&str, &str) = ("Check.java", include_str!("Check.java"));
 
-/// The maximum number of characters of an error in the table.
+/// The maximum number of characters of an error message in the table of results that `run --check` prints.
 const ERROR_CHARS_MAX: usize = 80;
 
 /// An HTTP client to test. The text `URL` in its arguments and variables is replaced with the test URL.
 struct Client {
     name: &'static str,
-    /// A command that succeeds if the client is installed.
+    /// A command that succeeds if this HTTP client is installed, such as `curl --version`.
     probe_command: &'static [&'static str],
     command_line: &'static [&'static str],
     variables: &'static [(&'static str, &'static str)],
-    /// The advice to print if the test fails.
+    /// The advice to print if this HTTP client fails the test of `symbolon run --check`.
     advice: &'static str,
 }
 
@@ -220,7 +221,8 @@ const CLIENTS: &[Client] = &[
     },
 ];
 
-/// Tests each installed client, prints the results, and returns the exit code.
+/// Runs `run --check`: tests whether each installed HTTP client works through the credential proxy. Prints the results,
+/// and returns the exit code.
 pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     let start_error = |error: &dyn std::fmt::Display| local(format!("the check could not start: {error}"));
     let key = Alphanumeric.sample_string(&mut rand::rng(), 40);

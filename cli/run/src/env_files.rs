@@ -138,7 +138,8 @@ fn has_dotenv_name(file: &FilePath) -> bool {
     name == ".env" || name.starts_with(".env.")
 }
 
-/// Warns if `.env.local` has other values for variables of `.env`. The program's loader cannot apply them after `run`.
+/// Warns if `.env.local` sets variables of `.env` to other values. Those overrides no longer take effect:
+/// `symbolon run` has already set the variables when the program's own `.env` loader runs.
 fn warn_about_local_file(file: &FilePath, file_bindings: &EnvFileBindings) {
     let local = file.with_added_extension("local");
     let (Some(text), true) = (&file_bindings.text, local.is_file()) else {
@@ -181,8 +182,8 @@ fn has_no_reference(value: &OsString) -> bool {
     !value.to_string_lossy().split(PREFIX).skip(1).any(is_path)
 }
 
-/// Returns whether the variable is already set, and warns if so. As with dotenv libraries, the environment wins, so
-/// `DATABASE_URL=… npm test` does not reach the file's database.
+/// Returns whether the environment variable `name` is already set, and warns if so. As with dotenv libraries, the
+/// environment overrides a `.env` file, so `DATABASE_URL=… npm test` does not reach the file's database.
 fn keeps_inherited_value(name: &str) -> bool {
     let is_set = std::env::var_os(name).as_ref().is_some_and(has_no_reference);
     if is_set {
@@ -192,9 +193,11 @@ fn keeps_inherited_value(name: &str) -> bool {
 }
 
 impl PlainVariables {
-    /// Returns the variables of all files, except those that are already set, which `preset` lists. As with Next.js and
-    /// Vite, `${NAME}` expands to the value in the last file that has `NAME`, so that `DB_HOST` in `.env.local` also
-    /// applies to a URL in `.env`.
+    /// Returns the variables with plain values from all `.env` files. Variables that are already set, which `preset`
+    /// lists, are left out.
+    ///
+    /// As with Next.js and Vite, `${NAME}` expands to the value in the last file that has `NAME`. So `DB_HOST` in
+    /// `.env.local` also applies to a URL in `.env`.
     fn variables(&self, preset: impl Fn() -> Vec<Variable>) -> Vec<Variable> {
         // Each text was parsed successfully before, and the values do not affect that.
         let parse = |text: &str, preset| {
@@ -239,8 +242,8 @@ impl PlainVariables {
         overridden
     }
 
-    /// Sets the variables that the command does not have yet. `${NAME}` in them expands to the command's value of
-    /// `NAME`.
+    /// Adds the plain (not secret) variables of the `.env` files to the environment of `command`, unless they are
+    /// already set there. `${NAME}` in a value expands to the command's value of `NAME`.
     pub(super) fn apply_to(&self, command: &mut Command, guard: &KeyGuard, is_isolated: bool) {
         if self.texts.is_empty() {
             return;

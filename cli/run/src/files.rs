@@ -42,7 +42,7 @@ pub(super) struct TempFiles {
     shared: Option<LockedDir>,
 }
 
-/// A temporary directory, and the handle with which this run keeps it locked.
+/// A temporary directory, and the open file with which this `symbolon run` process holds a lock on it.
 type LockedDir = (TempDir, File);
 
 impl TempFiles {
@@ -65,12 +65,14 @@ impl TempFiles {
         write(self.shared_dir()?.join(name), content, 0o644)
     }
 
-    /// Writes a modified copy of the user's own settings, which may hold credentials for other hosts.
+    /// Writes `text`, a modified copy of the user's settings for some tool, to a temporary file called `name`. The
+    /// settings may hold credentials for other hosts.
     fn write_settings(&mut self, name: &str, text: &str) -> Result<PathBuf, Error> {
         write(self.shared_dir()?.join(name), text.as_bytes(), 0o600)
     }
 
-    /// Writes the files by which clients find and trust the proxy.
+    /// Writes the certificates and settings files that make the command's tools, such as npm and Python, use and trust
+    /// the credential proxy.
     pub(super) fn write_client_files(
         &mut self,
         roots: &Roots,
@@ -178,7 +180,8 @@ fn write(path: PathBuf, content: &[u8], mode: u32) -> Result<PathBuf, Error> {
     Ok(path)
 }
 
-/// Returns the directory, after creating it under the first usable path in `candidates` if it does not exist yet.
+/// Returns the path of the temporary directory in `folder`. If `folder` is `None`, first creates one with the
+/// permissions `mode`, under the first usable path in `candidates`.
 fn folder<'a>(folder: &'a mut Option<LockedDir>, candidates: &[PathBuf], mode: u32) -> Result<&'a FilePath, Error> {
     let create_in = |parent: &PathBuf| {
         let mode = Permissions::from_mode(mode);
@@ -205,7 +208,8 @@ fn folder<'a>(folder: &'a mut Option<LockedDir>, candidates: &[PathBuf], mode: u
     Ok(created.0.path())
 }
 
-/// Removes the directories that killed runs have left behind. The kernel has released their locks.
+/// Removes the temporary directories that killed `symbolon run` processes have left behind. They are recognized by
+/// their file locks, which the kernel has released.
 pub(super) fn remove_stale_directories() {
     let is_stale = |directory: &FilePath| {
         let handle = File::open(directory).ok()?;

@@ -15,7 +15,8 @@ use zeroize::Zeroizing;
 
 use super::proxy::ProxiedKey;
 
-/// A filter that replaces the keys of a run's proxied APIs with their placeholders.
+/// A filter that keeps real API keys from the command that `symbolon run` starts. It replaces the key of each proxied
+/// API with its placeholder.
 pub(super) struct KeyGuard(Vec<Arc<BoundService>>);
 
 impl KeyGuard {
@@ -23,7 +24,8 @@ impl KeyGuard {
         Self(keys.iter().map(|key| Arc::clone(&key.bound)).collect())
     }
 
-    /// Returns whether the proxy controls this variable, because the clients of an API look for credentials there.
+    /// Returns whether the credential proxy sets or unsets this environment variable. It does so for the variables in
+    /// which clients of a proxied API look for credentials.
     pub(super) fn controls_variable(&self, variable: &str) -> bool {
         let services = self.0.iter().map(|bound| &bound.service);
         let mut names = services.flat_map(|service| service.key_variables.iter().chain(&service.variables_to_unset));
@@ -42,8 +44,8 @@ impl KeyGuard {
         Ok(replaced.map_or(value, |replaced| SecretBytes::copy_from(&replaced)))
     }
 
-    /// Rejects a command that has a key in its arguments, where a shell has expanded it. Every program on this machine
-    /// can read the arguments of this process.
+    /// Rejects a command that has a real API key in its arguments, because a shell has expanded a variable there. Every
+    /// program on this machine can read the arguments of this process.
     pub(super) fn check_arguments(&self, args: &[OsString]) -> Result<(), Error> {
         let find_key = |arg: &OsString| match self.replace_keys(arg.as_bytes()) {
             Ok(None) => None,
@@ -82,8 +84,9 @@ impl KeyGuard {
         }
     }
 
-    /// Returns the variables of this process that contain a key, each with its new value, or with `None` if the command
-    /// must not have it.
+    /// Returns the environment variables of this process that contain a real API key. Each comes with a new value in
+    /// which the placeholder replaces the key. The new value is `None` if the variable holds the key in another form,
+    /// and must be withheld from the command.
     pub(super) fn environment_overrides(&self) -> Vec<(OsString, Option<OsString>)> {
         let replacement = |(name, value): (OsString, OsString)| match self.replace_keys(value.as_bytes()) {
             Ok(None) => None,
@@ -104,8 +107,8 @@ impl KeyGuard {
         self.0.iter().any(|bound| bound.placeholder.as_bytes() == value)
     }
 
-    /// Returns the text with placeholders in place of proxied API keys, or `None` if it contains no key. Fails with the
-    /// API's name if a key appears in encoded form.
+    /// Returns `text` with placeholders in place of proxied API keys, or `None` if it contains no such key. If a key
+    /// appears in encoded form, returns the name of its API as the error.
     fn replace_keys(&self, text: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, &str> {
         self.0
             .iter()

@@ -45,7 +45,8 @@ impl FromStr for LeaseRequest {
     }
 }
 
-/// Returns the prefix of the variables that hold the parts of a lease's credentials.
+/// Returns the prefix of the environment variables that hold the parts of a lease's credentials. If `name` is
+/// `DATABASE_URL`, the prefix is `DATABASE_`.
 fn variable_prefix(name: &str) -> String {
     match name {
         LIBPQ => LIBPQ.to_owned(),
@@ -55,7 +56,7 @@ fn variable_prefix(name: &str) -> String {
 
 /// A lease, with the name of the variable through which the command gets it.
 struct NamedLease {
-    /// The name of the environment variable that holds the lease's URL.
+    /// The name of the environment variable that holds the database URL with the lease's credentials.
     name: String,
     lease: Lease,
     /// The file with the certificates that the command should trust for this database.
@@ -95,7 +96,7 @@ impl NamedLease {
     }
 }
 
-/// The leases of a command.
+/// The database leases that `symbolon run` holds for the command that it runs.
 pub(super) struct Leases(Vec<NamedLease>);
 
 impl Leases {

@@ -148,8 +148,8 @@ struct SecretOptions {
 }
 
 impl Run {
-    /// Gives the command its own network namespace, unless `--no-hide` is set, so that no other program can use its
-    /// keys. Returns whether the command uses the proxy.
+    /// Gives the command its own network namespace, so that no other program can use its API keys through the proxy.
+    /// `--no-hide` turns this off. Returns whether the command uses the proxy.
     pub fn isolate_network(&mut self) -> bool {
         self.proxied.own_network = !self.no_hide;
         !self.proxied.apis.is_empty()
@@ -425,7 +425,8 @@ pub async fn run_with(
     Ok(outcome)
 }
 
-/// Lists the secrets of `--env-from`, keyed by the names of their variables.
+/// Lists the secrets in the folders that `--env-from` names, keyed by the name of the environment variable that each
+/// one sets.
 async fn list_folder_secrets(run: &Run, client: &Client) -> Result<BTreeMap<String, Path>, Error> {
     let mut secrets = BTreeMap::new();
     for folder in &run.given.env_from {
@@ -434,7 +435,8 @@ async fn list_folder_secrets(run: &Run, client: &Client) -> Result<BTreeMap<Stri
     Ok(secrets)
 }
 
-/// Requests everything that the command needs together, so that one approval covers it, and waits for that approval.
+/// Requests access to all secrets that the child command needs at once, so that one approval covers them all. Then
+/// waits for that approval.
 async fn wait_for_approvals(
     run: &Run,
     (file_bindings, folder_secrets): (&EnvFileBindings, &BTreeMap<String, Path>),
@@ -488,8 +490,9 @@ async fn run_without_cluster(
     Ok(code)
 }
 
-/// Returns the sandbox settings for the command, or `None` if it gets no sandbox. A proxied command must not reach the
-/// credentials of `symbolon` itself. Neither may an MCP server, because it could enable its own tools.
+/// Returns the sandbox settings for the command, or `None` if it gets no sandbox. `must_hide` requires hiding the
+/// credentials of `symbolon` itself. A command behind the credential proxy must not reach them. Neither may an MCP
+/// server, because it could enable its own tools.
 fn isolation_for(run: &Run, must_hide: bool, settings: &Settings) -> Result<Option<Isolation>, Error> {
     // Any command could try to guess an approver's passphrase.
     let private_files = settings

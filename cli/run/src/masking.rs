@@ -10,8 +10,8 @@ use symbolon_proxy::forms::key_names::may_need_masking;
 
 use super::guard::KeyGuard;
 
-/// Builds the masker for the lease passwords and for the secrets among `values`. Each value comes with its variable
-/// name and its path.
+/// Returns the values to hide in a command's output: the `passwords` of its leases, and the secrets among `values`.
+/// Each item of `values` is a variable's name, its secret's path, and its value.
 pub(super) fn values_to_mask<'a>(
     values: &'a [(&str, &Path, SecretBytes)],
     passwords: impl Iterator<Item = &'a [u8]>,
@@ -32,7 +32,8 @@ pub(super) fn values_to_mask<'a>(
     masked
 }
 
-/// Returns the parts of a value to mask: the whole value and any password in it, or nothing for a plain setting.
+/// Returns the parts of a variable's value that must be hidden in the command's output: the whole value, and any
+/// password in it. Returns nothing if the value is an ordinary setting.
 pub fn secrets_in<'a>(name: &str, path: &Path, value: &'a [u8]) -> Vec<&'a [u8]> {
     let value = value.trim_ascii();
     if value.is_empty() {
@@ -52,7 +53,8 @@ pub fn secrets_in<'a>(name: &str, path: &Path, value: &'a [u8]) -> Vec<&'a [u8]>
     Vec::new()
 }
 
-/// Returns whether the variable's name or the last segment of the path suggests that the value is secret.
+/// Returns whether a value's names suggest that it must be masked. It checks `name`, the environment variable, and the
+/// last segment of `path`, the secret that provides the value.
 fn name_suggests_secret(name: &str, path: &Path) -> bool {
     let last = path.as_str().rsplit('/').next().unwrap_or_default();
     let words = [name, last].into_iter().flat_map(|name| name.split(['_', '-', '.']));
@@ -60,8 +62,8 @@ fn name_suggests_secret(name: &str, path: &Path) -> bool {
     words.any(|word| may_need_masking(&word))
 }
 
-/// Returns whether a value is too common to mask, whatever its name. That is ordinary text of one or two words or
-/// numbers that does not mix letters and digits.
+/// Returns whether a value is too common to mask in output, whatever its variable is called. Such a value is ordinary
+/// text of one or two words or numbers, and does not mix letters and digits.
 fn is_too_common(value: &[u8]) -> bool {
     let has_letters = value.iter().any(u8::is_ascii_alphabetic);
     let has_digits = value.iter().any(u8::is_ascii_digit);

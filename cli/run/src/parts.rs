@@ -11,14 +11,16 @@ use symbolon_wire::path::Path;
 use url::Url;
 use zeroize::Zeroizing;
 
-/// The name suffixes that identify each part of a database address.
+/// For each part of a database address (host, port and database), the suffixes of the field names under which a
+/// secret's value may hold it.
 const NAME_SUFFIXES: [(&str, &[&str]); 3] = [
     ("host", &["host", "hostname", "server"]),
     ("port", &["port"]),
     ("database", &["database", "dbname", "db"]),
 ];
 
-/// Returns the named part of a value: a JSON member, a `.env` variable, or a part of the credentials or URL in it.
+/// Returns the part called `name` of a secret's value. A part is a JSON member, a `.env` variable, or a component of
+/// the credentials or URL in the value.
 pub(super) fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes, Error> {
     let text = std::str::from_utf8(value).unwrap_or_default();
     let pairs = parse_pairs(text);
@@ -92,7 +94,7 @@ fn json_to_text(value: Value) -> Option<Zeroizing<String>> {
     }
 }
 
-/// Returns a nested JSON member, such as `db.password`.
+/// Parses `text` as JSON, and returns the nested member at the dotted path `name`, such as `db.password`.
 fn nested_member(text: &str, name: &str) -> Option<Zeroizing<String>> {
     let whole: Value = serde_json::from_str(text).ok()?;
     json_to_text(name.split('.').try_fold(&whole, |inner, step| inner.get(step))?.clone())

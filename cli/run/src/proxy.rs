@@ -72,7 +72,7 @@ impl ProxySpec {
     }
 }
 
-/// An API, and the path of its key.
+/// An API to proxy, and the path of the secret that holds its API key.
 #[derive(Debug, Clone)]
 pub(super) struct Api {
     pub(super) service: Service,
@@ -243,14 +243,14 @@ impl Drop for ProxyRuntime {
     }
 }
 
-/// The proxy and its state while the command runs.
+/// The credential proxy and its state, while the command of `symbolon run` is running.
 pub(super) struct RunningProxy {
     /// The server, which listens until it is dropped.
     pub(super) server: Arc<Proxy>,
     pub(super) runtime: ProxyRuntime,
     pub(super) keys: Vec<ProxiedKey>,
     pub(super) log: Arc<RunLog>,
-    /// Variables for the command's environment.
+    /// The environment variables to set for the command that runs behind the proxy.
     pub(super) variables: Vec<(String, OsString)>,
 }
 
@@ -293,7 +293,7 @@ impl Options {
         self.lock || self.own_network
     }
 
-    /// Starts the proxy with these keys.
+    /// Starts the credential proxy with these API keys, for the command that `symbolon run` is about to start.
     pub(super) async fn start(
         &self,
         keys: Vec<ProxiedKey>,
@@ -381,7 +381,8 @@ impl Options {
         })
     }
 
-    /// Rejects an option that names an unused API or host, because that is a typo.
+    /// Rejects `--allow`, `--requests`, `--bytes` or `--resolve` if it names an API or host that this run does not use.
+    /// Such a name is a typo.
     fn check(&self, keys: &[ProxiedKey]) -> Result<(), Error> {
         let apis = || keys.iter().map(|key| &key.bound.service);
         let options = self.allow.iter().map(|option_value| ("--allow", &option_value.api));

@@ -32,11 +32,11 @@ pub const LEAKED_BEFORE_KEY: &str = "leaked_before";
 /// How long a command may take to exit before it is killed for a restart.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The outcome of running a command.
+/// The exit code of the command that `symbolon run` started, and whether the command should be restarted.
 pub struct RunOutcome {
-    /// The exit code.
+    /// The exit code of the command that was run.
     pub code: u8,
-    /// Whether the command should restart, because a value has changed.
+    /// Whether the command should restart, because one of the secret values that it was given has changed.
     pub(super) should_restart: bool,
 }
 
@@ -51,7 +51,8 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// Starts the watches. Call this before reading the values, so that no change is missed.
+    /// Starts watching the secrets at `paths`, so that the command can be restarted when one changes. Call this before
+    /// reading their values, so that no change is missed.
     pub(super) async fn start(
         client: &Client,
         paths: Vec<String>,
@@ -78,7 +79,8 @@ impl Watches {
         self.lost_roles.0.clone()
     }
 
-    /// Waits until a secret changes or a lease ends, and returns its path.
+    /// Waits until a watched secret changes or a lease is lost. Returns the path of that secret, or of the lease's
+    /// role.
     async fn wait_for_change(&mut self) -> String {
         let path_watches = std::mem::take(&mut self.path_watches);
         let wait_for_new_value = |(path, watch)| wait_for_new_value(&self.client, &self.purpose, path, watch);
@@ -113,8 +115,8 @@ pub(super) async fn report_changes(client: &Client, paths: Vec<String>) -> Infal
     pending().await
 }
 
-/// Waits until a restarted command could read the new value. "Not found" counts as success, because the path may be a
-/// folder.
+/// Waits until the secret at `path`, which has changed, can be read, so that a restarted command would get its new
+/// value. "Not found" counts as success, because the path may be a folder.
 async fn wait_until_readable(client: &Client, path: &str, purpose: &str) {
     while let Err(error) = client.get(path, None, purpose).await
         && error.code != Code::NotFound
@@ -127,8 +129,8 @@ async fn wait_until_readable(client: &Client, path: &str, purpose: &str) {
     }
 }
 
-/// Returns whether the secret's latest version is the first or second one after the versions that its metadata marks as
-/// leaked.
+/// Returns whether the secret at `path` has just been replaced because it leaked. Its metadata marks the versions that
+/// have leaked, and its latest version must be the first or second one after those.
 async fn follows_a_leak(client: &Client, path: &str) -> bool {
     // A program that may not read the metadata restarts with the usual delay.
     let Ok(metadata) = client.metadata(path).await else {
@@ -174,7 +176,8 @@ async fn wait_for_new_value(client: &Client, purpose: &str, path: String, mut wa
 }
 
 /// Runs the command until it exits, and decides whether to restart it. When a watched secret changes, this function
-/// stops the command. The command may also have failed already because the old value no longer works, as after a leak.
+/// stops the command. The command may also fail before that, because the secret's old value no longer works, as after a
+/// leak.
 pub(super) async fn run_until_change(
     command: impl Future<Output = Result<u8, Error>>,
     watches: Option<Watches>,

@@ -22,7 +22,7 @@ use symbolon_proxy::refusal::Refusal;
 
 use crate::child::print_or_defer;
 
-/// A line of a run's log.
+/// One line of the log in which `symbolon run` records how a command uses its proxied API keys.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub(crate) enum Line {
@@ -32,7 +32,7 @@ pub(crate) enum Line {
         command: Vec<String>,
         apis: Vec<Api>,
     },
-    /// The command sends a request.
+    /// The command that runs behind the credential proxy sends an HTTP request.
     Request {
         number: u64,
         time_ms: u64,
@@ -43,7 +43,7 @@ pub(crate) enum Line {
         /// The code of the refusal, if the request was not sent.
         refused: Option<String>,
     },
-    /// A request has finished.
+    /// An HTTP request that the command sent through the proxy has finished.
     Response {
         number: u64,
         status: Option<u16>,
@@ -51,7 +51,7 @@ pub(crate) enum Line {
         received_bytes: u64,
         duration_ms: u64,
     },
-    /// A client calls a tool of the command, which is an MCP server.
+    /// An MCP client has called a tool of the running command, which is an MCP server.
     Call {
         time_ms: u64,
         tool: String,
@@ -63,14 +63,14 @@ pub(crate) enum Line {
     Ended { time_ms: u64, exit_code: u8 },
 }
 
-/// A proxied API and the path of its key.
+/// A proxied API, and the path of the secret that holds its API key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Api {
     pub(crate) name: String,
     pub(crate) path: String,
 }
 
-/// The open log of a running command.
+/// The log file in which one `symbolon run` records how its command uses API keys through the proxy.
 #[derive(Default)]
 pub struct RunLog {
     /// The log file, or `None` if it cannot be created.
@@ -82,7 +82,8 @@ pub struct RunLog {
 }
 
 impl RunLog {
-    /// Creates the log of a new run, and removes the oldest logs.
+    /// Creates the file that logs the proxied requests of one `symbolon run`, and removes the oldest such logs. The
+    /// logs are stored next to `user_file`, the user's configuration file.
     pub(crate) fn create(user_file: &Path, command_line: &[OsString], apis: Vec<Api>) -> Result<Self, Error> {
         let command = command_line
             .iter()
@@ -153,7 +154,7 @@ impl RunLog {
             .map_err(|error| local(format!("cannot write the run log: {error}")))
     }
 
-    /// Returns whether the command has called an API.
+    /// Returns whether the command under `symbolon run` has called the proxied API named `api`.
     pub(crate) fn has_used(&self, api: &str) -> bool {
         self.used_apis.lock().contains(api)
     }
@@ -165,7 +166,7 @@ impl RunLog {
         file.lock().write_all(&text)
     }
 
-    /// Shows the user a message, once for each subject.
+    /// Prints `text` for the user, unless a message with the same `subject` has already been printed.
     fn print_once(&self, subject: String, text: &str) {
         if self.shown_subjects.lock().insert(subject) {
             print_or_defer(text);
@@ -228,13 +229,15 @@ impl Journal for RunLog {
     }
 }
 
-/// Returns whether the run with this log name is still running. The name ends with its process ID.
+/// Returns whether the `symbolon run` process that wrote the log called `name` is still running. A log's name ends with
+/// the id of that process.
 fn is_running(name: &str) -> bool {
     let process = name.rsplit('-').next().unwrap_or_default();
     Path::new("/proc").join(process).exists()
 }
 
-/// Returns the directory of the run logs.
+/// Returns the directory for the proxy's request logs, which has one file for each run. It is next to `user_file`, the
+/// user's configuration file.
 fn log_dir(user_file: &Path) -> PathBuf {
     user_file
         .parent()
@@ -242,7 +245,7 @@ fn log_dir(user_file: &Path) -> PathBuf {
         .join(symbolon_cli_common::settings::RUN_LOGS)
 }
 
-/// Returns the names of all runs, oldest first.
+/// Returns the names of all runs of `symbolon run` that have a log in `directory`, oldest first.
 fn run_names(directory: &Path) -> Result<Vec<String>, Error> {
     let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
@@ -257,7 +260,8 @@ fn run_names(directory: &Path) -> Result<Vec<String>, Error> {
     Ok(names)
 }
 
-/// Reads the logs of all runs, newest first.
+/// Reads the request logs of all runs of `symbolon run`, newest first. They are stored next to `user_file`, the user's
+/// configuration file.
 pub(crate) fn read_all_logs(user_file: &Path) -> Result<Vec<(String, Vec<Line>)>, Error> {
     let directory = log_dir(user_file);
     let names = run_names(&directory)?.into_iter().rev();

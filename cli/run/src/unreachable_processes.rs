@@ -9,7 +9,7 @@ use symbolon_proxy::clients::RUN_VARIABLE;
 
 use super::proxy::RunningProxy;
 
-/// Prints what a container needs to reach the proxy, if the command starts one.
+/// If `command_line` starts a container, prints what that container needs in order to reach the credential proxy.
 pub(super) fn warn_about_containers(command_line: &[OsString]) {
     let program = command_line
         .first()

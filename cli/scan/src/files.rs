@@ -18,7 +18,8 @@ use super::history;
 
 /// The size of the chunks in which files are read.
 const CHUNK_BYTES: u64 = 1 << 20;
-/// The maximum file size. A larger file is read only if it is a known credential file, or the user names it.
+/// The maximum size of a file that is scanned for secrets. A larger file is read only if it is a known credential file,
+/// or the user names it.
 pub(super) const BYTES_MAX: u64 = 100 << 20;
 pub(super) const TOO_LARGE_REASON: &str = "it is over 100 MiB";
 const THREADS_MAX: usize = 8;
@@ -178,7 +179,7 @@ fn scan_file(path: &Path, place: FileKind, max_bytes: u64, findings: &Findings) 
     }
 }
 
-/// Searches a text of any length for keys, and records them in `findings`.
+/// Searches a text of any length for secrets such as API keys and passwords, and records them in `findings`.
 pub(super) fn scan_text(reader: impl BufRead, source: Source<'_>, findings: &Findings) -> io::Result<()> {
     for_each_chunk(reader, |bytes, line| findings.search(bytes, source, line))?;
     findings.count_file();

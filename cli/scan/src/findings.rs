@@ -22,13 +22,14 @@ use super::ignore_list::{self, IgnoreList};
 use super::others_can_read;
 use crate::credential_files::{MCP_CONFIGS_IN_HOME, MCP_CONFIGS_IN_PROJECT};
 
-/// The maximum number of keys that a scan records.
+/// The maximum number of plaintext secrets, such as API keys, that one scan records.
 const KEYS_MAX: usize = 10_000;
-/// The maximum number of locations that are recorded for one key.
+/// The maximum number of locations (file and line) that a scan records for one plaintext secret.
 const LOCATIONS_MAX: usize = 20;
 /// The time after which a scan starts to print its first findings while it still runs.
 const EARLY_REPORT_AFTER: Duration = Duration::from_millis(400);
-/// The maximum number of early findings, and of warnings, that are printed.
+/// The maximum number of findings that are printed while the scan still runs. The same limit applies to warnings about
+/// files that could not be scanned.
 const PRINTED_MAX: usize = 10;
 /// The credential files of tools that can run a command to get their credentials.
 const CREDENTIAL_HELPER_FILES: [&str; 4] = [
@@ -46,7 +47,8 @@ pub(super) struct Source<'a> {
     pub(super) commit: Option<&'a Commit>,
 }
 
-/// A line of a file in which a key was found. Locations whose keys `import --move` can import sort first.
+/// A line of a file in which the scan found a secret, such as an API key. Locations whose secrets
+/// `symbolon import --move` can import sort first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Location {
     is_unmovable: bool,
@@ -58,11 +60,11 @@ struct Location {
 struct Finding {
     key: KeyMatch,
     locations: BTreeSet<Location>,
-    /// The number of further locations that are not recorded.
+    /// The number of additional places where the key was found, beyond those that are recorded.
     omitted: usize,
-    /// The commit and location at which the key first entered git.
+    /// The commit and location at which the plaintext secret first entered git.
     first_commit: Option<(Commit, Location)>,
-    /// Whether the key is in source code or in a shell's history.
+    /// Whether the secret key was found in source code or in a shell's history.
     is_in_code_or_shell_history: bool,
     /// Whether a `.symbolonignore` file accepts that the git history contains this key.
     is_accepted_in_git: bool,
@@ -110,7 +112,8 @@ impl Findings {
             .suspend(|| say(&printable(&self.forms.abbreviate_keys(line))));
     }
 
-    /// Searches a text for keys. `line` is the number of its first line in the file.
+    /// Searches a text for secret keys, such as API keys and passwords. `line` is the number of the text's first line
+    /// in its file.
     pub(super) fn search(&self, bytes: &[u8], Source { path, place, commit }: Source<'_>, mut line: usize) {
         let text = std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from);
         let keys = self.forms.find(&text, place);
@@ -244,7 +247,8 @@ impl Findings {
         )
     }
 
-    /// Returns the recommended action for a key at this location, if there is a specific one.
+    /// Returns the recommended action for a plaintext secret that the scan found at this location, if there is a
+    /// specific one.
     fn next_step(&self, location: &Location) -> Option<String> {
         let is_one_of = |names: &[&str]| names.iter().any(|name| location.path.ends_with(name));
         let name = self.display_path(&location.path);
@@ -266,7 +270,8 @@ impl Findings {
         })
     }
 
-    /// Returns the output record for a finding, and the recommended next step.
+    /// Returns the output row for one key that the scan found, and the recommended next step. `for_people` selects the
+    /// human-readable form of the row.
     fn row(&self, finding: &Finding, for_people: bool) -> (Record, String) {
         let Finding {
             key,

@@ -21,7 +21,7 @@ const LOG_COMMAND: &str = "log --all --full-history --no-notes --no-color --enco
 const MERGE_OPTIONS: &str = "--root --diff-merges=first-parent";
 const PATCH_OPTIONS: &str = "-p -U0 --inter-hunk-context=0 --no-ext-diff --no-textconv --no-renames --no-color --full-index \
     --submodule=short --no-prefix --relative";
-/// The extensions of files that are never text. Repositories have thousands of them.
+/// The extensions of media files, which never contain text. Repositories have thousands of such files.
 const MEDIA_EXTENSIONS: [&str; 12] = [
     "png", "jpg", "jpeg", "gif", "webp", "ico", "woff", "woff2", "ttf", "mp3", "mp4", "wav",
 ];
@@ -120,7 +120,8 @@ pub(super) fn read_staged(folder: &Path, index: Option<&Path>, on_added: impl Fn
     read_patches(folder, command, on_added)
 }
 
-/// Reads a version of a file for which git shows no patch, because it is large, in UTF-16, or marked as binary.
+/// Reads the git object `blob`, one version of a file, and passes its text to `on_added` in chunks. This is for files
+/// for which git shows no patch, because they are large, in UTF-16, or marked as binary.
 fn read_blob(
     folder: &Path,
     blob: &str,

@@ -115,7 +115,7 @@ pub fn scan(scan: &Scan, settings: &Settings) -> Result<u8, Error> {
     report_findings(scan, &findings, settings)
 }
 
-/// Searches the staged changes for keys, because the files in the working directory may no longer contain those
+/// Searches git's staged changes for plaintext secrets. The files in the working directory may no longer contain those
 /// changes.
 fn scan_staged(repository: &Path, index: Option<&Path>, findings: &Findings) {
     let outcome = history::read_staged(repository, index, |added| {

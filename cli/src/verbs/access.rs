@@ -260,7 +260,8 @@ struct Verdict<'a> {
     forbids: Vec<&'a PolicyRef>,
 }
 
-/// Combines the rules into a verdict. Returns `None` if the principal may never perform the action.
+/// Combines the `permit` and `forbid` policies that apply to one principal and action into a verdict. Returns `None` if
+/// the principal may never perform the action.
 fn verdict(rules: &[Rule]) -> Option<Verdict<'_>> {
     let (permits, forbids): (Vec<&Rule>, Vec<&Rule>) =
         rules.iter().partition(|rule| rule.policy.effect == Effect::Permit);
@@ -274,7 +275,8 @@ fn verdict(rules: &[Rule]) -> Option<Verdict<'_>> {
     })
 }
 
-/// Returns the output record for a principal that policies allow to perform the action.
+/// Returns the output record for one access that the policies allow, with the policies that permit or may forbid it.
+/// `blocked_reason`, if given, is shown instead of "yes" or "depends".
 fn verdict_record(name: &str, blocked_reason: Option<&str>, verdict: Verdict<'_>) -> Record {
     let policy_names = |policies: Vec<&PolicyRef>| {
         let names = policies.iter().map(|policy| match &policy.note {

@@ -246,7 +246,8 @@ pub(super) fn check_group(group: &str) -> Result<(), Error> {
         .map_err(|error| Error::new(Code::BadPath, format!("the group '{printable_group}': {error}")))
 }
 
-/// Submits or saves a change, with the number of operator signatures that the cluster requires.
+/// Submits a change to an agent, or saves it to a file for other operators to sign. Looks up how many operator
+/// signatures the change needs.
 pub(super) async fn submit(
     client: &Client,
     payload: Payload,

@@ -40,7 +40,8 @@ pub(crate) struct AgentChange {
     saving: SaveOptions,
 }
 
-/// Runs `agent change`.
+/// Runs `symbolon agent change`, which changes a registered agent's groups, owner, purpose or expiry, for example.
+/// Returns the exit code.
 pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<u8, Error> {
     change.join.iter().try_for_each(|group| check_group(group))?;
     for (flag, text) in [("--owner", &change.owner), ("--purpose", &change.purpose)] {
@@ -82,7 +83,8 @@ pub(super) async fn change(change: &AgentChange, settings: &Settings) -> Result<
     submit(&client, Payload::Change(request), report, &change.saving, settings).await
 }
 
-/// Runs `agent suspend`.
+/// Runs `symbolon agent suspend`, which makes the nodes deny an agent's requests. `path` and `duration` limit the
+/// suspension to one secret or folder, and to a period of time.
 pub(super) async fn suspend(
     agent: &str,
     (path, duration): (Option<&str>, Option<std::time::Duration>),
@@ -155,7 +157,7 @@ pub(super) fn suspension(format_suspension: &v1::Suspension) -> String {
     format!("{} until {until}", format_suspension.scope())
 }
 
-/// Runs `agent resume`.
+/// Runs `agent resume`, which lifts the suspension of an agent.
 pub(super) async fn resume(agent: &str, saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let principal = find_changeable_agent(&client, agent).await?;
@@ -224,7 +226,8 @@ fn empty_change(principal: &v1::Principal) -> v1::ChangePrincipal {
     }
 }
 
-/// Returns the success message, the output record and the next step for a change of an agent.
+/// Builds the output for a successful change to an agent. Returns the message for the user, the structured result, and
+/// the command to suggest next.
 fn change_report(principal: &v1::Principal, summary: &str) -> (String, Record, String) {
     let record = Record::new()
         .with("name", principal.name.as_str())

@@ -102,7 +102,7 @@ fn genesis_hash(text: &str) -> Result<Hash, String> {
 }
 
 impl Verify {
-    /// Returns the genesis hash against which files are verified.
+    /// Returns the trusted hash of the genesis roster, against which exported audit logs and proof files are verified.
     fn pinned_genesis(&self, settings: &Settings) -> Result<Hash, Error> {
         match self.genesis {
             Some(hash) => Ok(hash),
@@ -237,7 +237,7 @@ async fn export_jsonl(export: &Export, settings: &Settings) -> Result<u8, Error>
     Ok(last_error.map_or(DONE, |error| error.code.exit() as u8))
 }
 
-/// Runs `audit verify`.
+/// Runs `audit verify`, which checks the nodes' audit logs, an exported log, or a proof file.
 async fn verify(verify: &Verify, settings: &Settings) -> Result<u8, Error> {
     if let Some(proof) = &verify.proof {
         return crate::verbs::prove::verify(proof, &verify.pinned_genesis(settings)?, settings);
@@ -430,7 +430,7 @@ fn format_line(entry: &Entry) -> String {
     line
 }
 
-/// Returns a record with all fields of an entry.
+/// Converts an audit log entry, with all its fields, into a record for the command's output.
 fn entry_record(entry: &Entry) -> Record {
     let leaf = &entry.leaf;
     Record::new()

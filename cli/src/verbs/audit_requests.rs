@@ -47,7 +47,8 @@ pub(super) fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usi
     requests
 }
 
-/// Returns whether an entry's action changes the replicated state. Approvals do not count.
+/// Returns whether an audit entry is about an action that changes the replicated state. Giving an approval does not
+/// count as such an action.
 fn is_change(leaf: &AuditLeaf) -> bool {
     let is_named = |action: &Action| action.at_apply() && *action != Action::Approve && action.name() == leaf.action;
     Action::ALL.iter().any(is_named)
@@ -59,8 +60,9 @@ pub(super) fn is_lookup(leaf: &AuditLeaf) -> bool {
     leaf.allowed && !leaf.source.is_empty() && is_change(leaf)
 }
 
-/// Adds the audit entry of a path lookup to the entries of the write that the lookup prepared. Returns false, and adds
-/// nothing, if they are too far apart in time.
+/// Adds `lookup` to `change`, the group of audit entries about one write. `lookup` is the audit entry for the path
+/// lookup that the client made before that write. Returns false, and adds nothing, if the two are too far apart in
+/// time.
 fn add_lookup(change: &mut Request, lookup: &Entry) -> bool {
     let is_near = |first: &&mut Entry| first.leaf.log_time_ms.abs_diff(lookup.leaf.log_time_ms) <= LOOKUP_WINDOW_MS;
     let Some(Entry { leaf, .. }) = change.first_mut().filter(is_near) else {

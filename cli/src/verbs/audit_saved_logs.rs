@@ -79,8 +79,8 @@ fn remove_directory(directory: &Path) -> Result<(), Error> {
     }
 }
 
-/// Verifies the saved log of a replaced node, and passes each entry in this span to `visit`. Returns `None`, after a
-/// warning, if this machine has no such log.
+/// Verifies this machine's saved copy of a replaced node's audit log, and passes each entry in `span` to `visit`.
+/// Prints a warning and returns `None` if there is no such copy.
 pub(super) fn scan(
     client: &Client,
     node: u16,

@@ -144,8 +144,8 @@ const OTHER_ACTIONS: [&str; 16] = [
 const NO_MATCH_MESSAGE: &str =
     "no request matches; symbolon agent list and symbolon list FOLDER show how names are written";
 
-/// The newest entries of one log that match a search. One more entry is kept than is shown, to detect whether there are
-/// more.
+/// The newest entries of one node's audit log that match a search. One more entry is kept than is shown, to detect
+/// whether there are further matches.
 #[derive(Default)]
 struct NewestMatches {
     decisions: VecDeque<Entry>,
@@ -171,7 +171,7 @@ impl NewestMatches {
     }
 }
 
-/// Runs `audit search`.
+/// Runs `symbolon audit search`, which finds access decisions in the nodes' audit logs.
 pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, Error> {
     let is_known = |action: &String| {
         let mut actions = Action::ALL.iter().map(|action| action.name()).chain(OTHER_ACTIONS);
@@ -270,7 +270,8 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
     Ok(DONE)
 }
 
-/// Prints a note if a node's older entries are archived elsewhere.
+/// Prints a note if older entries of a node's audit log could not be read, because the node has archived them
+/// elsewhere.
 pub(super) fn note_archived_entries(node: u16, scanned: ScanCounts) {
     if scanned.unavailable > 0 {
         let entries = format_count(
@@ -284,7 +285,8 @@ pub(super) fn note_archived_entries(node: u16, scanned: ScanCounts) {
     }
 }
 
-/// Returns the positions of a request's entries as node:index, such as `1:48213` and `3:47990`.
+/// Returns where each audit entry of a request is stored, as `node:index`. For example, `1:48213` is entry 48213 in the
+/// audit log of node 1.
 fn entry_positions(request: &Request) -> Vec<String> {
     let entry_positions = request.iter().map(|entry| format!("{}:{}", entry.node, entry.index));
     entry_positions.collect()
@@ -359,7 +361,7 @@ fn table_row(request: &Request, now_ms: u64) -> Option<(Record, String)> {
     Some((record, details.collect::<Vec<_>>().join("; ")))
 }
 
-/// Returns a record with all fields of a request.
+/// Returns the structured output, with all fields, for one client request that was found in the audit logs.
 fn request_record(request: &Request) -> Option<Record> {
     let leaf = &request.first()?.leaf;
     Some(

@@ -60,7 +60,7 @@ pub(crate) struct SignedChange {
     pub(crate) signatures_needed: u32,
     /// The message that reports success to the user.
     pub(crate) success_message: String,
-    /// The result as a structured record.
+    /// The output record that describes the change. It is printed once the change has succeeded.
     pub(crate) record: Record,
     /// The next step to suggest after the change.
     pub(crate) next_step: String,
@@ -173,9 +173,9 @@ async fn check_not_expired(command: &ParsedCommand, settings: &Settings) -> Resu
     Err(Error::new(Code::Expired, message).next(next))
 }
 
-/// Rejects an operator command that assumes that some nodes are down, if they have come back since it was created. Such
-/// a command declares nodes lost, or lets the cluster continue without them. If the cluster is unreachable from here,
-/// the check is left to the nodes.
+/// Checks an operator command that declares nodes lost, or that lets the cluster continue without them. Fails if those
+/// nodes have come back since the command was created. If the cluster is unreachable from here, the check is left to
+/// the nodes.
 async fn check_nodes_still_down(payload: &Payload, settings: &Settings) -> Result<(), Error> {
     let nodes: Vec<u16> = match payload {
         Payload::LoseNode(lose) => u16::try_from(lose.node).into_iter().collect(),
@@ -244,8 +244,8 @@ fn split_policy_lines(text: &str) -> impl Iterator<Item = &str> {
         .flat_map(|line| line.strip_suffix('\r').unwrap_or(line).split('\r'))
 }
 
-/// Asks the signer to review and confirm the command, unless `body_hash` is given, which must then match it. Fails
-/// without a confirmation.
+/// Fails unless the user confirms that they want to sign `command`. If `body_hash` is given, it is the confirmation,
+/// and must equal the hash of the command's body. Otherwise the user is asked to review the command.
 fn confirm_signing(
     command: &ParsedCommand,
     path: &Path,
@@ -265,7 +265,8 @@ fn confirm_signing(
 pub(super) const COLLECT_SIGNATURES_HINT: &str =
     "give --save FILE, let the others run symbolon command sign FILE, then symbolon command submit FILE";
 
-/// Signs a change; submits it if one signature is enough, and saves it for the others if it is not.
+/// Signs an operator's change to the cluster, and submits it if one signature is enough. Otherwise saves it to a file
+/// for other operators to sign.
 pub(crate) async fn submit_or_save(
     client: &Client,
     change: SignedChange,
@@ -286,8 +287,10 @@ pub(crate) async fn submit_or_save(
     Ok(DONE)
 }
 
-/// Submits a signed operator command to the replicated log. Restarted nodes may be waiting for lost ones; a command
-/// that lets them continue is sent directly to them first.
+/// Submits a signed operator command to the replicated log.
+///
+/// Restarted nodes may be unable to serve because they wait for a lost node. A command that ends this wait is first
+/// sent directly to the waiting nodes.
 pub(super) async fn send(client: &Client, message: v1::Command) -> Result<Submitted, Error> {
     let needs_wake = match parse(&message.encode_to_vec().into())?.payload {
         Payload::GoOn(_) => true,
@@ -399,7 +402,8 @@ fn is_operator(identity: &Identity, operators: Option<&Operators>) -> bool {
     operators.is_none_or(|operators| operators.list.iter().any(is_same))
 }
 
-/// Saves a command whose outcome is unknown, and adds to the error how to send the same bytes again.
+/// Saves the signed command to a file if `error` says that its outcome is unknown, and adds instructions for resending
+/// it to the error. Returns other errors unchanged.
 pub(crate) fn save_if_outcome_unknown(error: Error, settings: &Settings) -> Error {
     let Some(bytes) = error.unknown_outcome_command.clone() else {
         return error;
@@ -421,7 +425,7 @@ pub(crate) fn save_if_outcome_unknown(error: Error, settings: &Settings) -> Erro
     }
 }
 
-/// Reads a command file. Fails if it is empty or too large.
+/// Reads a file that holds a command saved for operators to sign. Fails if it is empty or too large.
 fn read(path: &Path) -> Result<Bytes, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     ensure_not_empty(path, &bytes)?;
@@ -596,7 +600,7 @@ fn describe_changes(change: &v1::ChangePrincipal) -> Vec<String> {
     parts.into_iter().flatten().collect()
 }
 
-/// Returns the SHA-256 hash of each key, as `symbolon identity show` and `agent list` print it.
+/// Returns the fingerprint (SHA-256 hash) of each public key, as `symbolon identity show` and `agent list` print it.
 pub(super) fn fingerprints<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Vec<String> {
     let fingerprints = keys.into_iter().map(|spki| match VerifyingKey::parse(spki) {
         Ok(key) => hex::encode(key.fingerprint()),
@@ -605,7 +609,7 @@ pub(super) fn fingerprints<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Vec
     fingerprints.collect()
 }
 
-/// Adds the fields of a principal's registration to a record.
+/// Adds the details of a command that registers a principal to the output record `record`.
 fn with_registration(record: Record, register: &v1::RegisterPrincipal) -> Record {
     record
         .with("id", hex::encode(&register.id))
@@ -622,8 +626,8 @@ fn with_registration(record: Record, register: &v1::RegisterPrincipal) -> Record
         .with("fingerprints", fingerprints(&register.keys))
 }
 
-/// Returns a record of everything in a command, so that nothing surprises its signers later. Human-readable output
-/// omits the policies here, because they are printed below the record.
+/// Returns the output fields that describe everything in a command, so that nothing surprises its signers later. If
+/// `for_people` is set, the policies are omitted, because human-readable output prints them below these fields.
 fn command_record(command: &ParsedCommand, for_people: bool) -> Record {
     let (kind, description) = describe_command(command);
     let record = Record::new().with("kind", kind).with("what", description);
@@ -687,7 +691,7 @@ fn command_record(command: &ParsedCommand, for_people: bool) -> Record {
         .with("body_hash", hex::encode(command.body_hash()))
 }
 
-/// Adds the log index and the other results of a submission to a record.
+/// Adds the results of a submitted command, such as its log index, to a record of CLI output.
 fn with_submission(record: Record, submission: &Submitted) -> Record {
     let record = record
         .with("log_index", submission.index)

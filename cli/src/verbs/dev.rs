@@ -98,8 +98,8 @@ pub(crate) async fn dev(dev: &Dev, settings: &Settings) -> Result<u8, Error> {
     }
 }
 
-/// Returns a warning that the `dev` context no longer points to its previous cluster, which another terminal may still
-/// be using.
+/// Returns a warning that the `dev` context no longer points to the development cluster `displaced`. Another terminal
+/// may still be using that cluster.
 fn displaced_context_warning(displaced: &PreviousCluster) -> String {
     let (previous_cluster, restore_step) = match displaced {
         PreviousCluster::DevFolder(folder) => {

@@ -56,7 +56,7 @@ pub(crate) fn explain(explain: &Explain, output: &Output) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Returns the record that explains an error code.
+/// Returns the output row that explains an error code: its meaning, its exit code and what to do next.
 fn code_record(code: Code) -> Record {
     Record::new()
         .with("code", code.to_string())

@@ -84,7 +84,7 @@ impl CheckResults {
         );
     }
 
-    /// Returns the most severe verdict so far.
+    /// Returns the most severe verdict among the checks that `symbolon doctor` has run so far.
     fn worst(&self) -> Verdict {
         self.0.iter().map(|result| result.verdict).max().unwrap_or(Verdict::Ok)
     }

@@ -215,7 +215,8 @@ impl Drop for EditorFile {
     }
 }
 
-/// Removes the final newline from `after`, unless `before` also ended with one.
+/// Removes the final newline that an editor may have added to the edited text `after`. The newline is kept if the
+/// original text `before` also ended with one.
 fn strip_added_newline<'a>(after: &'a [u8], before: &[u8]) -> &'a [u8] {
     match after.strip_suffix(b"\n") {
         Some(rest) if !before.ends_with(b"\n") => rest,

@@ -38,7 +38,8 @@ pub(crate) fn check_excludes_forks(issuer: &v1::SetIssuer, claims: &[String]) ->
     }
 }
 
-/// Returns the names of the policies that admit builds of forks, although a claim could exclude them.
+/// Returns the names of the policy files that also grant access to CI builds of a repository's forks. Only cases in
+/// which a condition on an OIDC claim could exclude those builds are reported.
 pub(crate) fn policies_admitting_forks(sources: &[v1::PolicySource]) -> Vec<&str> {
     let admits_forks = |policy: &str| {
         PLATFORMS.iter().any(|platform| {

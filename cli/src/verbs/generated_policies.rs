@@ -60,7 +60,7 @@ impl PolicyChange {
         differences(&self.current.sources, &self.sources)
     }
 
-    /// Returns the paths of the new files, for use in messages.
+    /// Returns the paths of the new policy files as a comma-separated list, for use in messages.
     pub(super) fn paths(&self) -> String {
         self.files
             .iter()

@@ -101,12 +101,13 @@ fn parse_principal_id(text: &str) -> Option<PrincipalId> {
     PrincipalId::parse(&hex::decode(text).ok()?).ok()
 }
 
-/// Runs `operator new`.
+/// Runs `symbolon operator new`, which creates an identity file for an operator.
 pub(crate) fn new_operator(new: &New, settings: &Settings) -> Result<u8, Error> {
     create_identity(new, None, settings)
 }
 
-/// Runs a subcommand of `identity`.
+/// Runs a subcommand of `symbolon identity`, which creates an identity file, shows it or sets its passphrase. Returns
+/// the exit code.
 pub(crate) fn identity(verb: Identity, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Identity::New { new, principal } => create_identity(&new, principal.as_deref(), settings),

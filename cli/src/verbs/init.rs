@@ -245,7 +245,8 @@ pub(super) fn load_node_entry(path: &Path) -> Result<v1::RosterNode, Error> {
     })
 }
 
-/// Runs `init sign`.
+/// Runs `symbolon init sign`, which adds this operator's signature to the draft genesis roster at `path`. `hash` is the
+/// roster hash that the operator expects, and `save` names a context to save for the new cluster.
 fn sign(path: &Path, hash: Option<&str>, save: Option<&str>, settings: &Settings) -> Result<u8, Error> {
     let mut draft = load(path)?;
     let identity = session::identity(settings)?;

@@ -71,13 +71,13 @@ pub(crate) struct Add {
 const KEY_POLLS_MAX: usize = 30;
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The part of an OIDC discovery document that is read through `kubectl`.
+/// The fields that are needed from a Kubernetes cluster's OIDC discovery document, which is fetched with `kubectl`.
 #[derive(Deserialize)]
 struct Discovery {
     issuer: String,
 }
 
-/// Runs a subcommand of `issuer`.
+/// Runs a subcommand of `symbolon issuer`, which manages the cluster's OIDC issuers.
 pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Issuer::Add(add) => self::add(add, settings).await,
@@ -109,7 +109,7 @@ pub(crate) async fn issuer(verb: &Issuer, settings: &Settings) -> Result<u8, Err
     }
 }
 
-/// Runs `issuer add`.
+/// Runs `symbolon issuer add`, which registers an OIDC issuer so that jobs can log in with its tokens.
 async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let mut issuer_settings = Platform::find(&add.platform)?.issuer_settings();
     if let Some(name) = &add.name {

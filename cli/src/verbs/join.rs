@@ -85,7 +85,7 @@ pub(super) async fn invite(client: &Client, invite: &Invite, settings: &Settings
     Ok(exit_code)
 }
 
-/// Builds the command that registers an invitation with the cluster.
+/// Builds the command that registers an invitation, with which a new principal can join the cluster until `until_ms`.
 pub(super) fn invite_payload(
     client: &Client,
     invitation: &Invitation,
@@ -201,7 +201,7 @@ fn save_context(invitation: &Invitation, out: PathBuf, settings: &Settings) -> R
     })
 }
 
-/// Runs `join`.
+/// Runs `symbolon join`, with which this machine joins the cluster as a workload, using a single-use invitation.
 pub(crate) async fn join(join: &Join, settings: &Settings) -> Result<u8, Error> {
     let invitation = Invitation::parse(&read_invitation()?)?;
     let joined = accept(&invitation, join.out.as_deref(), settings).await?;

@@ -146,7 +146,8 @@ pub(crate) async fn leases(verb: &Leases, settings: &Settings) -> Result<u8, Err
     Ok(DONE)
 }
 
-/// Runs `lease add`.
+/// Runs `lease add`, which defines a lease role. Leases of that role get the permissions of an existing database
+/// account.
 async fn add(cluster: &ClusterRecords, args: &Add) -> Result<(), Error> {
     let name = &args.role;
     let path = args.role.path();
@@ -279,7 +280,7 @@ fn no_role_error(role: &RoleName) -> Error {
     Error::new(Code::NotFound, format!("there is no role {role}")).next("symbolon lease roles")
 }
 
-/// Removes a role, and revokes its leases.
+/// Removes a lease role (the privileges and TTL that its leases get), and revokes the leases of that role.
 async fn remove(cluster: &ClusterRecords, role: &RoleName) -> Result<(), Error> {
     if find::<_, Role>(cluster, &role.path()).await.map_err(failed)?.is_none() {
         return Err(no_role_error(role));

@@ -47,7 +47,7 @@ pub(crate) struct List {
 
 const EMPTY_MESSAGE: &str = "nothing here that you may list";
 
-/// Runs `list`.
+/// Runs `symbolon list`, which lists the secrets in a folder. Returns the exit code.
 pub(crate) async fn list(list: &List, settings: &Settings) -> Result<u8, Error> {
     let folder = list.folder.trim_end_matches('/');
     if !folder.is_empty() {

@@ -132,7 +132,7 @@ fn metadata_record(path: &Path, reply: &v1::MetadataReply) -> Record {
         .with("entries", Value::Object(entries))
 }
 
-/// Runs `metadata set`.
+/// Runs `symbolon metadata set`, which changes a secret's metadata and settings.
 async fn set(set: &Set, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&set.path)?;
     let change = build_change(set)?;

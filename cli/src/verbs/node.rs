@@ -134,7 +134,8 @@ async fn replace(args: &Replace, settings: &Settings) -> Result<u8, Error> {
     propose(&client, nodes, &args.signed, (&answers, "Replace?"), settings).await
 }
 
-/// Asks the operator to sign a roster with these nodes, and submits it or saves it for the other operators.
+/// Asks the operator to sign a new roster with these nodes, and submits it or saves it for the other operators to sign.
+/// `question` is the confirmation prompt.
 async fn propose(
     client: &Client,
     nodes: Vec<v1::RosterNode>,
@@ -283,7 +284,7 @@ struct RosterChange {
 }
 
 impl RosterChange {
-    /// Creates the change from its protobuf message.
+    /// Creates a roster change from its protobuf message.
     fn from_message(step: v1::RosterStep) -> Result<Self, Error> {
         let roster = step.roster.unwrap_or_default();
         Ok(Self {
@@ -370,7 +371,7 @@ impl RosterChange {
     }
 }
 
-/// Runs `node sign`.
+/// Runs `symbolon node sign`, which adds this operator's signature to the proposed roster in the file at `path`.
 async fn sign(path: &Path, hash: Option<&str>, settings: &Settings) -> Result<u8, Error> {
     let bytes = std::fs::read(path).map_err(|error| file(path, &error))?;
     ensure_not_empty(path, &bytes)?;

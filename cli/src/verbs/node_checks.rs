@@ -43,8 +43,8 @@ pub(super) fn leaving_nodes(client: &Client, next: &[v1::RosterNode]) -> BTreeSe
         .collect()
 }
 
-/// Fails if a working node would leave the cluster while it may still be needed. That is the case if a staying node
-/// does not answer, or if fewer than `threshold` staying nodes have all their fragments.
+/// Fails if a working node is among those `leaving` the cluster, but may still be needed. It may be needed if a
+/// remaining node does not answer, or if fewer than `threshold` remaining nodes have all their fragments.
 fn check_enough_remain(answers: &[Answer], leaving: &BTreeSet<u16>, threshold: usize) -> Result<(), Error> {
     let (leaving, staying): (Vec<&Answer>, Vec<&Answer>) = answers.iter().partition(|(node, _)| leaving.contains(node));
     let Some((working_node, _)) = leaving.iter().find(|(_, answer)| answer.is_ok()) else {

@@ -35,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum time that `notify` waits for a slow node's audit entries before it continues without them. This is also
 /// long enough for a node that buffers its audit log to write the entries.
 const SLOW_NODE_TIMEOUT: Duration = Duration::from_millis(150);
-/// The upper limit for the pause after a failure, which doubles each time.
+/// The longest pause before `notify` retries after a failure. The pause doubles with each failure, up to this limit.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -114,7 +114,8 @@ impl NotifyState {
     }
 }
 
-/// Runs `notify` or `notify install`.
+/// Runs `notify` or `notify install`. `notify` reports missing approvals, flagged decisions and signed changes to a
+/// chat or a program.
 pub(crate) async fn notify(notify: &Notify, settings: &Settings) -> Result<u8, Error> {
     let mut receiver = notify
         .verb
@@ -309,7 +310,7 @@ impl Receiver {
     }
 }
 
-/// Sends a test message, then installs and starts the systemd service.
+/// Sends a test notification to `receiver`, and then installs and starts a systemd service that runs `symbolon notify`.
 async fn install(
     client: &Client,
     receiver: &Receiver,

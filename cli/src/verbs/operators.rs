@@ -140,7 +140,7 @@ impl SignatureCounts {
     }
 }
 
-/// Runs a subcommand of `operator`.
+/// Runs a subcommand of `symbolon operator`, which manages the cluster's operators.
 pub(crate) async fn operator(verb: Operator, settings: &Settings) -> Result<u8, Error> {
     if let Operator::New(new) = verb {
         return new_operator(&new, settings);
@@ -224,7 +224,7 @@ pub(super) fn check_unreachable(nodes: &[u16], answers: &[Answer]) -> Result<(),
     Ok(())
 }
 
-/// Runs `operator lost`.
+/// Runs `symbolon operator lost`, which declares an unreachable node permanently lost. Returns the exit code.
 async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings: &Settings) -> Result<u8, Error> {
     let mut answers = while_waiting("querying every node", client.status()).await;
     check_unreachable(&[node], &answers)?;
@@ -267,9 +267,10 @@ async fn declare_lost(client: &Client, node: u16, saving: &SaveOptions, settings
     }
 }
 
-/// Returns the last clock reading that `node` reported to the cluster. An `operator lost` command includes it, so that
-/// the command is valid only while the node has reported no newer one. Returns `None` at older feature levels, because
-/// older versions reject such a command.
+/// Returns the last clock reading that `node` reported to the cluster. An `operator lost` command includes this
+/// reading, and is valid only until the node reports a newer one.
+///
+/// Returns `None` at older feature levels, because older builds reject a command that includes a reading.
 fn last_reading(answers: &[Answer], node: u16) -> Option<v1::ClockReading> {
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let statuses = statuses.filter(|status| status.feature_level >= LAST_READING_LEVEL);
@@ -414,7 +415,7 @@ fn check_new_operator(
     }
 }
 
-/// Rejects a change that requires more signatures than there are operators.
+/// Checks a proposed set of operators: each required number of signatures must not exceed the number of operators.
 fn check_signature_counts(operators: &Operators) -> Result<(), Error> {
     let counts = [
         operators.needed,

@@ -61,7 +61,7 @@ pub(crate) struct Apply {
     saving: SaveOptions,
 }
 
-/// Runs a subcommand of `policy`.
+/// Runs a subcommand of `symbolon policy`, which applies, shows and validates Cedar policies.
 pub(crate) async fn policy(verb: &Policy, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Policy::Try(args) => super::policy_try::try_policy(args, settings),

@@ -30,9 +30,9 @@ struct PolicyFile {
     name_components: usize,
 }
 
-/// Reads the policy files at `paths`, which may be files or directories, and names each one for the policy set. A file
-/// is named by its path as given, or by its path starting at the given directory. If two names are equal, both get more
-/// components of their paths.
+/// Reads the policy files at `paths`, which may be files or directories, and gives each a name in the policy set. A
+/// file that is given directly is named by that path. A file in a given directory is named by its path starting at that
+/// directory. If two names are equal, both are extended with more components of their paths.
 pub(super) fn collect(paths: &[PathBuf]) -> Result<CollectedSources, Error> {
     let mut policy_files = Vec::new();
     let mut skipped = Vec::new();
@@ -65,8 +65,8 @@ pub(super) fn collect(paths: &[PathBuf]) -> Result<CollectedSources, Error> {
     Ok(CollectedSources { sources, skipped })
 }
 
-/// Returns how many trailing components of `path` form a policy file's name in the policy set. All of them do, unless
-/// the path is absolute or contains `..`; then only the last does.
+/// Returns how many trailing components of `path` form a policy file's name in the policy set. If the path is absolute
+/// or contains `..`, only the last component is used. Otherwise all are used.
 fn count_name_components(path: &Path) -> usize {
     let parts = path.components().filter(|part| *part != Component::CurDir);
     let is_plain_relative = parts.clone().all(|part| matches!(part, Component::Normal(_)));
@@ -86,8 +86,9 @@ fn absolute(path: &Path) -> std::io::Result<PathBuf> {
     }
 }
 
-/// Collects the files in a directory recursively, following symbolic links. Skips the hidden and backup files of
-/// operating systems, editors and version control.
+/// Adds the policy files below the directory `path` to `policy_files`, following symbolic links. Ignores the hidden and
+/// backup files of operating systems, editors and version control. `parts` is the number of trailing path components
+/// that form the name of a file in this directory.
 fn collect_directory(
     path: &Path,
     parts: usize,

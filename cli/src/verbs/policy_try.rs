@@ -86,7 +86,8 @@ fn parse_time(text: &str) -> Result<u64, String> {
         .ok_or_else(|| "expected 03:00 or 2027-01-15T03:00, in UTC".to_owned())
 }
 
-/// Runs `policy try`.
+/// Runs `symbolon policy try`, which evaluates one request against local policy files as a node would, without a
+/// cluster.
 pub(super) fn try_policy(args: &Try, settings: &Settings) -> Result<u8, Error> {
     let set = compile(&read_sources(std::slice::from_ref(&args.policies))?)?;
     let path = secret_path(args.path.trim_end_matches('/'))?;

@@ -51,7 +51,7 @@ impl FromStr for Target {
     }
 }
 
-/// Runs `audit prove`.
+/// Runs `audit prove`, which fetches proofs that given entries are in the nodes' audit logs.
 pub(crate) async fn prove(prove: &Prove, settings: &Settings) -> Result<u8, Error> {
     let mut requests = Vec::new();
     for target in &prove.what {
@@ -162,7 +162,8 @@ fn read_limited(path: &Path) -> Result<String, Error> {
     Ok(text)
 }
 
-/// Parses the JSON of a file of proofs or receipts.
+/// Parses `text`, the JSON content of the proof or receipt file at `path`. `next` is the advice that the error gives
+/// the user.
 fn parse_json<T: serde::de::DeserializeOwned>(path: &Path, text: &str, next: &str) -> Result<T, Error> {
     serde_json::from_str(text).map_err(|error| {
         let message = format!("{} is not a valid proof or receipt file", path.display());
@@ -227,7 +228,7 @@ fn read_receipts(path: &Path, settings: &Settings) -> Result<Vec<Wanted>, Error>
     Ok(receipt_file.receipts.into_iter().map(Wanted::Receipt).collect())
 }
 
-/// Returns the output record for a proven audit entry.
+/// Returns the fields to print for an audit entry whose proof was verified.
 fn record(proven: &Proven) -> Record {
     let leaf = &proven.leaf;
     let nodes = |nodes: &[u16]| nodes.iter().map(u16::to_string).collect::<Vec<_>>().join(",");

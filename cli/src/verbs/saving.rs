@@ -32,7 +32,7 @@ pub(crate) struct SaveOptions {
 }
 
 impl SaveOptions {
-    /// Returns whether the change is saved to a file instead of being submitted.
+    /// Returns whether an operator's change is saved to a file instead of being submitted to the cluster.
     pub(super) fn is_saved(&self) -> bool {
         self.save.is_some()
     }
@@ -98,14 +98,15 @@ fn format_signature_count(count: u32) -> String {
     }
 }
 
-/// The outcome of [`deliver`]: the command was either submitted or saved.
+/// What [`deliver`] did with a signed command: it either submitted it to the cluster, or saved it to a file.
 pub(super) enum Delivery {
     Submitted(Submitted),
     /// The command was saved to a file; these are its encoded bytes.
     Saved(Bytes),
 }
 
-/// Signs a change, and submits or saves it.
+/// Signs a change to the cluster, and submits it. With `--save`, writes it to a file instead, so that other operators
+/// can sign it too.
 pub(super) async fn deliver(
     client: &Client,
     payload: Payload,

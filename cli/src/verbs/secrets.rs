@@ -86,7 +86,7 @@ pub(crate) struct Put {
     batch: Option<PathBuf>,
 }
 
-/// The condition that a write waits for.
+/// A value of `symbolon put --wait`, which says what the write waits for.
 #[derive(Debug, Clone, Copy)]
 enum Wait {
     /// Waits until the write reaches this durability level, such as being committed to the replicated log.
@@ -110,7 +110,7 @@ impl Wait {
     }
 }
 
-/// Runs `put`.
+/// Runs `symbolon put`, which writes a new version of a secret, or a batch of secrets.
 pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     let mut level = Level::Committed;
     let mut waiting = Waiting { wait: None };
@@ -177,7 +177,8 @@ pub(crate) async fn put(put: &Put, settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Parses the path of a write. Errors do not quote invalid parts: some users write `put path=value` or `put value`.
+/// Parses the path of the secret to write. Errors do not quote the invalid part, because it may be a secret value: some
+/// users type `put path=value` or `put value`.
 fn parse_write_path(text: &str) -> Result<Path, Error> {
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_./".contains(c);
     match text.find(|c| !is_allowed(c)) {
@@ -277,7 +278,7 @@ enum EnvFormat {
     Github,
 }
 
-/// Runs `get`.
+/// Runs `symbolon get`, which reads a secret's value.
 pub(crate) async fn get(get: &Get, settings: &Settings) -> Result<u8, Error> {
     if get.format.is_some() {
         return get_as_env(get, settings).await;
@@ -547,7 +548,7 @@ fn escape_for_terminal(bytes: &[u8]) -> (Zeroizing<String>, bool) {
     (escaped, is_unchanged)
 }
 
-/// Returns the output record for a value. A value that is not UTF-8 is encoded as Base64.
+/// Converts a decrypted secret into a record of CLI output. A value that is not UTF-8 is encoded as Base64.
 fn record(opened: &Opened, path: &str, settings: &Settings) -> Result<Record, Error> {
     let bytes = opened.value.expose();
     let record = Record::new()

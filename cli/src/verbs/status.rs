@@ -96,7 +96,8 @@ pub(crate) fn show(client: &Client, answers: &[Answer], wide: bool, settings: &S
     Ok(serving)
 }
 
-/// Describes how many more nodes may fail, if some are already down.
+/// Returns a message that says how many more nodes may fail before the cluster stops serving. It applies only when some
+/// nodes are already down.
 fn failure_margin(serving: usize, nodes: usize, threshold: usize) -> Option<String> {
     if serving == nodes {
         return None;

@@ -11,8 +11,8 @@ use symbolon_wire::v1::{StatusReply, UnsealStatus};
 
 use super::status::Answer;
 
-/// The first feature level whose builds report their unseal keys (the keys with which operators unseal a node) in their
-/// status. Nothing is known about the keys of an earlier build.
+/// The lowest feature level at which a node's status reports its unseal keys. Nothing is known about the unseal keys of
+/// a node that runs an earlier build.
 const UNSEAL_REPORT_LEVEL: u32 = 9;
 
 /// Prints warnings about the unseal keys, after a command that changed operators or keys.

@@ -27,7 +27,7 @@ pub(crate) struct VersionSelection {
 }
 
 impl VersionSelection {
-    /// Formats the selection as command-line options.
+    /// Formats this selection of a secret's versions as command-line options.
     fn to_options(&self) -> String {
         let versions: Vec<String> = self.versions.iter().map(u64::to_string).collect();
         match self.all {
@@ -75,7 +75,8 @@ pub(crate) struct Destroy {
     waiting: symbolon_cli_common::waiting::Waiting,
 }
 
-/// Runs `delete`.
+/// Runs `symbolon delete`, which hides versions of a secret from reads until `undelete` restores them. Returns the exit
+/// code.
 pub(crate) async fn delete(delete: &Delete, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&delete.which.path)?;
     let client = connect(settings).await?;
@@ -91,7 +92,7 @@ pub(crate) async fn delete(delete: &Delete, settings: &Settings) -> Result<u8, E
     )
 }
 
-/// Runs `undelete`.
+/// Runs `symbolon undelete`, which makes deleted versions of a secret visible again.
 pub(crate) async fn undelete(undelete: &Undelete, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&undelete.which.path)?;
     let client = connect(settings).await?;
@@ -103,7 +104,7 @@ pub(crate) async fn undelete(undelete: &Undelete, settings: &Settings) -> Result
     report_result(result, &path, message, settings)
 }
 
-/// Runs `destroy`.
+/// Runs `symbolon destroy`, which destroys versions of a secret permanently. Returns the exit code.
 pub(crate) async fn destroy(destroy: &Destroy, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&destroy.which.path)?;
     if !destroy.yes {

@@ -81,9 +81,9 @@ fn not_serving_warnings(answers: &[Answer], statuses: &[NodeStatus<'_>]) -> Vec<
     warnings
 }
 
-/// Returns advice for when a restarted node is waiting for other nodes. `reason` names those nodes, as in "waiting for
-/// an answer of node 1 and 3". The least drastic remedy comes first. The advice never suggests declaring a node lost
-/// that has answered this client.
+/// Returns advice for when a restarted node is waiting for other nodes, with the least drastic remedy first. `reason`
+/// names those nodes, as in "waiting for an answer of node 1 and 3". If a node has answered this client, the advice
+/// never suggests declaring it lost.
 fn recovery_advice(reason: &str, answers: &[Answer]) -> String {
     let awaited = parse_awaited_nodes(reason);
     let is_unreachable = |node: &&u16| {

@@ -40,7 +40,7 @@ pub(crate) struct Watch {
     run: Option<String>,
 }
 
-/// Runs `watch`.
+/// Runs `symbolon watch`, which prints the changes of a secret or folder as they happen. Returns the exit code.
 pub(crate) async fn watch(watch: &Watch, settings: &Settings) -> Result<u8, Error> {
     if settings.output.format == Format::Yaml {
         return Err(
@@ -147,7 +147,7 @@ fn parse_watch_path(text: &str) -> Result<String, Error> {
     }
 }
 
-/// Returns the output record for a change.
+/// Converts a change of a watched secret into a record of CLI output.
 fn record(change: &Change) -> Record {
     let numbers = |numbers: &[u64]| Value::from(numbers.to_vec());
     Record::new()
@@ -188,7 +188,7 @@ fn install_signal_handlers() -> Result<Interrupts, Error> {
 }
 
 impl Interrupts {
-    /// Waits until one of the signals arrives.
+    /// Waits until SIGINT or SIGTERM arrives.
     async fn wait(&mut self) {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {

@@ -219,9 +219,10 @@ pub fn newest_cached_roster(settings: &Settings, endpoint: &Endpoint) -> Option<
     Some(rosters.newest().clone())
 }
 
-/// Returns the path of the file that caches this cluster's roster, next to the user's configuration. The file name
-/// depends on the whole address: a user who names other hosts wants them to be tried, so the roster is fetched from
-/// them.
+/// Returns the path of the file that caches this cluster's roster, next to the user's configuration.
+///
+/// The file name depends on the cluster's whole address, including its hosts. If the user names other hosts, the roster
+/// is therefore fetched from them instead of the cache.
 pub fn roster_file(settings: &Settings, endpoint: &Endpoint) -> PathBuf {
     let directory = settings.user_file.parent().map(Path::to_path_buf).unwrap_or_default();
     directory.join("rosters").join(format!(

@@ -59,7 +59,7 @@ pub struct Overrides {
     pub config: Option<PathBuf>,
 }
 
-/// The settings that a connection needs.
+/// The settings that a client needs to connect to a cluster.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// The name of the selected context, which is a named cluster address and identity in a configuration file.
@@ -68,7 +68,7 @@ pub struct Settings {
     pub endpoint: Option<String>,
     /// Whether the project file (`.symbolon.toml`) selects a different cluster than the user's default.
     pub project_selects_cluster: bool,
-    /// The identity file.
+    /// The path of the identity file, which holds the key with which the client authenticates.
     pub identity: Option<PathBuf>,
     /// The time limit for requests.
     pub timeout: Duration,
@@ -148,8 +148,10 @@ struct ContextEntry {
 
 impl Settings {
     /// Resolves the settings field by field: `overrides` come first, then the environment, then the configuration
-    /// files. A context is a named entry in those files that provides both a cluster address and an identity. If
-    /// `overrides` name a context, both take precedence over the environment.
+    /// files.
+    ///
+    /// If `overrides` name a context, that context's cluster address and identity also take precedence over the
+    /// environment.
     pub fn resolve<Format: DeserializeOwned, Api: DeserializeOwned>(
         overrides: Overrides,
         variables: &Variables,
@@ -253,8 +255,8 @@ fn timeout_variable(variables: &Variables) -> Result<Option<Duration>, Error> {
     variables.text("SYMBOLON_TIMEOUT")?.map(parse).transpose()
 }
 
-/// Returns `override_value` if there is one, or else the value of the environment variable that `variable` reads. With
-/// an override, an invalid variable is ignored.
+/// Returns `override_value` if there is one. Otherwise calls `variable` to read the setting from the environment. An
+/// invalid environment variable is therefore ignored when there is an override.
 fn override_or_variable<T>(
     override_value: Option<T>,
     variable: impl FnOnce() -> Result<Option<T>, Error>,

@@ -40,9 +40,9 @@ pub enum Defect {
     /// An entry of the audit log names a different node than the one that owns the log.
     #[error("entry {index} belongs to node {found}")]
     OtherNode {
-        /// The index of the leaf.
+        /// The index of the audit entry that names another node.
         index: u64,
-        /// The node that the leaf names.
+        /// The index of the node that the audit entry names.
         found: u32,
     },
     /// An entry of the audit log names a boot for which there are no certified keys.
@@ -50,7 +50,7 @@ pub enum Defect {
     UnknownBoot {
         /// The index of the leaf.
         index: u64,
-        /// The boot counter in the leaf.
+        /// The boot counter that the audit entry names, for which there are no certified keys.
         found: u64,
     },
     /// An entry of the audit log has a lower boot counter than the previous entry.
@@ -58,7 +58,7 @@ pub enum Defect {
     BootWentBack {
         /// The index of the leaf.
         index: u64,
-        /// The boot counter in the leaf.
+        /// The boot counter in the rejected audit entry, which is lower than that in the previous entry.
         found: u64,
         /// The boot counter in the previous leaf.
         before: u64,
@@ -143,8 +143,8 @@ pub struct Audited {
     pub root: Hash,
     /// The number of the node's boots (runs of its process) that wrote the entries.
     pub boots: usize,
-    /// The number of entries that were moved to archives which the node does not currently have. Only their hashes were
-    /// verified against the Merkle root.
+    /// The number of audit entries whose content was unavailable, because the node no longer has their archive files.
+    /// Only their hashes were verified against the Merkle root.
     pub archived: u64,
     /// The number of entries that an anchor in the replicated log covers, according to t nodes. `None` if the log was
     /// verified offline, or if fewer than t nodes answered.
@@ -228,8 +228,8 @@ impl Verifier {
         self.frontier.append(hash, |_, _, _| {});
     }
 
-    /// Verifies and parses a checkpoint: the audit log's size and Merkle root, in the signed text `note`. One of the
-    /// boots added with [`Self::vouch`] must have signed it.
+    /// Verifies and parses the checkpoint in the signed text `note`. It must be signed by one of the node's boots,
+    /// whose keys the caller has added with [`Self::vouch`].
     ///
     /// # Errors
     /// [`Defect::Checkpoint`].

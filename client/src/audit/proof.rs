@@ -51,7 +51,7 @@ pub struct SignedReply {
     pub node: u16,
     /// The index of the entry in which the node's audit log records the read.
     pub entry: u64,
-    /// The hash of the decision's leaf in the node's audit log.
+    /// The hash of the audit entry in which the node recorded its decision on the request.
     pub leaf_hash: String,
     /// The encoded [`v1::ReadReply`], without the encrypted value.
     pub reply: String,
@@ -133,15 +133,15 @@ pub struct Proof {
     pub cosigned: String,
     /// The audit log's anchor in the replicated log, with the signed statements of the nodes that confirm it.
     pub anchored: Anchored,
-    /// The Merkle inclusion proof of `leaf`. It refers to the smaller of the two trees that `cosigned` and `anchored`
-    /// describe.
+    /// The Merkle proof that the audit entry `leaf` is in the audit log. The checkpoints in `cosigned` and `anchored`
+    /// describe that log at two sizes, and this proof refers to the smaller.
     pub inclusion: Vec<String>,
     /// The Merkle consistency proof between the two trees that `cosigned` and `anchored` describe. It shows that the
     /// larger extends the smaller.
     pub consistency: Vec<String>,
     /// The encoded boot statements that certify the signing keys used in this proof.
     pub boots: Vec<String>,
-    /// The reply that the node signed for this decision.
+    /// The node's signed reply to the read whose audit entry is being proved, if the proof includes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<SignedReply>,
 }
@@ -150,11 +150,12 @@ pub struct Proof {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Anchored {
-    /// The anchored size and Merkle root of the audit log, as a note that the log's node has signed.
+    /// The checkpoint that the anchor records: the size and Merkle root of the audit log, signed by the node that owns
+    /// the log.
     pub checkpoint: String,
     /// The anchor's index in the replicated log.
     pub log_index: u64,
-    /// One statement from each of t nodes.
+    /// The signed statements in which t nodes each confirm that they have applied the anchor.
     pub statements: Vec<Statement>,
 }
 
@@ -162,11 +163,12 @@ pub struct Anchored {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Statement {
-    /// The node that made the statement.
+    /// The node that signed this statement that it has applied an anchor.
     pub node: u16,
-    /// The counter of the boot that made the statement.
+    /// The node's boot counter when it signed this statement about an anchor.
     pub boot: u64,
-    /// The signature, made with the signing key of the node's boot.
+    /// The node's signature on its statement that it has applied the anchor. It is made with the signing key of the
+    /// node's boot.
     pub signature: String,
 }
 
@@ -242,7 +244,7 @@ pub enum BadProof {
     Cosigners {
         /// The number of other nodes that cosigned.
         found: usize,
-        /// The number that is required: the threshold t.
+        /// The number of other nodes that must cosign the checkpoint: the threshold t.
         needed: u16,
     },
     /// Too few nodes confirm the audit log's anchor.
@@ -250,7 +252,7 @@ pub enum BadProof {
     Anchor {
         /// The number of nodes that confirm the anchor.
         found: usize,
-        /// The number that is required: the threshold t.
+        /// The number of nodes that must confirm the anchor, which is the threshold t.
         needed: u16,
     },
     /// The Merkle inclusion proof does not show that the entry is in the audit log.
@@ -280,7 +282,8 @@ fn decode_hashes(field: &'static str, texts: &[String]) -> Result<Vec<Hash>, Bad
     texts.iter().map(|text| decode_hash(field, text)).collect()
 }
 
-/// Verifies a file of proofs; only the hash of the genesis roster is trusted.
+/// Verifies a file of proofs that access decisions are in the nodes' audit logs. Only `genesis`, the hash of the
+/// genesis roster, is trusted.
 ///
 /// # Errors
 /// [`BadProof`] of the first proof that fails.
@@ -303,7 +306,7 @@ pub fn verify_proofs(file: &ProofFile, genesis: &Hash) -> Result<Vec<Proven>, Ba
     file.proofs.iter().map(|proof| verify_under(proof, &rosters)).collect()
 }
 
-/// Verifies one proof against a trusted roster.
+/// Verifies the proof that one access decision is in a node's audit log. The caller must already trust `roster`.
 ///
 /// # Errors
 /// [`BadProof`].
@@ -311,7 +314,7 @@ pub fn verify_proof(proof: &Proof, roster: &Roster) -> Result<Proven, BadProof> 
     verify_under(proof, &Rosters::since(roster.clone()))
 }
 
-/// Verifies one proof, accepting signatures that were made under any of `rosters`.
+/// Verifies a proof that an entry is in a node's audit log. Accepts signatures that were made under any of `rosters`.
 pub(super) fn verify_under(proof: &Proof, rosters: &Rosters) -> Result<Proven, BadProof> {
     let (node, roster) = (proof.node, rosters.newest());
     if rosters.all().all(|roster| roster.node(node).is_none()) {
@@ -387,7 +390,7 @@ fn verify_boot(text: &str, rosters: &Rosters) -> Result<Boot, BadProof> {
     Boot::verify_under(rosters, node, &statement).map_err(BadProof::Boot)
 }
 
-/// Decodes a leaf, and checks that it belongs to `node` and to one of `boots`.
+/// Decodes an audit log entry, and checks that `node` wrote it during one of `boots`.
 fn verify_leaf(encoded: Bytes, node: u16, boots: &[Boot]) -> Result<AuditLeaf, BadProof> {
     let invalid = |why| BadProof::Leaf { node, why };
     let leaf = audit::decode(encoded).map_err(|_| invalid("it is malformed"))?;
@@ -402,8 +405,8 @@ fn verify_leaf(encoded: Bytes, node: u16, boots: &[Boot]) -> Result<AuditLeaf, B
         .ok_or_else(|| invalid("there is no valid statement for its boot"))
 }
 
-/// Verifies that one of `node`'s `boots` signed `note`, which states the size and Merkle root of its audit log. Returns
-/// the parsed note.
+/// Verifies that one of `node`'s `boots` signed the checkpoint `note`, which states the size and Merkle root of the
+/// node's audit log. Returns the parsed checkpoint.
 fn verify_checkpoint(
     checkpoint_kind: &'static str,
     note: &[u8],
@@ -467,8 +470,8 @@ fn nodes_confirming_anchor(
     Ok(nodes)
 }
 
-/// Checks that `receipt`, a node's reply to a read, is signed for exactly the audit entry that `proof` is about: the
-/// same index and the same hash `leaf`.
+/// Checks that a node's `receipt` for a read names exactly the audit entry that `proof` is about. The signed index must
+/// be the same, and the signed hash must be `leaf`.
 fn check_receipt(receipt: &SignedReply, proof: &Proof, leaf: &Hash, rosters: &Rosters) -> Result<(), BadProof> {
     let (entry, signed_leaf) = receipt.verify_under(rosters)?;
     if receipt.node != proof.node || entry != proof.entry {

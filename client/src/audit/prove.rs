@@ -27,7 +27,7 @@ pub enum Wanted {
     Entry {
         /// The node that wrote the audit log.
         node: u16,
-        /// The index of the entry in that log.
+        /// The index of the entry to prove, in the node's audit log.
         entry: u64,
     },
     /// The audit entry that a node named in its signed reply to a read.
@@ -124,8 +124,8 @@ impl ProofFetcher<'_> {
         }
     }
 
-    /// Returns the error for an archived entry of which the node has only the hash. The entry must match that hash once
-    /// it is restored.
+    /// Returns the error for an audit entry that cannot be proved because the node has archived it, and keeps only its
+    /// `hash`. The entry must match that hash once it is restored.
     fn archived_entry_error(&self, hash: &Hash) -> Error {
         let receipt_result = self.receipt.map(|receipt| self.verify_receipt(receipt));
         match receipt_result {
@@ -230,8 +230,8 @@ impl ProofFetcher<'_> {
         })
     }
 
-    /// Returns the error for an entry that the log does not have. The node is blamed if it signed for the entry or an
-    /// anchor covers it. Otherwise the caller asked for a wrong index.
+    /// Returns the error for a requested entry that a node's audit log does not have. The node is blamed if it signed a
+    /// receipt for the entry, or if an anchor covers the entry. Otherwise the caller asked for a wrong index.
     fn missing_entry_error(&self, reply: &v1::ProofReply, anchor: Option<&ConfirmedAnchor>) -> Error {
         let size = reply.size;
         if let Some(anchor) = anchor.filter(|anchor| anchor.size > size.min(self.entry)) {
@@ -287,8 +287,8 @@ pub(super) async fn fetch_confirmed_anchor(client: &Client, log_node: u16) -> Re
 pub(super) struct Anchors {
     /// The newest anchor that t nodes confirm, as [`fetch_confirmed_anchor`] returns it.
     pub(super) confirmed: Result<Option<ConfirmedAnchor>, Error>,
-    /// The sizes and Merkle roots of the audit log that its own node has signed. The signature binds that node,
-    /// whichever node reports it.
+    /// The size and Merkle root from each reported checkpoint that the audit log's own node has signed. That node is
+    /// accountable for them, no matter which node reported them.
     pub(super) signed_heads: Vec<TreeHead>,
 }
 
@@ -356,8 +356,8 @@ pub(super) async fn fetch_anchors(client: &Client, log_node: u16) -> Anchors {
     }
 }
 
-/// Returns whether both signatures in `reply` are valid: `node`'s on its statement that it has applied the anchor, and
-/// `log_node`'s on the anchored size and Merkle root of its audit log.
+/// Returns whether both signatures in `reply` are valid. `node` must have signed that it has applied the anchor.
+/// `log_node`, which owns the anchored audit log, must have signed that log's size and Merkle root.
 fn is_anchor_reply_signed(
     rosters: &Rosters,
     log_node: u16,

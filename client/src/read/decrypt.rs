@@ -178,8 +178,8 @@ impl ReadOperation<'_> {
     }
 
     /// Removes the replies of `faulty_nodes`, which sent wrong fragments, and excludes those nodes from the read.
-    /// `body`, the encrypted value from the reply at position `sender`, is valid, so it is attached to a remaining
-    /// reply.
+    /// `body` is the encrypted value from the reply at position `sender`. That value is valid, so it is attached to a
+    /// remaining reply.
     fn drop_wrong_fragments(
         &mut self,
         collected: &mut CollectedReplies,
@@ -250,7 +250,7 @@ fn receipt(reply: &Reply) -> Receipt {
     }
 }
 
-/// The fixed-length fields of a reply's body, which is the stored version of a secret.
+/// The fixed-length fields of the stored secret version that a node sends as the body of a read reply.
 struct BodyFields {
     tenant: [u8; 16],
     secret: [u8; 16],
@@ -268,9 +268,9 @@ impl BodyFields {
         })
     }
 
-    /// Reconstructs the dealing of the stored version `body`, or returns `None` if it is malformed. The client computes
-    /// the hashes that bind the dealing to its secret itself. It takes the epoch, roster hash, n and t from the roster,
-    /// not from `body`.
+    /// Reconstructs the dealing of the stored secret version `body`, or returns `None` if `body` is malformed. The
+    /// hashes that bind the dealing to its secret are computed locally. The epoch, roster hash, n and t come from
+    /// `roster`, not from `body`.
     fn dealing<'a>(&self, roster: &Roster, sharing: &'a Sharing, body: &'a v1::StoredVersion) -> Option<Dealing<'a>> {
         let value = ValueContext {
             cluster: roster.cluster.bytes(),

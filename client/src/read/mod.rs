@@ -68,7 +68,7 @@ pub struct Opened {
 pub struct Receipt {
     /// The node that answered.
     pub node: u16,
-    /// The counter of the boot that answered.
+    /// The counter of the node's boot (one run of its process) that signed the reply.
     pub boot_counter: u64,
     /// The index of the decision in the node's audit log.
     pub audit_index: u64,
@@ -122,7 +122,7 @@ struct ReadOperation<'a> {
     request: v1::ReadRequest,
     /// The name of the operation in error messages, such as "read prod/key".
     operation_name: String,
-    /// The number of rounds that have finished.
+    /// The number of rounds of requests to the nodes that this read has finished.
     finished_rounds: u32,
     target: TargetVersion,
     culprits: Vec<Culprit>,
@@ -143,15 +143,16 @@ struct ReadOperation<'a> {
 enum TargetVersion {
     /// The latest version.
     Latest,
-    /// The newest version that t nodes have shown during this read. Nodes at different distances from the leader may
-    /// never have the same latest version of a busy secret, but they all get this one.
+    /// The newest version of the secret that t nodes have reported during this read. If a secret changes often, the
+    /// nodes may never agree on its latest version, because some lag behind the leader. They all receive this version
+    /// eventually.
     Pinned,
-    /// A version that the read never changes again. Either the caller named it, or the read fell back to the latest
-    /// version because the one that it had chosen was removed.
+    /// The read targets one version of the secret, and no longer switches to another. Either the caller named that
+    /// version, or the read fell back to the latest because its earlier choice was removed.
     Fixed,
 }
 
-/// The result of one round of a read.
+/// The result of one round of requests to the nodes while reading a secret.
 enum RoundResult {
     Opened(Box<Opened>),
     /// Too few nodes have a fragment that they can check against the dealing's hashes. The read may still succeed if it

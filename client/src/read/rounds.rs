@@ -95,7 +95,8 @@ impl ReadOperation<'_> {
         })
     }
 
-    /// Records one node's answer as a reply, or as a failure with any culprits.
+    /// Adds one node's answer to `collected`, either as a reply or as a failure. Also records any parties that the
+    /// failure blames.
     fn record_answer(&mut self, collected: &mut CollectedReplies, node: u16, answer: Result<Reply, Failure>) {
         match answer {
             Ok(reply) => {
@@ -177,9 +178,9 @@ impl ReadOperation<'_> {
         }
     }
 
-    /// Restricts the read to the newest version that the nodes reported, if t nodes have answered and their versions
-    /// differ. Returns whether it did so. Any t nodes include one that has each write that was acknowledged before this
-    /// read began, so the read stays linearizable.
+    /// Restricts the read to the newest secret version that any node reported, and returns whether it did so. This
+    /// happens only if t nodes have answered and their versions differ. The read stays linearizable, because every
+    /// write that was acknowledged earlier is on at least one of any t nodes.
     fn pin_newest(&mut self, collected: &CollectedReplies) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::ReadChasesLatest.on() {
@@ -198,16 +199,16 @@ impl ReadOperation<'_> {
         should_pin
     }
 
-    /// Returns whether the read should ask again, and also accept repaired fragments that nodes cannot check against
-    /// the dealing. It should if a node has reported that it has no valid fragment, and the read has not asked that way
-    /// yet.
+    /// Returns whether the read should ask the nodes again, this time also accepting unproven fragments. These are
+    /// repaired fragments that nodes cannot check against the dealing. The read does so once, after a node has reported
+    /// that it has no valid fragment.
     fn should_request_unproven(&self, collected: &CollectedReplies) -> bool {
         let lacks_fragment = |(_, failure): &(u16, Failure)| failure.error().code == Code::NoValidFragment;
         !self.request.unproven && collected.failures.iter().any(lacks_fragment)
     }
 
-    /// Returns how many nodes must agree on a version of this epoch: t of the newest roster, or t of that epoch if it
-    /// is higher.
+    /// Returns how many nodes must agree on a secret version whose fragments belong to `epoch`. This is the higher of
+    /// two thresholds t: that of the newest roster, and that of `epoch`.
     fn quorum_for_epoch(&self, epoch: u64) -> usize {
         let epoch_threshold = self
             .client
@@ -250,7 +251,7 @@ impl ReadOperation<'_> {
         }
     }
 
-    /// Ends the round when no node is left to ask and t nodes do not agree.
+    /// Ends this attempt (round) at reading a secret, when no node is left to ask and fewer than t nodes agree.
     fn give_up(&mut self, requests: &EncodedRequests, collected: &mut CollectedReplies) -> Result<RoundResult, Error> {
         let highest_index = highest_state_index(collected);
         let refusals = collected
@@ -437,7 +438,8 @@ pub(super) fn request_reply(
     }
 }
 
-/// Reports two contradicting replies to every node. This is best effort: the caller gets the error in any case.
+/// Tells every node that two nodes' replies show contradicting copies of the replicated log. This is best effort: the
+/// read returns its error even if no node is reached.
 async fn report_divergence(client: &Inner, report: v1::HeadReport) {
     let bytes = encode(v1::request::Kind::Report(report));
     let mut tasks = JoinSet::new();

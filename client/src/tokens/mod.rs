@@ -53,7 +53,7 @@ pub trait Tokens: Send + Sync + fmt::Debug + 'static {
     /// Returns an OIDC token for `wanted` that is currently valid.
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>>;
 
-    /// Returns the name of the source, for messages.
+    /// Returns the name of this source of OIDC tokens, for messages.
     fn name(&self) -> &'static str;
 }
 

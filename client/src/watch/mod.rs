@@ -25,7 +25,8 @@ const WAKE_INTERVAL: Duration = Duration::from_secs(1);
 /// The change that one log entry made to one secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Log index of the entry. A watch from this position continues after this change.
+    /// The index of the replicated log entry that made this change. A watch from this position continues after this
+    /// change.
     pub index: u64,
     /// The secret's path.
     pub path: String,
@@ -214,8 +215,8 @@ impl Watch {
         None
     }
 
-    /// Returns an error if the watch cannot continue, because too many nodes reject it or lack the history, or because
-    /// it has stalled.
+    /// Returns an error if the watch cannot continue. That happens if it has stalled, or if too many nodes reject it or
+    /// no longer have the past changes that it needs.
     fn check_can_continue(&self) -> Result<(), Error> {
         let summary = |answered| AttemptSummary {
             operation_name: &self.operation,

@@ -9,11 +9,11 @@ use symbolon_wire::limits::PATH_BYTES_MAX;
 use symbolon_wire::limits::{DELETE_VERSIONS_MAX, VERSIONS_MAX};
 use symbolon_wire::v1;
 
-/// Asserts that one reported change may list every version of a secret without exceeding the limit that `Tally::record`
-/// checks.
+/// Asserts that a change reported to a watch can list all versions of a secret. `Tally::record` rejects a change that
+/// lists more than `DELETE_VERSIONS_MAX` versions.
 const _: () = assert!(DELETE_VERSIONS_MAX as u64 >= VERSIONS_MAX);
 
-/// The changes that one node has reported.
+/// The changes to secrets that one node has reported to a watch.
 #[derive(Debug, Default)]
 struct NodeReport {
     /// The log index up to which the node has reported all changes.
@@ -22,7 +22,8 @@ struct NodeReport {
     changes: BTreeMap<u64, v1::Change>,
 }
 
-/// The merged reports of all nodes about the changes that a watch covers.
+/// A comparison of the changes that each node has reported to one watch. A change counts once t nodes report it
+/// identically.
 #[derive(Debug)]
 pub(crate) struct Tally {
     threshold: usize,
@@ -38,13 +39,14 @@ pub(crate) enum Step {
     Change(v1::Change),
     /// More reports from the nodes are needed before the watch can advance.
     Wait,
-    /// The nodes disagree about the log entry with this index: at least t have reported on it, but no t reports are the
-    /// same.
+    /// The nodes disagree about what the log entry with this index changed. At least t nodes have reported on the entry
+    /// to the watch, but no t of them say the same.
     Split(u64),
 }
 
 impl Tally {
-    /// Creates a tally without reports, for a watch that starts after `position`.
+    /// Creates an empty tally of the changes that `nodes` report to a watch. The watch starts after the log index
+    /// `position`, and accepts a change once `threshold` nodes agree on it.
     pub(crate) fn new(nodes: impl Iterator<Item = u16>, threshold: usize, position: u64) -> Self {
         let reports = nodes.map(|node| (node, NodeReport::default())).collect();
         Self {
@@ -54,7 +56,7 @@ impl Tally {
         }
     }
 
-    /// Returns the log index up to which t nodes agree on all changes.
+    /// Returns the index in the replicated log up to which t nodes agree on all changes to the watched secrets.
     pub(crate) fn position(&self) -> u64 {
         self.position
     }
@@ -71,7 +73,8 @@ impl Tally {
         self.reports.get(&node).map_or(0, |report| report.changes.len())
     }
 
-    /// Drops the reports that t nodes have not agreed on, so that the nodes can be asked again.
+    /// Forgets the changes to secrets that individual nodes have reported but t nodes have not agreed on. The watch can
+    /// then ask the nodes again.
     pub(crate) fn discard_unsettled(&mut self) {
         self.reports
             .values_mut()
@@ -163,7 +166,8 @@ impl Tally {
         reported_changes.iter().find(has_quorum).map(|change| change.cloned())
     }
 
-    /// Advances the position to `index`, and drops the reported changes up to it.
+    /// Marks the replicated log up to `index` as processed by this watch. Drops the changes that nodes have reported up
+    /// to that index.
     fn settle(&mut self, index: u64) {
         self.position = index;
         for report in self.reports.values_mut() {
@@ -171,7 +175,7 @@ impl Tally {
         }
     }
 
-    /// Describes what each node reported for an entry, for error messages.
+    /// Describes which changes each node reported for the replicated log's entry at `index`, for error messages.
     pub(crate) fn describe_reports(&self, index: u64) -> Vec<String> {
         let reporters = self.reports.iter().filter(|(_, report)| report.reported_up_to >= index);
         let reported_changes: BTreeSet<(u16, String)> = reporters

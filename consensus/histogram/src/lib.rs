@@ -153,7 +153,7 @@ impl AsciiChart {
         Self::default()
     }
 
-    /// Adds a histogram.
+    /// Adds a histogram to the chart, under the label `name`.
     #[must_use]
     #[expect(clippy::needless_pass_by_value, reason = "the signature that openraft calls")]
     pub fn add(mut self, name: &str, histogram: Histogram) -> Self {

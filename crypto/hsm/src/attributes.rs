@@ -15,7 +15,7 @@ pub enum KeyClass {
     P256Private,
     /// An AES key of 256 bits.
     Aes256,
-    /// Anything else: another curve, another size, another algorithm.
+    /// Any kind of key that the other variants do not cover, such as one with another curve, size or algorithm.
     Other,
 }
 
@@ -32,7 +32,7 @@ impl fmt::Display for KeyClass {
 /// A boolean attribute of a key (PKCS#11 v2.40, sections 4.4 and 4.7 to 4.10).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flag {
-    /// The key outlives the session.
+    /// The key is stored on the HSM token, so it outlives the PKCS#11 session.
     Token,
     /// The key is visible only after login.
     Private,
@@ -42,7 +42,7 @@ pub enum Flag {
     AlwaysSensitive,
     /// Another key can wrap this one, so that it can be exported from the HSM token.
     Extractable,
-    /// [`Flag::Extractable`] has never been true.
+    /// The key has never been extractable from the HSM token: [`Flag::Extractable`] has never been true.
     NeverExtractable,
     /// The key was generated inside this token.
     Local,
@@ -137,7 +137,8 @@ impl Purpose {
         }
     }
 
-    /// Returns the value that `flag` must have for this purpose.
+    /// Returns whether a key with this purpose must have the PKCS#11 attribute `flag` set (`true`) or cleared
+    /// (`false`).
     #[must_use]
     pub fn requires(self, flag: Flag) -> bool {
         match flag {

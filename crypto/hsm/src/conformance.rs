@@ -166,7 +166,8 @@ pub fn a_wrapped_secret_comes_back(root: &dyn RootOfTrust) {
     key.destroy();
 }
 
-/// Checks that RFC 3394's integrity block covers every byte.
+/// Checks that a wrapped secret no longer unwraps if any one of its bytes is changed. The integrity check of AES Key
+/// Wrap (RFC 3394) must cover every byte.
 pub fn a_wrapped_secret_changed_in_any_byte_is_refused(root: &dyn RootOfTrust) {
     let key = TestKey::wrapping(root);
     let wrapped = root.wrap(&key.label, &secret(3)).expect("a wrapped secret");
@@ -302,7 +303,8 @@ pub fn a_key_serves_its_one_purpose_only(root: &dyn RootOfTrust) {
     wrapping.destroy();
 }
 
-/// Checks that a key is accepted for the purpose for which it was created, and rejected for the other.
+/// Checks that the root of trust reports the right attributes for a new identity key and a new wrapping key. Each key
+/// must pass the attribute check for its own purpose, and fail the check for the other purpose.
 pub fn attributes_read_back_are_right(root: &dyn RootOfTrust) {
     let (identity, _) = TestKey::identity(root);
     let wrapping = TestKey::wrapping(root);
@@ -371,7 +373,8 @@ pub fn a_probe_passes_with_the_right_key_only(root: &dyn RootOfTrust) {
     other.destroy();
 }
 
-/// Checks that the root's description is complete and names the same kind as [`RootOfTrust::kind`].
+/// Checks that the root of trust describes itself completely, and that the description names the same kind of root as
+/// [`RootOfTrust::kind`].
 pub fn a_root_says_what_it_is(root: &dyn RootOfTrust) {
     let info = root.info().expect("a description");
     assert_eq!(info.kind, root.kind());

@@ -10,7 +10,8 @@ use crate::limits::SIGNATURE_BYTES;
 /// DER tag and length of an OCTET STRING around an uncompressed point, as in CKA_EC_POINT (PKCS#11 v2.40, 2.3.3).
 const POINT_PREFIX: [u8; 2] = [0x04, 65];
 
-/// Converts a token's CKA_EC_POINT to DER SubjectPublicKeyInfo. Some tokens omit the OCTET STRING around the point.
+/// Converts a public key from an HSM token's CKA_EC_POINT attribute to DER SubjectPublicKeyInfo. Some HSM tokens omit
+/// the OCTET STRING around the point.
 pub(crate) fn spki_of_point(point: &[u8]) -> Option<Vec<u8>> {
     let bare = match point.strip_prefix(&POINT_PREFIX) {
         Some(inner) if inner.len() == 65 => inner,
@@ -24,8 +25,8 @@ pub(crate) fn spki(key: &VerifyingKey) -> Option<Vec<u8>> {
     Some(key.to_public_key_der().ok()?.into_vec())
 }
 
-/// Normalizes a token's signature r‖s to the lower of the two possible values of s, because verifiers reject the higher
-/// one.
+/// Normalizes an HSM token's ECDSA signature r‖s to the lower of the two possible values of s, because verifiers reject
+/// the higher one.
 pub(crate) fn normalize_to_low_s(signature: &[u8]) -> Option<[u8; SIGNATURE_BYTES]> {
     Some(Signature::from_slice(signature).ok()?.normalize_s().to_bytes().into())
 }

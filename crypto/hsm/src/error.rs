@@ -65,7 +65,7 @@ pub enum RootError {
     ModuleLoad {
         /// The path of the module.
         path: PathBuf,
-        /// The error of the loader or the module.
+        /// The error from loading or initializing the PKCS#11 module, which is the HSM token's shared library.
         #[source]
         reason: cryptoki::error::Error,
     },
@@ -78,7 +78,7 @@ pub enum RootError {
     /// Several HSM tokens match the selector.
     #[error("{count} tokens have {token}; choose one by its serial number: {}", serials.join(" or "))]
     TokenAmbiguous {
-        /// The requested token.
+        /// The label or serial number that matches more than one HSM token.
         token: TokenSelector,
         /// The number of tokens that match.
         count: usize,
@@ -94,7 +94,7 @@ pub enum RootError {
     /// The HSM token's label is invalid: PKCS#11 cannot store it, or tokens may encode it differently.
     #[error("a token label needs 1 to {TOKEN_LABEL_BYTES_MAX} printable ASCII characters and no outer spaces")]
     BadTokenLabel,
-    /// No slot is free for a new token.
+    /// No PKCS#11 slot is free for a new HSM token.
     #[error("the PKCS#11 module has no free slot for a new token")]
     NoFreeSlot,
     /// This process has already opened the token. Login is per process, so the token would not check a second PIN.
@@ -137,7 +137,7 @@ pub enum RootError {
         /// The label or serial number of the HSM token.
         token: TokenSelector,
     },
-    /// The token is missing, or this process is not logged in to it any more.
+    /// The HSM token is missing, or this process is no longer logged in to it.
     #[error("the token is gone (noticed while {during})")]
     TokenGone {
         /// The operation that failed.
@@ -171,10 +171,10 @@ pub enum RootError {
         /// The attributes whose values do not match the key's purpose.
         wrong: Vec<WrongAttribute>,
     },
-    /// The token still has the key after it was destroyed.
+    /// A key still exists in the HSM token, although the token was told to destroy it.
     #[error("the key {label} is still in the token after it was destroyed")]
     StillThere {
-        /// The key's label.
+        /// The label of the key that still exists after it was destroyed.
         label: KeyLabel,
     },
     /// The token's public key is not a point on P-256.
@@ -183,7 +183,7 @@ pub enum RootError {
         /// The key's label.
         label: KeyLabel,
     },
-    /// The token's signature is malformed, or not by the expected key.
+    /// The HSM token returned a signature that is malformed, or that was not made with the expected key.
     #[error("the token's signature by {label} does not verify under the key that belongs to it")]
     BadSignature {
         /// The label of the key that should have signed.
@@ -192,13 +192,13 @@ pub enum RootError {
     /// The public key that the caller gave for verifying the HSM token's test signature is invalid.
     #[error("the public key that belongs to {label} is not a P-256 key in SubjectPublicKeyInfo form")]
     BadExpectedKey {
-        /// The label of the key that was to be probed.
+        /// The label of the HSM key that was to be tested with a signature.
         label: KeyLabel,
     },
     /// The HSM token lacks PKCS#11 mechanisms (algorithms) that a node's keys need.
     #[error("the token lacks {}; it needs CKM_EC_KEY_PAIR_GEN, CKM_ECDSA, CKM_AES_KEY_GEN, and CKM_AES_KEY_WRAP or CKM_AES_ECB", missing.join(", "))]
     MechanismsMissing {
-        /// The missing mechanisms.
+        /// The names of the required PKCS#11 mechanisms (algorithms) that the HSM token does not support.
         missing: Vec<&'static str>,
     },
     /// The wrapped secret has the wrong size.
@@ -216,15 +216,15 @@ pub enum RootError {
     /// The token is present, but refused the operation.
     #[error("the token is present but failed while {during}: {}", brief_message(source))]
     Refused {
-        /// The operation that the token refused.
+        /// The operation that the HSM token refused.
         during: Operation,
-        /// The token's error.
+        /// The error that the HSM token returned.
         source: cryptoki::error::Error,
     },
     /// The token returned a result with a length that PKCS#11 does not allow.
     #[error("the token returned {found} bytes while {during}, expected {expected}")]
     AnswerLength {
-        /// The operation that returned the result.
+        /// The HSM operation that returned a result of the wrong length.
         during: Operation,
         /// The expected length in bytes.
         expected: usize,
@@ -310,8 +310,8 @@ fn brief_message(error: &cryptoki::error::Error) -> String {
     }
 }
 
-/// Returns a hint to append to the load error if the module is SoftHSM, which does not itself report a missing token
-/// directory.
+/// Returns a hint to append to the error for a PKCS#11 module that failed to load. Only SoftHSM gets a hint, because it
+/// does not itself report a missing token directory.
 fn softhsm_hint(module: &Path) -> &'static str {
     let is_softhsm = module.to_string_lossy().contains("softhsm");
     if is_softhsm {

@@ -15,7 +15,7 @@ pub const SIGNATURE_BYTES: usize = 64;
 /// system or token.
 pub const KEY_LABEL_BYTES_MAX: usize = 64;
 
-/// The longest token label, in bytes: the fixed width of `CK_TOKEN_INFO.label`.
+/// The maximum length of an HSM token's label, in bytes. It is the fixed width of `CK_TOKEN_INFO.label`.
 pub const TOKEN_LABEL_BYTES_MAX: usize = 32;
 
 /// The maximum size of a key file of the software root of trust (for development), in bytes. A P-256 key in PKCS#8 PEM

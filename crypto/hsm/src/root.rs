@@ -50,7 +50,7 @@ impl fmt::Display for RootKind {
 pub struct RootInfo {
     /// Whether the keys are in a PKCS#11 token or in files.
     pub kind: RootKind,
-    /// The token's label.
+    /// The label of the HSM token.
     pub label: String,
     /// The token's serial number.
     pub serial: String,

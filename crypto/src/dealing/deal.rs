@@ -40,7 +40,8 @@ pub struct Write<'a> {
     pub content_type: &'a str,
 }
 
-/// The result of dealing one write, ready to be signed and sent. None of its fields is secret.
+/// The result of splitting the data key of one write into encrypted fragments, ready to be signed and sent. None of its
+/// fields is secret.
 #[derive(Debug, Clone)]
 pub struct Dealt {
     /// The random value that makes this write unique. It becomes the nonce of the signed command that carries the
@@ -65,7 +66,8 @@ pub struct Dealt {
     pub sctx: Hash,
     /// The dealing digest (dd): the hash over all public data of the dealing.
     pub dd: Hash,
-    /// The hash that identifies the stored version. It covers `vctx`, `sctx` and `dd`.
+    /// The hash that identifies the stored secret version. It covers three other hashes: of the value's identifiers
+    /// (`vctx`), of the secret sharing parameters (`sctx`), and of the dealing's public data (`dd`).
     pub record_hash: Hash,
 }
 
@@ -107,10 +109,10 @@ pub enum DealError {
 }
 
 /// Encrypts `value` as one version of a secret, and splits its data key into one fragment for each node of `sharing`.
-/// Each fragment is encrypted to its node with the secret that `session` shares with that node. `hedge` protects the
-/// random values against a broken `rng`.
+/// Each fragment is encrypted to its node with a secret from the sealing session `session`. `hedge` adds extra inputs
+/// to the random values, as protection against a broken `rng`.
 ///
-/// To retry a write, send the same bytes again; a second call creates a new write.
+/// To retry a write, send the same bytes again. A second call creates a new write.
 ///
 /// # Errors
 /// [`DealError`].

@@ -53,7 +53,8 @@ impl Fragment {
         }
     }
 
-    /// Creates a fragment from a copy of its bytes (s_i ‖ γ_i). The caller must wipe the original.
+    /// Creates a fragment from a copy of its bytes: the Shamir share followed by its blinding value (s_i ‖ γ_i). The
+    /// caller must wipe the original.
     ///
     /// # Errors
     /// [`BadFragment`].

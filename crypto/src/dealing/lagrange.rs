@@ -23,7 +23,8 @@ impl Lagrange {
         Self::at(indices, 0)
     }
 
-    /// Computes the coefficients for f(x), where `x` is none of the indices.
+    /// Computes the Lagrange coefficients that give a polynomial's value at `x` from its values at `indices`. `x` must
+    /// not be one of `indices`.
     pub(crate) fn at(indices: Vec<u16>, x: u16) -> Self {
         let scalar = |index: u16| Scalar::from(u64::from(index));
         let weights = indices.iter().map(|&i| {
@@ -52,13 +53,15 @@ impl Lagrange {
         &self.indices
     }
 
-    /// Returns the Lagrange coefficient for the node `index`, if it is in the set.
+    /// Returns the Lagrange coefficient for node `index`, or `None` if that node is not among those whose fragments are
+    /// being combined.
     pub(crate) fn coefficient(&self, index: u16) -> Option<Scalar> {
         let position = self.indices.iter().position(|other| *other == index)?;
         self.weights.get(position).copied()
     }
 
-    /// Computes f(x) from the values f(i), given in the order of the indices.
+    /// Interpolates a polynomial f: computes f(x) from `values`, which are f(i) for each node index i. The point x and
+    /// the order of the indices were fixed when `self` was created.
     pub(crate) fn combine(&self, values: &[Zeroizing<Scalar>]) -> Zeroizing<Scalar> {
         let mut sum = Zeroizing::new(Scalar::ZERO);
         for (lambda, value) in self.weights.iter().zip(values) {
@@ -67,8 +70,9 @@ impl Lagrange {
         sum
     }
 
-    /// Computes f(x)·P from the values f(i)·P for some curve point P. The values are given in the order of the node
-    /// indices.
+    /// Interpolates a polynomial f on the elliptic curve: computes f(x)·P from the values f(i)·P, for some curve point
+    /// P. x is the position for which these Lagrange coefficients were computed. `values` must be in the order of the
+    /// node indices i.
     pub(crate) fn combine_points(&self, values: impl IntoIterator<Item = ProjectivePoint>) -> ProjectivePoint {
         let terms = self.weights.iter().zip(values);
         terms.map(|(lambda, value)| value * lambda).sum()
@@ -82,7 +86,8 @@ pub struct LagrangeTable {
 }
 
 impl LagrangeTable {
-    /// Computes the table, once per epoch (under a millisecond for 4 of 7).
+    /// Computes the Lagrange coefficients for every subset of t nodes in `sharing`. This is done once per epoch, and
+    /// takes under a millisecond for t = 4 and n = 7.
     #[must_use]
     pub fn new(sharing: &Sharing) -> Self {
         let subsets = subsets(sharing.indices(), usize::from(sharing.t()));
@@ -91,7 +96,8 @@ impl LagrangeTable {
         }
     }
 
-    /// Returns the coefficients for `indices`, which must be in ascending order.
+    /// Returns the Lagrange coefficients for combining the fragments of the nodes in `indices`, which must be in
+    /// ascending order.
     #[must_use]
     pub fn get(&self, indices: &[u16]) -> Option<&Lagrange> {
         self.subsets.iter().find(|subset| subset.indices == indices)

@@ -18,8 +18,8 @@ const DATA_KEY_LABEL: &[u8] = b"symbolon/v1/data-key";
 const ENCRYPT_LABEL: &[u8] = b"symbolon/v1/data-key/encrypt";
 const COMMIT_LABEL: &[u8] = b"symbolon/v1/data-key/commit";
 
-/// The two values derived from a dealing's secret scalar: the key that encrypts the value, and the commitment to that
-/// key.
+/// The key that encrypts a secret's value, and a commitment with which that key can be checked. Both are derived from
+/// the secret scalar that a dealing splits into fragments.
 pub(super) struct ValueKeys {
     pub(super) encrypt: Secret<32>,
     pub(super) commitment: Secret<32>,
@@ -55,11 +55,11 @@ pub enum UnlockError {
     /// nodes.
     #[error("nodes {indices:?} are not {} different holders of this dealing", indices.len())]
     Nodes {
-        /// The indices of the given nodes.
+        /// The node indices that the caller passed with the fragments.
         indices: Vec<u16>,
     },
-    /// The recovered data key does not match the dealing's commitment to it. Either a fragment is wrong, or the value's
-    /// author is at fault. It is the author if each fragment matches its own commitment.
+    /// The recovered data key does not match the dealing's commitment to that key. Either a fragment is wrong, or the
+    /// secret's writer is at fault. If every fragment matches its own commitment, the writer is at fault.
     #[error("the fragments of nodes {indices:?} do not combine to the committed key")]
     KeyCommitment {
         /// The nodes whose fragments were combined.
@@ -68,11 +68,12 @@ pub enum UnlockError {
 }
 
 impl<'a> Dealing<'a> {
-    /// Recovers the data key from exactly t fragments, each with the index of its node, and checks the key commitment
-    /// in constant time. `table` must belong to the dealing's sharing.
+    /// Recovers the data key from exactly t fragments, each with the index of its node. Checks the result against the
+    /// dealing's commitment to the key, in constant time. `table` must have been computed for the dealing's nodes and
+    /// threshold.
     ///
     /// The fragments may be unchecked: a key that matches the commitment is correct, no matter which fragments the
-    /// nodes sent. If it does not match, [`Dealing::culprits`] returns the nodes whose fragments are wrong.
+    /// nodes sent. If the key does not match, [`Dealing::culprits`] returns the nodes whose fragments are wrong.
     ///
     /// # Errors
     /// [`UnlockError`].
@@ -111,15 +112,16 @@ impl<'a> Dealing<'a> {
         }
     }
 
-    /// Recovers the data key by trying every subset of t fragments. Returns `None` if no subset gives a key that
-    /// matches the key commitment. This is for repaired fragments that cannot be checked one by one.
+    /// Recovers the data key by trying every subset of t fragments. Returns `None` if no result matches the dealing's
+    /// commitment to the data key. This is for fragments that nodes have recovered after a loss, and that cannot be
+    /// checked one by one.
     #[must_use]
     pub fn unlock_any<'d>(&'d self, table: &LagrangeTable, fragments: &[(u16, &Fragment)]) -> Option<DataKey<'d, 'a>> {
         let mut sets = combinations(fragments, usize::from(self.sharing().t())).into_iter();
         sets.find_map(|subset| self.unlock(table, &subset).ok())
     }
 
-    /// Returns the indices of the nodes whose fragments are not the ones that were dealt.
+    /// Returns the indices of the nodes whose `fragments` differ from the ones that were created for them.
     ///
     /// If the fragments gave a wrong data key and this list is empty, the value's author is at fault. The exception is
     /// a dealing whose fragments were derived from an earlier epoch's ([`Self::is_reshared`]). There, an empty list
@@ -179,7 +181,8 @@ pub enum OpenValueError {
     Padding(#[from] BadPadding),
 }
 
-/// The data key of one dealing. It exists only after the key commitment was checked.
+/// The data key that was recovered from a dealing's fragments. A value of this type exists only after the key was
+/// checked against the dealing's commitment to it.
 #[derive(Debug)]
 pub struct DataKey<'d, 'a> {
     dealing: &'d Dealing<'a>,

@@ -16,7 +16,7 @@ use crate::{
 /// The public data of a dealing, which is everything except its fragments, as received and not yet validated.
 #[derive(Debug, Clone, Copy)]
 pub struct Unchecked<'a, B> {
-    /// The encoded header, which names the suite, the padding rule and the content type.
+    /// The encoded header of the encrypted value. It names the cipher suite, the padding rule and the content type.
     pub header: &'a [u8],
     /// The encrypted value, with its tag.
     pub ciphertext: &'a [u8],
@@ -24,14 +24,15 @@ pub struct Unchecked<'a, B> {
     pub key_commitment: &'a [u8],
     /// The hash commitments C_i to the fragments, one per node in ascending order of index.
     pub commitments: &'a [B],
-    /// The coefficients of the masked polynomial z, with which fragments are verified, lowest degree first.
+    /// The coefficients of the public polynomial z, lowest degree first. Fragments are verified against z. It is
+    /// masked, so that it does not reveal the data key.
     pub z: &'a [B],
 }
 
 /// The dealing is invalid. The fault is with its author, or with a node that forwarded it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadDealing {
-    /// The header does not parse.
+    /// The header that accompanies the encrypted value does not parse.
     #[error(transparent)]
     Header(#[from] BadHeader),
     /// The ciphertext is longer than allowed.
@@ -49,23 +50,24 @@ pub enum BadDealing {
     /// The key commitment must have 32 bytes.
     #[error("the key commitment has {found} bytes, not 32")]
     KeyCommitmentLength {
-        /// The key commitment's length in bytes.
+        /// The actual length, in bytes, of the dealing's commitment to its data key.
         found: usize,
     },
-    /// There must be one commitment per node.
+    /// The dealing does not have exactly one commitment per node. A commitment is the hash with which a node's fragment
+    /// is checked.
     #[error("{found} commitments for {expected} nodes")]
     CommitmentCount {
-        /// The required number of commitments, which is one for each node.
+        /// The required number of commitments (hashes with which fragments are checked), which is one for each node.
         expected: usize,
         /// The number of commitments that were received.
         found: usize,
     },
-    /// A commitment must have 32 bytes.
+    /// The commitment (hash) with which one node's fragment is checked is not 32 bytes long.
     #[error("the commitment to node {index}'s fragment has {found} bytes, not 32")]
     CommitmentLength {
         /// The index of the node that the commitment is for.
         index: u16,
-        /// The commitment's length in bytes.
+        /// The length in bytes of the invalid commitment, which is a hash that the dealing publishes for verification.
         found: usize,
     },
     /// The public polynomial z, with which fragments are verified, does not have t coefficients. With more, it has a
@@ -74,7 +76,7 @@ pub enum BadDealing {
     CoefficientCount {
         /// The required number of coefficients, which is the threshold t.
         expected: usize,
-        /// The number of coefficients that were received.
+        /// The actual number of coefficients of z, the dealing's public polynomial with which fragments are verified.
         found: usize,
     },
     /// A coefficient of the public polynomial z, with which fragments are verified, does not have 32 bytes.
@@ -82,7 +84,8 @@ pub enum BadDealing {
     CoefficientLength {
         /// The position of the coefficient, from 0.
         place: usize,
-        /// The coefficient's length in bytes.
+        /// The length in bytes of the invalid coefficient. It belongs to the public polynomial with which fragments are
+        /// verified.
         found: usize,
     },
     /// A coefficient of the public polynomial z, with which fragments are verified, is not below the order of the P-256
@@ -110,7 +113,8 @@ pub enum BadDealing {
     },
 }
 
-/// The public data that proves, for each single fragment, that it is the one that the dealer created.
+/// The public data of a dealing with which each fragment can be checked on its own. It proves that the fragment is the
+/// one that the secret's writer created.
 #[derive(Debug, Clone)]
 struct FragmentProof {
     commitments: Vec<Hash>,
@@ -221,7 +225,7 @@ impl<'a> Dealing<'a> {
         })
     }
 
-    /// Returns the sharing parameters of the dealing's epoch.
+    /// Returns the parameters with which the data key was split: the epoch, its nodes, and the threshold t.
     #[must_use]
     pub fn sharing(&self) -> &'a Sharing {
         self.sharing
@@ -239,7 +243,7 @@ impl<'a> Dealing<'a> {
         self.content_type
     }
 
-    /// Returns the encrypted value, with its tag.
+    /// Returns the encrypted value of the secret, with its authentication tag.
     #[must_use]
     pub fn ciphertext(&self) -> &'a [u8] {
         self.ciphertext
@@ -269,8 +273,9 @@ impl<'a> Dealing<'a> {
         &self.dd
     }
 
-    /// Returns the hash that identifies this stored version of the secret. It covers [`Self::vctx`], [`Self::sctx`] and
-    /// [`Self::dd`].
+    /// Returns the hash that identifies this stored version of the secret. It covers the hashes of the value's
+    /// identifiers ([`Self::vctx`]), of the sharing context ([`Self::sctx`]), and of the dealing's public data
+    /// ([`Self::dd`]).
     #[must_use]
     pub fn record_hash(&self) -> &Hash {
         &self.record_hash

@@ -23,7 +23,7 @@ const MASK_LABEL: &[u8] = b"symbolon/v1/repair-mask";
 pub struct Helper {
     /// The index of the helping node.
     pub node: u16,
-    /// The node's boot counter.
+    /// The boot counter of this node, which helps to repair another node's fragments.
     pub boot: u64,
 }
 
@@ -39,7 +39,7 @@ pub struct Repair {
 /// The reason why a set of nodes cannot repair a fragment together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadRepair {
-    /// The helping nodes are not distinct and in ascending order of index.
+    /// The list of nodes that help to repair a fragment has duplicates, or is not in ascending order of node index.
     #[error("the helpers are not in ascending order")]
     Order,
     /// The node to be repaired is itself among the helping nodes. A helper knows keys that mask the other helpers'
@@ -50,9 +50,9 @@ pub enum BadRepair {
     /// than a fragment does.
     #[error("{found} helpers, not {needed}")]
     Count {
-        /// The required number of helpers, which is the threshold t.
+        /// The number of nodes that must help to repair a fragment, which is the threshold t.
         needed: u16,
-        /// The number of helpers given.
+        /// The number of nodes that were named to help with the fragment repair.
         found: usize,
     },
     /// The node holds no fragment of this dealing.
@@ -86,7 +86,7 @@ impl Repair {
         })
     }
 
-    /// Returns the session id, which the node under repair chose at random.
+    /// Returns the id of this repair session. The node whose fragment is repaired chose it at random.
     #[must_use]
     pub fn session(&self) -> &Hash {
         &self.session
@@ -104,7 +104,8 @@ impl Repair {
         &self.helpers
     }
 
-    /// Returns the boot counter of the helper `node`, or `None` if that node is not a helper.
+    /// Returns the boot counter of `node`, or `None` if it is not among the nodes that help with this repair of
+    /// fragments.
     #[must_use]
     pub fn boot_of(&self, node: u16) -> Option<u64> {
         let participant = self.helpers.iter().find(|helper| helper.node == node);
@@ -116,11 +117,11 @@ impl Repair {
         self.helpers.iter().flat_map(encoded).collect()
     }
 
-    /// Prepares the helping node `node` to compute its masked contributions to the lost fragments, for all dealings
-    /// with the parameters `sharing`.
+    /// Prepares `node` to help another node recover its lost fragments, for all dealings with the parameters `sharing`.
+    /// Each helper computes contributions that are masked, so that they do not reveal its own fragments.
     ///
     /// `point` returns the index at which a node holds its fragment: its own index, or that of the node whose seat it
-    /// took. `keys` are the mask keys that `node` shares with each other helper.
+    /// took. `keys` are the keys for the masks, one shared with each other helper.
     ///
     /// # Errors
     /// [`BadRepair`].
@@ -169,20 +170,20 @@ impl Repair {
 pub struct MaskSeed(Secret<32>);
 
 impl MaskSeed {
-    /// Generates a random seed.
+    /// Generates a random seed for the masks that hide a node's own fragments when it helps to repair another node's.
     #[must_use]
     pub fn random(rng: &mut (impl CryptoRng + ?Sized)) -> Self {
         Self(Secret::random(rng))
     }
 
-    /// Creates a seed from its bytes.
+    /// Wraps `bytes` as the seed from which a node derives the keys that mask its contributions to a fragment repair.
     #[must_use]
     pub fn new(bytes: Secret<32>) -> Self {
         Self(bytes)
     }
 
-    /// Returns the key that this node shares with the helping node `other`, to mask their contributions to `repair`.
-    /// Nobody else may learn it.
+    /// Returns the masking key that this node shares with node `other`. Both nodes help to recompute a lost fragment in
+    /// `repair`, and use the key to hide their contributions. Nobody else may learn the key.
     #[must_use]
     pub fn key(&self, repair: &Repair, other: u16) -> Secret<32> {
         #[cfg(feature = "sabotage")]
@@ -249,14 +250,14 @@ impl Helping {
     }
 }
 
-/// One helper's masked contribution to the repair of a fragment. The sum of all t contributions is the fragment, and
-/// fewer reveal nothing.
+/// One node's masked contribution to rebuilding another node's lost fragment. The sum of all t contributions is the
+/// fragment, and fewer reveal nothing.
 #[derive(Debug)]
 pub struct RepairPart(Secret<64>);
 
 impl RepairPart {
-    /// Parses the masked contribution that a helping node sent. Returns `None` unless the bytes are two scalars below
-    /// the group order q.
+    /// Parses the masked contribution that another node sent to help recover a lost fragment. Returns `None` unless the
+    /// bytes are two scalars below the group order q.
     #[must_use]
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         let part = Self(Secret::copy_from(bytes).ok()?);

@@ -29,8 +29,8 @@ pub(crate) fn reduce_wide(bytes: &Secret<48>) -> Zeroizing<Scalar> {
     Zeroizing::new(Scalar::reduce(wide))
 }
 
-/// Computes the Fiat-Shamir challenge d for the proof that a data key was split correctly. It hashes `sctx`, the hash
-/// of the sharing parameters, and the commitments to all fragments to a scalar.
+/// Computes the Fiat-Shamir challenge d for the proof that a data key was split correctly. The challenge is a hash of
+/// `sctx` and the commitments to all fragments. `sctx` is the hash of the sharing parameters.
 pub(crate) fn challenge(sctx: &Hash, commitments: &[Hash]) -> Scalar {
     #[expect(
         clippy::expect_used,

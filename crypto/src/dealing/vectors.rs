@@ -76,8 +76,8 @@ fn polynomial(hex: &[String]) -> Polynomial {
     Polynomial::collect(hex.len(), coefficients)
 }
 
-/// Decrypts the value of a test case, like `opens` in the Python implementation. Every node opens and checks its
-/// fragment, and then the first t and the last t fragments must yield the same key.
+/// Decrypts the value of a test vector, like `opens` in the Python implementation. Every node's fragment is decrypted
+/// and checked. Then the first t and the last t fragments must yield the same data key.
 fn open(case: &Case) -> Result<Vec<u8>, String> {
     let sharing =
         Sharing::new(case.epoch, array(&case.roster), case.n, case.t, case.indices.clone()).map_err(error_name)?;
@@ -279,8 +279,8 @@ struct ResharedCase {
     record_hash: String,
 }
 
-/// Any t fragments open the value. A wrong fragment is identified once t correct ones are available, and no node is
-/// blamed before that.
+/// Tests fragments that were derived from an earlier epoch's. Any t of them decrypt the value. A wrong fragment is
+/// identified once t correct ones are available, and no node is blamed before that.
 #[test]
 fn reshared_values_open_and_wrong_fragments_are_named() {
     let cases: Vec<ResharedCase> = serde_json::from_str(include_str!("../../tests/vectors/reshared.json")).unwrap();

@@ -13,15 +13,16 @@ pub struct Frontier {
     subtrees: Vec<Hash>,
 }
 
-/// The number of hashes does not match the size of the tree.
+/// The error for a frontier (the right edge of a Merkle tree) whose number of hashes does not match the size of the
+/// tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the right edge of a tree of {size} leaves has {expected} hashes, not {found}")]
 pub struct BadFrontier {
-    /// The number of leaves.
+    /// The number of leaves in the Merkle tree that was to be restored.
     pub size: u64,
     /// The number of hashes that a tree of `size` leaves has on its right edge.
     pub expected: usize,
-    /// The number of hashes given.
+    /// The number of hashes that were given for the right edge of the Merkle tree.
     pub found: usize,
 }
 
@@ -32,7 +33,8 @@ impl Frontier {
         Self::default()
     }
 
-    /// Restores a tree from its size and the hashes that [`Frontier::subtrees`] returned.
+    /// Restores the right edge of a Merkle tree with `size` leaves. `subtrees` holds one hash for each complete
+    /// subtree, as [`Frontier::subtrees`] returns them.
     ///
     /// # Errors
     /// [`BadFrontier`].
@@ -46,7 +48,7 @@ impl Frontier {
         }
     }
 
-    /// Restores a tree of `size` leaves from its stored nodes.
+    /// Restores the right edge of a Merkle tree with `size` leaves, from the stored hashes that `reader` provides.
     ///
     /// # Errors
     /// Any error of the reader.
@@ -65,7 +67,7 @@ impl Frontier {
         self.size
     }
 
-    /// Returns the roots of the complete subtrees, largest first.
+    /// Returns the root hashes of the complete subtrees that make up the Merkle tree, largest subtree first.
     #[must_use]
     pub fn subtrees(&self) -> &[Hash] {
         &self.subtrees

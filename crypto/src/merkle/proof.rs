@@ -9,7 +9,8 @@ use crate::{Hash, limits::PROOF_HASHES_MAX};
 /// The proof cannot be created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ProofError<E> {
-    /// The leaf or the older tree is not in the tree.
+    /// The requested leaf index, or the size of the older tree in a consistency proof, is out of range for this Merkle
+    /// tree.
     #[error("{asked} is outside a tree of {size} leaves")]
     OutOfRange {
         /// The requested leaf index, or the requested size of the older tree.
@@ -22,7 +23,7 @@ pub enum ProofError<E> {
     Read(E),
 }
 
-/// The proof is invalid.
+/// The reason why a Merkle proof is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum BadProof {
     /// The leaf index or the size of the older tree is outside the tree, so no proof can exist.
@@ -94,8 +95,8 @@ pub fn inclusion_proof<R: NodeReader + ?Sized>(
     Ok(path)
 }
 
-/// Returns PROOF(old, D_new), the proof that the tree of `new` leaves begins with that of `old` leaves. The proof is
-/// empty for `old` = 0, as every tree begins with the empty tree.
+/// Returns the proof that the Merkle tree of `new` leaves begins with the tree of `old` leaves. RFC 9162 calls it
+/// PROOF(old, D_new). The proof is empty for `old` = 0, because every tree begins with the empty tree.
 ///
 /// # Errors
 /// [`ProofError`].

@@ -16,15 +16,16 @@ pub const TILE_WIDTH: u64 = 1 << TILE_HEIGHT;
 pub struct Tile {
     /// The tile's level. Tile level L holds hashes of tree level 8·L, so level 0 holds leaf hashes.
     pub level: u8,
-    /// The index of the tile within its level.
+    /// The position of this tile (a block of Merkle tree hashes) among the tiles of its level.
     pub index: u64,
     /// The number of hashes, 1 to 256. Only the last tile of a level has fewer than 256.
     pub width: u16,
 }
 
 impl Tile {
-    /// Returns the tile that holds the hash `index` of a tile level in a tree of `size` leaves, and the hash's offset
-    /// in that tile. Returns `None` if the tree has no such hash.
+    /// Returns the tile (a stored block of Merkle tree hashes) that holds hash number `index` of tile level `level`,
+    /// and the hash's offset in that tile. `size` is the number of leaves in the tree. Returns `None` if the tree has
+    /// no such hash.
     #[must_use]
     pub fn of(level: u8, index: u64, size: u64) -> Option<(Self, u16)> {
         let hash_count = size.checked_shr(u32::from(level) * u32::from(TILE_HEIGHT)).unwrap_or(0);
@@ -52,8 +53,8 @@ impl Tile {
         format!("tile/{}/{}", self.level, self.name())
     }
 
-    /// Returns the path, `tile/entries/INDEX`, of the log entries whose hashes this tile holds. The tile must be of
-    /// level 0.
+    /// Returns the path `tile/entries/INDEX` of the log entries that belong to this tile (a block of up to 256 Merkle
+    /// tree hashes). The tile must be at level 0, where the hashes are those of the entries.
     #[must_use]
     pub fn entries_path(&self) -> String {
         format!("tile/entries/{}", self.name())
@@ -73,15 +74,16 @@ impl Tile {
     }
 }
 
-/// A [`NodeReader`] for a tree that is stored in tiles. Its function `read` returns the hash at a given offset of a
-/// tile, and the reader computes the levels between tile levels.
+/// A [`NodeReader`] for a Merkle tree that is stored in tiles, which are fixed-size blocks of hashes. Its function
+/// `read` returns the hash at a given offset of a tile. The reader computes the hashes of the tree levels that tiles do
+/// not store.
 #[derive(Debug, Clone, Copy)]
 pub struct TileReader<F> {
     size: u64,
     read: F,
 }
 
-/// A hash could not be read from the tiles.
+/// The reason why a hash could not be read from the tiles, the blocks in which a Merkle tree's hashes are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TileError<E> {
     /// The tree has no such complete subtree.
@@ -91,7 +93,7 @@ pub enum TileError<E> {
         size: u64,
         /// The requested level; 0 has the leaves.
         level: u8,
-        /// The index within the level.
+        /// The index of the requested tile (a block of Merkle tree hashes) within its level.
         index: u64,
     },
     /// Reading a tile failed.

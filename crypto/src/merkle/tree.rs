@@ -6,7 +6,8 @@ use crate::Hash;
 /// A Merkle tree that keeps the hashes of all its complete subtrees in memory.
 #[derive(Debug, Clone, Default)]
 pub struct Tree {
-    /// Hashes by level, then by index.
+    /// The hashes of all complete subtrees. The outer index is the subtree's level in the tree, and the inner index is
+    /// its position within that level.
     levels: Vec<Vec<Hash>>,
     frontier: Frontier,
 }
@@ -15,9 +16,9 @@ pub struct Tree {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the tree has no complete subtree {index} at level {level}")]
 pub struct MissingNode {
-    /// The requested level; 0 has the leaves.
+    /// The level of the missing hash in the Merkle tree. The leaves are at level 0.
     pub level: u8,
-    /// The index within the level.
+    /// The index of the missing hash within its level of the Merkle tree.
     pub index: u64,
 }
 

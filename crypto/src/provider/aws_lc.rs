@@ -83,8 +83,8 @@ impl Verify for AwsLc {
     }
 }
 
-/// A P-256 key that signs with aws-lc, five times as fast as [`SigningKey`]. aws-lc draws the nonce of each signature
-/// and hedges it with the message.
+/// A P-256 key that signs with aws-lc, five times as fast as [`SigningKey`]. aws-lc generates each signature's nonce
+/// randomly, and mixes the message into it (a hedged signature).
 pub struct AwsLcSigningKey {
     key: EcdsaKeyPair,
     verifying: VerifyingKey,

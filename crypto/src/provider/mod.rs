@@ -36,7 +36,8 @@ pub const NONCE_0: Nonce = [0; 12];
 #[error("the message could not be encrypted")]
 pub struct SealError;
 
-/// The tag does not match: the key, nonce, associated data or ciphertext differs.
+/// The error for a failed decryption. The authentication tag does not match, because the key, nonce, associated data or
+/// ciphertext differs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the ciphertext is not authentic")]
 pub struct OpenError;

@@ -24,8 +24,8 @@ const SEALED_LABEL: &[u8] = b"symbolon/v1/unseal/share";
 /// value is encrypted to that holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dealing {
-    /// The commitments to the polynomial of the operator who made this dealing: each coefficient times the generator.
-    /// There are as many as the number of operators that unsealing needs.
+    /// The commitments to the secret polynomial that one operator contributes to the unseal keys. Each is a coefficient
+    /// times the curve's generator. Their number equals the number of operators needed to unseal a node.
     pub commitments: Vec<Point>,
     /// The proof that the operator who made this dealing knows the constant term of its polynomial. Without it, an
     /// operator could choose that term to cancel those of the others.
@@ -42,7 +42,7 @@ pub enum BadDealing {
     /// who hold shares.
     #[error("it has another size than this ceremony asks for")]
     Size,
-    /// A commitment is not a point of the curve.
+    /// A commitment in an operator's contribution to the unseal keys is not a point of the elliptic curve.
     #[error("it holds something that is no point of the curve")]
     Point,
     /// The proof that the contributing operator knows the constant term of its polynomial is invalid.
@@ -136,8 +136,8 @@ impl Dealing {
         is_valid.then_some(()).ok_or(BadDealing::Knowledge)
     }
 
-    /// Computes, from the commitments alone, the value that this dealing gives the operator with the index `place`,
-    /// times the generator.
+    /// Returns f(`place`) times the curve's generator, where f is this dealing's secret polynomial and `place` is the
+    /// index of a receiving operator. It is computed from the public commitments alone.
     fn evaluate_commitments(&self, place: u16) -> Option<ProjectivePoint> {
         let x = Scalar::from(u64::from(place));
         self.commitments
@@ -252,8 +252,9 @@ fn knowledge_challenge(ceremony: &Hash, dealer: u16, first_commitment: &Point, n
     )
 }
 
-/// Derives the key that encrypts the value that operator `dealer` sends to operator `place` while they generate the
-/// joint unseal secret. It encrypts nothing else, because the ephemeral key `point` is generated for this value only.
+/// Derives the key that encrypts one value in the joint generation of unseal keys. The operator with index `dealer`
+/// sends that value to the operator with index `place`. The key encrypts nothing else, because the ephemeral key
+/// `point` is generated for this value only.
 fn sealing_key(shared: &ProjectivePoint, ceremony: &Hash, (dealer, place): (u16, u16), point: &Point) -> Secret<32> {
     let shared = Zeroizing::new(encode_point(shared));
     Prk::extract(SEALED_LABEL, &[&*shared]).expand_enc(&[ceremony, &dealer.to_be_bytes(), &place.to_be_bytes(), point])

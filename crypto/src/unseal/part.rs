@@ -29,8 +29,9 @@ pub struct NodePoint {
 }
 
 impl NodePoint {
-    /// Derives a node's point by hashing its entry in the signed roster to the curve. `identity` is the hash of the
-    /// node's identity key. `generation` rises each time the operators generate new unseal shares.
+    /// Derives the curve point that identifies a node for unsealing, by hashing the node's roster entry to the curve.
+    /// `identity` is the hash of the node's identity key. `generation` rises each time the operators generate new
+    /// unseal keys.
     #[must_use]
     pub fn new(cluster: &Id, node: u16, identity: &Hash, generation: u64) -> Self {
         #[cfg(feature = "sabotage")]
@@ -171,8 +172,9 @@ impl std::fmt::Debug for Part {
     }
 }
 
-/// Combines the operators' contributions into a node's unseal key Y. `parts` must hold exactly the threshold number of
-/// verified contributions, each with its operator's index. The indices must be distinct and ascending.
+/// Combines the operators' contributions (`parts`) into the key that unseals one node, called Y in the specification.
+/// There must be exactly as many verified contributions as are needed to unseal, each with its operator's index. The
+/// indices must be distinct and ascending.
 #[must_use]
 pub fn combine(node: &NodePoint, parts: &[(u16, &Part)]) -> Secret<32> {
     let lagrange = Lagrange::new(parts.iter().map(|(place, _)| *place).collect());

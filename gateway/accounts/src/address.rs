@@ -23,7 +23,7 @@ pub enum Kind {
 impl Kind {
     const ALL: [Self; 3] = [Self::Postgres, Self::Mysql, Self::Redis];
 
-    /// Returns the names that identify this kind in URL schemes, such as `mysql` in `jdbc:mysql`.
+    /// Returns the names that identify this kind of database server in URL schemes, such as `mysql` in `jdbc:mysql`.
     fn scheme_names(self) -> &'static [&'static str] {
         match self {
             Self::Postgres => &["postgres"],

@@ -33,7 +33,7 @@ pub struct Login {
     host_and_port: Option<String>,
 }
 
-/// A position in a secret's value at which the user or the password appears.
+/// A position in a secret's value at which a database user name or password appears.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Occurrence {
     range: Range<usize>,
@@ -47,7 +47,7 @@ enum CredentialPart {
     Password,
 }
 
-/// The way in which text is escaped at a position in the value.
+/// The way in which a user name or password is escaped where it appears in a secret's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Escaping {
     Plain,
@@ -58,7 +58,8 @@ enum Escaping {
 }
 
 impl Login {
-    /// Finds the only credentials in `value` for this kind of server.
+    /// Finds the user name and password for a database server of type `kind` in a secret's `value`. The value must
+    /// contain exactly one such pair.
     ///
     /// # Errors
     /// Fails if there are none, or several.
@@ -187,8 +188,8 @@ fn contains_long_password(text: &str, password: &str) -> bool {
     password.len() >= DISTINCTIVE_LENGTH && text.contains(password)
 }
 
-/// Finds `user` in the URLs for this kind of server that have no password, because the program reads the password from
-/// elsewhere.
+/// Finds where `user` appears without a password in the database URLs within a secret's value. Only URLs for the server
+/// type `kind` count. A program that uses such a URL reads the password from elsewhere.
 fn users_without_password(value: &str, kind: Kind, user: &str) -> Vec<Occurrence> {
     let mut occurrences = Vec::new();
     for (colon, slashes) in value.match_indices("://") {
@@ -253,7 +254,8 @@ fn push_escaped(text: &mut String, unescaped: &str, escaping: Escaping) {
     }
 }
 
-/// Finds the credentials in all URLs in the value, each with its scheme. JSON may write `\/` for `/`.
+/// Finds the database credentials in all URLs in a secret's value, and returns each with its URL scheme. A `/` may be
+/// escaped as `\/`, as in JSON.
 fn logins_in_urls(value: &str, kind: Kind) -> Vec<(&str, Login)> {
     let mut logins = Vec::new();
     for slashes in ["://", ":\\/\\/"] {
@@ -355,7 +357,8 @@ fn login_at(
     })
 }
 
-/// Decodes the escapes in `raw`.
+/// Decodes the escape sequences in `raw`, a part of a secret's value. `escaping` selects the syntax, such as JSON or
+/// URL encoding.
 fn unescape(raw: &str, escaping: Escaping) -> Option<Zeroizing<String>> {
     match escaping {
         Escaping::Plain => Some(Zeroizing::new(raw.to_owned())),

@@ -13,8 +13,8 @@ type Replica = (Address, Box<dyn Server>);
 pub(crate) struct ManagedServers {
     /// The primary, on which changes are made.
     pub(crate) primary: Box<dyn Server>,
-    /// The configured replicas, which the primary does not report itself. An unreachable replica blocks only the steps
-    /// that depend on it.
+    /// A session on each configured database replica, or the error from logging in to it. These are the replicas that
+    /// the primary server does not report itself. An unreachable replica blocks only the steps that depend on it.
     replicas: Vec<Result<Replica, AccountError>>,
 }
 
@@ -44,7 +44,8 @@ impl ManagedServers {
         Ok(sessions)
     }
 
-    /// Waits until the replicas accept a new password too, because programs would use it there immediately.
+    /// Waits until the database's replicas also accept the new password of `account`, because programs would use it
+    /// there immediately.
     pub(crate) async fn verify_password_on_replicas(
         &mut self,
         account: &str,

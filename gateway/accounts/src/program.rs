@@ -33,7 +33,7 @@ const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// its service. A rotation's settings refer to a program by name, and so can choose only among these.
 #[derive(Debug)]
 pub struct Programs {
-    /// The directories to search. The first that contains the program is used.
+    /// The directories to search for a user-supplied rotation program. The first that contains the program is used.
     pub directories: Vec<PathBuf>,
     /// How long one call of a rotation program may run.
     pub timeout: Duration,
@@ -117,8 +117,9 @@ pub(crate) async fn rotate<R: Records>(
 }
 
 /// Reserves the rotation of the secret at `path` for the process `id`, by writing a claim to the rotation's stored
-/// state. It first waits until no other process can be working on it: another process's claim expires after
-/// `claim_ttl`. If no rotation is due, claims nothing and returns the time at which the next one is due.
+/// state. If another process holds a claim, this function first waits for it. Such a claim expires after `claim_ttl`.
+///
+/// If no rotation is due, claims nothing and returns the time at which the next one is due.
 async fn claim<R: Records>(
     records: &R,
     path: &str,
@@ -357,8 +358,8 @@ const HTTP_ERROR_PHRASES: [&str; 8] = [
     "bad gateway",
     "service unavailable",
 ];
-/// The member names that a JSON error response typically has. They show that a rotation program printed an error
-/// instead of a new value.
+/// The field names that a JSON error response typically has. They show that a user-supplied rotation program printed an
+/// error instead of a new secret value.
 const ERROR_RESPONSE_KEYS: [&str; 14] = [
     "error",
     "errors",

@@ -14,7 +14,8 @@ use crate::password::Password;
 /// The folder of the secrets that store each database's address and the credentials with which Symbolon manages its
 /// accounts.
 pub const DATABASES_FOLDER: &str = "rotation/databases";
-/// The folder of the secrets that store each rotation's settings and progress, under the path of the rotated secret.
+/// The folder of the secrets that store the settings and progress of rotations. Within this folder, each is stored
+/// under the path of the secret that is rotated.
 pub const ROTATIONS_FOLDER: &str = "rotation/secrets";
 
 /// A versioned store of secrets. It holds the secrets that are rotated, and the records: JSON secrets that describe
@@ -31,8 +32,8 @@ pub trait Records: Sync {
     /// Reads the latest version of the secret at `path`, if there is one.
     fn read(&self, path: &str) -> impl Future<Output = Result<Option<SecretVersion>, Self::Error>> + Send;
 
-    /// Writes a new version. Returns false if `expected_version` is not the latest version. With `None`, the write is
-    /// unconditional.
+    /// Writes a new version of the secret at `path`. Returns false if `expected_version` is not the latest version.
+    /// With `None`, the write is unconditional.
     fn write(
         &self,
         path: &str,
@@ -74,14 +75,14 @@ impl<E> From<AccountError> for OperationError<E> {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Database {
-    /// The address of the primary.
+    /// The address of the database's primary server.
     pub address: Address,
     /// The name of the managing account, with which Symbolon changes the database's other accounts.
     pub user: String,
     /// The password of the managing account, with which Symbolon changes the database's other accounts.
     pub password: Password,
-    /// The new password of the account `user` while its password is being changed. Until the new one has been used to
-    /// log in, either password may be the valid one.
+    /// The new password of the database account in the field `user`, while a password change is in progress. Until a
+    /// login with the new password has succeeded, either the old or the new one may be valid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Password>,
     /// The read replicas that the primary does not report itself.
@@ -106,14 +107,14 @@ pub struct Rotation {
     /// Whether a rotation was requested but had to be postponed, so that it is due immediately.
     #[serde(default)]
     pub asked: bool,
-    /// The database rotation that is in progress.
+    /// The rotation of a database password that has begun but not finished, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turn: Option<PendingRotation>,
-    /// The call of a user-supplied rotation program that is in progress.
+    /// The unfinished call to a user-supplied rotation program, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub call: Option<ProgramCall>,
-    /// When a database client was last seen using the account that the secret does not currently name, in milliseconds
-    /// since 1970, and which client it was.
+    /// The last observed use of the inactive database account: the time in milliseconds since 1970, and the database
+    /// client. Two accounts take turns, and the secret names only the active one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<(u64, String)>,
     /// The reason why the last rotation attempt changed nothing.
@@ -133,8 +134,8 @@ pub enum RotationMethod {
     Database {
         /// The database's name.
         name: String,
-        /// The two accounts that take turns: the one that the secret originally named, and the one that Symbolon
-        /// created.
+        /// The two database accounts between which rotations alternate: the one that the secret originally named, and
+        /// the one that Symbolon created.
         accounts: [String; 2],
     },
     /// Rotation by a user-supplied program on the machine that runs the rotation.
@@ -169,11 +170,12 @@ impl RotationMethod {
     }
 }
 
-/// The state of a rotation program's call that is in progress. The program either applies `value` or generates its own.
+/// The state of an unfinished call to a rotation program, which is a user-supplied program that changes a secret's
+/// value. The program either applies `value` or generates its own.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProgramCall {
-    /// The new value.
+    /// The new value of the secret that is being rotated.
     pub value: Password,
     /// Whether the rotation program has applied or generated the new value, so that it only remains to be written to
     /// the secret.
@@ -183,11 +185,11 @@ pub struct ProgramCall {
     /// call may leave that value valid.
     #[serde(default)]
     pub leaked: bool,
-    /// The random id of the process that has claimed the call and is working on it.
+    /// The random id of the process that has claimed this call to the rotation program and is working on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<u64>,
-    /// Whether this call is a retry after an interrupted one, so that the service that accepts the secret may already
-    /// have the new value.
+    /// Whether this call of the rotation program repeats an interrupted one. If so, the service that accepts the secret
+    /// may already have the new value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_again: bool,
 }

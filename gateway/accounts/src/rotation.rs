@@ -19,14 +19,14 @@ use crate::records::{
 use crate::server::{POLL_INTERVAL, Server, verify_password};
 use crate::{AccountError, ErrorCategory};
 
-/// How long an account counts as used after a program was seen using it, in milliseconds.
+/// How long a database account still counts as in use after a program was seen using it, in milliseconds.
 const RECENT_USE_MS: u64 = 86_400_000;
 /// The interval between two attempts with credentials that the server has rejected, in milliseconds.
 const REJECTED_LOGIN_RETRY_MS: u64 = 86_400_000;
-/// The timeout for a test login at the server address in a secret's value, which need not be reachable from this
-/// machine.
+/// The timeout for a test login to a database, at the address that the secret's value contains. That address may be
+/// unreachable from this machine.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many times the sessions are checked before an account is considered unused.
+/// How many times a rotation checks a database account for open sessions before it considers the account unused.
 const SESSION_CHECKS: usize = 15;
 /// How many new passwords are tried if a server keeps rejecting them.
 const PASSWORD_ATTEMPTS_MAX: usize = 3;
@@ -37,7 +37,8 @@ fn password_lifetime(every_s: u64) -> Duration {
     Duration::from_secs(every_s.saturating_mul(2))
 }
 
-/// Returns how long before its expiry a password is rotated.
+/// Returns how long before its expiry a password is rotated: half of the rotation interval `every_s`, but at most a
+/// week.
 fn expiry_margin(every_s: u64) -> Duration {
     const WEEK_S: u64 = 7 * 86_400;
     Duration::from_secs(WEEK_S.min(every_s / 2))
@@ -59,15 +60,15 @@ pub struct RotationRequest {
 pub enum Step {
     /// The new password is saved in the rotation's stored state, so that a crash cannot lose it.
     Recorded,
-    /// The database has the new password.
+    /// The account's password has been changed on the database server.
     Changed,
     /// A login with the new password has succeeded.
     Verified,
-    /// The secret holds the new credentials, so programs get them.
+    /// The new credentials have been written to the secret, so programs that read it now get them.
     Published,
     /// The old credentials, which have leaked, no longer work.
     Revoked,
-    /// The rotation is waiting, because another process may be working on it.
+    /// The rotation is waiting, because another process may be rotating the same secret.
     Waiting,
 }
 
@@ -81,7 +82,7 @@ impl Step {
 pub enum Outcome {
     /// The rotation succeeded, and the secret now holds the credentials of this database account.
     Rotated(String),
-    /// A rotation program has replaced the secret's value.
+    /// A user-supplied rotation program has replaced the secret's value.
     Replaced,
     /// No rotation is due before this time, in milliseconds since 1970.
     NotDue(u64),
@@ -92,7 +93,7 @@ pub enum Outcome {
     Postponed {
         /// The account that is still in use.
         account: String,
-        /// The programs that use it, with one line for each program and host.
+        /// The programs that still use the database account, with one line for each program and host.
         sessions: Vec<String>,
     },
 }
@@ -101,7 +102,8 @@ pub enum Outcome {
 /// name of the original account, which owns the tables.
 pub type RotatingLogin = (String, Address, String);
 
-/// Sets up rotation for the credentials at `path`, or changes its settings.
+/// Sets up password rotation for the database credentials in the secret at `path`, or changes its settings. `name` is
+/// the database's name, and `every_s` is the rotation interval in seconds.
 ///
 /// # Errors
 /// Fails before changing anything if the value holds no credentials, or they do not work on this database.
@@ -188,7 +190,7 @@ pub async fn add<R: Records>(
     save_rotation(records, path, method, (every_s, now_ms)).await
 }
 
-/// Fails if the secret at `path` already has a rotation for other credentials in its value, because each secret has
+/// Fails if a rotation is already set up for different credentials within the secret at `path`. Each secret can have
 /// only one rotation.
 async fn reject_second_rotation<R: Records>(
     records: &R,
@@ -293,7 +295,7 @@ async fn save_rotation<R: Records>(
     Ok(read_rotation(records, path).await?.1)
 }
 
-/// Rotates the secret at `path` if that is due, or finishes what an earlier call left undone.
+/// Rotates the password in the secret at `path` if a rotation is due, or finishes an interrupted rotation.
 ///
 /// # Errors
 /// Fails if the records or the database cannot be used. The reason is saved in the rotation's record, for
@@ -494,9 +496,9 @@ async fn rotate_database<R: Records>(
     Ok(Outcome::Rotated(pending.account.clone()))
 }
 
-/// Returns the recent sessions of the account whose password a scheduled rotation is about to change. Some programs
-/// connect only briefly for each request, with the credentials that they read at startup. So this polls for a while,
-/// and also counts what earlier runs have seen.
+/// Returns the recent database sessions of an account before a scheduled rotation changes its password. It polls for a
+/// while, and includes sessions that earlier rotation attempts saw. This catches programs that keep their credentials
+/// from startup, but connect only briefly for each request.
 async fn recent_sessions(
     managed: &mut ManagedServers,
     account: &str,
@@ -518,7 +520,8 @@ async fn recent_sessions(
     Ok(sessions)
 }
 
-/// Sets the account's new password, and generates another one if the server rejects it.
+/// Sets a database account's password to the new one in `pending`. Generates another password if the database server
+/// rejects it.
 async fn set_acceptable_password<R: Records>(
     records: &R,
     path: &str,

@@ -17,10 +17,11 @@ use crate::{AccountError, ErrorCategory};
 
 /// The timeout of each operation, so that a server that hangs does not block the rotations on other servers.
 pub(crate) const SERVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a rotation waits for another rotation of the same account.
+/// How long a password rotation waits for another rotation of the same database account to finish.
 pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The maximum number of lines in a summary of sessions, which has one line for each program and host.
+/// The maximum number of lines in a summary of an account's open database sessions. The summary has one line for each
+/// client program and host.
 pub(crate) const SESSION_LINES_MAX: usize = 20;
 
 /// A session on a database server that can change accounts. Each error says what is wrong there, and what to do.
@@ -47,9 +48,9 @@ pub trait Server: Setup + Leases + Send {
     /// Returns whether an account's password expires within this time.
     async fn password_expires_within(&mut self, account: &str, time: Duration) -> Result<bool, AccountError>;
 
-    /// Keeps the new password of `account` valid for at least `time`. This applies only if its password has an expiry
-    /// date, or that of `other`, the account that it alternates with. On servers other than PostgreSQL, a new password
-    /// gets a new lifetime automatically.
+    /// Keeps the new password of `account` valid for at least `time`. `other` is the account with which it alternates
+    /// in rotations. Does nothing unless the password of one of the two has an expiry date. On servers other than
+    /// PostgreSQL, a new password gets a new lifetime automatically.
     async fn extend_password_validity(
         &mut self,
         account: &str,
@@ -61,11 +62,13 @@ pub trait Server: Setup + Leases + Send {
     async fn revoke_access(&mut self, account: &str, password: &Password) -> Result<(), AccountError>;
 }
 
-/// The one-time setup of accounts on a database server: the managing account, with which Symbolon changes other
-/// accounts, and the second accounts that rotations alternate with.
+/// The one-time setup of accounts on a database server. It covers the managing account, with which Symbolon changes
+/// other accounts. It also covers the second account that each password rotation needs, because it alternates between
+/// two.
 #[async_trait]
 pub trait Setup {
-    /// Returns the product and version, such as `PostgreSQL 16.4`. Fails if the version is too old.
+    /// Returns the database server's product name and version, such as `PostgreSQL 16.4`. Fails if the version is too
+    /// old.
     async fn version(&mut self) -> Result<String, AccountError>;
 
     /// Checks that the session's user may create accounts.
@@ -76,9 +79,9 @@ pub trait Setup {
     /// session's user may grant access to them.
     async fn set_up_manager(&mut self, name: &str, password: &Password) -> Result<Vec<String>, AccountError>;
 
-    /// Removes Symbolon's own account from the login roles that it neither rotates nor uses for leases, and returns the
-    /// names of those roles. Earlier builds made it a member of all. This applies only on servers where membership
-    /// affects how the account logs in.
+    /// Removes Symbolon's own database account from the login roles that it neither rotates nor uses for leases, and
+    /// returns their names. Earlier builds made the account a member of all login roles. This applies only on servers
+    /// where role membership affects how an account logs in.
     async fn leave_unused_roles(
         &mut self,
         _manager: &str,
@@ -87,7 +90,8 @@ pub trait Setup {
         Ok(Vec::new())
     }
 
-    /// Checks that the session's user may change `account`, and makes the user a member of that role where necessary.
+    /// Checks that the database user of this session may change `account`. Where necessary, makes that user a member of
+    /// the role `account`.
     async fn ensure_can_change(&mut self, account: &str) -> Result<(), AccountError>;
 
     /// Returns whether Symbolon created `account` to alternate with the account `owner`.
@@ -148,8 +152,8 @@ pub(crate) fn summarize_sessions(sessions: impl IntoIterator<Item = (String, Str
     counts.into_iter().take(SESSION_LINES_MAX).map(line).collect()
 }
 
-/// Returns the error for when a rotation needs a second account named `alternate`, but an account with that name exists
-/// and is not marked as created by Symbolon. `marker_statement` is the statement with which the user can mark it.
+/// Returns the error for a password rotation whose second account, `alternate`, already exists but is not marked as
+/// created by Symbolon. `marker_statement` is the database statement with which the user can mark that account.
 pub(crate) fn name_taken_error(address: &Address, alternate: &str, marker_statement: &str) -> AccountError {
     AccountError::new(
         format!("{address} already has an account {alternate}, which may be in use"),

@@ -10,12 +10,14 @@ use symbolon_crypto::Hash;
 /// hash chain values at these positions are kept forever.
 const ANCHOR_INTERVAL: u64 = 256;
 
-/// A cache of the current reply anchor: the log index and hash chain value that this node includes in its replies.
+/// A cache of the index and running hash of the replicated log that this node includes in its read replies. This pair
+/// is called the reply anchor, and is unrelated to the anchors of audit logs.
 pub(crate) struct ReplyAnchorCache {
     /// The hash chain value at log index 0, which every node knows.
     initial_chain: Hash,
-    /// The last lookup: the applied log index divided by [`ANCHOR_INTERVAL`], and the log index and hash chain value
-    /// found for it. Reads share it until the log reaches the next multiple.
+    /// The log position that the node's replies currently cite, as `(period, (log index, hash chain value))`. The
+    /// period is the applied log index divided by [`ANCHOR_INTERVAL`]. Reads reuse the position until the period
+    /// changes.
     cached: ArcSwapOption<(u64, (u64, Hash))>,
 }
 
@@ -51,8 +53,8 @@ impl ReplyAnchorCache {
     }
 }
 
-/// Uses binary search to find a number below `unknown` for which `at` returns a value, while it returns none for the
-/// next number. Returns that value. `known` is the value at 0.
+/// Uses binary search to find where `at` changes from returning a value to returning `None`, and returns the value just
+/// before the change. It searches the numbers below `unknown`. `known` is the value at 0.
 fn last_known_before<T>(
     mut unknown: u64,
     mut known: T,

@@ -47,7 +47,7 @@ pub(crate) struct RequestContext<'a> {
     pub(crate) login: Option<Arc<Login>>,
     /// SHA-256 of the request as received.
     pub(crate) request_hash: &'a Hash,
-    /// The purpose that the client states.
+    /// The reason that the client gives for its request, as free text.
     pub(crate) purpose: &'a str,
     /// The value of `context.secrets` in policies: how many different secrets the client has requested in this hour.
     pub(crate) secrets_requested: u32,
@@ -99,7 +99,7 @@ impl RequestContext<'_> {
         self.record(ruling).await
     }
 
-    /// Writes a decision to the audit log. Fails if the decision is a denial.
+    /// Writes the access decision `ruling` to the audit log. Returns an error if the decision is a denial.
     pub(crate) async fn record(&self, ruling: Ruling) -> Result<(), v1::Error> {
         match self.member.releases.record_decision(ruling).await? {
             Recorded::Answered(..) => Ok(()),
@@ -134,7 +134,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Lists a folder's children. An entry appears only if `list` is permitted on it.
+    /// Lists the secrets and subfolders in a folder. Each appears only if policy permits the client the `list` action
+    /// on it.
     pub(crate) async fn list(&self, request: v1::ListRequest) -> Answer {
         self.wait_until_current(request.min_index).await?;
         self.authorize(Action::List, Some(&request.path), true).await?;
@@ -238,8 +239,9 @@ impl RequestContext<'_> {
             .ok_or_else(|| error(Code::NotFound, message, "symbolon list"))
     }
 
-    /// Authorizes the write action whose wire number is `number` at `path`, and returns it. If `number` is 0, returns
-    /// the first write action that is allowed.
+    /// Checks that the caller may change the secret at `path`, and returns the policy action that allows it. `number`
+    /// selects one of the write actions by its number in the protocol. If `number` is 0, the first allowed write action
+    /// is returned.
     async fn authorize_change(&self, number: u32, path: &str) -> Result<Action, v1::Error> {
         let position = usize::try_from(number).unwrap_or(usize::MAX);
         let actions = match position.checked_sub(1) {
@@ -377,8 +379,8 @@ impl RequestContext<'_> {
             .any(|operator| operator.key.fingerprint() == self.client.key)
     }
 
-    /// Runs `answer` if the client is an operator, or if policy still allows `action`. Call it after
-    /// [`Self::as_operator_or`] has authorized the request.
+    /// Calls `answer` if the client is an operator, or if policy still allows the client `action`. This is a second
+    /// check: [`Self::as_operator_or`] must already have authorized the request.
     async fn answer_if_operator_or_still_allowed<T>(
         &self,
         action: Action,
@@ -501,7 +503,7 @@ fn parse_path(path: &str) -> Result<Path, v1::Error> {
     })
 }
 
-/// The maximum size of the principals in one response to a client that asks for pages.
+/// The maximum size in bytes of one page of the list of principals, for clients that request the list in pages.
 const PRINCIPALS_BYTES_MAX: usize = RESPONSE_BYTES_MAX / 2;
 
 fn principal_message(record: PrincipalRecord, level: u32, now_ms: u64) -> Result<v1::Principal, Fault> {

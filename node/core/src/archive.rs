@@ -19,7 +19,7 @@ use symbolon_store::AuditFault;
 use symbolon_wire::audit::{self, LEAF_BYTES_MAX};
 use symbolon_wire::framed::{read_framed, write_framed};
 
-/// The number of entries in one archive file, about two megabytes.
+/// The number of audit entries in one archive file. They take about two megabytes.
 const FILE_ENTRIES: u64 = 4_096;
 /// The shortest and longest interval between two scans for audit entries to archive.
 const SCAN_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
@@ -38,9 +38,9 @@ pub enum ArchiveError {
     /// An archive file did not contain the expected entries when it was read back after writing.
     #[error("{}: entry {index} differs when it is read back", path.display())]
     Changed {
-        /// The path of the file.
+        /// The path of the archive file that did not contain the expected audit entries when it was read back.
         path: PathBuf,
-        /// The index of the entry that differs.
+        /// The index of the audit entry that was read back from the archive file differently than it was written.
         index: u64,
     },
     /// The audit log failed.
@@ -146,8 +146,8 @@ impl Archive {
         renamed.map_err(|reason| self.file_error(&path, reason))
     }
 
-    /// Reads archived entries from the file that contains index `first`. Stops at the end of that file, or at the first
-    /// entry that does not match its hash in `hashes`.
+    /// Reads archived audit entries from the archive file that contains index `first`. Stops at the end of that file,
+    /// or at the first entry that does not match its hash in `hashes`.
     pub(crate) fn entries(&self, first: u64, hashes: &[Hash]) -> Vec<Bytes> {
         let contents = self
             .file_containing(first)
@@ -167,7 +167,7 @@ impl Archive {
             .collect()
     }
 
-    /// Returns the file that holds an entry, and the index of the file's first entry.
+    /// Returns the archive file that holds the audit log entry `index`, and the index of that file's first entry.
     fn file_containing(&self, index: u64) -> io::Result<(PathBuf, u64)> {
         for file in self.directory.read_dir()? {
             let path = file?.path();

@@ -20,8 +20,8 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// Records a request that was denied because `missing` approvals are lacking, and returns whether it is new. A
-    /// principal that floods the node evicts only its own attempts.
+    /// Records an access attempt that was denied because it needs `missing` more approvals. `leaf` is its audit entry.
+    /// Returns whether the attempt is new. A principal that floods the node evicts only its own attempts.
     pub(crate) fn record(&mut self, leaf: v1::AuditLeaf, missing: u32) -> bool {
         let holder_attempts = self.by_holder.entry(leaf.principal.clone()).or_default();
         self.count -= holder_attempts.len();

@@ -42,7 +42,8 @@ pub(crate) enum Urgency {
 pub(crate) struct NodeAudit {
     log: symbolon_store::AuditLog,
     mode: AuditMode,
-    /// Whether a sync is scheduled. It covers everything that is written before it begins.
+    /// Whether a sync of the audit log to disk is scheduled. That sync will cover everything that is written before it
+    /// begins.
     sync_scheduled: Arc<AtomicBool>,
     archive: Option<Archive>,
     tasks: Tasks,
@@ -52,7 +53,7 @@ pub(crate) struct NodeAudit {
 pub(crate) enum Entries {
     /// The entries as they were logged.
     Leaves(Vec<Bytes>),
-    /// The hashes of entries that were archived, but are now missing from the archive.
+    /// Only the hashes of the audit entries, because the entries were archived and are now missing from the archive.
     Archived(Vec<Bytes>),
 }
 
@@ -109,7 +110,8 @@ impl NodeAudit {
         }
     }
 
-    /// Returns at most `limit` entries, starting at `from`, from the database only.
+    /// Returns at most `limit` audit log entries, starting at index `from`. Reads only the database, and not the
+    /// archive of old entries.
     pub(crate) fn database_entries(&self, from: u64, limit: u64) -> Result<Vec<Bytes>, AuditFault> {
         #[cfg(feature = "sabotage")]
         let limit = limit.min(self.durable_size().saturating_sub(from));
@@ -117,7 +119,7 @@ impl NodeAudit {
         Ok(leaves.into_iter().map(Bytes::from).collect())
     }
 
-    /// Returns the index of the first entry that is still in the database.
+    /// Returns the index of the oldest audit log entry that is still stored in the node's database.
     pub(crate) fn first_database_index(&self) -> u64 {
         self.log.kept_from()
     }
@@ -128,7 +130,8 @@ impl NodeAudit {
         self.log.hashes(from, saturating_usize(limit))
     }
 
-    /// Deletes the entries before `until` from the database. Returns the index of the first entry that stays.
+    /// Deletes the audit entries before index `until` from the node's database. Returns the index of the first entry
+    /// that remains.
     pub(crate) async fn delete_before(&self, until: u64) -> Result<u64, AuditFault> {
         self.log.forget(until).await
     }

@@ -15,7 +15,8 @@ use symbolon_wire::audit;
 
 /// The number of audit entries read in one batch, which is one tile of the Merkle tree.
 const ENTRIES_PER_BATCH: u64 = 256;
-/// The pause between two batches, so that a long log does not slow down requests.
+/// The pause between two batches of entries while the node verifies its own audit log. It keeps the check of a long log
+/// from slowing down requests.
 const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
 /// Verifies all entries that were in this node's audit log at startup. A failure is reported in `status` and in

@@ -107,8 +107,8 @@ pub(crate) async fn run(member: &Arc<Member>) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Handles an operators' command to continue booting without lost nodes. The command declares a node lost either
-/// permanently, or only for the boots that it names.
+/// Handles the operators' command that lets a booting node stop waiting for lost nodes. The command declares a node
+/// lost either permanently, or only for the boots that it names.
 pub(crate) async fn continue_without_nodes(
     member: &Member,
     command: v1::Command,
@@ -283,9 +283,9 @@ pub(crate) async fn answer(
     }
 }
 
-/// Waits for proof, signed with this node's identity key, that a newer boot of this node has replaced this one. A
-/// process that has joined consensus stays up and rejects requests with the reason. A process that has not joined yet
-/// exits. It has stored the newer boot counter, so its next start continues from there.
+/// Waits for a boot statement that proves that a newer boot of this node has replaced this one. If this process has
+/// joined consensus by then, it stays up, and rejects requests with that reason. Otherwise it exits. It stores the
+/// newer boot counter first, so that its next start continues from there.
 pub(crate) async fn watch(
     member: &Arc<Member>,
     mut superseding_boots: mpsc::UnboundedReceiver<v1::BootKeys>,
@@ -320,7 +320,8 @@ pub(crate) fn retire_if_superseded(member: &Member) {
     }
 }
 
-/// Leaves consensus permanently, because the boot with `counter` has replaced this one.
+/// Makes this node leave consensus permanently, because a newer boot of the same node has replaced this one. `counter`
+/// is the newer boot's counter.
 fn supersede(member: &Member, counter: u64) {
     tracing::error!(
         counter,
@@ -336,7 +337,8 @@ pub(crate) fn encode_rejection(reason: String) -> Bytes {
     v1::PeerResponse { result }.encode_to_vec().into()
 }
 
-/// Encodes the response that tells an older boot that `newer` has replaced it.
+/// Encodes the response that tells a node's process that a later boot of the same node has replaced it. `newer` is the
+/// later boot's statement.
 pub(crate) fn encode_superseded(newer: v1::BootKeys) -> Bytes {
     let result = Some(peer_response::Result::Superseded(newer));
     v1::PeerResponse { result }.encode_to_vec().into()

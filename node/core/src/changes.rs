@@ -15,15 +15,16 @@ use tokio::sync::watch;
 /// The size in bytes of the ring buffer of recent changes to secrets. It is enough for about 100,000 changes with paths
 /// of 30 characters.
 const RING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The memory that a change needs in addition to its path and versions, in bytes: the struct, its reference counts, its
-/// slot in the ring buffer, and allocator overhead.
+/// The memory in bytes that one buffered change of a secret needs in addition to its path and versions. It covers the
+/// struct, its reference counts, its slot in the ring buffer, and allocator overhead.
 const CHANGE_OVERHEAD_BYTES: usize = 160;
 
 /// The recent changes to secrets, and the watches that wait for more.
 pub(crate) struct Changes {
     ring: Mutex<Ring>,
     notifiers: WatchNotifiers,
-    /// The channel that signals when the ring buffer was emptied because a snapshot replaced the state.
+    /// The channel that signals when the buffer of recent changes to secrets was emptied, because a Raft snapshot
+    /// replaced the replicated state.
     restarts: watch::Sender<()>,
 }
 
@@ -37,21 +38,23 @@ impl Default for Changes {
     }
 }
 
-/// The error for a watch position that is older than the first remembered change.
+/// The error for a watch that resumes from too old a log index: the node no longer buffers all changes to secrets since
+/// then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooFarBehind {
     /// The oldest position that a watch can resume from. All changes after this log index are still buffered.
     pub(crate) floor: u64,
 }
 
-/// One page of changes.
+/// One page of the changes to secrets that a node reports to a watch.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Page {
     /// The changes, in ascending order of log index.
     pub(crate) changes: Vec<Arc<v1::Change>>,
-    /// The log index up to which the page is complete.
+    /// The index in the replicated log up to which this page lists all of the watched changes.
     pub(crate) upto: u64,
-    /// Whether the page was truncated, so that there may be more changes after `upto`.
+    /// Whether this page of changes to secrets was cut short, so that there may be more changes after the log index
+    /// `upto`.
     pub(crate) is_truncated: bool,
 }
 
@@ -95,18 +98,21 @@ impl Changes {
         &self.notifiers
     }
 
-    /// Returns the changes at `target` after log index `after` and up to `upto`, as many as fit in one response.
+    /// Returns the changes to the watched secret or folder `target` between the log indices `after` (exclusive) and
+    /// `upto`. Returns only as many as fit in one response.
     pub(crate) fn page(&self, target: &Target, after: u64, upto: u64) -> Result<Page, TooFarBehind> {
         self.ring.lock().page(target, after, upto)
     }
 }
 
-/// A queue of changes that drops the oldest ones when it exceeds `bytes_max`.
+/// A queue of the most recent changes to secrets, which are kept for watches. It drops the oldest changes when its size
+/// exceeds `bytes_max`.
 struct Ring {
     changes: VecDeque<Arc<v1::Change>>,
     bytes: usize,
     bytes_max: usize,
-    /// The log index after which all changes are still in the queue.
+    /// The index in the replicated log after which the queue is complete. It holds every change to a secret from later
+    /// log entries.
     floor: u64,
 }
 
@@ -125,7 +131,8 @@ impl Ring {
         (self.bytes, self.floor) = (0, index);
     }
 
-    /// Adds a change, and drops the oldest ones beyond the limit.
+    /// Adds a change of a secret to the buffer of recent changes. If the buffer exceeds its limit, the oldest changes
+    /// are dropped.
     fn push(&mut self, change: Arc<v1::Change>) {
         self.bytes += estimated_bytes(&change);
         self.changes.push_back(change);
@@ -168,7 +175,7 @@ impl Ring {
     }
 }
 
-/// Estimates the memory that a change occupies in the ring.
+/// Estimates the memory, in bytes, that one change to a secret occupies in the buffer of recent changes.
 fn estimated_bytes(change: &v1::Change) -> usize {
     CHANGE_OVERHEAD_BYTES + change.path.capacity() + 8 * (change.versions.capacity() + change.destroyed.capacity())
 }

@@ -17,7 +17,8 @@ use symbolon_wire::v1;
 /// How often a node signs a reading of its clock, from which the cluster derives log time.
 const READING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Signs a clock reading every second. The leader logs the readings of all nodes together.
+/// Signs a reading of this node's clock every second. The leader appends the readings of all nodes to the replicated
+/// log together.
 pub(crate) async fn work(member: Arc<Member>) {
     let mut interval = tokio::time::interval(READING_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);

@@ -36,8 +36,8 @@ use tokio::task::JoinSet;
 /// The interval at which the audit log is cosigned and anchored, if it has grown. Including the time that both take,
 /// every decision is covered by an anchor within 10 s.
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
-/// The minimum pause between two cosigning rounds. It matters when a client waits for a proof, which starts the next
-/// round early.
+/// The minimum pause between two rounds in which other nodes cosign this node's checkpoint. It matters because a client
+/// that waits for an audit proof makes the next round start early.
 const ROUND_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// How long to wait for another node's answer to a cosigning request.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,7 +60,8 @@ pub(crate) struct AuditWitnessState {
     defect: Mutex<Option<String>>,
     /// The number of entries of this node's audit log that t other nodes have cosigned.
     cosigned: AtomicU64,
-    /// The signal that makes this node ask the others to cosign its audit log before the next round is due.
+    /// The signal that makes this node ask the other nodes to cosign its audit log now, instead of waiting for the next
+    /// periodic request.
     expedite: Notify,
 }
 
@@ -295,8 +296,9 @@ pub(crate) async fn answer(member: &Arc<Member>, from: u16, offer: &v1::Cosign) 
     Ok(reply)
 }
 
-/// Stops talking to `node`, because it signed two conflicting histories of its audit log. A conflict in the replicated
-/// log is treated the same way. If `node` is this node, it stops signing audit checkpoints instead.
+/// Cuts off communication with `node`, because it signed two conflicting histories of its audit log. Nodes that sign
+/// conflicting histories of the replicated log are treated the same way. If `node` is this node itself, it stops
+/// signing audit checkpoints instead.
 pub(crate) async fn handle_fork(member: &Member, node: u16) {
     if node == member.node {
         let reason = "this node's keys signed two histories of it; another node may run with this node's keys";
@@ -387,7 +389,8 @@ fn contradicted_by(member: &Member, source: &str, head: TreeHead, size: u64) {
     member.audit_witness.record_contradiction(reason);
 }
 
-/// Asks all other nodes to cosign `note`, a signed checkpoint of this node's audit log. Stores it once t have cosigned.
+/// Asks the other nodes to cosign `note`, a signed checkpoint of this node's audit log. `head` is the size and Merkle
+/// root that the checkpoint states. Stores the checkpoint if at least t nodes cosign it.
 async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<(), RoundError> {
     let mut offers = JoinSet::new();
     for node in member
@@ -425,8 +428,10 @@ async fn cosign(member: &Arc<Member>, note: &Bytes, head: TreeHead) -> Result<()
     Ok(())
 }
 
-/// Asks `node` to cosign the checkpoint `note`. First fetches the checkpoint that the node last cosigned for this audit
-/// log, then proves that `note` extends it. Returns the node's key and cosignature line, if it cosigned.
+/// Asks `node` to cosign `note`, a signed checkpoint of this node's audit log. `head` is the size and Merkle root that
+/// the checkpoint states. Returns the other node's public key and cosignature line, if it cosigned.
+///
+/// This first fetches the checkpoint that the other node last cosigned, and then proves that `note` extends it.
 async fn request_cosignature(
     member: &Arc<Member>,
     node: u16,
@@ -520,7 +525,8 @@ fn verify_own_checkpoint(member: &Member, note: &[u8]) -> Result<Option<TreeHead
     Ok(verified.map(|checkpoint| checkpoint.head()))
 }
 
-/// Proposes a checkpoint (size and Merkle root) of this node's audit log as an anchor in the replicated log.
+/// Proposes a signed `checkpoint` of this node's audit log as an anchor in the replicated log. `head` is the size and
+/// Merkle root that the checkpoint states. `last` holds those of the previous anchor, if there is one.
 async fn propose_anchor(
     member: &Arc<Member>,
     checkpoint: Bytes,

@@ -10,15 +10,17 @@ use symbolon_wire::v1;
 /// How long this node waits for a peer's running process to answer a probe, when a second process claims to be the same
 /// peer. The second process waits only one second for this node's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(600);
-/// How long status reports that a second process with a node's keys was rejected, in milliseconds.
+/// How long a node's status keeps showing that it rejected a second process that used some node's keys, in
+/// milliseconds.
 const REPORTED_FOR_MS: u64 = 60 * 60 * 1000;
 
-/// For each node, when a second process with its keys was last rejected, in milliseconds since this machine booted.
+/// The time at which this node last rejected a second process that runs with another node's keys, by node index. Times
+/// are in milliseconds since this machine booted.
 #[derive(Debug, Default)]
 pub(crate) struct DuplicateProcesses(Mutex<BTreeMap<u16, u64>>);
 
 impl DuplicateProcesses {
-    /// Returns the nodes for which a duplicate process was rejected within the last hour.
+    /// Returns the nodes whose keys a second process tried to use, if that process was rejected within the last hour.
     pub(crate) fn recent_nodes(&self, now_ms: u64) -> BTreeSet<u16> {
         let mut rejections = self.0.lock();
         rejections.retain(|_, at_ms| now_ms.saturating_sub(*at_ms) < REPORTED_FOR_MS);
@@ -26,9 +28,9 @@ impl DuplicateProcesses {
     }
 }
 
-/// Returns whether the boot `requester` is a second process that runs as `node`. That is the case if another boot of
-/// `node` is in the log and still answers. If two processes start concurrently, neither is in the log, and the newer
-/// one wins.
+/// Returns whether the boot `requester` is a second process that runs as `node`. That is the case if the replicated log
+/// records another boot of `node`, and that boot still responds. If two processes start concurrently, the log records
+/// neither, and the newer one wins.
 pub(crate) async fn is_duplicate(member: &Member, node: u16, requester: &v1::BootKeys) -> bool {
     let logged_boot = member.published.load().boots.get(&node).cloned();
     let Some(logged) = logged_boot.filter(|logged| logged.signing_key.spki() != requester.signing_key.as_ref()) else {

@@ -17,8 +17,8 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
 /// The number of boot statements (a boot's certified public keys) that are cached for each node. The latest are kept,
-/// so a node that invents boots evicts only its own statements. A signature of an older boot counts only if it arrives
-/// with that boot's statement.
+/// so a node that invents boots evicts only its own statements. A signature by an evicted boot is accepted only if it
+/// arrives with that boot's statement.
 const BOOTS_KEPT: usize = 64;
 /// The number of boot statements (a boot's certified public keys) that are cached for one boot counter of a node. The
 /// latest are kept. An honest node has one, or two if its disk was restored.
@@ -27,8 +27,8 @@ const BOOTS_OF_ONE_COUNTER_KEPT: usize = 4;
 /// The maximum number of log heads (a node's signed hash of its log up to an index) processed from one gossip message.
 /// Honest nodes send fewer: each node's newest head, and its heads at indices where logs disagree.
 pub const HEADS_MAX: usize = 128;
-/// The maximum number of snapshot signatures processed from one message. This is enough for seven nodes and their
-/// latest snapshots.
+/// The maximum number of nodes' signatures on Raft snapshots that are processed from one message. This is enough for
+/// seven nodes and their latest snapshots.
 pub const SNAPSHOTS_MAX: usize = 64;
 /// The maximum number of boot statements (a boot's certified public keys) processed from one message.
 pub const BOOTS_MAX: usize = 64;
@@ -151,8 +151,8 @@ pub fn heads_to_forward(announcements: Vec<HeadAnnouncement>) -> (Vec<v1::Head>,
     )
 }
 
-/// Returns the description of a snapshot that nodes sign. Its `state_root` field holds the hash of all the snapshot's
-/// metadata, which includes the root hash of the state.
+/// Returns the description of a Raft snapshot that nodes sign to vouch for it. Despite its name, the field `state_root`
+/// holds the hash of all the snapshot's metadata, which includes the root hash of the state.
 pub fn claim(meta: &SnapshotMeta) -> Claim {
     Claim {
         index: meta.index,
@@ -171,11 +171,12 @@ pub struct Guard {
     pub provider: Arc<dyn Provider>,
     /// The verified boot statements seen so far. A node that lags may not have applied the newest ones from the log.
     pub boots: Arc<Boots>,
-    /// The snapshot signatures collected so far.
+    /// The signatures collected so far with which nodes confirm the content of Raft snapshots.
     pub collected: Arc<Mutex<SnapshotSignatures>>,
-    /// The signed log heads that the nodes have announced.
+    /// The signed hashes of the replicated log (heads) that the nodes have announced.
     pub heads: Arc<Mutex<Heads>>,
-    /// Whether a node needs a snapshot that too few nodes have signed.
+    /// Whether another node needs a snapshot, but too few nodes have signed the available one. The leader then proposes
+    /// a new snapshot.
     pub snapshot_wanted: Arc<AtomicBool>,
 }
 

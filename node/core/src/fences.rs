@@ -13,8 +13,8 @@ use symbolon_store::{LocalOp, LocalRecords};
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1;
 
-/// The first key byte of the local (unreplicated) records that hold the certified keys of each other node's newest
-/// boot, by node index.
+/// The first byte of the database keys under which this node stores the boot statement of each other node's newest
+/// boot. These records are local, not replicated, and there is one for each node index.
 const FENCE_RECORD_KIND: u8 = 0x0a;
 
 fn key(node: u16) -> Vec<u8> {
@@ -25,9 +25,9 @@ fn key(node: u16) -> Vec<u8> {
 pub struct Fences {
     local: LocalRecords,
     newest: Mutex<BTreeMap<u16, v1::BootKeys>>,
-    /// The lock that is held for reading while a Raft message is processed. Recording a node's newer boot waits for
-    /// those messages. That way, no older boot can change this node's log after this node has reported its log
-    /// position.
+    /// The lock that is held for reading while a Raft message is processed. Before this node records a newer boot of
+    /// another node, it waits for those messages. That way, no older boot can change this node's log after this node
+    /// has reported its log position.
     frame_lock: tokio::sync::RwLock<()>,
 }
 

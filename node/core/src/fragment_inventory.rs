@@ -24,7 +24,8 @@ use tokio::sync::{Notify, mpsc};
 
 /// The number of secret versions whose fragments are checked in one batch.
 const VERSIONS_PER_BATCH: usize = 256;
-/// The pause after each batch, so that the scan does not slow down a node that is starting.
+/// The pause after each batch of secret versions whose fragments are checked, so that the check does not slow down a
+/// node that is starting.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
 /// How often missing fragments, and repaired ones that could not be verified, are counted again. Their secret versions
 /// may have been destroyed in the meantime.
@@ -42,12 +43,13 @@ const REPAIR_LIST_MAX: usize = 65_536;
 /// their paths are.
 const LISTED_MAX: usize = 3_000;
 
-/// The result of the last finished count of secret versions whose fragment is missing, or was repaired but could not be
-/// verified.
+/// The result of this node's last complete check of its fragments. It counts the secret versions whose fragment is
+/// missing, or was repaired but could not be verified.
 #[derive(Default)]
 struct LatestCount {
     count: AtomicU64,
-    /// The secret ID and version number of the first [`LISTED_MAX`] versions that the count found.
+    /// The secret ID and version number of the first [`LISTED_MAX`] secret versions that were counted as having a
+    /// missing or unverified fragment.
     listed: Mutex<Vec<(SecretId, u64)>>,
 }
 
@@ -62,8 +64,8 @@ impl LatestCount {
     }
 }
 
-/// The secret versions that a running count has found so far whose fragment is missing, or was repaired but could not
-/// be verified.
+/// The interim results while a node checks that it holds a fragment of every secret version. It lists the versions
+/// found so far whose fragment is missing, or was repaired but could not be verified.
 #[derive(Default)]
 struct CountInProgress {
     count: u64,
@@ -94,7 +96,7 @@ pub(crate) struct FragmentInventory {
     faulty_helpers: Mutex<BTreeSet<u16>>,
     /// The signal that wakes the background task to count the fragments again.
     recount: Notify,
-    /// The number of recounts that have been requested.
+    /// How many times the background task has been asked to count this node's fragments again.
     recounts_requested: AtomicU64,
     /// A marker of which recount requests have been served. When a count of the fragments finishes, this is set to one
     /// more than the value that `recounts_requested` had when that count began.
@@ -112,8 +114,8 @@ impl FragmentInventory {
         ]
     }
 
-    /// Returns the paths of the first secret versions whose fragment is missing, and the total number of such versions.
-    /// With `unproven`, reports the versions whose fragment could not be verified instead.
+    /// Reports the secret versions whose fragment this node lacks: their total number, and the paths of the first few.
+    /// If `unproven` is set, reports instead those whose fragment was repaired but could not be verified.
     pub(crate) fn lost_fragments(&self, member: &Member, unproven: bool) -> Result<v1::LostFragmentsReply, Fault> {
         let latest = if unproven { &self.unproven } else { &self.missing };
         let reader = member.store.reader();
@@ -224,10 +226,11 @@ pub(crate) async fn check_and_repair(member: Arc<Member>, events: mpsc::Unbounde
     }
 }
 
-/// Counts the fragments that this node holds and lacks, and returns those that other nodes must repair. A missing
-/// fragment is instead decrypted from its dealing and stored, as long as the writer's key exchange with the nodes (its
-/// sealing session) still exists. If `include_unproven` is set, the result also lists repaired fragments that could not
-/// be verified.
+/// Counts the fragments that this node holds and lacks, and returns those that other nodes must repair.
+///
+/// A missing fragment needs no repair while the writer's sealing session still exists. It is then decrypted from its
+/// dealing and stored. If `include_unproven` is set, the result also lists repaired fragments that could not be
+/// verified.
 async fn count_fragments(
     member: &Member,
     events: &mpsc::UnboundedSender<FragmentEvent>,

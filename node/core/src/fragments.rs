@@ -26,7 +26,8 @@ use tokio::task::JoinSet;
 /// The minimum interval between two log entries in which this node confirms that it holds valid fragments of new secret
 /// versions.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(100);
-/// How often the log is searched for dealings that were missed because of a restart or a snapshot.
+/// How often this node searches for dealings whose fragments it has not checked yet. It may have missed them because of
+/// a restart or a snapshot.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// The first key byte of the local (unreplicated) records that hold this node's fragments.
 pub(crate) const OWN_RECORD_KIND: u8 = 0x01;
@@ -36,11 +37,11 @@ pub(crate) const UNPROVEN_RECORD_KIND: u8 = 0x0c;
 
 /// An event that affects this node's fragments.
 pub(crate) enum FragmentEvent {
-    /// A dealing whose fragment must be checked and stored.
+    /// A new dealing was applied. This node must check and store its fragment from that dealing.
     Dealt(AppliedDealing),
     /// A missing fragment that the other nodes have repaired.
     RepairedFragment(MissingFragment, RepairedFragment),
-    /// A version whose fragments must be erased.
+    /// A secret version was destroyed, so its fragments must be erased.
     Destroyed {
         /// The ID of the secret.
         secret: SecretId,
@@ -55,7 +56,7 @@ pub(crate) struct AppliedDealing {
     pub(crate) index: u64,
     /// The ID of the secret.
     pub(crate) secret: SecretId,
-    /// The version number.
+    /// The version of the secret that the dealing belongs to.
     pub(crate) version: u64,
 }
 
@@ -93,8 +94,8 @@ pub(crate) fn version_of(key: &[u8]) -> Option<(SecretId, u64)> {
     Some((SecretId::parse(secret).ok()?, u64::from_be_bytes(*version)))
 }
 
-/// Returns this node's fragment of a version, in its stored form. Checks the dealing now if the background task has not
-/// reached it yet.
+/// Returns this node's fragment of a secret version, encrypted as it is stored. If the background task has not checked
+/// that version's dealing yet, this function checks it now.
 pub(crate) fn own_fragment(
     member: &Member,
     holder: &Holder,
@@ -191,8 +192,9 @@ struct PendingWork {
     /// The dealings whose fragments are valid and await confirmation, by log index. Each has the log's hash chain value
     /// at its index, which ties the confirmation to this history.
     to_confirm: BTreeMap<u64, Hash>,
-    /// The complaints about invalid fragments that are still to be proposed. Each has the dealing's log index, the
-    /// log's hash chain value there, and the key that decrypts this node's fragment.
+    /// This node's reports (complaints) of invalid fragments that it has received, which it must still propose to the
+    /// replicated log. Each has the dealing's log index, the log's hash chain value there, and the key that decrypts
+    /// this node's fragment.
     complaints: Vec<(u64, Hash, [u8; 32])>,
     /// The log index and hash chain value of each dealing that this boot has reported as invalid, so that it complains
     /// only once.
@@ -206,7 +208,8 @@ struct PendingWork {
 /// ones.
 #[derive(Default)]
 struct StatementProgress {
-    /// The dealings for which the log now confirms this node's fragment, each as its log index and hash chain value.
+    /// The dealings for which the replicated log now records that this node has verified its fragment. Each is given as
+    /// its log index and the log's hash chain value at that index.
     confirmed: Vec<(u64, Hash)>,
     /// The dealings for which this node's complaint about an invalid fragment did not reach the log, each as its log
     /// index and hash chain value.
@@ -329,8 +332,8 @@ impl PendingWork {
         true
     }
 
-    /// Returns a future that confirms stored fragments in the log and complains about bad ones, or `None` if there is
-    /// nothing to propose.
+    /// Returns a future that proposes entries for the replicated log about this node's fragments. The entries confirm
+    /// the fragments that it has stored, and report the invalid ones. Returns `None` if there is nothing to propose.
     fn propose_statements(&mut self, member: &Arc<Member>) -> Option<impl Future<Output = StatementProgress> + use<>> {
         let to_confirm = self.to_confirm.iter().map(|(index, chain)| (*index, *chain));
         let dealings: Vec<(u64, Hash)> = to_confirm.take(FRAGMENT_OK_MAX).collect();
@@ -351,8 +354,8 @@ impl PendingWork {
         })
     }
 
-    /// Updates the queues after a proposal, so that fragment confirmations and complaints that did not reach the log
-    /// are proposed again.
+    /// Updates the queues after this node has proposed its statements about fragments: confirmations of valid ones, and
+    /// complaints about invalid ones. Statements that did not reach the replicated log are proposed again.
     fn record_progress(&mut self, progress: StatementProgress) {
         for (index, chain) in &progress.confirmed {
             // A snapshot may have put another dealing there meanwhile.
@@ -365,7 +368,8 @@ impl PendingWork {
         }
     }
 
-    /// Finds and checks the dealings that this node has not confirmed, including those for which it received no event.
+    /// Finds the dealings for which this node has not yet confirmed its fragment, and checks those fragments. This also
+    /// catches dealings about which the background task was never notified.
     async fn sweep(&mut self, member: &Arc<Member>) {
         let Some(holder) = member.holder.load_full() else {
             return;
@@ -413,7 +417,9 @@ async fn confirm(member: &Arc<Member>, dealings: &[(u64, Hash)]) -> Option<()> {
     result.ok().map(drop)
 }
 
-/// Signs and proposes a complaint that this node's fragment of a dealing is invalid. Returns `None` if that fails.
+/// Proposes a signed complaint to the replicated log that this node's fragment of a dealing is invalid. `index` and
+/// `chain` are the dealing's log index and hash chain value. The complaint discloses `fragment_key`, with which the
+/// writer encrypted the fragment. Returns `None` if signing or proposing fails.
 async fn complain(member: &Arc<Member>, (index, chain): (u64, Hash), fragment_key: &[u8; 32]) -> Option<()> {
     let statement = member.boot.signer.complaint(index, &chain, fragment_key);
     let Ok(signature) = member.boot.signing.sign(&statement) else {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use symbolon_consensus::{Storage, WriteKind};
 
-/// How often the disk is checked.
+/// How often the node checks whether its disk is full, so that it can step down as leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader with a full disk sends no consensus messages, so that the other nodes elect a new leader.
 const SILENCE_DURATION: Duration = Duration::from_secs(4);

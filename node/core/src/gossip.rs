@@ -24,21 +24,21 @@ const HEAD_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of [`HEAD_INTERVAL`] periods after which this node resends the signed hash of its log, even if the log
 /// has not changed.
 const RESEND_AFTER_INTERVALS: u32 = 2;
-/// The timeout for sending one message.
+/// The timeout for sending one gossip message to another node.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of signature checks needed to verify a boot statement, which certifies a boot's public keys.
 const CHECKS_PER_BOOT: usize = 2;
 
-/// The maximum number of log indices for which this node sends its signed log hash in one answer to a node whose log is
-/// contradicted.
+/// The maximum number of signed log hashes, each for one log index, that this node sends in one answer. Such an answer
+/// goes to a node whose replicated log another node contradicts.
 const CONTESTED_MAX: usize = 16;
 
-/// Exchanges log heads with the other nodes, so that nodes notice if they are shown different logs. A head is a node's
-/// signed hash of its log up to an index.
+/// Exchanges log heads with the other nodes, so that nodes notice if their copies of the replicated log differ. A head
+/// is a node's signed hash of the replicated log up to an index.
 ///
-/// This node sends its own head as the log advances, and forwards those of the others. If its log is contradicted, it
-/// keeps asking for their heads at that index.
+/// This node sends its own head as the log advances, and forwards those of the others. If another node contradicts its
+/// log at an index, it keeps asking the others for their heads at that index.
 pub(crate) async fn exchange_heads(member: Arc<Member>) {
     let mut interval = tokio::time::interval(HEAD_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -67,8 +67,8 @@ pub(crate) async fn exchange_heads(member: Arc<Member>) {
     }
 }
 
-/// Before a snapshot replaces this node's state, signs the hash of its log up to that state's last index. Returns
-/// whether it must ask the other nodes for their signed hashes there.
+/// Prepares for a snapshot to replace this node's state, by signing the replicated log's hash at the last index of that
+/// state. Returns whether the node must still ask the other nodes for their signed hashes, to compare them.
 fn sign_head_before_snapshot(member: &Member) -> bool {
     let unsigned = member.heads.lock().index_to_sign();
     let head = unsigned.and_then(|index| sign_head(member, index));
@@ -79,9 +79,11 @@ fn sign_head_before_snapshot(member: &Member) -> bool {
     !heads.indices_to_request().is_empty()
 }
 
-/// Returns whether this node sends signed hashes of its log to the others. It does while it serves, while it is frozen
-/// because others contradict its log, and while it is booting but has joined consensus. The last case matters if no
-/// node can serve until another one has installed a snapshot.
+/// Returns whether this node currently sends signed hashes of its replicated log ("heads") to the other nodes.
+///
+/// It sends them while it is serving, and while it is frozen because others contradict its log. It also sends them
+/// while booting, once it has joined consensus. That matters if no node can serve until another one has installed a
+/// snapshot.
 fn reports_heads(member: &Member) -> bool {
     match member.serving_state() {
         ServingState::Serving | ServingState::Frozen(_) => true,
@@ -123,8 +125,8 @@ fn sign_head(member: &Member, index: u64) -> Option<v1::Head> {
     })
 }
 
-/// Sends `head`, the signed hash of this node's log, to all nodes. The message also forwards the other nodes' heads,
-/// and lists the log indices at which this node needs theirs.
+/// Sends `head`, this node's signed hash of the replicated log, to all nodes. The message also forwards the other
+/// nodes' signed hashes, and lists the log indices at which this node needs theirs.
 fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     let (newest, mut contested, mut own_heads) = {
         let heads = member.heads.lock();
@@ -172,8 +174,8 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
     );
 }
 
-/// Answers node `from`, whose log is contradicted, with the signed hashes of this node's log at the `contested`
-/// indices.
+/// Sends node `from` this node's signed hashes of the replicated log at the `contested` indices. That node asked for
+/// them because other nodes contradict its log there.
 fn answer_contested(member: &Arc<Member>, from: u16, contested: &[u64]) {
     #[cfg(feature = "sabotage")]
     if let Some(fake_answer) = member.malice.fake_contested_heads(from, contested) {
@@ -197,8 +199,8 @@ fn answer_contested(member: &Arc<Member>, from: u16, contested: &[u64]) {
     }
 }
 
-/// Compares this node's log with the other nodes' signed log hashes that still wait for comparison. They arrived before
-/// this node reached their index, or must be evaluated again because a node was excluded.
+/// Compares this node's replicated log with the pending heads, which are signed log hashes from other nodes. A head is
+/// pending if it arrived before this node reached its index, or must be evaluated again because a node was excluded.
 fn compare_pending_heads(member: &Arc<Member>, applied: u64) {
     let pending_indices = member.heads.lock().take_indices_to_compare(applied);
     for index in pending_indices {
@@ -267,8 +269,9 @@ pub(crate) fn handle_message(member: &Arc<Member>, from: u16, gossip: v1::Gossip
     }
 }
 
-/// Verifies a log head (a node's signed hash of its log up to an index), and compares it with this node's log. The
-/// signer's key comes from `attached_boots`, which arrived with the head, or from a cached or logged boot.
+/// Verifies `head`, a node's signed hash of the replicated log up to an index, and compares it with this node's log.
+/// The signer's key comes from a boot statement: one in `attached_boots`, which arrived with the hash, or one from the
+/// cache or the log.
 fn handle_head(member: &Arc<Member>, from: u16, head: v1::Head, attached_boots: &[VerifiedBootStatement]) {
     let Ok(node) = u16::try_from(head.node) else { return };
     if node == member.node {
@@ -340,8 +343,8 @@ fn handle_finding(member: &Arc<Member>, finding: Finding) {
     }
 }
 
-/// Stops releases and consensus on this node, because the nodes in `against` contradict its log at `index`. Asks the
-/// other nodes for their heads at that index.
+/// Stops this node from releasing fragments and from taking part in Raft. The nodes in `against` contradict its copy of
+/// the replicated log at `index`. Asks the other nodes for their signed log hashes at that index.
 fn freeze(member: &Arc<Member>, index: u64, against: &[u16]) {
     if matches!(member.serving_state(), ServingState::Frozen(_)) {
         return;
@@ -374,8 +377,8 @@ pub(crate) async fn announce_boot_keys(member: Arc<Member>) {
     }
 }
 
-/// Checks whether the replies that a client has received from nodes agree with this node's log, by comparing their hash
-/// chain values. Logs a warning if one differs. Checks at most as many replies as there are nodes.
+/// Compares the log's hash chain values that a client has seen in nodes' replies with this node's own, and logs a
+/// warning if one differs. Checks at most as many replies as there are nodes.
 pub(crate) fn report(member: &Member, check_client_report: &v1::HeadReport) {
     let differs = |reply: &&v1::ReadReply| {
         let own_chain = member.consensus.chain_at(reply.record_index).ok().flatten();

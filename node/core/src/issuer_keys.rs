@@ -24,8 +24,8 @@ const FETCH_INTERVAL_MS: u64 = 5 * 60 * 1000;
 /// The minimum interval between fetches after a failure, or when OIDC tokens name unknown keys. It is shorter than the
 /// time that a login waits for a new key.
 const REFETCH_INTERVAL_MS: u64 = 5 * 1000;
-/// How long a key stays trusted after its issuer stops publishing it. The last tokens that it signed are still valid,
-/// and some issuers publish only part of their keys at a time.
+/// How long an OIDC issuer's signing key stays trusted after the issuer stops publishing it. The last OIDC tokens
+/// signed with the key are still valid, and some issuers publish only part of their keys at a time.
 const KEY_GRACE_PERIOD_MS: u64 = 10 * 60 * 1000;
 /// How often the node checks whether it is time to fetch an OIDC issuer's signing keys.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,7 +66,8 @@ struct IssuerState {
     fetch_requested: bool,
     /// The time of the last fetch that was caused by an OIDC token with an untrusted key.
     last_requested_fetch_ms: Option<u64>,
-    /// The issuer's keys, each with the time at which it was last seen published.
+    /// The OIDC issuer's public signing keys, each with the time at which this node last saw it in the issuer's
+    /// published key set.
     keys: Vec<(v1::IssuerKey, u64)>,
 }
 
@@ -164,7 +165,8 @@ pub(crate) async fn work(member: Arc<Member>) {
     }
 }
 
-/// Fetches the keys of one issuer if that is due, and reports them if they differ from this node's last report.
+/// Fetches the signing keys of one OIDC issuer if a refresh is due. Reports them to the cluster if they differ from the
+/// keys that this node last reported.
 async fn refresh_issuer(member: &Arc<Member>, issuer: &Issuer) {
     let key_fetcher = &member.key_fetcher;
     let id = &issuer.config.id;
@@ -231,7 +233,8 @@ fn fetch_fault(issuer: &Issuer, reason: &str) -> v1::PlatformFault {
     }
 }
 
-/// Signs the issuer's current keys and proposes them for the log.
+/// Signs this node's report of the `keys` that an OIDC issuer currently publishes, and proposes the report for the
+/// replicated log.
 async fn report_keys(member: &Arc<Member>, issuer: &Issuer, keys: Vec<v1::IssuerKey>) {
     let signer = &member.boot.signer;
     let Ok(signature) = member

@@ -49,8 +49,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Denies a login. Anybody can cause such denials, so they share the rate limit on recording denials of
-    /// unregistered keys.
+    /// Denies a login with an OIDC token, and records the denial in the audit log if the rate limit allows. Anybody can
+    /// cause such denials, so they share that limit with denials of unregistered keys.
     async fn deny_login(&self, login: Option<&Login>, refusal: Refusal) -> Answer {
         if !self.member.unregistered_denial_limit.take(0) {
             count(&self.member.counters.denials);

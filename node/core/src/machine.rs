@@ -76,7 +76,7 @@ impl PublishedState {
 }
 
 impl PublishedState {
-    /// Returns the current operators, which are those of `roster` before the first entry.
+    /// Returns the current operators. Until the first log entry is applied, these are the operators of `roster`.
     pub fn operators(&self, roster: &Roster) -> Arc<Operators> {
         self.operators
             .clone()
@@ -87,12 +87,14 @@ impl PublishedState {
 /// A shared handle to the newest [`PublishedState`].
 pub type PublishedHandle = Arc<ArcSwap<PublishedState>>;
 
-/// Returns a handle to an empty state, for use before anything is published.
+/// Returns a handle to an empty placeholder for the state that the state machine publishes to readers. It is used until
+/// the first real state is published.
 pub fn empty_published_state() -> PublishedHandle {
     Arc::new(ArcSwap::from_pointee(PublishedState::empty()))
 }
 
-/// The adapter through which consensus drives the state machine of the `state` crate.
+/// The adapter through which the consensus layer applies committed log entries to the replicated state, which the
+/// `state` crate implements.
 pub struct NodeMachine {
     epochs: Arc<Epochs>,
     provider: Arc<dyn Provider>,
@@ -108,15 +110,15 @@ pub struct NodeMachine {
     /// see the batch.
     pending_effects: Vec<Effect>,
     changes: Arc<Changes>,
-    /// The log index up to which the buffer of recent changes to secrets is complete. It is set only if the buffer was
-    /// taken over when this process restarted its `Member` for a new roster.
+    /// The log index up to which the in-memory buffer of recent changes to secrets is complete. It is set only after a
+    /// roster change: the node then restarts within the same process, and keeps the buffer.
     changes_until: Option<u64>,
-    /// The changes to secrets in the current batch.
+    /// The changes to secrets from the batch of log entries that is being applied.
     batch_changes: Vec<v1::Change>,
 }
 
 impl NodeMachine {
-    /// Creates a machine that has not applied or restored anything yet.
+    /// Creates the node's state machine, which has not applied any log entry or restored any state yet.
     pub fn new(
         epochs: Arc<Epochs>,
         provider: Arc<dyn Provider>,
@@ -145,7 +147,7 @@ impl NodeMachine {
         self
     }
 
-    /// Makes the machine send audit entries about applied changes to `audit_sender`.
+    /// Makes the state machine send audit entries about the changes that it applies to `audit_sender`.
     pub(crate) fn with_audit_sender(
         mut self,
         audit_sender: mpsc::UnboundedSender<v1::AuditLeaf>,
@@ -188,7 +190,8 @@ impl NodeMachine {
         Arc::clone(&self.changes)
     }
 
-    /// Copies operators, policies, boots and roster data from `machine` into the state that is published next.
+    /// Copies operators, policies, boots and roster data from `machine` into the next [`PublishedState`], the view of
+    /// the state that the node's other tasks read.
     fn refresh(&mut self, machine: &Machine) {
         self.next.operators = Some(Arc::clone(machine.operators()));
         self.next.policies = Arc::clone(machine.policies());
@@ -199,8 +202,8 @@ impl NodeMachine {
         self.next.successor = machine.successor().cloned().map(Arc::new);
     }
 
-    /// Advances the applied log index to `entry`. If the entry can affect an access decision, also increments the
-    /// decision revision.
+    /// Advances the applied log index to `entry`. If the entry can affect an access decision, also increments
+    /// `decision_revision`, which counts such entries.
     fn track_entry(&mut self, entry: &Entry, effects: &[Effect]) {
         self.next.applied = entry.index;
         // A new version never invalidates a decision on an older one, nor does a confirmation or metadata. Time and
@@ -374,7 +377,8 @@ impl StateMachine for NodeMachine {
     }
 }
 
-/// A slot for the store fault behind a failed read, because the `state` crate's error carries only its text.
+/// A cell that keeps the original storage error of a failed read. It is needed because the `state` crate's error type
+/// carries only the message.
 type FaultSlot = RefCell<Option<StoreFault>>;
 
 fn fatal(slot: &FaultSlot, fault: Fault) -> Fatal {
@@ -390,7 +394,8 @@ fn fatal(slot: &FaultSlot, fault: Fault) -> Fatal {
     }
 }
 
-/// Converts a store fault to the `state` crate's error, and saves the original in the slot.
+/// Converts a storage error in `result` to the `state` crate's [`Fault`], which keeps only its message. The original
+/// error is saved in `slot`.
 fn stash_fault<T>(slot: &FaultSlot, result: Result<T, StoreFault>) -> Result<T, Fault> {
     result.map_err(|fault| {
         let what = fault.to_string();
@@ -406,7 +411,7 @@ pub struct ViewAdapter<'a> {
 }
 
 impl<'a> ViewAdapter<'a> {
-    /// Creates an adapter over `view`.
+    /// Wraps the consensus crate's `view` of the replicated records, so that the `state` crate can read them.
     pub fn new(view: &'a dyn consensus::View) -> Self {
         Self {
             view,

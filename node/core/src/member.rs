@@ -48,7 +48,7 @@ use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 use tokio::sync::{Notify, watch};
 
-/// The time without a new log entry after which the log counts as stalled, in milliseconds.
+/// The time without a new entry after which the replicated log counts as stalled, in milliseconds.
 const LOG_STALLED_AFTER_MS: u64 = 5_000;
 
 /// The serving state of a node: either it serves requests, or the variant says why it does not.
@@ -61,7 +61,7 @@ pub enum ServingState {
     Serving,
     /// The node's HSM token is unavailable. The node has dropped its keys, releases nothing and has left consensus.
     Sealed(String),
-    /// The node has stopped serving, because other nodes contradict its log at the given index.
+    /// The node has stopped serving, because other nodes contradict its copy of the replicated log at the given index.
     Frozen(u64),
     /// The node has stopped serving, because t other nodes signed a different state for the snapshot at the given log
     /// index.
@@ -112,8 +112,8 @@ impl ServingState {
         }
     }
 
-    /// Returns the error code for all requests if this process has stopped serving. It has stopped either permanently,
-    /// or for as long as other nodes contradict its log.
+    /// Returns the error code with which all requests are answered if this node has stopped serving, and otherwise
+    /// `None`. A node stops either permanently, or for as long as other nodes contradict its log.
     pub fn stopped_code(&self) -> Option<Code> {
         match self {
             Self::Serving | Self::Booting(_) => None,
@@ -127,7 +127,7 @@ impl ServingState {
 
 /// The keys of this boot (one run of the node's process), and the signed statement that certifies them.
 pub struct Boot {
-    /// The builder of the statements that this boot signs.
+    /// The builder of the exact bytes that this boot signs, such as for a clock reading. It holds no key.
     pub signer: Signer,
     /// The public key that belongs to the private key `signing`.
     pub own_key: VerifyingKey,
@@ -181,7 +181,8 @@ pub struct Member {
     /// The signer for the node's identity key, which is in the HSM token.
     pub(crate) identity: Arc<dyn Sign + Send + Sync>,
     /// The Raft term and log position that the other nodes reported when they admitted this boot to consensus. It is
-    /// set only if that happened before this process restarted its `Member` for a new roster.
+    /// set only if this `Member` replaces an earlier one in the same process, after a roster change, and the earlier
+    /// one was already admitted.
     pub(crate) admission_position: Option<TermAndLogEnd>,
     /// The cryptographic provider for signatures and encryption.
     pub provider: Arc<Remembering<AwsLc>>,
@@ -205,7 +206,7 @@ pub struct Member {
     pub fences: Arc<Fences>,
     /// The connections to the other nodes.
     pub(crate) peers: Arc<dyn Peers>,
-    /// The recently rejected duplicate processes that use another node's keys.
+    /// The recently rejected processes that used the same keys as another running node.
     pub(crate) duplicates: DuplicateProcesses,
     /// The interface to the operators' keys that unseal this node.
     pub(crate) unseal: Arc<dyn UnsealKeys>,
@@ -213,7 +214,7 @@ pub struct Member {
     pub(crate) restored_ms: u64,
     /// The address at which others reach this node, according to its configuration.
     pub(crate) address: String,
-    /// The flag that stops the node from sending consensus messages while it is set.
+    /// A flag that, while it is set, stops this node from sending consensus messages.
     pub(crate) silent: SilenceFlag,
     /// The clocks and randomness of the machine.
     pub(crate) host: Arc<dyn Host>,
@@ -226,11 +227,12 @@ pub struct Member {
     pub(crate) malice: crate::sabotage::Misbehavior,
     /// This node's audit log.
     pub(crate) audit: Arc<NodeAudit>,
-    /// The newest state that is published to readers.
+    /// The newest consistent view of the replicated state, for request handlers and background tasks. It is replaced
+    /// after each batch of applied log entries.
     pub published: PublishedHandle,
     /// The most recent changes to secrets, for watches.
     pub(crate) changes: Arc<Changes>,
-    /// The number of waiting watches, by client key.
+    /// The number of watches that wait on this node, for each client's public key.
     pub(crate) watchers: Arc<Watchers>,
     /// The clients that wait for permission changes or for approvals.
     pub(crate) permission_events: crate::permission_events::PermissionEvents,
@@ -259,20 +261,22 @@ pub struct Member {
     pub(crate) audit_witness: AuditWitnessState,
     /// The newest clock readings of all nodes.
     pub(crate) readings: Mutex<Readings>,
-    /// The number of this boot's last clock reading. The log ignores a reading whose number is not higher.
+    /// The sequence number of this boot's last clock reading. Nodes derive log time from such readings, and ignore one
+    /// whose number has not increased.
     pub(crate) reading_sequence: AtomicU64,
     /// The counts of the fragments that this node holds and lacks.
     pub(crate) inventory: FragmentInventory,
-    /// The seed of the random masks that hide this node's own fragments in the data that it sends to help repair
-    /// another node's.
+    /// The seed of the random masks for fragment repair. When this node helps to repair another node's fragments, the
+    /// masks hide its own fragments in the data that it sends.
     pub(crate) masks: MaskSeed,
     /// Counters for metrics and status.
     pub counters: Counters,
     /// A description of the HSM token, for status.
     pub token: String,
-    /// When the log last advanced, in milliseconds on the boot-time clock.
+    /// When the replicated log last advanced on this node, in milliseconds on the boot-time clock.
     pub log_advanced_ms: AtomicU64,
-    /// The cache of the log index and hash chain value that this node includes in its replies.
+    /// The cached log index and hash of the replicated log that this node includes in its replies. Despite the name, it
+    /// is unrelated to the anchors of audit logs.
     pub(crate) anchor: ReplyAnchorCache,
     /// The encoded `Hello` message, which is sent first on every connection.
     pub hello: Bytes,
@@ -311,8 +315,9 @@ impl Member {
         self.serving_state.borrow().clone()
     }
 
-    /// Changes the serving state. Sealed, failed, diverged and superseded are final for this process. A node that is
-    /// frozen because others contradict its log resumes only through [`Self::thaw`].
+    /// Sets whether this node serves requests, or why it does not. The states `Sealed`, `Failed`, `Diverged` and
+    /// `Superseded` are final for this process. A node is `Frozen` while others contradict its log, and resumes only
+    /// through [`Self::thaw`].
     pub(crate) fn set_serving_state(&self, state: ServingState) {
         self.serving_state.send_if_modified(|current| {
             let is_final = match current {
@@ -340,7 +345,8 @@ impl Member {
         });
     }
 
-    /// Resumes serving after the node was frozen, because other nodes no longer contradict its log.
+    /// Resumes serving once other nodes no longer contradict this node's copy of the replicated log. Does nothing
+    /// unless the node had stopped (was frozen) for that reason.
     pub(crate) fn thaw(&self) {
         let state = if self.is_announced() {
             ServingState::Serving
@@ -357,8 +363,8 @@ impl Member {
         });
     }
 
-    /// Returns whether the log is advancing. The cluster logs clock readings every second, so a stalled log means that
-    /// there is no quorum.
+    /// Returns whether the replicated log is advancing. The nodes append clock readings every second, so a stalled log
+    /// means that there is no quorum.
     pub fn is_log_advancing(&self) -> bool {
         self.host
             .boot_ms()
@@ -373,8 +379,8 @@ impl Member {
         describe_clock_skew(self.host.wall_ms(), majority_ms).filter(|_| self.is_log_advancing())
     }
 
-    /// Returns whether this boot's keys are in the log. Compares the key as well as the counter, because a node whose
-    /// disk was restored uses the same boot counter twice.
+    /// Returns whether this boot's public keys are recorded in the replicated log. Compares the key as well as the boot
+    /// counter, because a node whose disk was restored uses the same counter twice.
     pub(crate) fn is_announced(&self) -> bool {
         let published = self.published.load();
         let boot = published.boots.get(&self.node);
@@ -388,8 +394,8 @@ impl Member {
             .verify_and_cache(&self.roster, self.provider.as_ref(), statement)
     }
 
-    /// Caches the certified keys of the newest boot of `node` that the log records. That node may not have sent them
-    /// here, and they are needed to forward its signed log hashes.
+    /// Caches the newest boot statement of `node` from the replicated log. This node needs the statement to forward the
+    /// log hashes that `node` signs, and may not have received it directly.
     pub(crate) fn cache_logged_boot(&self, node: u16) {
         if let Some(statement) = self.logged_boot(node) {
             self.cache_boot(&statement);
@@ -411,8 +417,8 @@ impl Member {
         logged.or_else(|| self.boots_seen.signing_key(node, counter))
     }
 
-    /// Returns the signing key of the newest boot of `node` that the log records, or `None` if that boot's number is
-    /// not `counter`.
+    /// Returns the signing key of the newest boot of `node` in the replicated log. Returns `None` if that boot's
+    /// counter differs from `counter`.
     pub(crate) fn logged_key(&self, node: u16, counter: u64) -> Option<VerifyingKey> {
         let published = self.published.load();
         let boot = published.boots.get(&node).filter(|boot| boot.counter == counter);
@@ -444,7 +450,7 @@ impl Member {
         self.is_lost(self.node)
     }
 
-    /// Returns whether `node` signed two conflicting histories or was declared lost.
+    /// Returns whether `node` has signed two conflicting histories, or operators have declared it permanently lost.
     pub fn is_excluded(&self, node: u16) -> bool {
         self.heads.lock().is_excluded(node) || self.audit_witness.is_forked(node) || self.is_lost(node)
     }
@@ -454,13 +460,13 @@ impl Member {
         self.published.load().lost.contains(&node)
     }
 
-    /// Returns the log index and hash chain value that this node cites in its replies, when it has applied the log up
-    /// to `applied`.
+    /// Returns the index and running hash of the replicated log that this node cites in its replies. `applied` is the
+    /// index up to which it has applied the log. Despite the name, this is unrelated to the anchors of audit logs.
     pub(crate) fn anchor(&self, applied: u64) -> Result<(u64, Hash), StoreFault> {
         self.anchor.at(applied, |index| self.consensus.chain_at(index))
     }
 
-    /// Looks up the principal behind `client` in the newest state.
+    /// Looks up the principal as which `client` has authenticated, in the newest replicated state.
     pub(crate) fn caller(&self, client: &Client) -> Result<Option<Caller>, v1::Error> {
         let login = client.login.load();
         let lookup = self.with_context(|context, _| Caller::find(context, &client.key, login.as_deref()));

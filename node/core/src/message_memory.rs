@@ -20,11 +20,11 @@ const LARGE_REPLY_THRESHOLD: usize = 128 * 1024;
 /// The memory budget for large replies on one connection. A reply counts from its access decision until the client has
 /// read it.
 const CONNECTION_LARGE_REPLY_BYTES: usize = 8 * 1024 * 1024;
-/// The budget for large replies on all connections together.
+/// The memory budget for large replies that clients have not read yet, on all connections together.
 const ALL_LARGE_REPLY_BYTES: usize = 64 * 1024 * 1024;
 /// The longest time that a read of a large value waits for memory to become available.
 const LARGE_REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The budget for messages from one other node.
+/// The memory budget for partially received messages from one other node.
 const PEER_BYTES: usize = 8 * PEER_FRAME_BYTES_MAX;
 
 /// The node's memory budgets for incoming messages and large replies.
@@ -49,7 +49,7 @@ pub enum ReceiveError {
 }
 
 impl MemoryBudgets {
-    /// Creates the budgets for a member of this roster.
+    /// Creates a node's memory budgets for messages, including one budget for each node in `roster`.
     pub fn new(roster: &Roster) -> Self {
         let budget = |bytes| Arc::new(Semaphore::new(bytes));
         Self {
@@ -69,12 +69,12 @@ impl MemoryBudgets {
         Budgets(vec![Arc::clone(&connection.requests), Arc::clone(&self.clients)])
     }
 
-    /// Returns the budget that all unregistered clients share.
+    /// Returns the memory budget that the messages of all unregistered clients share.
     pub fn of_unregistered(&self) -> Budgets {
         Budgets(vec![Arc::clone(&self.unregistered)])
     }
 
-    /// Returns the budget of another node.
+    /// Returns the memory budget for partially received messages from the peer `node`.
     pub fn of_peer(&self, node: u16) -> Option<Budgets> {
         self.peers.get(&node).map(|budget| Budgets(vec![Arc::clone(budget)]))
     }
@@ -103,7 +103,7 @@ impl MemoryBudgets {
     }
 }
 
-/// The memory budgets of one client connection.
+/// The limits on the memory that one client connection may use for partially received requests and for unread replies.
 #[derive(Debug)]
 pub struct ConnectionBudgets {
     requests: Arc<Semaphore>,
@@ -138,7 +138,8 @@ pub struct ReplyReservation {
 pub struct Budgets(Vec<Arc<Semaphore>>);
 
 impl Budgets {
-    /// Reserves `bytes` more from each budget, and adds the permits to `permits_held`.
+    /// Reserves `bytes` more bytes of memory from each of these budgets. The semaphore permits that represent the
+    /// reservation are added to `permits_held`.
     ///
     /// # Errors
     /// [`ReceiveError::Full`].

@@ -16,7 +16,8 @@ const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// The maximum number of client keys that are remembered for using an old build. It is more than anybody would review.
 const KEYS_MAX: usize = 4_096;
 
-/// The registered keys that have connected with an old build since this node booted, and when each last did.
+/// The keys of registered clients that have connected with an outdated build since this node booted. Each has the time
+/// of its last such connection.
 #[derive(Default)]
 pub(crate) struct OldClients(Mutex<BTreeMap<Hash, Instant>>);
 
@@ -43,7 +44,8 @@ impl OldClients {
         self.keys().len()
     }
 
-    /// Returns the names of the principals whose keys recently connected with an old build.
+    /// Returns the names of the principals that recently connected with an old client build, one that knows only older
+    /// formats.
     pub(crate) fn names(&self, member: &Member) -> Result<Vec<String>, Fault> {
         let reader = member.store.reader();
         let view = ViewAdapter::new(&reader);

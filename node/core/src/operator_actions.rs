@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 /// The maximum size of one text field in an audit entry.
 const TEXT_BYTES_MAX: usize = 1024;
-/// The maximum size of all signers' names in an audit entry.
+/// The maximum total size of the operator names that one audit entry lists as the signers of a change.
 const SIGNERS_BYTES_MAX: usize = 3 * 1024;
 
 /// The delay before retrying an append that the audit log rejected.
@@ -28,7 +28,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum number of audit entries that share one disk sync.
 const BATCH_MAX: usize = 1_024;
-/// The pause after a batch that was not full, so that a stream of writes causes few appends.
+/// The pause after appending a batch of audit entries that was not full. It lets entries accumulate, so that a stream
+/// of writes causes few appends to the audit log.
 const BATCH_PAUSE: Duration = Duration::from_millis(30);
 /// The number of random bytes in each audit entry. They keep others from guessing the entry from its hash.
 const SALT_BYTES: usize = 16;
@@ -40,7 +41,7 @@ pub struct PendingAuditEntries(Arc<tokio::sync::Mutex<Queue>>);
 
 struct Queue {
     receiver: mpsc::UnboundedReceiver<v1::AuditLeaf>,
-    /// The entries that are being written.
+    /// The audit entries that were taken from the queue and are being written to the audit log.
     batch: Vec<v1::AuditLeaf>,
 }
 
@@ -55,7 +56,8 @@ impl PendingAuditEntries {
     }
 }
 
-/// Writes the queued entries to the audit log, for as long as the node runs.
+/// Writes queued audit entries to the audit log, for as long as the node runs. They record events that have already
+/// happened: changes to secrets, changes by operators, and the unsealing of the node.
 pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): PendingAuditEntries) {
     let mut queue = queue.lock_owned().await;
     let Queue { receiver, batch } = &mut *queue;
@@ -77,8 +79,8 @@ pub(crate) async fn work(member: Arc<Member>, PendingAuditEntries(queue): Pendin
     }
 }
 
-/// Appends the entries, and tries again until it succeeds. For example, a node whose disk is nearly full still applies
-/// changes, and records them once there is room.
+/// Appends the entries in `batch` to this node's audit log, and retries until that succeeds. For example, a node whose
+/// disk is nearly full still applies changes, and records them once there is room.
 async fn append_with_retry(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) {
     let mut is_reported = false;
     while let Err(reason) = append(member, batch, urgency).await {
@@ -118,7 +120,7 @@ async fn append(member: &Member, batch: &[v1::AuditLeaf], urgency: Urgency) -> R
     appended.map(|_| ()).map_err(|failure| failure.reason)
 }
 
-/// The log index and the times at which a change was applied.
+/// When a change was applied: its index in the replicated log, the log time, and the time on this node's clock.
 #[derive(Clone, Copy)]
 pub(crate) struct ChangeStamp {
     pub(crate) index: u64,
@@ -271,7 +273,7 @@ fn approval_entry(
     }
 }
 
-/// Builds the audit entry for the next roster, which `operators` signed.
+/// Builds the audit entry which records that `operators` have signed `next`, a proposed new roster.
 pub(crate) fn next_roster_entry(next: &Successor, operators: &Operators, stamp: ChangeStamp) -> v1::AuditLeaf {
     let signatures = next.step.roster.iter().flat_map(|roster| &roster.operators);
     let signers = signatures.filter_map(|signature| {
@@ -290,7 +292,8 @@ pub(crate) fn next_roster_entry(next: &Successor, operators: &Operators, stamp: 
     }
 }
 
-/// Builds an audit entry with the fields that all entries about signed changes share.
+/// Builds an audit log entry for a change to the cluster that the operators `signers` have signed. It sets only the
+/// fields that all such entries share.
 fn base_entry(author: Option<&Operator>, action: &str, signers: &[&Operator], stamp: ChangeStamp) -> v1::AuditLeaf {
     v1::AuditLeaf {
         local_time_ms: stamp.local_time_ms,
@@ -322,7 +325,7 @@ fn describe_changes(update: &v1::ChangePrincipal) -> String {
     changes.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
 
-/// Returns the names of the signers, as many as fit in an entry.
+/// Returns the names of the operators who signed a change, as many as fit in one audit entry.
 fn signer_names(signers: &[&Operator]) -> Vec<String> {
     let mut bytes = 0;
     let mut signer_names: Vec<String> = signers

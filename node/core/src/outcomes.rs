@@ -22,9 +22,11 @@ const _: () = assert!(OUTCOMES_MAX * 16 * 1024 <= limits::RESPONSE_BYTES_MAX);
 /// elsewhere, so it should arrive soon.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long to wait for this node's log to catch up before it re-evaluates a rejected command, whose outcome the
-/// replicated state does not record. On an older state the result might differ, and a sender with a wrong clock would
-/// be told that the outcome is unknown. The timeout is shorter than the clients' request timeout.
+/// How long this node waits to catch up with the replicated log before it checks a rejected command again. The timeout
+/// is shorter than the clients' request timeout.
+///
+/// The node repeats the check when the replicated state has no record of the rejection. An older state might give a
+/// different result, and a sender with a wrong clock would then be told that the outcome is unknown.
 const REEVALUATION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Returns the recorded outcomes of the commands whose nonces the request names. A client that knows a command's nonce
@@ -62,8 +64,8 @@ pub(crate) async fn outcomes(member: &Member, client: &Client, request: v1::Outc
     }))
 }
 
-/// Verifies the outcome of a command that another node `reported`, and returns the outcome that this node itself has
-/// recorded or computes.
+/// Checks `reported`, the outcome that another node claims for a command. Returns the outcome that this node itself has
+/// recorded or computes for the command.
 pub(crate) async fn verify_outcome(
     member: &Member,
     command: &CommandId,
@@ -106,7 +108,8 @@ pub(crate) async fn verify_outcome(
     })
 }
 
-/// Waits at most `timeout` until this node has applied `index`, which the node that named it may have invented.
+/// Waits at most `timeout` until this node has applied the replicated log up to `index`. Running out of time is not an
+/// error, because a malicious node may have invented that index.
 async fn wait_for_index(member: &Member, index: u64, timeout: Duration) -> Result<(), v1::Error> {
     if let Some(code) = member.serving_state().rejection_code() {
         let message = format!("node {} {}", member.node, member.serving_state().reason());

@@ -32,7 +32,7 @@ pub enum IntroductionError {
     Rejected(Bytes),
 }
 
-/// Encodes the first message on a connection to another node.
+/// Encodes this node's boot statement as the first message on a connection to another node.
 pub fn introduction(boot: &v1::BootKeys) -> Bytes {
     let hello = v1::Gossip {
         boot: Some(boot.clone()),
@@ -44,7 +44,8 @@ pub fn introduction(boot: &v1::BootKeys) -> Bytes {
     request.encode_to_vec().into()
 }
 
-/// Encodes the response to [`introduction`] that accepts the connection.
+/// Encodes the reply that accepts a connection from another node. It answers that node's first message, its
+/// [`introduction`].
 pub fn introduction_ack() -> Bytes {
     let ack = peer_response::Result::Gossip(v1::GossipAck {});
     v1::PeerResponse { result: Some(ack) }.encode_to_vec().into()
@@ -99,8 +100,10 @@ pub fn verify_introduction(
     Ok(statement.clone())
 }
 
-/// Answers a request from the boot of `node` that signed `statement`. Returns `None` if the connection must be closed.
-/// All locks are released before the response is sent, because a node that does not read its response would block the
+/// Answers a request from another node. `statement` is the boot statement of the sender, `node`. Returns `None` if the
+/// connection must be closed.
+///
+/// All locks are released before the response is sent. Otherwise a node that does not read its response would block the
 /// others.
 pub async fn answer(member: &Arc<Member>, (node, statement): (u16, &v1::BootKeys), bytes: Bytes) -> Option<Bytes> {
     // While this guard is held, this node does not report its log position to a newer boot of that node.

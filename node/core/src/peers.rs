@@ -36,7 +36,7 @@ pub trait Peers: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<peer_response::Result, PeerError>>;
 
-    /// Sends one request like [`Self::ask`], and returns the response together with the key material that follows it.
+    /// Sends one request to `node`. Returns the response, and the secret key material that the node sends after it.
     fn ask_for_secret(
         &self,
         node: u16,
@@ -47,7 +47,7 @@ pub trait Peers: Send + Sync + 'static {
     /// Returns whether the boot of `node` with this TLS key is responding now.
     fn is_responding<'a>(&'a self, node: u16, tls_key: &'a VerifyingKey) -> BoxFuture<'a, bool>;
 
-    /// Closes the connection to `node` if it leads to a boot that is not its newest.
+    /// Closes the connection to `node` if it was made with an earlier boot than that node's newest.
     fn disconnect_old_boot(&self, node: u16) -> BoxFuture<'_, ()>;
 
     /// Closes the connection to `node` permanently, because it signed conflicting histories or was declared lost.
@@ -64,15 +64,16 @@ pub trait Peers: Send + Sync + 'static {
     fn moved_nodes(&self) -> BTreeMap<u16, SocketAddr>;
 }
 
-/// The transport that sends Raft frames over the peer connections, unless the member's [`SilenceFlag`] is set.
+/// The transport that sends Raft messages over the connections to the other nodes. It sends nothing while this node's
+/// [`SilenceFlag`] is set.
 pub(crate) struct RaftTransport {
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) epochs: Arc<Epochs>,
     pub(crate) silent: SilenceFlag,
 }
 
-/// A flag that stops a node from sending consensus messages. It is needed because a leader that has stopped serving
-/// after its log was contradicted must let the others elect a new one. Clones share the flag.
+/// A flag that stops a node from sending consensus messages. A leader stops serving when another node contradicts its
+/// replicated log. It must then fall silent, so that the others elect a new leader. Clones share the flag.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SilenceFlag(Arc<std::sync::atomic::AtomicBool>);
 

@@ -30,25 +30,27 @@ use symbolon_wire::v1::{self, response};
 use tokio::sync::watch::Sender;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The maximum number of requests of one client key that may wait for a permission change. Many programs may run as one
-/// agent.
+/// The maximum number of requests that may wait for a permission change under one client's public key. It is high
+/// because many programs may run as one agent.
 const WAITING_PER_KEY_MAX: usize = 2_048;
 /// The minimum time between two permission checks for a request that waits for a permission change.
 const RECHECK_DELAY: Duration = Duration::from_millis(50);
-/// The time between the permission checks of requests that wake together. Spreading them out keeps them from starving
-/// reads.
+/// The delay between the permission checks of long-poll requests that one permission change wakes together. Spreading
+/// the checks out keeps them from starving reads of secrets.
 const WAKE_SPACING: Duration = Duration::from_micros(100);
-/// The number of principals that are read in one batch.
+/// The number of principals that are read from the replicated state at a time, when the node lists those that have
+/// approvals.
 const PRINCIPALS_PER_BATCH: usize = 1_000;
 
-/// A member's state for permission notifications and pending approvals.
+/// The state with which a node notifies clients that their permissions have changed, and shows approvers who is waiting
+/// for them.
 #[derive(Default)]
 pub(crate) struct PermissionEvents {
     /// The channel that signals when any principal's permissions may have changed.
     changed: Sender<()>,
-    /// The number of audit events so far that approvers and auditors are notified of.
+    /// A counter of the audit events that approvers and auditors are notified of.
     event_count: Sender<u64>,
-    /// The number of waiting requests, by client key.
+    /// The number of requests that are waiting for a permission change, by the client's public key.
     waiting: Arc<Watchers>,
     pub(crate) attempts: Mutex<Attempts>,
     volume: Mutex<SecretsPerHour>,
@@ -60,13 +62,15 @@ impl PermissionEvents {
         self.changed.send_replace(());
     }
 
-    /// Notifies approvers and auditors that the audit log has an entry of interest.
+    /// Notifies approvers and auditors that the audit log has a new entry for their attention, such as a request that
+    /// lacks approvals.
     pub(crate) fn notify_audit_event(&self) {
         self.event_count.send_modify(|count| *count += 1);
     }
 
-    /// Notifies approvers and auditors of a recorded access decision that is flagged for their attention, or that was
-    /// denied because `missing` approvals were lacking. A retry of the same request causes no new notification.
+    /// Notifies approvers and auditors of the access decision in the audit entry `leaf`, if it is flagged for their
+    /// attention or was denied for lack of approvals. `missing` is the number of approvals that are still needed. A
+    /// retry of the same request causes no new notification.
     pub(crate) fn handle_notable_decision(&self, leaf: v1::AuditLeaf, missing: u32) {
         if missing == 0 || self.attempts.lock().record(leaf, missing) {
             self.notify_audit_event();
@@ -94,7 +98,7 @@ impl Member {
 struct PermissionSnapshot {
     /// A hash of everything that determines the permissions, which the client sends back to detect changes.
     digest: Bytes,
-    /// The time until the permissions change because something expires.
+    /// The time until the caller's permissions next change because something, such as an approval, expires.
     expires_in: Option<Duration>,
     /// Whether the caller is notified of events for approvers and auditors.
     receives_events: bool,
@@ -234,8 +238,8 @@ impl RequestContext<'_> {
         Ok(response::Result::Attempts(v1::AttemptsReply { attempts }))
     }
 
-    /// Returns the principals that hold active approvals, or the one named in the request, with the information that an
-    /// approver needs to sign an approval.
+    /// Lists the principals that have an active approval, or only the principal that `request` names. Each comes with
+    /// the information that an approver needs to sign an approval for it.
     pub(crate) async fn holders(&self, request: v1::HoldersRequest) -> Answer {
         self.wait_until_current(request.min_index).await?;
         let reply = self.with_caller(|context, Caller { subject, .. }| {

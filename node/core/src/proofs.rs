@@ -25,8 +25,8 @@ use symbolon_wire::{Code, audit};
 const BOOTS_SEARCHED_MAX: usize = 1024;
 
 impl RequestContext<'_> {
-    /// Returns an error if evidence contradicts this node's audit log, because it is then not the log that the
-    /// decisions were recorded in.
+    /// Fails if evidence, such as an anchor, contradicts this node's audit log. The log on disk is then not the one in
+    /// which the node recorded its decisions.
     pub(crate) fn require_intact_audit_log(&self) -> Result<(), v1::Error> {
         let comparison = cosign::compare_anchor(self.member);
         comparison.map_err(|failure| error(Code::Internal, failure.to_string(), "see the node's log"))?;

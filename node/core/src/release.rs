@@ -27,7 +27,8 @@ use tokio::sync::{mpsc, oneshot};
 /// The maximum number of access decisions that share one disk sync of the audit log, and one signature over their
 /// replies.
 const GROUP_MAX: usize = 256;
-/// The first client format version that supports a node that has taken over another node's seat.
+/// The lowest format version that a client must support to read from a replacement node, which has taken over another
+/// node's seat.
 const FORMAT_WITH_SEATS: u32 = 3;
 /// The maximum number of access decisions that wait to be written to the audit log. Beyond it the node answers
 /// `Overloaded`.
@@ -46,7 +47,7 @@ pub(crate) struct Read {
     deadline: Deadline,
 }
 
-/// A request that waits for its audit record.
+/// A client's request whose response is held back until the access decision is in the audit log.
 enum PendingRequest {
     /// A read, which releases a fragment.
     Release {
@@ -197,8 +198,8 @@ impl DecisionSender {
     }
 }
 
-/// The principal and secret that a read depends on. They are looked up before waiting, so that the read does not wait
-/// for unrelated writes.
+/// The principal and the secret that a read depends on. The node looks them up before it waits for recent log entries
+/// to be applied, so that the read does not wait for unrelated writes.
 pub(crate) struct ReadDependencies<'a> {
     caller: Caller,
     path: &'a str,
@@ -232,9 +233,10 @@ impl<'a> ReadDependencies<'a> {
     }
 }
 
-/// Waits until this node is current enough to make an access decision (docs/specs/release.md). It always waits for log
-/// index `min_index`. It also waits for all log entries accepted so far, unless none of the unapplied ones affects
-/// `dependencies`.
+/// Waits until this node has applied enough of the replicated log to make an access decision (docs/specs/release.md).
+///
+/// It always waits for log index `min_index`. It also waits for all entries that the node has accepted so far. That
+/// second wait is skipped if no unapplied entry affects `dependencies`, the data on which the decision depends.
 pub(crate) async fn catch_up(
     member: &Member,
     min_index: u64,
@@ -282,8 +284,8 @@ fn stopping_error() -> v1::Error {
     error(Code::Overloaded, "the node is stopping", "ask another node")
 }
 
-/// Returns the error for unreadable state. The details go to the node's log, and the client learns only that the node
-/// is at fault.
+/// Returns the error that a client gets when this node cannot read the replicated state. The details go to the node's
+/// diagnostic log, and the client learns only that the node is at fault.
 pub(crate) fn unreadable_state_error(fault: Fault) -> v1::Error {
     tracing::error!(%fault, "failed to read the state");
     error(Code::Internal, "the node cannot read its state", "ask another node")

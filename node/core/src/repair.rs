@@ -21,14 +21,14 @@ use tokio::sync::mpsc;
 /// in the request.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A version whose fragment this node lacks.
+/// A version of a secret whose fragment this node lacks.
 #[derive(Debug, Clone)]
 pub(crate) struct MissingFragment {
     pub(crate) secret: SecretId,
     pub(crate) version: u64,
     /// The log index of the dealing.
     pub(crate) index: u64,
-    /// The digest of the dealing.
+    /// The digest of the dealing to which the missing fragment belongs.
     pub(crate) digest: Hash,
     /// Whether this node already has a repaired fragment of this version that it could not verify against the dealing.
     pub(crate) unproven: bool,
@@ -53,7 +53,7 @@ impl MissingFragment {
     }
 }
 
-/// The fragment that one set of helper nodes produced during a repair.
+/// The result of one attempt to repair a lost fragment: the fragment that one set of t other nodes recomputed.
 struct HelperSetResult {
     set: Vec<u16>,
     fragment: Fragment,
@@ -89,7 +89,8 @@ impl FragmentRepair {
     }
 }
 
-/// One run of fragment repair: the nodes that may help, and what is known about their availability.
+/// One attempt to recover this node's lost fragments with the help of other nodes. It tracks the nodes that may help,
+/// and what is known about their availability.
 pub(crate) struct RepairRun {
     helpers: BTreeMap<u16, Helper>,
     /// All combinations of t other nodes that could repair a fragment together. Those with a node that has sent wrong
@@ -101,7 +102,8 @@ pub(crate) struct RepairRun {
 }
 
 impl RepairRun {
-    /// Starts a repair run. Every other node that is not excluded and has a boot in the log is a possible helper.
+    /// Starts a run that recovers this node's lost fragments with the help of other nodes. A node can help if the
+    /// replicated log records a boot of it, and it is not excluded for signing conflicting histories.
     pub(crate) fn new(member: &Member) -> Self {
         let published = member.published.load();
         let others = member.peers.nodes().into_iter();
@@ -156,8 +158,9 @@ impl RepairRun {
         repaired_count
     }
 
-    /// Asks the helpers in `set` to repair all fragments for which `is_pending` returns true, and records the results
-    /// in `attempts`.
+    /// Asks the nodes in `set` to help recompute this node's `missing` fragments, and records the results in
+    /// `attempts`. Only fragments for which `is_pending` returns true are requested. If `unproven` is set, those nodes
+    /// may also use fragments of their own that could not be verified.
     async fn try_helper_set(
         &mut self,
         member: &Member,
@@ -261,9 +264,9 @@ impl RepairRun {
         }
     }
 
-    /// Identifies a node that sends wrong data when it helps to repair fragments. If some sets of helper nodes produced
-    /// a correct fragment and others a wrong one, this tries all sets. It blames the node with which the result is
-    /// always wrong, and without which it is always correct.
+    /// Identifies a node that sends wrong data when it helps to repair fragments. If some sets of helping nodes
+    /// produced a correct fragment and others a wrong one, this tries all sets. A node is blamed if every set that
+    /// includes it gives a wrong result, and every other set a correct one.
     async fn identify_faulty_helper(
         &mut self,
         member: &Member,

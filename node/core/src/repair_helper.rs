@@ -21,7 +21,8 @@ pub(crate) const DEALINGS_MAX: usize = 256;
 /// contributions to a fragment repair.
 const MASK_KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Parses and validates the participants of a repair from the fields of a message.
+/// Parses and validates the description of a fragment repair from a message. `session` is the repair's id, `receiver`
+/// is the node that needs fragments, and `helpers` are the t nodes that help it.
 fn parse_repair(member: &Member, session: &[u8], receiver: u16, helpers: &[v1::Helper]) -> Result<Repair, v1::Error> {
     let malformed = |reason: String| error(Code::Malformed, reason, "");
     let needed = usize::from(member.roster.threshold);
@@ -126,8 +127,11 @@ pub(crate) async fn repair(
     ))
 }
 
-/// Computes this node's masked contribution to the repair of one fragment. Returns `None` unless the version is
-/// readable, its digest matches the request, and this node has its own fragment.
+/// Computes this node's contribution to the repair of another node's fragment. The contribution is masked, so that it
+/// does not reveal this node's own fragment.
+///
+/// Returns `None` unless the secret version is readable, its digest matches the request, and this node has its own
+/// fragment.
 fn compute_part(
     member: &Member,
     holder: &Holder,

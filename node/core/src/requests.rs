@@ -36,7 +36,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates the client of a new connection.
+    /// Creates the state for a newly connected client. `key` is the fingerprint of its public key, and `source` is its
+    /// IP address.
     #[must_use]
     pub fn new(key: Hash, source: IpAddr) -> Self {
         Self {
@@ -118,7 +119,7 @@ pub async fn answer(
     Some((frame, None))
 }
 
-/// Returns whether the audit log records a denial of this kind of request.
+/// Returns whether a denial of this kind of client request is recorded in the audit log.
 fn is_recorded(kind: &request::Kind) -> bool {
     use request::Kind::{
         Anchor, Attempts, GoOn, Holders, Login, Operators, Outcomes, Report, Rights, Rosters, Status, Submit,

@@ -15,29 +15,33 @@ use symbolon_state::entry::Kind;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::v1::{self, command_body::Payload, peer_request::Kind as Asked};
 
-/// The deliberate misbehavior of one member. In contrast, the bugs of [`Bug`] affect all members of a process.
+/// The deliberate misbehavior of one node in a test. In contrast, a [`Bug`] affects all nodes that run in the same
+/// process.
 #[derive(Clone, Default)]
 pub struct Misbehavior {
-    /// The lies that the member tells other nodes in consensus. If there are any, it continues even when others
-    /// contradict it.
+    /// The false Raft messages that this node sends in tests. If this is set, the node keeps running even when other
+    /// nodes contradict its log.
     pub lies: Option<malice::Lies>,
-    /// The lie that the member tells clients while its consensus lies are enabled.
+    /// The way in which this test node falsifies its replies to clients. It applies only while the node also lies to
+    /// other nodes in consensus.
     pub serving: Option<Arc<LyingNode>>,
     /// Whether the node sends wrong data when it helps another node repair fragments.
     pub corrupts_repair_parts: bool,
     /// Whether the node withholds its log heads, the signed hashes with which nodes compare their logs.
     pub withholds_heads: bool,
-    /// A function that fakes the signed hashes of this node's log, separately for each node that asks because its own
-    /// log is contradicted.
+    /// A function that fakes this node's answer when another node asks for its signed log hashes. A node asks when
+    /// others contradict its log. Each asking node can get a different answer.
     pub fake_heads: Option<FakeHeads>,
 }
 
-/// A function that fakes the answer to a node that asks for signed log hashes (heads) at the given log indices.
+/// A function that fakes this node's answer when another node asks for its heads at the given log indices. A head is a
+/// node's signed hash of the replicated log up to one index.
 pub type FakeHeads = Arc<dyn Fn(u16, &[u64]) -> Option<v1::Gossip> + Send + Sync>;
 
 impl Misbehavior {
-    /// Returns the misbehavior that `SYMBOLON_SABOTAGE` selects. `fork:2` names one victim, and the other lies take
-    /// none. An unknown name makes the process exit here, before it does anything.
+    /// Returns the deliberate misbehavior that the environment variable `SYMBOLON_SABOTAGE` selects for a test. Only
+    /// `fork` takes a victim node, as in `fork:2`. An unknown name makes the process exit here, before it does
+    /// anything.
     #[must_use]
     pub fn from_env() -> Self {
         let _ = Bug::PanicAtApply.on();
@@ -55,7 +59,7 @@ impl Misbehavior {
         }
     }
 
-    /// Returns whether the member continues even when others contradict it.
+    /// Returns whether this deliberately misbehaving node keeps running even when other nodes contradict its log.
     pub(crate) fn ignores_contradictions(&self) -> bool {
         self.lies.is_some()
     }
@@ -69,7 +73,8 @@ impl Misbehavior {
         self.lies.as_ref().is_none_or(malice::Lies::is_active)
     }
 
-    /// Wraps the transport to the other nodes so that the member can lie on it.
+    /// Wraps the Raft transport `honest`, so that this node sends falsified messages to the others in a test. Returns
+    /// it unchanged if no such lies are configured.
     pub(crate) fn transport(&self, honest: Arc<dyn Transport>) -> Arc<dyn Transport> {
         match &self.lies {
             Some(lies) => lies.wrap_transport(honest),
@@ -77,7 +82,8 @@ impl Misbehavior {
         }
     }
 
-    /// Returns a false response to a frame from the leader, if the member lies about it.
+    /// Returns a false response to a Raft message (`frame`) from the leader, or `None` if this node should answer
+    /// honestly.
     pub(crate) fn fake_response(&self, frame: &Bytes) -> Option<Bytes> {
         self.lies.as_ref()?.false_reply(frame)
     }
@@ -96,7 +102,8 @@ impl Misbehavior {
         corrupt_parts
     }
 
-    /// Returns faked signed log hashes for node `from`, whose log is contradicted at the `contested` indices.
+    /// Returns false signed hashes of the replicated log, for fault injection. They are meant for node `from`, whose
+    /// log other nodes contradict at the indices `contested`.
     pub(crate) fn fake_contested_heads(&self, from: u16, contested: &[u64]) -> Option<v1::Gossip> {
         self.fake_heads.as_ref().filter(|_| self.is_lying())?(from, contested)
     }
@@ -123,7 +130,8 @@ impl Misbehavior {
     }
 }
 
-/// Returns the hash chain value that this node signs in its log head, altered if [`Bug::OtherHeads`] is enabled.
+/// Returns the hash of the replicated log that this node signs for other nodes to compare. This is `chain`, unless the
+/// simulated bug [`Bug::OtherHeads`] is enabled and alters it.
 pub(crate) fn head(mut chain: Hash) -> Hash {
     if Bug::OtherHeads.on() {
         chain[0] ^= 1;
@@ -131,7 +139,8 @@ pub(crate) fn head(mut chain: Hash) -> Hash {
     chain
 }
 
-/// Returns a false success for a command that this node drops. `index` is the last entry that it knows.
+/// Returns a forged success reply for a command that this node drops, or `None` unless that deliberate bug is enabled.
+/// `index` is the last log index that the node knows.
 pub(crate) fn fake_success(command: &ParsedCommand, index: u64, chain: Hash) -> Option<v1::Submitted> {
     if !Bug::DoneByNobody.on() {
         return None;
@@ -158,8 +167,8 @@ pub(crate) fn drops_leaves() -> bool {
     Bug::Unrecorded.on()
 }
 
-/// Returns the root that this node signs for an earlier state of its audit log, altered if [`Bug::ForkedAudit`] is
-/// enabled.
+/// Returns the Merkle root that this node signs for an earlier state of its audit log. That is `root`, unless a test
+/// has enabled the simulated bug [`Bug::ForkedAudit`], which alters it.
 pub(crate) fn earlier_root(mut root: Hash) -> Hash {
     if Bug::ForkedAudit.on() {
         root[0] ^= 1;
@@ -167,7 +176,7 @@ pub(crate) fn earlier_root(mut root: Hash) -> Hash {
     root
 }
 
-/// Returns whether this node hides the end of its audit log.
+/// Returns whether a deliberate bug for tests makes this node hide the end of its audit log.
 pub(crate) fn truncates_audit_log() -> bool {
     Bug::CutAudit.on()
 }
@@ -182,7 +191,8 @@ pub(crate) fn reported_size(size: u64) -> u64 {
     }
 }
 
-/// Sends oversized statements to the other nodes every second, while [`Bug::FatStatements`] is enabled.
+/// Sends gossip messages that are padded to the maximum size to the other nodes every second. It runs while the
+/// simulated fault [`Bug::FatStatements`] is enabled.
 pub(crate) async fn send_oversized_statements(member: Arc<Member>) {
     while Bug::FatStatements.on() {
         tokio::time::sleep(Duration::from_secs(1)).await;

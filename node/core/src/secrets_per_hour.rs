@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
 
-/// The maximum number of paths that are remembered for one client key. Beyond this limit, each request for a path that
-/// is not remembered counts, so that a count is never too low.
+/// The maximum number of requested secret paths that are remembered for one client key. Beyond this limit, each request
+/// for another path counts as a new secret, so that the hourly count is never too low.
 const PATHS_PER_KEY_MAX: usize = 16_384;
-/// The maximum number of paths that are remembered for all keys together.
+/// The maximum number of requested secret paths that this node remembers, for all clients together. It needs them to
+/// count how many different secrets each client requests in an hour.
 const PATHS_MAX: usize = 1 << 20;
-/// The maximum number of client keys whose requests are counted. Further keys get the highest possible count.
+/// The maximum number of client keys for which the node counts the different secrets requested in the current hour. For
+/// any further key, policies see the highest possible count.
 const KEYS_MAX: usize = 1 << 18;
 
 /// The number of different secrets that each client key has requested in the current hour.
@@ -22,8 +24,8 @@ pub(crate) struct SecretsPerHour {
 }
 
 impl SecretsPerHour {
-    /// Counts a request for `path`, if there is one. Returns the number of different secrets that `key` has requested
-    /// in this hour.
+    /// Counts a request for the secret at `path`, if a path is given. Returns the number of different secrets that the
+    /// client with the key fingerprint `key` has requested in this hour.
     pub(crate) fn count(&mut self, key: &Hash, path: Option<&str>, now_ms: u64) -> u32 {
         let hour = now_ms / 3_600_000;
         if hour > self.hour {

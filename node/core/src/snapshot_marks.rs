@@ -21,9 +21,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The factor by which the next snapshot is postponed while this node is still computing the previous one's root hash.
 /// It multiplies both thresholds: log entries and bytes.
 const SLOWDOWN_WHILE_DESCRIBING: u64 = 8;
-/// The minimum interval between unscheduled snapshots. The leader starts one if a node needs a snapshot and too few
-/// other nodes have signed the last one, because they can all sign the new one. The interval is long because every node
-/// reads all records for a snapshot.
+/// The minimum interval between unscheduled Raft snapshots. The leader starts one when a node needs a snapshot but too
+/// few other nodes have signed the last one. All of them can sign the new one. The interval is long because every node
+/// reads all its records for a snapshot.
 const EXTRA_MARK_INTERVAL_MIN: Duration = Duration::from_secs(300);
 /// How long the leader waits after computing a snapshot's root hash before it starts an unscheduled snapshot. Slower
 /// nodes that are still computing the hash would otherwise skip the new one.

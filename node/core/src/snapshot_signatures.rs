@@ -16,7 +16,8 @@ use symbolon_wire::v1;
 /// The key of the local record that stores the snapshot signatures and the boot statements of their signers.
 const SNAPSHOT_SIGNATURES_KEY: &[u8] = &[0x0e];
 
-/// Returns the statements of the boots that made these signatures, as far as this node knows them.
+/// Returns the boot statements whose keys verify these snapshot signatures. Statements that this node does not know are
+/// left out.
 pub(crate) fn signer_boots(member: &Member, signatures: &[v1::SnapshotSignature]) -> Vec<v1::BootKeys> {
     let mut boots: Vec<v1::BootKeys> = Vec::new();
     for signature in signatures {
@@ -30,7 +31,8 @@ pub(crate) fn signer_boots(member: &Member, signatures: &[v1::SnapshotSignature]
     boots
 }
 
-/// Stores the signatures over a snapshot durably. The snapshot may replace the log only afterwards.
+/// Durably stores the nodes' signatures over the snapshot that `claim` describes. Only afterwards may the snapshot
+/// replace the start of the replicated log.
 pub(crate) async fn store_signatures(member: &Member, claim: &Claim) -> Result<(), StoreFault> {
     let snapshots = member.snapshots.lock().evidence(claim).signatures;
     let evidence = v1::Gossip {
@@ -49,8 +51,8 @@ pub(crate) async fn store_signatures(member: &Member, claim: &Claim) -> Result<(
         .await
 }
 
-/// Loads the stored snapshot signatures into `collected`. Signatures for an earlier roster no longer count, because the
-/// nodes have signed again.
+/// Loads the nodes' signatures on a Raft snapshot from this node's store into `collected`. Signatures that were made
+/// under an earlier roster no longer count, because the nodes have signed again since.
 pub(crate) fn load_signatures(
     store: &Store,
     (roster, provider): (&Roster, &dyn Provider),

@@ -61,7 +61,7 @@ const BOOT_COUNTER_KEY: &[u8] = &[0x02];
 /// How often a member checks whether its store has failed and whether its log has advanced.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The reason why a member fails to start, or stops taking part in the cluster.
+/// The reason why the node's core service ([`Member`]) fails to start, or stops taking part in the cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Consensus panicked.
@@ -109,7 +109,8 @@ pub enum StartError {
          it is to replace the other one, stop that first"
     )]
     DuplicateProcess {
-        /// The rejection message from one of the nodes that the earlier boot still answers.
+        /// The message with which another node rejected this process, because an earlier boot of this node still
+        /// responds.
         message: String,
     },
     /// A new roster has taken effect, and this member must restart under it.
@@ -132,9 +133,9 @@ pub enum StartError {
 /// A function that wraps the state machine, so that the caller can observe the entries that it applies.
 pub type Observe = Box<dyn FnOnce(NodeMachine) -> Box<dyn StateMachine> + Send>;
 
-/// The components and settings from which a member is built.
+/// The components and settings from which a [`Member`], the node's core service, is built.
 pub struct MemberParts {
-    /// The rosters that the cluster began with.
+    /// The roster history as it was when the cluster was created, beginning with the genesis roster.
     pub initial_rosters: Arc<Rosters>,
     /// All rosters that this node knows of ([`crate::succession::known_rosters`]). The newest is the current one.
     pub rosters: Arc<Rosters>,
@@ -215,7 +216,8 @@ pub(crate) async fn store_boot_counter(local: &LocalRecords, counter: u64) -> Re
 }
 
 impl Member {
-    /// Starts a member, which answers requests from now on. Call [`Self::participate`] to make it join the cluster.
+    /// Starts the node's core service, which answers requests from now on. Call [`Self::participate`] to make it join
+    /// the cluster.
     ///
     /// # Errors
     /// [`StartError`].
@@ -411,8 +413,9 @@ impl Member {
         tasks.spawn(monitor_health(member()));
     }
 
-    /// Joins consensus once the other nodes have reported their log positions, and gets this boot's keys into the log.
-    /// `replaced_by` delivers the statements of newer boots of this node, with which other nodes reject this one.
+    /// Joins consensus once the other nodes have reported their log positions, and records this boot's public keys in
+    /// the replicated log. When another node rejects this boot as outdated, `replaced_by` delivers the statement of the
+    /// newer boot.
     ///
     /// # Errors
     /// Returns only with an error, which says why the member no longer takes part.
@@ -463,7 +466,7 @@ async fn wait_for_consensus_panic(member: &Member) {
     }
 }
 
-/// Periodically checks whether the store has failed, and records when the log advances.
+/// Periodically checks whether the node's database has failed, and records when the replicated log advances.
 async fn monitor_health(member: Arc<Member>) {
     let mut interval = tokio::time::interval(HEALTH_CHECK_INTERVAL);
     let mut applied = 0;

@@ -121,7 +121,8 @@ pub(crate) async fn propose_forwarded(member: &Arc<Member>, propose: v1::Propose
     propose_here(member, kind, propose.payload).await
 }
 
-/// Proposes an entry at this node, which must be the leader.
+/// Proposes an entry for the replicated log at this node, which must be the leader. `kind` says how to interpret the
+/// entry's `bytes`.
 pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) -> Result<v1::Submitted, v1::Error> {
     if let Some(code) = member.serving_state().stopped_code() {
         return Err(error(
@@ -164,9 +165,9 @@ pub(crate) async fn propose_here(member: &Arc<Member>, kind: u16, bytes: Bytes) 
     }
 }
 
-/// Builds the response to a client's command. A repeated command is reported at the log index where it was first
-/// applied. After installing a later snapshot, this node may not know the log's hash chain value there. It then reports
-/// the repetition's own index, which is equally true.
+/// Builds the response to a client's command. A command that was sent again is reported at the log index where it was
+/// first applied, with the log's hash chain value from `chain_at`. This node may not know that value if it has
+/// installed a later snapshot. It then reports the index of the repeated command, which is equally valid.
 fn submit_response(
     proposed: &AppliedProposal,
     outcome: v1::Outcome,
@@ -183,7 +184,8 @@ fn submit_response(
     }
 }
 
-/// Submits a client's command. Checks its form and its sender first, so that invalid commands cost the log nothing.
+/// Submits a client's command to the replicated log. Checks the command's form and its sender first, so that invalid
+/// commands take no space in the log.
 pub(crate) async fn submit(
     member: &Arc<Member>,
     client: &Client,
@@ -273,7 +275,8 @@ pub(crate) async fn submit(
     Ok(submitted)
 }
 
-/// Returns the outcome of an entry, or the error if the entry was recorded without effect.
+/// Returns the outcome of a submitted log entry if it succeeded. If the entry was logged but rejected when it was
+/// applied, returns that error.
 pub(crate) fn successful_outcome(submitted: &v1::Submitted) -> Result<v1::Outcome, v1::Error> {
     let outcome = submitted.outcome.clone().unwrap_or_default();
     if outcome.code == 0 {

@@ -30,19 +30,21 @@ const LEARNED_ROSTERS_KEY: &[u8] = &[0x0d];
 /// The delay before a node restarts under a new roster. It lets the other nodes learn that the roster's last signature
 /// is committed before this node's Raft heartbeats stop.
 const HANDOVER_DELAY: Duration = Duration::from_millis(250);
-/// How often a member checks whether other nodes have sent it a later roster.
+/// How often this node checks whether other nodes have sent it a later roster.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a roster proposal waits for clock readings from the nodes that remain in the new roster. A live node sends
 /// one reading every second.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The in-memory state that a member passes to its replacement when it restarts for a new roster within the same boot.
+/// The in-memory state that is carried over when the node's core service restarts for a new roster. The process keeps
+/// running, so the boot stays the same.
 pub struct Handover {
-    /// The log position that the other nodes reported at boot, or `None` if they have not reported it yet.
+    /// The Raft term and log position that the other nodes reported when this node booted, or `None` if they have not
+    /// reported yet.
     pub(crate) reported_log_position: Option<TermAndLogEnd>,
-    /// The recent changes, for watches, and the log index up to which they are complete.
+    /// The recent changes to secrets, from which watches are answered, and the log index up to which they are complete.
     pub(crate) changes: (Arc<Changes>, u64),
-    /// The sequence number of the member's last clock reading.
+    /// The sequence number of this node's last signed clock reading. Log time is derived from such readings.
     pub(crate) reading_sequence: u64,
 }
 
@@ -135,9 +137,11 @@ fn is_logged(member: &Member, step: &v1::RosterStep) -> bool {
     hash.is_some() && (hash == Some(member.roster.hash) || hash == pending_hash)
 }
 
-/// Waits until the log has new clock readings from t of the nodes that remain in `next`, and fails if they do not
-/// arrive. This way, operators learn of a wrong node number immediately. The state machine does not depend on this
-/// check: see `symbolon_state::rosters`.
+/// Checks that t of the nodes that remain in the proposed roster `next` are running. It waits for new clock readings
+/// from them in the replicated log, and fails if those do not arrive.
+///
+/// This way, operators learn of a wrong node number immediately. The state machine does not depend on this check: see
+/// `symbolon_state::rosters`.
 async fn await_staying_nodes(member: &Member, next: &Roster) -> Result<(), v1::Error> {
     let readings = || {
         let clock = Clock::read(&ViewAdapter::new(&member.store.reader()));
@@ -173,7 +177,8 @@ async fn await_staying_nodes(member: &Member, next: &Roster) -> Result<(), v1::E
     }
 }
 
-/// Logs a joining node's signature on the next roster. Anybody may submit it, so it is verified first.
+/// Appends a joining node's signature on the next roster to the replicated log. Anybody may submit the signature, so it
+/// is verified first.
 pub(crate) async fn submit_signature(
     member: &Arc<Member>,
     signed: v1::SuccessorSigned,
@@ -246,8 +251,8 @@ fn is_same_except_address(current: &Node, next: &Node) -> bool {
     (&current.identity, &current.sealing_key, &current.region) == (&next.identity, &next.sealing_key, &next.region)
 }
 
-/// Signs each proposed roster on behalf of this node. Returns once a newer roster than the one that `member` runs under
-/// has taken effect.
+/// Watches for proposed rosters, and signs each on behalf of this node. Once a newer roster takes effect, returns
+/// [`StartError::RosterChanged`], so that the node restarts under it.
 pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
     let mut interval = tokio::time::interval(POLL_INTERVAL);
     let own_version = member.roster.version;
@@ -279,8 +284,8 @@ pub(crate) async fn watch(member: &Arc<Member>) -> StartError {
 }
 
 impl Member {
-    /// Stops this member, and returns what the next member of the same boot needs to start under the newest roster.
-    /// `initial` are the rosters that the cluster started with.
+    /// Stops this `Member`, and returns what is needed to start a new one under the newest roster, within the same
+    /// process. `initial` are the rosters that the cluster started with.
     ///
     /// # Errors
     /// [`StartError`].
@@ -301,7 +306,8 @@ impl Member {
 }
 
 impl Boot {
-    /// Returns the same boot, with its public keys certified again for `roster`.
+    /// Returns a copy of this boot whose boot statement is signed for `roster`. The boot's keys stay the same.
+    /// `identity` is the node's identity key.
     fn for_roster(&self, roster: &symbolon_wire::roster::Roster, identity: &dyn Sign) -> Result<Self, StartError> {
         let statement = &self.statement;
         let signed = self.signer.boot(

@@ -20,7 +20,7 @@ impl Default for Tasks {
 }
 
 impl Tasks {
-    /// Spawns a task, unless the set has been stopped.
+    /// Spawns a background task, unless these `Tasks` have already been stopped.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(running) = self.0.lock().as_mut() {
             // Finished tasks take memory until they are joined.

@@ -12,10 +12,10 @@ use symbolon_wire::v1::{self, peer_request, peer_response};
 
 /// How often a node asks the other nodes whether the operators have newer unseal keys.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// How long another node may take to answer.
+/// How long this node waits for another node to answer whether it has newer unseal keys.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A member's interface to the operators' unseal keys for its node.
+/// The interface through which a running node reads and adopts the operators' unseal keys.
 pub trait UnsealKeys: Send + Sync + 'static {
     /// Returns the newest unseal keys as `status` shows them, or `None` if the HSM token alone unseals the node.
     fn status(&self) -> Option<v1::UnsealStatus>;

@@ -22,18 +22,18 @@ use tokio::time::Instant;
 /// How long a woken watch waits for further changes. They are reported together, which avoids a permission check for
 /// each change.
 const BATCH_DELAY: Duration = Duration::from_millis(5);
-/// The maximum number of access decisions for one response. The decision is repeated if permissions change before the
-/// response is sent.
+/// The maximum number of times that access is evaluated for one response to a watch. The evaluation is repeated if
+/// permissions change before the response is sent.
 const DECISIONS_MAX: usize = 4;
 
-/// The result of evaluating a watch against the state once.
+/// The result of checking a watch once against the replicated state: the access decision, and the changes to report.
 struct WatchEvaluation {
     ruling: Ruling,
     watch_result: Result<v1::WatchReply, v1::Error>,
-    /// Whether there were too many changes for one response.
+    /// Whether the watched secrets had more changes than fit into one response.
     truncated: bool,
-    /// The number of applied log entries that can affect an access decision, at the time of the evaluation. See
-    /// [`crate::machine::PublishedState::decision_revision`].
+    /// The number of applied log entries that can affect permissions, at the time of this evaluation. If the number has
+    /// risen since, the watch must be authorized again. See [`crate::machine::PublishedState::decision_revision`].
     sensitive: u64,
 }
 
@@ -52,7 +52,8 @@ impl WatchEvaluation {
     }
 }
 
-/// A watch that waits for changes, with its reservation under the watch limits and the receiver that wakes it.
+/// A watch request that is waiting for changes. It counts against the limit on waiting watches, and holds the channel
+/// that wakes it.
 struct WaitingWatch<'a> {
     handler: &'a RequestContext<'a>,
     target: &'a Target,
@@ -136,8 +137,8 @@ impl RequestContext<'_> {
         evaluation?.map_err(unreadable_state_error)
     }
 
-    /// Returns the changes that the client may see, which are those of secrets whose metadata it may read. Also returns
-    /// whether there are more.
+    /// Returns the changes to the watched secret or folder after log index `after`. Only secrets whose metadata the
+    /// client may read are included. The `bool` says whether more changes remain.
     fn visible_changes(
         &self,
         context: &DecisionContext<'_>,
@@ -180,8 +181,8 @@ impl RequestContext<'_> {
         Ok((Ok(reply), page.is_truncated))
     }
 
-    /// Records the decision in the audit log, then responds. Decides again if a log entry that affects the decision was
-    /// applied in the meantime.
+    /// Records the access decision for a watch in the audit log, then responds to the client. Evaluates the watch again
+    /// if permissions may have changed in the meantime.
     async fn record_and_respond(&self, evaluation: WatchEvaluation, target: &Target, after: u64, now: bool) -> Answer {
         let mut evaluation = evaluation;
         for _ in 0..DECISIONS_MAX {
@@ -206,7 +207,7 @@ impl RequestContext<'_> {
     }
 }
 
-/// Returns a reply that reports no changes up to `upto`.
+/// Returns a reply to a watch that says that nothing has changed up to the log index `upto`.
 fn empty_reply(upto: u64) -> v1::WatchReply {
     v1::WatchReply {
         upto,

@@ -7,10 +7,10 @@ use symbolon_crypto::Hash;
 use symbolon_wire::change::Target;
 use tokio::sync::watch;
 
-/// The maximum number of waiting watches for one client key. It is more than an agent needs for its secrets, and less
-/// than the number of streams of a connection.
+/// The maximum number of watches that may wait for changes under one client's public key. It is more than an agent
+/// needs for its secrets, and less than the number of streams that a connection allows.
 const WATCHERS_PER_KEY_MAX: usize = 64;
-/// The maximum number of waiting watches of all keys together. Each takes about 10 KiB.
+/// The maximum number of watches that wait on this node, for all clients together. Each takes about 10 KiB.
 const WATCHERS_MAX: usize = 8_192;
 
 /// One notification channel for each watched path or folder, so that a change wakes only the watches that it affects.
@@ -75,7 +75,7 @@ impl WatchNotifiers {
 #[derive(Default)]
 pub(crate) struct Watchers(Mutex<BTreeMap<Hash, usize>>);
 
-/// A waiting watch's share of the watch limits. Dropping it frees the slot.
+/// A guard that counts one waiting watch against the node's limits on concurrent watches, until it is dropped.
 pub(crate) struct WatchSlot {
     watchers: Arc<Watchers>,
     key: Hash,
@@ -98,7 +98,8 @@ impl Watchers {
         self.acquire_with_limit(client_key, WATCHERS_PER_KEY_MAX)
     }
 
-    /// Reserves a slot for a waiting watch of `client_key`, with a custom limit per key.
+    /// Counts one more waiting watch for the client with `client_key`, until the returned slot is dropped. The client
+    /// may have at most `per_key_max` waiting watches.
     pub(crate) fn acquire_with_limit(
         self: &Arc<Self>,
         client_key: &Hash,

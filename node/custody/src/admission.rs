@@ -36,16 +36,18 @@ impl BootId {
 pub struct LogReport {
     /// The highest term that the node knows of.
     pub term: u64,
-    /// The term and index of the last entry of the furthest log that the node knows of, or `None` before the first
-    /// entry.
+    /// The Raft term and index at the end of the most advanced log that the reporting node knows of, or `None` before
+    /// the first log entry.
     pub last: Option<(u64, u64)>,
-    /// Whether the reporting node itself takes part in consensus. To count as taking part, its log or the asking node's
-    /// log must also have reached the position that other nodes reported to it when it booted.
+    /// Whether the reporting node itself takes part in Raft. The claim counts only with a further check. When the
+    /// reporting node booted, the others told it a log position, and its log or the asking node's log must have reached
+    /// that position.
     pub admitted: bool,
 }
 
-/// Builds the answer to the boot `asker`, which needs this node's log position before it may join consensus. This boot
-/// signs `report` together with both boots' nonces.
+/// Builds this node's signed answer to another node that has just started. That node must learn this node's log
+/// position, `report`, before it may take part in Raft. The signature also covers the nonces of both boots: this node's
+/// (`own_boot`) and the other's (`asker`).
 pub fn answer<E>(
     signer: &Signer,
     own_boot: &v1::BootKeys,
@@ -74,13 +76,14 @@ fn signing_bytes(signer: &Signer, own_boot: &v1::BootKeys, asker: &v1::BootKeys,
 /// The reason why a booting node rejects another node's report of its log position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadAnswer {
-    /// The statement that certifies the answering boot's keys is missing, invalid, or another node's.
+    /// The answer's boot statement is missing, is invalid, or belongs to another node than the one that was asked.
     #[error("the answer carries no boot statement of the node that was asked")]
     Boot,
-    /// The answer claims a higher term than elections can have reached.
+    /// Another node's answer about its log position claims a higher Raft term than elections can have reached.
     #[error("the answer claims a term that elections cannot have reached")]
     Term,
-    /// The signature was not made by the answering boot, or was made for another asking boot.
+    /// The answer to a booting node has an invalid signature. Either the answering node's boot did not make it, or it
+    /// was made for a different boot than the one that asked.
     #[error("the answer is not signed for this boot")]
     Signature,
 }
@@ -96,7 +99,8 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// Starts collecting the other nodes' log positions for this node's boot, which `own_boot` identifies.
+    /// Starts collecting the other nodes' positions in the replicated log, which this node needs after a boot before it
+    /// may take part in Raft. `own_boot` is its boot statement.
     pub fn new(roster: &Roster, own_boot: v1::BootKeys) -> Self {
         let others = roster.nodes.iter().map(|node| node.index);
         let reports = others
@@ -110,7 +114,8 @@ impl Admission {
         }
     }
 
-    /// Returns the nodes that have not answered and are not declared lost.
+    /// Returns the nodes that have not yet reported their log position to this booting node, except those that
+    /// operators have declared lost.
     pub fn missing(&self) -> Vec<u16> {
         let missing = self.reports.iter().filter(|(_, report)| report.is_none());
         missing
@@ -124,8 +129,8 @@ impl Admission {
         self.lost.extend(lost);
     }
 
-    /// Verifies and records an answer of the node `from`, which the channel has authenticated. Terms up to `term_max`
-    /// are accepted.
+    /// Verifies and records the answer in which the node `from` reports its Raft term and log position to this booting
+    /// node. The connection has already authenticated `from`. Terms up to `term_max` are accepted.
     ///
     /// # Errors
     /// [`BadAnswer`]; nothing was recorded.
@@ -176,11 +181,11 @@ impl Admission {
         Ok(())
     }
 
-    /// Returns the furthest term and entry that other nodes report, once enough have answered: all of them, or t of
-    /// those that take part in consensus.
+    /// Returns the highest Raft term and log position that the other nodes have reported to this booting node. Returns
+    /// `None` until enough nodes have answered: all of them, or t of those that take part in consensus.
     ///
-    /// That is enough because anything that this node acknowledged or promised before it booted counted only together
-    /// with t − 1 other nodes, and any t of the n − 1 = t + (t − 2) other nodes include one of those.
+    /// t answers are enough. Anything that this node acknowledged or promised before it booted counted only together
+    /// with t − 1 other nodes. Any t of the n − 1 = t + (t − 2) other nodes include one of those.
     pub fn verdict(&self) -> Option<LogReport> {
         let reports = self.reports.values().flatten();
         let admitted_count = reports.clone().filter(|report| report.admitted).count();

@@ -18,8 +18,9 @@ use symbolon_wire::v1;
 /// index. At four heads a second, they cover more than a minute.
 const HEADS_PER_NODE: usize = 512;
 
-/// The number of this node's own log heads (signed log hashes) that it keeps from just before snapshots replaced its
-/// state. Each round of announcements to the other nodes adds at most one, so each is announced this many times.
+/// How many signed hashes of its own log ("heads") this node keeps from just before snapshots replaced its state.
+///
+/// Each round of announcements to the other nodes adds at most one such hash, so each is announced this many times.
 const REPLACED_HEADS_MAX: usize = 4;
 
 /// The result of recording a log head, which is a node's signed hash of its log up to an index. The head may be this
@@ -28,29 +29,30 @@ const REPLACED_HEADS_MAX: usize = 4;
 pub enum Finding {
     /// The signed log hash reveals no new conflict between the nodes' logs.
     Nothing,
-    /// A node signed two different hashes of its log at one index. The two signed hashes (heads) are the evidence.
+    /// A node signed two different hashes of its replicated log at the same index. The two signed hashes (heads) are
+    /// the evidence.
     Equivocation {
-        /// The node that equivocated.
+        /// The node that signed two conflicting hashes of the replicated log.
         node: u16,
-        /// The log hash that the node signed first.
+        /// The first of the two conflicting log hashes that the node signed.
         first: v1::Head,
-        /// The conflicting log hash that the node signed later.
+        /// The second of two conflicting hashes that the node signed for one index of the replicated log.
         second: v1::Head,
     },
-    /// Another node contradicts this node's log at an index where fewer than t nodes agree with it. This node must stop
-    /// serving, and ask the others for their signed log hashes.
+    /// Another node contradicts this node's log, at an index where fewer than t nodes agree with this node. This node
+    /// must stop serving, and ask the others for their signed log hashes.
     Freeze {
         /// The log index at which this node is contradicted.
         index: u64,
-        /// The nodes that contradict it.
+        /// The nodes whose signed hashes of the replicated log contradict this node's log.
         against: Vec<u16>,
     },
-    /// Another node's log differs from this node's, and t nodes agree with this node. This node no longer follows the
-    /// other as leader.
+    /// Another node's replicated log differs from this node's, and t nodes agree with this node. This node no longer
+    /// accepts the other node as leader.
     Outvoted {
-        /// The other node.
+        /// The node whose log differs from this node's, and from those of the t nodes that agree with this node.
         node: u16,
-        /// The log index at which the two logs differ.
+        /// The index at which the other node's copy of the replicated log differs from this node's.
         index: u64,
     },
 }
@@ -61,8 +63,8 @@ pub enum Finding {
 pub struct HeadAnnouncement {
     /// A node's signed hash of its log up to an index.
     pub head: v1::Head,
-    /// The statement that certifies the signing boot's keys. It is `None` if this node knows the signing key only from
-    /// the log.
+    /// The boot statement that certifies the key with which `head`, a node's log hash, was signed. It is `None` if this
+    /// node knows that key only from the replicated log.
     pub boot: Option<Arc<v1::BootKeys>>,
 }
 
@@ -72,8 +74,8 @@ impl From<v1::Head> for HeadAnnouncement {
     }
 }
 
-/// A node's signed hash of its log, and whether it has been compared with this node's log. The flag is reset when a
-/// node is excluded and its signatures stop counting.
+/// A node's signed hash of its replicated log, and whether the hash has been compared with this node's log. The flag is
+/// reset whenever a misbehaving node is excluded, because that node's signatures stop counting.
 struct StoredHead {
     announcement: HeadAnnouncement,
     compared: bool,
@@ -84,34 +86,39 @@ struct StoredHead {
 pub struct Heads {
     own_node: u16,
     threshold: usize,
-    /// The recent signed log hashes, by node and log index.
+    /// The hashes of the replicated log that nodes have recently signed, by node and log index.
     signed: BTreeMap<u16, BTreeMap<u64, StoredHead>>,
     /// The nodes that signed two different hashes of their log at one index, each with those two as evidence.
     excluded: BTreeMap<u16, (HeadAnnouncement, HeadAnnouncement)>,
-    /// Indices where this node is contradicted and fewer than t nodes agree with it.
+    /// The log indices at which another node's signed log hash contradicts this node's log, and fewer than t nodes
+    /// agree with this node.
     contested: BTreeSet<u64>,
     /// For each node, the highest log index at which its signed log hash matches this node's log. Nodes that differ
     /// anywhere are not listed.
     agreed: BTreeMap<u16, u64>,
-    /// The nodes whose log differs from this node's, each with the log index at which that first showed. Hash chains
-    /// that differ once differ from then on, so these nodes' other signed hashes say nothing new.
+    /// The nodes whose replicated log differs from this node's, each with the log index at which the difference was
+    /// first seen. Once two logs differ, all their later hashes differ too, so further signed hashes from these nodes
+    /// say nothing new.
     differing: BTreeMap<u16, u64>,
-    /// Nodes whose log differs from the one on which t nodes, including this one, agree.
+    /// The nodes whose copy of the replicated log differs from the majority's. The majority is t nodes that agree,
+    /// including this one.
     outvoted: BTreeSet<u16>,
     /// The pending replacement of this node's state by a snapshot, if there is one.
     pending_replacement: Option<PendingReplacement>,
-    /// The hashes that this node signed of its log just before snapshots replaced its state, by log index. Only recent
-    /// ones are kept.
+    /// This node's own signed log hashes from just before a snapshot replaced its state, by log index. Only recent ones
+    /// are kept.
     replaced_heads: BTreeMap<u64, v1::Head>,
 }
 
-/// A pending replacement of this node's state by a snapshot: the state's last index, and the progress of checking that
-/// the replacement is safe.
+/// The progress of checking that a snapshot may safely replace this node's state. The check compares this node's hash
+/// of the replicated log, at its last applied index, with those of the other nodes.
 struct PendingReplacement {
     index: u64,
-    /// The nodes that no longer keep their log's hash at `index`, and so cannot confirm or contradict this node's.
+    /// The nodes that no longer keep their log's hash chain value at `index`, and so can neither confirm nor contradict
+    /// this node's value.
     nodes_without_chain: BTreeSet<u16>,
-    /// Whether the check has finished and found that the snapshot may replace this node's state.
+    /// Whether the comparison with other nodes' log hashes has finished, and found that the received snapshot may
+    /// replace this node's state.
     settled: bool,
 }
 
@@ -169,8 +176,8 @@ impl Heads {
         Some(replacement.index).filter(|index| !self.replaced_heads.contains_key(index))
     }
 
-    /// Stores the hash that this node signed of its log before a snapshot replaces its state, so that it is announced
-    /// along with later ones.
+    /// Stores `head`, the hash of the replicated log that this node signed before a Raft snapshot replaced its state.
+    /// The hash is then announced to the other nodes along with later ones.
     pub fn store_replaced_head(&mut self, head: v1::Head) {
         self.replaced_heads.insert(head.index, head);
         while self.replaced_heads.len() > REPLACED_HEADS_MAX {
@@ -178,14 +185,14 @@ impl Heads {
         }
     }
 
-    /// Returns the hashes that this node signed of its log just before recent or pending replacements of its state by a
-    /// snapshot.
+    /// Returns this node's signed hashes of its replicated log from just before a snapshot replaced its state. They
+    /// cover both recent and pending replacements.
     pub fn replaced_heads(&self) -> impl Iterator<Item = &v1::Head> {
         self.replaced_heads.values()
     }
 
-    /// Records that node `from` no longer keeps its log's hash at `indices`. It reported that when asked for its signed
-    /// hashes at [`Self::indices_to_request`].
+    /// Records that node `from` no longer keeps the hashes of its replicated log at `indices`. A node reports this when
+    /// it is asked for the signed hashes at [`Self::indices_to_request`].
     pub fn record_missing_chain(&mut self, from: u16, indices: &[u64]) {
         if self.is_excluded(from) {
             return;
@@ -197,8 +204,8 @@ impl Heads {
         }
     }
 
-    /// Returns the log indices at which this node needs the other nodes' signed log hashes: where its log is
-    /// contradicted, and where a snapshot is to replace its state.
+    /// Returns the indices at which this node needs the other nodes' signed hashes of the replicated log. It needs them
+    /// where another node contradicts its log, and where a snapshot is about to replace its state.
     pub fn indices_to_request(&self) -> BTreeSet<u64> {
         let replaced = self.pending_replacement.as_ref().filter(|replaced| !replaced.settled);
         let replaced = replaced.map(|replaced| replaced.index);
@@ -211,24 +218,26 @@ impl Heads {
         self.excluded.keys().copied()
     }
 
-    /// Returns whether `node` signed two different hashes of its log at one index.
+    /// Returns whether `node` is excluded because it signed two different hashes for the same index of the replicated
+    /// log.
     pub fn is_excluded(&self, node: u16) -> bool {
         self.excluded.contains_key(&node)
     }
 
-    /// Returns the nodes that this node neither follows nor votes for, because their log is not the one that t nodes
-    /// agree on.
+    /// Returns the nodes whose replicated log differs from the one that t nodes agree on. This node neither follows
+    /// them as Raft leaders nor votes for them.
     pub fn outvoted(&self) -> impl Iterator<Item = u16> {
         self.outvoted.iter().copied()
     }
 
-    /// Returns whether the log of `node` differs from the one that t nodes, including this one, agree on.
+    /// Returns whether the replicated log of `node` differs from the log on which this node and enough others agree (t
+    /// in total).
     pub fn is_outvoted(&self, node: u16) -> bool {
         self.outvoted.contains(&node)
     }
 
-    /// Returns the log indices where this node's log is contradicted and fewer than t nodes agree with it. While there
-    /// are any, the node does not serve.
+    /// Returns the indices at which another node's signed hash contradicts this node's replicated log, and fewer than t
+    /// nodes agree with this node. While there are any, the node does not serve.
     pub fn contested(&self) -> impl Iterator<Item = u64> {
         self.contested.iter().copied()
     }
@@ -305,8 +314,8 @@ impl Heads {
         self.compare_again();
     }
 
-    /// Marks all signed log hashes to be compared again, because a node that helped to form a majority against others
-    /// may no longer count.
+    /// Marks all signed log hashes to be compared again. This is needed when a node's hashes may no longer count,
+    /// because that node may have helped to outvote others.
     fn compare_again(&mut self) {
         self.outvoted.clear();
         for stored in self.signed.values_mut().flat_map(BTreeMap::values_mut) {
@@ -353,8 +362,9 @@ impl Heads {
         Finding::Outvoted { node: first, index }
     }
 
-    /// Returns the log indices up to `applied` at which signed log hashes wait to be compared. They arrived before this
-    /// node had applied that far, or a node was excluded meanwhile.
+    /// Returns the indices up to `applied` at which other nodes' signed hashes of the replicated log must still be
+    /// compared with this node's hash. They arrived before this node had applied that far, or a node was excluded
+    /// meanwhile.
     ///
     /// Each index is returned once, so that one for which this node has no hash costs only one lookup. Indices where
     /// this node's log is contradicted are returned every time.
@@ -370,12 +380,14 @@ impl Heads {
         indices.into_iter().collect()
     }
 
-    /// Returns the log heads (signed log hashes) to pass on to other nodes.
+    /// Returns the log heads to pass on to other nodes. A head is a node's signed hash of its log up to an index.
     ///
-    /// For each node, these include its newest head, and its newest at an index that this node has reached, so that a
-    /// head far ahead does not hide that one. They also include its head that agrees with this node, and its heads
-    /// where this node's log is contradicted or a snapshot replaced this node's state. For an excluded node, they are
-    /// the two conflicting heads.
+    /// For each node, the result includes its newest head, and its newest head at an index that this node has reached.
+    /// That way, a head far ahead does not hide one that can be compared. The result also includes that node's head
+    /// that agrees with this node, and its heads at indices where this node's log is contradicted or a snapshot
+    /// replaced this node's state.
+    ///
+    /// For a node that is excluded because it signed two conflicting heads, the result holds those two.
     pub fn announcements(&self) -> Vec<HeadAnnouncement> {
         let required_indices: BTreeSet<u64> = self
             .contested
@@ -403,8 +415,8 @@ impl Heads {
     }
 }
 
-/// Returns whether `head`, a node's signed hash of its log, has a valid signature by `key`, the signing key of that
-/// node's boot.
+/// Returns whether `head`, a node's signed hash of the replicated log, has a valid signature. `key` is the signing key
+/// of that node's boot.
 pub fn check(head: &v1::Head, signer: &Signer, key: &VerifyingKey, verify: &dyn Verify) -> bool {
     let (Ok(chain), Ok(signature)) = (
         Hash::try_from(head.chain.as_ref()),

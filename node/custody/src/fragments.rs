@@ -49,7 +49,7 @@ pub enum NoValidFragment {
 /// A fragment on its way to the client, and the hash that represents it in the signed reply.
 #[derive(Debug)]
 pub struct Released {
-    /// The plaintext fragment, s_i ‖ γ_i.
+    /// The decrypted fragment: the node's Shamir share followed by its blinding value (s_i ‖ γ_i).
     pub fragment: ReleasedFragment,
     /// The SHA-256 hash of the fragment.
     pub hash: Hash,
@@ -64,7 +64,7 @@ impl Released {
     }
 }
 
-/// A node as the holder of fragments, with the keys to check, store and release its fragments in one epoch.
+/// The keys with which one node checks, stores and releases its fragments in one epoch.
 pub struct Holder {
     epochs: Arc<Epochs>,
     node: u16,
@@ -287,7 +287,8 @@ impl std::fmt::Debug for Holder {
     }
 }
 
-/// Returns the two digests of a stored dealing: sctx (the sharing context) and dd (the dealing digest).
+/// Returns the two hashes that identify a stored dealing. The first (sctx) covers the context in which the data key was
+/// split. The second (dd) covers all public data of the dealing.
 pub(crate) fn digests(record: &VersionRecord) -> Result<(Hash, Hash), NoValidFragment> {
     let digest = |bytes: &Bytes| Hash::try_from(bytes.as_ref()).map_err(|_| NoValidFragment::DoesNotOpen);
     Ok((digest(&record.sctx)?, digest(&record.dd)?))

@@ -9,21 +9,22 @@ use symbolon_state::Kind;
 use symbolon_wire::ids::{PrincipalId, SecretId};
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// The maximum time, in ms, from when a node notes how far its replicated log reaches until it answers the request.
-/// After that, it returns `NotFresh`. The time is measured on the boot-time clock.
+/// The time limit, in ms, for answering a request. It starts when the node notes how far its replicated log reaches,
+/// and the node returns `NotFresh` once it has passed. It is measured on the clock that counts from the machine's boot.
 pub const FRESH_MS_MAX: u64 = 2_000;
 
 /// The client, principal and secret on which the answer to a request depends. Before it answers, the node need not wait
 /// for unapplied log entries that affect none of them.
 #[derive(Debug, Clone)]
 pub struct RequestDependencies<'a> {
-    /// The key with which the client authenticated the connection.
+    /// The hash of the public key with which the client authenticated the connection.
     pub client_key: &'a Hash,
-    /// The principal that the key belonged to at the last lookup, if any.
+    /// The principal to which the client's public key belonged at the last lookup, if any.
     pub principal: Option<PrincipalId>,
     /// The requested path.
     pub path: &'a str,
-    /// The id of the secret that was at `path` at the last lookup, if any.
+    /// The id of the secret at `path`, as this node last looked it up in the replicated state, or `None` if it is
+    /// unknown.
     pub secret: Option<SecretId>,
 }
 
@@ -65,13 +66,13 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// Starts the time limit for answering a request. `now_ms` is the time, on the boot-time clock, at which the node
-    /// noted the index of the last log entry that it had accepted.
+    /// Starts the time limit for answering a request. The limit runs from `now_ms`, the moment at which the node noted
+    /// the last log index that it had accepted. `now_ms` counts from the machine's boot.
     pub fn start(now_ms: u64) -> Self {
         Self { sampled_ms: now_ms }
     }
 
-    /// Returns whether an answer may still be sent at `now_ms`.
+    /// Returns whether the deadline for answering a read has not passed yet at `now_ms`.
     pub fn is_in_time(self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.sampled_ms) < FRESH_MS_MAX
     }

@@ -34,7 +34,8 @@ const TEXT_BYTES_MAX: usize = 2 * symbolon_wire::limits::TEXT_BYTES_MAX;
 /// The maximum length, in bytes, of an audit log entry's list of the policies that decided a request. Permitting
 /// policies that do not fit are only counted.
 const POLICIES_BYTES_MAX: usize = 3 * 1024;
-// Two texts, a SPIFFE ID, the policies, a job's claims and the other fields must fit into a leaf that can be read again.
+// An audit entry (leaf) must stay small enough to be read again. It holds two texts from the client, a SPIFFE ID, the
+// list of deciding policies, a job's OIDC claims and some other fields.
 const _: () = assert!(
     2 * TEXT_BYTES_MAX + PATH_BYTES_MAX + POLICIES_BYTES_MAX + job::NOTE_BYTES_MAX + 2 * 1024 < audit::LEAF_BYTES_MAX
 );
@@ -46,7 +47,7 @@ pub trait AuditLog {
     fn append(&self, leaves: Vec<Bytes>) -> impl Future<Output = Result<u64, AuditFailed>> + Send;
 }
 
-/// The error for a decision that could not be recorded. Nothing is released in that case.
+/// The error for an access decision that could not be written to the audit log. No fragment is released in that case.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the decision cannot be written to the audit log: {reason}")]
 pub struct AuditFailed {
@@ -86,8 +87,8 @@ pub struct DecisionContext<'a> {
     pub local_time_ms: u64,
     /// The log time at `state_index`, in ms since 1970.
     pub log_time_ms: u64,
-    /// The time on which the clocks of t nodes agree, according to the newest readings in the log. Log time never goes
-    /// back, so it is ahead of this time if the clocks have been ahead.
+    /// The time on which the clocks of t nodes agree, according to their newest readings in the replicated log. Log
+    /// time never goes back, so it can be later than this time after fast clocks were corrected.
     pub clocks_ms: u64,
     /// The index of the last log entry that is applied in `view`.
     pub state_index: u64,
@@ -160,8 +161,8 @@ impl Ruling {
         }
     }
 
-    /// Returns the decision's audit log entry and the number of missing approvals, if people should be notified. That
-    /// is the case when approvals are missing or a policy raised an alert. Otherwise returns `None`.
+    /// Returns this access decision's audit log entry and the number of missing approvals, for a notification to
+    /// people. Returns `None` unless approvals are missing or a policy raised an alert.
     pub fn notification(&self) -> Option<(AuditLeaf, u32)> {
         let missing = if let Verdict::Refuse(refusal) = &self.verdict {
             refusal.approvals_missing
@@ -195,13 +196,13 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Returns the record hash of the version that may be released.
+    /// Returns the hash that identifies the secret version whose fragment may be released.
     pub fn record_hash(&self) -> &[u8] {
         &self.record.record_hash
     }
 
-    /// Returns whether `second`, a later decision on the same request, releases the same secret version as this permit
-    /// (docs/specs/release.md).
+    /// Returns whether `second`, a later access decision on the same read request, allows the same secret version as
+    /// this decision did (docs/specs/release.md).
     pub fn is_confirmed_by(&self, second: &Ruling) -> bool {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::SecondLookSkipped.on() {
@@ -211,7 +212,7 @@ impl Permit {
     }
 }
 
-/// Proof that one decision is durable in this node's audit log. Only this module can make one.
+/// Proof that one access decision is durable in this node's audit log. Only this module can make one.
 #[derive(Debug)]
 pub struct Receipt {
     decision: Hash,
@@ -243,7 +244,7 @@ pub enum Recorded {
     Permitted(Permit, Receipt),
     /// The request is allowed, and this caller may get an answer without key material.
     Answered(Box<Caller>, Receipt),
-    /// The request is refused; the receipt says where the refusal is recorded.
+    /// The request is refused. The receipt identifies the audit log entry that records the refusal.
     Refused(Refusal, Receipt),
 }
 
@@ -261,7 +262,8 @@ pub enum GrantError {
     /// decisions.
     #[error("permit and receipt belong to different decisions")]
     Mismatch,
-    /// More than 2 s have passed since the node sampled its log.
+    /// The access decision is too old to act on. More than 2 s have passed since the node noted, for this request, how
+    /// far its replicated log reaches.
     #[error("the decision is too old to act on")]
     TooLate,
 }
@@ -285,7 +287,7 @@ impl ReleaseGrant {
         Ok(Self { record: permit.record })
     }
 
-    /// Returns the record of the version that is released.
+    /// Returns the stored record of the secret version whose fragment this node may release.
     pub fn record(&self) -> &VersionRecord {
         &self.record
     }
@@ -434,8 +436,8 @@ pub fn is_allowed_at(
         .allowed()
 }
 
-/// Describes how far `clock_ms` is from `clocks_ms`, the time on which t nodes agree. Returns `None` unless the skew is
-/// so large that the node releases nothing.
+/// Describes how far this node's clock (`clock_ms`) is from the time on which t nodes agree (`clocks_ms`). Returns
+/// `None` unless the skew is so large that the node refuses to release fragments.
 pub fn describe_clock_skew(clock_ms: u64, clocks_ms: u64) -> Option<String> {
     let skew_ms = clock_ms.abs_diff(clocks_ms);
     let direction = if clock_ms > clocks_ms { "ahead of" } else { "behind" };
@@ -522,7 +524,7 @@ fn begin_ruling(
     Ok(RulingStart::Proceed(Box::new((leaf, caller))))
 }
 
-/// Returns the refusal for a key that belongs to no active principal, with the reason.
+/// Returns the refusal, with its reason, for a client whose public key belongs to no active principal.
 fn inactive_key_refusal(owner: Option<&PrincipalRecord>, now_ms: u64) -> Refusal {
     let refusal = |message: String, next: &str| Refusal::new(Code::UnknownKey, message, next);
     match owner {

@@ -23,7 +23,7 @@ const CLOCK_SKEW_S_MAX: u64 = 60;
 #[derive(Debug)]
 pub struct Login {
     job: Job,
-    /// The issuer's settings at the time of the login, without its keys.
+    /// The OIDC issuer's settings at the time of the login, without its signing keys.
     issuer_settings: v1::SetIssuer,
     signed_by: v1::IssuerKey,
     expires_ms: u64,
@@ -36,23 +36,24 @@ pub struct Login {
 pub enum LoginRefusal {
     /// Too few nodes know the issuer's key that signed the OIDC token. They may fetch it soon.
     UnknownSigningKey {
-        /// The issuer's id.
+        /// The id of the OIDC issuer whose signing key is unknown.
         issuer: Bytes,
-        /// The refusal to send if the nodes do not learn the key.
+        /// The refusal to send to the client if the nodes do not learn the key that signed its OIDC token.
         refusal: Refusal,
     },
-    /// The token itself is invalid.
+    /// The OIDC token itself is invalid.
     Refused(Refusal),
     /// No policy names the job, so it could do nothing. On a public CI system, anybody can start jobs.
     NoPolicy {
-        /// The job's login.
+        /// The identity of the job, as its valid OIDC token establishes it.
         login: Box<Login>,
-        /// The refusal to send.
+        /// The error to send to the job that tried to log in.
         refusal: Refusal,
     },
 }
 
-/// Checks an OIDC token that came over a connection with `client_key`.
+/// Checks the OIDC token with which a job logs in, and returns the login or the reason for refusing it. `client_key` is
+/// the fingerprint of the client's key on the connection that carried the token.
 ///
 /// # Errors
 /// [`Fault`].
@@ -154,7 +155,7 @@ fn refusal(reason: &str, next: &str) -> Refusal {
     Refusal::new(Code::UnknownKey, format!("the token is refused: {reason}"), next)
 }
 
-/// Makes text from a token safe for a message: removes control characters, and truncates it.
+/// Makes text from an OIDC token safe to include in a message: removes control characters, and truncates it.
 fn printable(text: &str) -> String {
     text.chars().filter(|c| !c.is_control()).take(200).collect()
 }
@@ -191,7 +192,7 @@ impl Login {
         }))
     }
 
-    /// Returns the job's name, for display.
+    /// Returns the display name of the job that logged in with an OIDC token.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.job.name
@@ -209,7 +210,7 @@ impl Login {
         &self.job.audit_note
     }
 
-    /// Returns the job's id, for audit entries.
+    /// Returns the id under which audit entries record the job that logged in with an OIDC token.
     pub(crate) fn id(&self) -> &[u8] {
         self.job.id.bytes()
     }
@@ -231,7 +232,7 @@ impl Login {
         refusal
     }
 
-    /// Returns the refusal for a login that is no longer valid.
+    /// Returns the refusal to send to a job whose OIDC login is no longer valid.
     pub(crate) fn expiry_refusal(&self) -> Refusal {
         let reason = format!(
             "that of {} has expired, or the platform's keys have changed",

@@ -29,7 +29,8 @@ pub struct LyingNode {
 }
 
 impl LyingNode {
-    /// Creates a node that tells `lie`. Returns `None` if this module does not implement that lie.
+    /// Creates the test behavior of a node that lies to clients in the way that `lie` names. Returns `None` if this
+    /// module does not implement that lie.
     #[must_use]
     pub fn for_lie(lie: Bug) -> Option<Self> {
         let is_implemented = matches!(
@@ -75,7 +76,8 @@ impl LyingNode {
         (reply, released, is_lie)
     }
 
-    /// Returns the falsified reply, the fragment, and the hash that the reply claims for the fragment.
+    /// Falsifies the reply to a read of `path`, to test that clients detect the lie. Returns the reply, the fragment to
+    /// send, and the hash that the reply claims for the fragment.
     fn falsify(
         &self,
         saved: &BTreeMap<String, SavedRelease>,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use symbolon_wire::v1;
 
-/// The maximum time, in ms, between the arrival of a node's clock reading and the leader writing it to the replicated
-/// log. Each node sends one reading a second.
+/// The maximum age, in ms, of a node's clock reading when the leader writes it to the replicated log. The age counts
+/// from the reading's arrival. Each node sends one reading a second.
 const READING_AGE_MS_MAX: u64 = 2_000;
 
 /// The latest clock reading of each node.
@@ -26,9 +26,9 @@ impl Readings {
         }
     }
 
-    /// Returns the clock readings that have just arrived, and drops older ones. Readings that are logged together count
-    /// as simultaneous. If old ones were kept, the wrong clock of a node that went down could later agree with another
-    /// wrong clock.
+    /// Returns the nodes' clock readings that have just arrived, and drops older ones. Readings that enter the
+    /// replicated log together count as simultaneous. An old reading from a stopped node with a wrong clock could
+    /// otherwise agree later with another wrong clock.
     pub fn recent(&mut self, now_ms: u64) -> Vec<v1::Tick> {
         self.latest
             .retain(|_, (received_ms, _)| now_ms.saturating_sub(*received_ms) < READING_AGE_MS_MAX);

@@ -59,13 +59,15 @@ impl ReplyTree {
         signer.replies(&self.tree.root())
     }
 
-    /// Returns the Merkle inclusion proof of the leaf at `index`, or `None` if the tree has no such leaf.
+    /// Returns the inclusion proof of the leaf at `index` in this Merkle tree over a batch of read replies. Returns
+    /// `None` if the tree has no such leaf.
     pub fn path(&self, index: u64) -> Option<Vec<Hash>> {
         self.tree.path(index).ok()
     }
 }
 
-/// Returns the hash that represents one reply as a leaf of the signed Merkle tree of replies.
+/// Returns the hash of one read reply as a Merkle leaf. A node signs a batch of replies at once, by signing the root of
+/// the tree over these leaves.
 pub fn leaf(signer: &Signer, reply: &ReplyLeaf<'_>) -> Hash {
     leaf_hash(&signer.reply(reply))
 }

@@ -12,15 +12,16 @@ use symbolon_wire::v1;
 /// nonexistent snapshots displaces only its own signatures.
 const SIGNATURES_PER_NODE: usize = 8;
 
-/// The description of a snapshot that nodes sign.
+/// The facts about a Raft snapshot that nodes sign: its last log index, the log's hash at that index, and the hash of
+/// its contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
     /// The index of the snapshot's last entry.
     pub index: u64,
     /// The value of the log's hash chain at the snapshot's last entry.
     pub chain: Hash,
-    /// The hash over everything that the snapshot claims: the root of all replicated records, its term, membership and
-    /// size.
+    /// The hash that covers the snapshot's content and description: the root hash of all replicated records, and the
+    /// snapshot's Raft term, membership and size.
     pub state_root: Hash,
 }
 
@@ -45,7 +46,7 @@ pub fn statement(signer: &Signer, roster: &Roster, claim: &Claim) -> Vec<u8> {
     signer.snapshot(0, claim.index, &claim.chain, &claim.state_root, &roster.hash)
 }
 
-/// Returns whether `signed` is a signature by `key` over `claim`.
+/// Returns whether `signed` is a valid signature by `key` over `claim`, the description of a snapshot that nodes sign.
 fn is_signed_by(
     signed: &v1::SnapshotSignature,
     signer: &Signer,
@@ -155,7 +156,7 @@ impl SnapshotSignatures {
         }
     }
 
-    /// Returns the collected signatures over `claim`.
+    /// Returns the nodes' signatures that have been collected for `claim`, the description of one Raft snapshot.
     pub fn evidence(&self, claim: &Claim) -> v1::SnapshotEvidence {
         let signed = self.by_node.values().filter_map(|marks| marks.get(&claim.index));
         let signatures = signed
@@ -166,8 +167,8 @@ impl SnapshotSignatures {
     }
 
     /// Finds the newest log index at which t other nodes signed one snapshot and `own_node` signed a different one. If
-    /// their logs are equal, `own_node` has applied its log differently. Fewer than t nodes prove nothing, because they
-    /// may be wrong themselves.
+    /// all have the same log, this shows that `own_node` computed a different state from it. Fewer than t nodes prove
+    /// nothing, because they may be wrong themselves.
     pub fn find_contradiction(&self, own_node: u16, threshold: u16) -> Option<Contradiction> {
         #[cfg(feature = "sabotage")]
         if symbolon_sabotage::Bug::OtherStateIgnored.on() {

@@ -72,7 +72,7 @@ pub enum CosignError {
     /// The Merkle consistency proof has an invalid hash, or too many hashes.
     #[error("the proof of the offer is invalid")]
     Proof,
-    /// The log is known to be forked: its node has signed two different histories.
+    /// The audit log to be cosigned is known to be forked: its node has signed two different histories.
     #[error("this log is forked")]
     Forked,
     /// The offered checkpoint cannot be stored, so it is not cosigned.
@@ -80,7 +80,7 @@ pub enum CosignError {
     Memory(#[from] NoteNotStored),
 }
 
-/// The name, key and time with which a cosignature is made.
+/// The name, signing key and time with which a witness cosigns another node's checkpoint.
 #[derive(Debug, Clone, Copy)]
 pub struct Cosigner<'a> {
     /// The name of the cosigning node, as it appears in the signature line.
@@ -97,8 +97,8 @@ struct StoredCheckpoint {
     head: TreeHead,
 }
 
-/// A node's state as a witness: the last checkpoint that it cosigned for each other node's audit log, and the forked
-/// logs.
+/// A node's state as a witness. It holds the last checkpoint that the node cosigned for each other node's audit log. It
+/// also records which of those logs are known to have conflicting histories (forks).
 #[derive(Debug)]
 pub struct Witness {
     cluster: ClusterId,
@@ -128,7 +128,7 @@ impl Witness {
         })
     }
 
-    /// Returns the nodes whose audit logs are known to be forked.
+    /// Returns the nodes whose audit logs are known to be forked, which means that they have conflicting histories.
     pub fn forked(&self) -> impl Iterator<Item = u16> {
         self.forked.keys().copied()
     }
@@ -143,8 +143,9 @@ impl Witness {
             .unwrap_or_default()
     }
 
-    /// Handles a request to cosign a checkpoint of the audit log of node `log`. That node's checkpoints must be signed
-    /// by `key`. Requests are handled one at a time, because the borrow is held until the offered checkpoint is stored.
+    /// Handles a request (`offer`) to cosign a checkpoint of an audit log. `log` is the index of the node that owns
+    /// that log, and its checkpoints must be signed by `key`. Requests are handled one at a time, because `self` stays
+    /// borrowed until the offered checkpoint is stored.
     ///
     /// # Errors
     /// [`CosignError`].
@@ -244,7 +245,8 @@ impl CosignatureCollector {
         }
     }
 
-    /// Adds the cosignature of `node`, if it is valid under `key`; each node counts once.
+    /// Adds the cosignature of the witness `node` to the checkpoint, if the signature in `line` is valid under the
+    /// witness's public `key`. Each node counts once.
     ///
     /// # Errors
     /// [`BadCheckpoint`].

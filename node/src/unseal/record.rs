@@ -6,8 +6,8 @@ use symbolon_crypto::Hash;
 use symbolon_wire::roster::Operator;
 use symbolon_wire::{Code, v1};
 
-/// Builds the audit entry for an operator's action. `operator` is `None` for the acceptance of new unseal keys, because
-/// several operators create them together.
+/// Builds the audit entry for an operator's action on this node's unseal keys. `generation` is the number of that set
+/// of keys. `operator` is `None` when the node accepts new unseal keys, because several operators create them together.
 pub(super) fn action_entry(
     operator: Option<&Operator>,
     ceremony: &Hash,

@@ -25,7 +25,7 @@ pub struct LocalContext<'a> {
     pub tls_group: &'a str,
     /// The key with which the client authenticated the connection.
     pub client_key: &'a [u8; 32],
-    /// The purpose that the client states.
+    /// The reason that the client gives for its request, as free text.
     pub purpose: &'a str,
     /// The number of different secrets that the client's key has requested in this hour.
     pub secrets: u32,
@@ -45,7 +45,8 @@ pub struct Subject {
     pub record: PrincipalRecord,
     /// The claims of a job's OIDC token.
     pub claims: Arc<[(String, String)]>,
-    /// The groups of the job whose OIDC token was presented on this principal's connection, if any.
+    /// The policy groups of the job that logged in with an OIDC token on this principal's connection. Empty if no job
+    /// did.
     pub job_groups: Vec<String>,
     /// The approvals and refusals that approvers have given for this principal.
     pub approvals: Vec<ActiveApproval>,
@@ -54,7 +55,7 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Builds a subject from a stored principal record.
+    /// Builds a subject, the principal for whom access is decided, from the principal's record in the replicated state.
     pub(crate) fn from_record(record: PrincipalRecord) -> Result<Self, Fault> {
         use symbolon_wire::ids::PrincipalKind as Wire;
         let fault = Fault::InvariantViolated {
@@ -118,7 +119,7 @@ pub struct Access<'a> {
     /// For a write, whether it is a check-and-set, which states the expected previous version. It is `None` if that is
     /// unknown, or if the cluster's feature level does not yet offer `context.cas` to policies.
     pub cas: Option<bool>,
-    /// Context that only the answering node knows.
+    /// The facts about the request that only the answering node knows, such as the time on its own clock.
     pub local: Option<LocalContext<'a>>,
 }
 

@@ -26,7 +26,7 @@ pub const APPROVABLE: [Action; 6] = [
     Action::Destroy,
 ];
 
-/// An approval or refusal that has not expired, with its approver.
+/// A person's approval or refusal of an access request, together with that person. It has not expired yet.
 #[derive(Debug, Clone)]
 pub struct ActiveApproval {
     /// The approval or refusal as it was signed.
@@ -40,8 +40,8 @@ pub struct ActiveApproval {
 
 impl ActiveApproval {
     /// Returns whether this approval or refusal applies when the principal `holder` requests `access` at log time
-    /// `now_ms`. The approver's permission is checked for the requested secret, because an approved folder may contain
-    /// secrets that they may not approve.
+    /// `now_ms`. The approver must be allowed to approve the requested secret itself. An approved folder may contain
+    /// secrets for which that is not the case.
     #[must_use]
     pub fn counts(&self, policies: &PolicySet, holder: &PrincipalRecord, access: &v1::Approved, now_ms: u64) -> bool {
         let (since_ms, minutes) = start_and_minutes(&self.approval);
@@ -78,7 +78,7 @@ impl ActiveApproval {
 pub struct ApprovalTally<'a> {
     /// The approvals, at most one per person. Empty if anyone has refused.
     pub approvals: Vec<&'a v1::Approval>,
-    /// A refusal that blocks the request, if there is one.
+    /// An approver's signed refusal that blocks the requested access, if there is one.
     pub refusal: Option<&'a v1::Approval>,
 }
 
@@ -151,14 +151,15 @@ fn short_name(text: &str) -> String {
     normalize_name(last_segment.split('@').next().unwrap_or(last_segment))
 }
 
-/// Returns whether the two principals have a name or an owner in common.
+/// Returns whether the name or owner of one principal equals the name or owner of the other, after normalization.
 fn share_name_or_owner(first: &PrincipalRecord, second: &PrincipalRecord) -> bool {
     let second_names = [normalize_name(&second.name), normalize_name(&second.owner)];
     second_names.contains(&normalize_name(&first.name)) || second_names.contains(&normalize_name(&first.owner))
 }
 
-/// Returns whether both are one person, or one owns the other. An operator's own `owner` is always their SPIFFE ID, but
-/// agents are registered with owners such as `ada` or `ada@acme.example`.
+/// Returns whether two principals are the same person, have the same owner, or one owns the other. Owners are also
+/// compared by short name: an operator's own `owner` is always their SPIFFE ID, but agents are registered with owners
+/// such as `ada` or `ada@acme.example`.
 fn are_related(first: &PrincipalRecord, second: &PrincipalRecord) -> bool {
     let owns = |owner: &PrincipalRecord, owned: &PrincipalRecord| {
         let is_human = matches!(
@@ -177,8 +178,8 @@ impl Subject {
         matches!(self.kind, PrincipalKind::Person | PrincipalKind::Operator)
     }
 
-    /// Returns whether the two principals are the same, one owns the other, or they have the same owner, by the rules
-    /// of this feature level.
+    /// Returns whether this principal and `other` are the same, have the same owner, or one owns the other. The feature
+    /// level `level` selects the rules for comparing their names.
     #[must_use]
     pub fn is_related_to(&self, other: &PrincipalRecord, level: u32) -> bool {
         #[cfg(feature = "sabotage")]
@@ -271,7 +272,7 @@ fn start_and_minutes(approval: &v1::Approval) -> (u64, u64) {
     (approval.since_ms, if approval.refused { 0 } else { approval.minutes() })
 }
 
-/// Applies an approval, a refusal or a withdrawal.
+/// Applies a command in which a person approves or refuses another principal's access, or withdraws such a decision.
 pub(crate) fn apply(
     records: &mut dyn Records,
     policies: &PolicySet,
@@ -328,8 +329,8 @@ fn check_form(command: &v1::ApproveAccess) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Removes the items that match `should_remove` from the approvals that match `applies_to`, and drops approvals that
-/// become empty.
+/// Removes approved items (actions on paths) from a principal's approvals. `applies_to` selects the approvals, and
+/// `should_remove` selects the items in them. Approvals that become empty are dropped.
 fn remove_approved_items(
     grants: &mut v1::Grants,
     applies_to: impl Fn(&v1::Approval) -> bool,

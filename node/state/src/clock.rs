@@ -17,13 +17,13 @@ const AGREEMENT_MS: u64 = 10_000;
 /// applies when only some of the nodes agree. Nodes take one reading per second, timed by a monotonic clock.
 const AGREED_READINGS: u64 = 60;
 
-/// The number of clocks that must agree for log time to leap forward.
+/// The number of nodes whose clocks must agree before log time may make a large jump forward.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClockQuorum {
     /// The cluster's threshold t.
     pub(crate) threshold: usize,
     /// The number of nodes that operators have not declared permanently lost. It is `None` below feature level 7, where
-    /// t clocks move log time immediately.
+    /// the clocks of t nodes are enough to advance log time immediately.
     pub(crate) remaining_nodes: Option<usize>,
 }
 
@@ -54,8 +54,8 @@ impl Clock {
         }
     }
 
-    /// Switches to the nodes of a new roster: drops the readings of nodes that left, and starts counting those of new
-    /// nodes.
+    /// Switches to the nodes of a new roster. The clock readings of nodes that left are dropped, and those of new nodes
+    /// start to count toward log time.
     pub(crate) fn switch_to_roster(&mut self, roster: &Roster) {
         let initial = Self::genesis(roster).record.readings.into_iter();
         let existing = |reading: &Reading| {
@@ -71,7 +71,7 @@ impl Clock {
         self.record.ahead.retain(in_roster);
     }
 
-    /// Loads the clock from the state.
+    /// Loads the clock that tracks log time from the replicated state.
     pub fn read(view: &(impl View + ?Sized)) -> Result<Self, Fault> {
         let record = load(view, &keys::clock())?.ok_or(Fault::InvariantViolated {
             rule: "state has a clock",
@@ -118,9 +118,11 @@ impl Clock {
         &self.record.readings
     }
 
-    /// Advances log time to the time that t clocks have reached. `readings` must be sorted by time and come from a
-    /// single entry, one per node: an old reading of a node that went down or was cut off must not combine with another
-    /// clock that is wrong now.
+    /// Advances log time to the time that the clocks of t nodes have reached.
+    ///
+    /// `readings` holds one clock reading per node, sorted by time. They must all come from a single log entry.
+    /// Otherwise an old reading of a node that went down or was cut off could combine with another clock that is wrong
+    /// now.
     pub(crate) fn advance(&mut self, quorum: ClockQuorum, readings: &[v1::Tick]) {
         let threshold = quorum.threshold;
         #[cfg(feature = "sabotage")]
@@ -154,7 +156,8 @@ impl Clock {
         }
     }
 
-    /// Moves log time forward by more than `STEP_MS_MAX`, if enough clocks agree.
+    /// Handles a jump of the nodes' clocks that exceeds the normal maximum step of log time, `STEP_MS_MAX`. Log time
+    /// follows the jump only if enough clocks agree.
     fn leap(&mut self, quorum: ClockQuorum, readings: &[v1::Tick]) {
         let now = self.record.log_time_ms;
         // Use the earliest group of clocks that agree.
@@ -217,8 +220,9 @@ pub(crate) fn agreed_clock_time(threshold: usize, readings: &[v1::Tick]) -> Opti
     groups.find(agrees)?.first().map(|low| low.time_ms)
 }
 
-/// Returns whether the clock has run steadily since the reading `since`, without being set to another time. A busy node
-/// skips readings, so their number may lag behind the elapsed time.
+/// Returns whether a node's clock has run steadily between its readings `since` and `tick`, without being set to
+/// another time. Nodes take one reading per second. A busy node skips readings, so their number may lag behind the
+/// elapsed time.
 fn is_steady(since: &Ahead, tick: &v1::Tick) -> bool {
     let readings = tick.sequence.checked_sub(since.sequence);
     let elapsed_ms = tick.time_ms.checked_sub(since.time_ms);

@@ -33,11 +33,11 @@ use symbolon_wire::operators::Operators;
 use symbolon_wire::roster::Roster;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-/// Maximum size in bytes of the message of a recorded refusal.
+/// The maximum size, in bytes, of the error message that the replicated state records for a refused command.
 const MESSAGE_BYTES_MAX: usize = 8 * 1024;
-/// Maximum total size in bytes of the reasons of a recorded refusal.
+/// The maximum total size in bytes of the reasons that are stored in the outcome of a refused command.
 const REASONS_BYTES_MAX: usize = 4 * 1024;
-/// Maximum size in bytes of the suggested next step of a recorded refusal.
+/// Maximum size in bytes of the advice on what to do next that is stored with the outcome of a refused command.
 const NEXT_STEP_BYTES_MAX: usize = 1024;
 
 /// The reason why a command was rejected. It becomes the command's recorded outcome.
@@ -107,7 +107,7 @@ fn truncate_text(mut text: String, bytes_max: usize) -> String {
 pub(crate) enum ApplyError {
     /// A check failed. The refusal becomes the entry's outcome, and the node continues.
     Refused(Refusal),
-    /// A fatal error, which must never become an outcome.
+    /// A fatal error on this node. Unlike a refusal, it must never be recorded as the log entry's outcome.
     Fault(Fault),
 }
 
@@ -131,7 +131,7 @@ pub(crate) struct Success {
     pub(crate) effects: Vec<Effect>,
 }
 
-/// A command's position in the log.
+/// A command's position in the replicated log: its index, the value of the log's hash chain there, and the log time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogPosition<'a> {
     pub(crate) index: u64,

@@ -157,8 +157,8 @@ pub fn holder_position(epochs: &Epochs, epoch: u64, node: u16) -> Option<usize> 
     epoch.roster.position(epochs.point(epoch, node)?)
 }
 
-/// Returns the value of the log's hash chain at the dealing with log index `index`, as long as some nodes have not
-/// confirmed their fragments of it.
+/// Returns the replicated log's running hash at `index`, the entry that stored a dealing. Returns `None` once all nodes
+/// have confirmed their fragments of that dealing.
 pub(crate) fn pending_chain(view: &(impl View + ?Sized), index: u64) -> Result<Option<Hash>, Fault> {
     let pending = load::<PendingDealing>(view, &keys::pending(index))?;
     Ok(pending.as_ref().and_then(chain_of))
@@ -172,7 +172,8 @@ fn chain_of(pending: &PendingDealing) -> Option<Hash> {
 }
 
 impl Machine {
-    /// Returns the signer of a node's statement, if `boot_counter` identifies that node's current boot.
+    /// Returns the [`Signer`] that rebuilds the bytes that `node` signs, so that its signatures can be verified.
+    /// Returns `None` unless `boot_counter` identifies that node's current boot.
     pub(crate) fn node_signer(&self, node: u32, boot_counter: u64) -> Option<Signer> {
         let node = u16::try_from(node).ok()?;
         self.roster.node(node)?;
@@ -196,8 +197,8 @@ impl Machine {
     }
 }
 
-/// Returns the public part of a stored dealing, against which fragments are verified. Contexts and digests are
-/// recomputed.
+/// Rebuilds the public part of a dealing from the stored `record` of a secret version. Fragments are verified against
+/// that part. Its derived hashes are computed again.
 pub fn dealing_of<'a>(epoch: &'a Epoch, record: &'a VersionRecord) -> Result<Dealing<'a>, Fault> {
     let fault = Fault::InvariantViolated {
         rule: "a stored dealing was checked when it was written",

@@ -21,7 +21,7 @@ pub enum Kind {
     FeatureLevel = 21,
     /// An instruction for every node to take a snapshot at this log index.
     SnapshotMark = 22,
-    /// A checkpoint of a node's audit log.
+    /// An anchor: a checkpoint of a node's audit log, recorded in the replicated log.
     AuditAnchor = 40,
     /// The signing keys that an OIDC issuer publishes, as reported by one node.
     IssuerKeys = 41,
@@ -71,13 +71,13 @@ impl Kind {
         }
     }
 
-    /// Returns the number that identifies this kind in the log.
+    /// Returns the number that identifies this type of entry in the replicated log.
     pub fn number(self) -> u16 {
         self as u16
     }
 }
 
-/// One committed entry.
+/// One committed entry of the replicated log.
 #[derive(Debug, Clone)]
 pub struct Entry {
     /// The entry's log index.
@@ -86,6 +86,6 @@ pub struct Entry {
     pub kind: u16,
     /// The encoded message.
     pub payload: bytes::Bytes,
-    /// The value of the log's hash chain at this index.
+    /// The value of the replicated log's hash chain at this entry.
     pub chain: Hash,
 }

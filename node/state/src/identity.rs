@@ -14,7 +14,7 @@ use symbolon_wire::path::{Path, SpiffeId};
 use symbolon_wire::roster::{Operator, Roster};
 use symbolon_wire::{Code, v1};
 
-/// Writes the roster's operators at genesis.
+/// Registers the operators of the genesis roster as principals in the replicated state.
 pub(crate) fn genesis(records: &mut (impl Records + ?Sized), roster: &Roster) {
     for operator in &roster.operators {
         let record = operator_record(roster, operator);
@@ -136,7 +136,8 @@ pub(crate) fn invite(
     insert_principal(records, rules, register, now_ms, command.until_ms)
 }
 
-/// Replaces the invitation's key with the principal's own key.
+/// Completes the joining of an invited principal: replaces the public key of its invitation with the principal's own
+/// key.
 pub(crate) fn join(
     records: &mut (impl Records + ?Sized),
     author: &crate::Subject,
@@ -361,7 +362,8 @@ pub(crate) fn remove(records: &mut (impl Records + ?Sized), command: &v1::Remove
     Ok(())
 }
 
-/// Replaces a principal's keys, and retires the keys that it no longer has.
+/// Applies a command that replaces a principal's public keys. Old keys that are not in the new list are retired.
+/// `level` is the cluster's feature level.
 pub(crate) fn rekey(
     records: &mut (impl Records + ?Sized),
     command: &v1::RekeyPrincipal,
@@ -460,7 +462,7 @@ fn apply_attribute_changes(
     Ok(())
 }
 
-/// Returns the live principal that owns the key with this fingerprint, and that key.
+/// Looks up a public key by its fingerprint. Returns the active principal that owns the key, together with the key.
 pub(crate) fn find_signer(
     view: &(impl View + ?Sized),
     fingerprint: &symbolon_crypto::Hash,
@@ -480,7 +482,8 @@ fn with_key(subject: crate::Subject, fingerprint: &symbolon_crypto::Hash) -> Opt
     Some((subject, key))
 }
 
-/// Returns the principal whose invitation has this key, and that key, if the invitation is still valid.
+/// Looks up an invitation to join the cluster by the `fingerprint` of its public key. Returns the invited principal and
+/// that key, or `None` if there is no such invitation or it is no longer valid.
 pub(crate) fn find_invited(
     view: &(impl View + ?Sized),
     fingerprint: &symbolon_crypto::Hash,

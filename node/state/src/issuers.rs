@@ -42,8 +42,8 @@ impl Issuer {
         })
     }
 
-    /// Returns whether tokens signed with this key are accepted: operators have pinned the key, or `threshold` nodes
-    /// report it.
+    /// Returns whether this issuer's OIDC tokens are accepted when they are signed with `key`. They are if operators
+    /// have pinned the key, or if `threshold` nodes report that the issuer publishes it.
     #[must_use]
     pub fn trusts(&self, key: &v1::IssuerKey, threshold: u16) -> bool {
         let reports_key = |report: &&KeysSeen| {
@@ -59,7 +59,8 @@ impl Issuer {
         !self.removed && (enough || self.config.keys.contains(key))
     }
 
-    /// Returns all trusted keys, in ascending order.
+    /// Returns the trusted signing keys of this OIDC issuer, in ascending order. A key is trusted if operators have
+    /// pinned it, or if `threshold` nodes report that the issuer publishes it.
     #[must_use]
     pub fn trusted_keys(&self, threshold: u16) -> Vec<v1::IssuerKey> {
         let mut keys: Vec<v1::IssuerKey> = self.config.keys.clone();
@@ -70,7 +71,7 @@ impl Issuer {
         keys
     }
 
-    /// Returns the keys that `node` last reported.
+    /// Returns the signing keys that this OIDC issuer publishes, according to the last report of `node`.
     #[must_use]
     pub fn keys_reported_by(&self, node: u16) -> Vec<v1::IssuerKey> {
         let node_report = self.key_reports.iter().find(|report| report.node == u32::from(node));
@@ -87,7 +88,7 @@ fn wire_key(key: &PublishedKey) -> v1::IssuerKey {
     }
 }
 
-/// Returns all issuers, including removed ones, in ascending order of id.
+/// Returns all OIDC issuers, including removed ones, in ascending order of id.
 pub fn all(view: &(impl View + ?Sized)) -> Result<Vec<Issuer>, Fault> {
     let rows = view.scan(&[keys::ISSUER], None, usize::MAX)?;
     rows.into_iter()
@@ -103,7 +104,7 @@ pub fn issuer(view: &(impl View + ?Sized), id: &[u8]) -> Result<Option<Issuer>, 
     load(view, &keys::issuer(id))?.map(Issuer::from_record).transpose()
 }
 
-/// Adds or updates an issuer, and returns its new revision.
+/// Adds or updates an OIDC issuer, and returns the new revision number of its configuration.
 pub(crate) fn set_issuer(records: &mut (impl Records + ?Sized), command: &v1::SetIssuer) -> Result<u64, ApplyError> {
     let id = check_form(command)?;
     let others = all(records)?;
@@ -163,7 +164,8 @@ pub(crate) fn set_issuer(records: &mut (impl Records + ?Sized), command: &v1::Se
     Ok(revision + 1)
 }
 
-/// Removes an issuer, and returns its new revision. Its tokens are no longer accepted, even on open connections.
+/// Removes an OIDC issuer, and returns the issuer's new revision number. Its OIDC tokens are no longer accepted, even
+/// on open connections.
 pub(crate) fn remove(records: &mut (impl Records + ?Sized), command: &v1::RemoveIssuer) -> Result<u64, ApplyError> {
     let key = <&[u8; 16]>::try_from(command.id.as_ref()).map(keys::issuer);
     let stored: Option<IssuerRecord> = key.as_ref().map_or(Ok(None), |key| load(records, key))?;
@@ -219,7 +221,8 @@ fn check_form(command: &v1::SetIssuer) -> Result<[u8; 16], Refusal> {
     Ok(id)
 }
 
-/// Returns whether the keys are within the limits on number and size, sorted, and free of duplicates.
+/// Returns whether an OIDC issuer's signing keys are within the limits on number and size, sorted, and free of
+/// duplicates.
 fn are_keys_well_formed(keys: &[v1::IssuerKey]) -> bool {
     let ascending = keys.is_sorted_by(|previous, next| (&previous.id, &previous.jwk) < (&next.id, &next.jwk));
     let fits = |key: &v1::IssuerKey| key.id.len() + key.jwk.len() <= ISSUER_KEY_BYTES_MAX;
@@ -242,8 +245,8 @@ pub(crate) fn drop_reports_of_former_nodes(records: &mut dyn Records, roster: &R
 }
 
 impl Machine {
-    /// Records which keys a node has seen an issuer publish. A report that is malformed, not validly signed, or about
-    /// an earlier revision is a no-op.
+    /// Records a node's report of the signing keys that an OIDC issuer publishes. The report is ignored if it is
+    /// malformed, is not validly signed, or refers to an earlier revision of the issuer's settings.
     pub(crate) fn apply_issuer_keys(
         &mut self,
         records: &mut dyn Records,

@@ -4,12 +4,12 @@
 use symbolon_crypto::Hash;
 use symbolon_wire::ids::{PrincipalId, SecretId, TenantId};
 
-/// Record kind for log time and the nodes' clock readings.
+/// The first byte of the key under which the replicated state stores log time and the nodes' clock readings.
 pub const CLOCK: u8 = 0x01;
-/// Record kind for the feature level.
+/// The first byte of the key under which the replicated state stores the feature level.
 pub const LEVEL: u8 = 0x02;
-/// Record kind for boot statements, in which a node announces the keys of one boot. They are keyed by node ‖ boot
-/// counter.
+/// The first byte of the keys of the replicated records that hold boot statements. The rest of the key is the node's
+/// index and the boot counter.
 pub const BOOT: u8 = 0x03;
 /// Record kind for principals. Removed principals are kept, so that their ids cannot be reused.
 pub const PRINCIPAL: u8 = 0x04;
@@ -17,15 +17,19 @@ pub const PRINCIPAL: u8 = 0x04;
 pub const KEY: u8 = 0x05;
 /// Record kind for a principal's usage counters.
 pub const PRINCIPAL_USE: u8 = 0x06;
-/// Record kind for policy sets, keyed by version.
+/// The first byte of the keys of the replicated records that hold policy sets. The rest of the key is the set's
+/// version.
 pub const POLICY: u8 = 0x07;
-/// Record kind for secrets, keyed by tenant ‖ secret.
+/// The first byte of the keys under which the replicated state stores secrets. The tenant's id and the secret's id
+/// follow it.
 pub const SECRET: u8 = 0x08;
-/// Record kind for versions of secrets, keyed by secret ‖ version.
+/// The first byte of the storage keys of secret versions. The secret's id and the version number follow it.
 pub const VERSION: u8 = 0x09;
-/// Record kind for the mutable state of versions, keyed by secret ‖ version.
+/// The first byte of the keys of the replicated records that hold the mutable state of a secret's version. The rest of
+/// the key is the secret's id and the version number.
 pub const VERSION_STATE: u8 = 0x0a;
-/// Record kind for dealings that not all nodes have confirmed yet, keyed by log index.
+/// The first byte of the keys under which the replicated state lists dealings whose fragments not all nodes have
+/// confirmed yet. The dealing's log index follows it.
 pub const PENDING: u8 = 0x0b;
 /// Record kind for sealing sessions: key exchanges with the nodes that a writer reuses to encrypt the fragments of many
 /// dealings.
@@ -35,25 +39,30 @@ pub const SESSION: u8 = 0x0c;
 pub const SESSION_USE: u8 = 0x0d;
 /// Record kind for the outcomes of applied commands (the idempotency table), keyed by principal ‖ nonce.
 pub const COMMAND_OUTCOME: u8 = 0x0e;
-/// Record kind for the expiry index, keyed by time ‖ key of the record that expires.
+/// The first byte of the keys in the expiry index, which lists records of the replicated state by expiry time. The time
+/// and the key of the expiring record follow it.
 pub const EXPIRY: u8 = 0x0f;
 /// Record kind for the current policy set.
 pub const POLICY_HEAD: u8 = 0x10;
-/// Record kind for metadata, keyed by secret.
+/// The first byte of the storage keys of the records that hold a secret's metadata. The secret's id follows it.
 pub const METADATA: u8 = 0x11;
 /// Record kind for the anchors of audit logs, keyed by node.
 pub const AUDIT_ANCHOR: u8 = 0x28;
-/// Record kind for changes of operators.
+/// The first byte of the keys of the replicated records that store changes of operators.
 pub const OPERATORS: u8 = 0x29;
-/// Record kind for nodes that operators declared lost, keyed by node.
+/// The first byte of the keys under which the replicated state lists the nodes that operators declared lost. The node's
+/// index follows it.
 pub const LOST: u8 = 0x2a;
-/// Record kind for OIDC issuers, keyed by id.
+/// The first byte of the keys under which the replicated state stores OIDC issuers. The issuer's id follows it.
 pub const ISSUER: u8 = 0x2b;
-/// Record kind for rosters after genesis, keyed by version.
+/// The first byte of the keys under which the replicated state stores the rosters after genesis. The roster's version
+/// follows it.
 pub const ROSTER: u8 = 0x2c;
-/// The kind byte of the index that looks up secrets by name. Each name is stored under tenant ‖ folder.
+/// The byte that selects the namespace of secrets in the index of names. Each secret's name is stored under its tenant
+/// and folder.
 pub const NAME_SECRET: u8 = 0x40;
-/// The kind byte of the index that looks up folders by name. Each name is stored under tenant ‖ parent folder.
+/// The byte that selects the namespace of folders in the index of names. Each folder's name is stored under its tenant
+/// and parent folder.
 pub const NAME_FOLDER: u8 = 0x41;
 /// The kind byte of the index that looks up principals by name. Each name is stored under its tenant.
 pub const NAME_PRINCIPAL: u8 = 0x42;
@@ -92,7 +101,7 @@ pub fn principal(id: PrincipalId) -> Vec<u8> {
     key(PRINCIPAL, &[id.bytes()])
 }
 
-/// Returns the key of the record that names the owner of a public key.
+/// Returns the storage key of the record that says which principal owns the public key with this fingerprint.
 pub fn registered_key(fingerprint: &Hash) -> Vec<u8> {
     key(KEY, &[fingerprint])
 }
@@ -102,7 +111,7 @@ pub fn principal_use(id: PrincipalId) -> Vec<u8> {
     key(PRINCIPAL_USE, &[id.bytes()])
 }
 
-/// Returns the record key of a change of operators. Changes are numbered from 1.
+/// Returns the key under which the replicated state stores a change of operators. Changes are numbered from 1.
 pub fn operators(number: u64) -> Vec<u8> {
     key(OPERATORS, &[&number.to_be_bytes()])
 }
@@ -132,17 +141,19 @@ pub fn version(id: SecretId, version: u64) -> Vec<u8> {
     key(VERSION, &[id.bytes(), &version.to_be_bytes()])
 }
 
-/// Returns the record key of a version's mutable state.
+/// Returns the storage key of the record that holds the mutable state of one version of a secret.
 pub fn version_state(id: SecretId, version: u64) -> Vec<u8> {
     key(VERSION_STATE, &[id.bytes(), &version.to_be_bytes()])
 }
 
-/// Returns the key prefix of the version states of all secrets, which are ordered by secret id and then by version.
+/// Returns the storage key prefix of the records that hold the mutable state of each secret version. These records are
+/// ordered by secret id and then by version.
 pub fn all_version_states() -> Vec<u8> {
     key(VERSION_STATE, &[])
 }
 
-/// Returns the key prefix of the version states of one secret.
+/// Returns the common prefix of the storage keys of the records that hold the mutable state of each version of one
+/// secret.
 pub fn version_states(id: SecretId) -> Vec<u8> {
     key(VERSION_STATE, &[id.bytes()])
 }
@@ -183,7 +194,7 @@ pub fn audit_anchor(node: u16) -> Vec<u8> {
     key(AUDIT_ANCHOR, &[&node.to_be_bytes()])
 }
 
-/// Returns the key of the record that marks a node as lost.
+/// Returns the storage key of the record that says that operators declared `node` lost.
 pub fn lost(node: u16) -> Vec<u8> {
     key(LOST, &[&node.to_be_bytes()])
 }
@@ -193,18 +204,21 @@ pub fn roster(version: u64) -> Vec<u8> {
     key(ROSTER, &[&version.to_be_bytes()])
 }
 
-/// Returns the key in the expiry index for a record that expires at `at_ms`.
+/// Returns the storage key that lists a record in the index by expiry time. `record` is the record's own storage key,
+/// and `at_ms` is when it expires.
 pub fn expiry(at_ms: u64, record: &[u8]) -> Vec<u8> {
     key(EXPIRY, &[&at_ms.to_be_bytes(), record])
 }
 
-/// Splits a key of the expiry index into the time and the record's key.
+/// Splits a key of the expiry index, which lists records of the replicated state by expiry time. Returns that time, and
+/// the key of the expiring record.
 pub fn split_expiry(expiry_key: &[u8]) -> Option<(u64, &[u8])> {
     let (time, record) = expiry_key.get(1..)?.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*time), record))
 }
 
-/// Returns the parent under which the name index stores a folder's children (`""` is the tenant's root).
+/// Returns the parent id under which the name index lists the children of `folder`. The name index is the part of the
+/// store that looks up records by parent and name. The folder `""` is the tenant's root.
 pub fn folder(tenant: TenantId, folder: &str) -> Vec<u8> {
     let mut parent = tenant.0.to_vec();
     parent.extend_from_slice(folder.as_bytes());

@@ -10,20 +10,21 @@ use symbolon_wire::FEATURE_LEVEL;
 use symbolon_wire::limits::COMMAND_BYTES_MAX_LEVEL_1;
 use symbolon_wire::v1::command_body::Payload;
 
-/// The level from which audit anchors are accepted.
+/// The feature level from which nodes accept anchors of audit logs.
 pub const AUDIT_ANCHORS: u32 = 2;
 
-/// The level from which commands may be larger than [`COMMAND_BYTES_MAX_LEVEL_1`].
+/// The first feature level at which commands may be larger than [`COMMAND_BYTES_MAX_LEVEL_1`].
 pub const LARGE_COMMANDS: u32 = 2;
 
-/// The level from which secrets have metadata and settings. A write may then be marked as a check-and-set, which
-/// policies can test (`context.cas`).
+/// The feature level from which secrets have metadata and settings. A write may then be marked as a check-and-set,
+/// which policies can test (`context.cas`).
 pub const METADATA: u32 = 2;
 
-/// The level from which operators can be changed.
+/// The feature level from which the cluster's operators can be changed.
 pub const OPERATORS: u32 = 3;
 
-/// The level from which registered principals can be changed and suspended, and the names of removed ones reused.
+/// The feature level from which registered principals can be changed and suspended, and the names of removed ones
+/// reused.
 pub const PRINCIPALS: u32 = 4;
 
 /// The feature level from which operators can declare a node permanently lost. A lost node may run an older build that
@@ -31,31 +32,31 @@ pub const PRINCIPALS: u32 = 4;
 /// level.
 pub const LOST_NODES: u32 = 5;
 
-/// The level from which jobs can log in with OIDC tokens, and machines can join with invitations.
+/// The feature level from which jobs can log in with OIDC tokens, and machines can join with invitations.
 pub const LOGINS: u32 = 6;
 
-/// The level from which log time makes a large jump forward only if all nodes' clocks agree, or if t clocks have agreed
-/// for a minute.
+/// The feature level from which large forward jumps of log time are restricted. Such a jump requires that all nodes'
+/// clocks agree, or that t clocks have agreed for a minute.
 pub const SLOW_LEAPS: u32 = 7;
 
 /// The feature level from which a command that declares a node lost is rejected if that node has been active since the
 /// command was created.
 pub const LOST_SINCE: u32 = 7;
 
-/// The level from which nodes can be replaced.
+/// The feature level from which nodes can be replaced.
 pub const SUCCESSION: u32 = 8;
 
-/// The level from which people can be registered and give approvals, suspensions can be limited to a path or a time,
-/// and policies see both.
+/// The feature level that introduces approvals. From this level on, people can be registered and give approvals, and a
+/// principal's suspension can be limited to a path or a time. Policies can see both approvals and suspensions.
 pub const APPROVALS: u32 = 9;
 
-/// The level from which stricter rules apply to approvals: a refusal stays valid while its author is suspended, an
-/// approval expires when its approver loses the permission to approve, and an approver is recognized by the last part
-/// of their name.
+/// The feature level from which three stricter rules apply to approvals. A refusal stays valid while its author is
+/// suspended. An approval expires when its approver loses the permission to approve. An approver is recognized by the
+/// last part of their name.
 pub const STRICT_APPROVALS: u32 = 10;
 
-/// The level from which replaced nodes are declared lost only after t of the remaining nodes have signed the next
-/// roster.
+/// The first feature level with safe node replacement: replaced nodes are declared lost only after t of the remaining
+/// nodes have signed the next roster.
 pub const SAFE_REPLACEMENT: u32 = 10;
 
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
@@ -64,12 +65,12 @@ pub const SAFE_REPLACEMENT: u32 = 10;
 #[cfg(feature = "sabotage")]
 pub const NEXT: u32 = FEATURE_LEVEL + 1;
 
-/// The default number of versions that a secret keeps from level [`NEXT`] on.
+/// The default number of versions that a secret keeps at the feature level [`NEXT`], which exists only in test builds.
 #[cfg(feature = "sabotage")]
 pub const NEXT_VERSIONS_KEPT: u64 = 3;
 
-/// Returns the highest level that this build supports. A node announces it at each boot, and cannot apply entries at a
-/// higher level.
+/// Returns the highest feature level that this build supports. A node announces it at each boot, and cannot apply log
+/// entries at a higher level.
 #[must_use]
 pub fn max_supported() -> u32 {
     #[cfg(feature = "sabotage")]

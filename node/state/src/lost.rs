@@ -24,8 +24,8 @@ pub(crate) fn load(view: &(impl View + ?Sized), roster: &Roster) -> Result<BTree
     Ok(lost)
 }
 
-/// Rejects a command that declares a node lost while the build of any other node does not support the command, because
-/// that node would apply it differently.
+/// Checks that all remaining nodes run a version of Symbolon that supports `lose`, the command that declares a node
+/// permanently lost. An older version would apply the command differently.
 pub(crate) fn check_other_nodes_support(
     lose: &v1::LoseNode,
     roster: &Roster,
@@ -54,7 +54,8 @@ pub(crate) fn check_other_nodes_support(
     Err(Refusal::new(Code::UnknownVersion, message).next("upgrade all nodes but the lost one, then submit it again"))
 }
 
-/// Declares a node lost. The caller has already verified the signatures.
+/// Applies the operators' command that declares a node permanently lost. The caller has already verified their
+/// signatures.
 pub(crate) fn declare_lost(
     machine: &mut Machine,
     records: &mut dyn Records,

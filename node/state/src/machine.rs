@@ -25,10 +25,11 @@ use symbolon_wire::roster::Roster;
 use symbolon_wire::statements::Signer;
 use symbolon_wire::v1;
 
-/// The maximum number of expired records that are dropped per entry of clock readings, so that no entry takes long to
-/// apply.
+/// The maximum number of expired records that are dropped each time a log entry advances log time. The limit keeps any
+/// one entry from taking long to apply.
 const EXPIRED_PER_TICK_MAX: usize = 16_384;
-/// The number of keys that one scan of the expiry index reads.
+/// The number of keys that one scan of the expiry index reads. That index lists records of the replicated state by
+/// expiry time.
 const EXPIRY_PAGE_SIZE: usize = 64;
 
 /// The public keys and feature level of a node's current boot.
@@ -48,10 +49,12 @@ pub struct BootView {
     pub feature_level: u32,
 }
 
-/// A consequence of an entry that a node must act on, besides writing records.
+/// Follow-up work that a node must do after it has applied an entry of the replicated log, besides writing the entry's
+/// records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// A version was written: the node opens, checks and confirms its own fragment.
+    /// A secret version was written. This node must decrypt and verify its own fragment, and then confirm that it is
+    /// valid.
     Dealt {
         /// The log index of the write.
         index: u64,
@@ -66,19 +69,19 @@ pub enum Effect {
     Complained {
         /// The id of the affected secret.
         secret: SecretId,
-        /// The affected version.
+        /// The version of the secret whose fragment a node has reported as unusable.
         version: u64,
     },
-    /// A node complained about a valid fragment.
+    /// A node reported its fragment as unusable, but the fragment is valid.
     FalseComplaint {
-        /// The index of the node that complained.
+        /// The index of the node that falsely complained that its fragment is invalid.
         node: u16,
-        /// Log index of the dealing.
+        /// The log index of the dealing that contains the fragment about which the node complained.
         index: u64,
     },
-    /// Versions were deleted or undeleted.
+    /// Versions of a secret were deleted or undeleted.
     Deleted {
-        /// The id of the affected secret.
+        /// The id of the secret whose versions were deleted or undeleted.
         secret: SecretId,
     },
     /// Metadata or settings of a secret were changed.
@@ -86,7 +89,8 @@ pub enum Effect {
         /// The id of the affected secret.
         secret: SecretId,
     },
-    /// A version was destroyed: the node erases any data of it that it holds outside the state.
+    /// A version of a secret was destroyed. The node must erase any data of that version that it keeps outside the
+    /// replicated state.
     Destroyed {
         /// The id of the affected secret.
         secret: SecretId,
@@ -101,7 +105,7 @@ pub enum Effect {
         holder: Bytes,
         /// The actions and paths that were approved or refused.
         what: Vec<v1::Approved>,
-        /// Whether access was refused.
+        /// Whether the approver refused the requested access instead of approving it.
         refused: bool,
     },
     /// A change to report to the watchers of a secret. Other effects say what the node itself must do.
@@ -116,12 +120,12 @@ pub enum Effect {
     Issuers,
     /// A node reported the keys of an OIDC issuer.
     IssuerKeys,
-    /// Operators allowed booting nodes to take part in the cluster without waiting for lost nodes to report how far the
-    /// log reaches.
+    /// Operators allowed the cluster to go on without its lost nodes. A booting node no longer waits for them to report
+    /// their log positions before it takes part.
     WentOn,
     /// Operators declared a node permanently lost.
     Lost {
-        /// The index of the lost node.
+        /// The index of the node that operators declared permanently lost.
         node: u16,
     },
     /// The next roster was signed, by operators or by one of its nodes.
@@ -137,10 +141,10 @@ pub enum Effect {
     },
     /// The feature level rose.
     FeatureLevel {
-        /// The new level.
+        /// The cluster's new feature level.
         level: u32,
     },
-    /// A snapshot is to be taken at this entry.
+    /// The applied log entry instructs every node to take a snapshot at its index.
     SnapshotMark,
     /// A node's audit log was anchored.
     AuditAnchored {
@@ -156,7 +160,8 @@ pub enum Effect {
     },
 }
 
-/// The result of applying one entry: its reply and its effects.
+/// The result of applying one entry of the replicated log: the reply to its proposer, and the effects on which the node
+/// must act.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Applied {
     /// The reply to the proposer.
@@ -165,7 +170,8 @@ pub struct Applied {
     pub effects: Vec<Effect>,
 }
 
-/// The state machine. It holds only the in-memory state, all of which is derived from records.
+/// The state machine that applies the entries of the replicated log. This struct holds only the in-memory state, all of
+/// which is derived from stored records.
 #[derive(Clone)]
 pub struct Machine {
     pub(crate) roster: Arc<Roster>,
@@ -181,13 +187,13 @@ pub struct Machine {
     pub(crate) successor: Option<Successor>,
     /// The time on which t nodes' clocks last agreed, in ms since 1970. Unlike log time, it can decrease.
     clocks_ms: Option<u64>,
-    /// The key in the expiry index up to which all records have been dropped. No new ones appear below it, because
-    /// records expire after the current log time.
+    /// The position up to which expired records have been deleted, as a key of the index that sorts records by expiry
+    /// time. No new record appears before it, because new records expire after the current log time.
     expired_up_to: Option<Vec<u8>>,
 }
 
 impl Machine {
-    /// Writes the first records of a cluster.
+    /// Writes the initial records of a new cluster's replicated state, from its genesis roster.
     pub fn genesis(records: &mut dyn Records, roster: &Roster) {
         Clock::genesis(roster).write(records);
         store(records, keys::level(), &Level { level: 1 });
@@ -442,7 +448,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Raises the feature level if the current boot of every node that is not lost supports it.
+    /// Raises the feature level to the one in `message`, if the current boot of every node supports that level. Nodes
+    /// that operators have declared lost are ignored.
     fn apply_feature_level(
         &mut self,
         records: &mut dyn Records,
@@ -472,8 +479,8 @@ impl Machine {
     }
 }
 
-/// Returns the cluster's level if this build supports it. A build that does not would apply later entries differently
-/// from all other nodes.
+/// Returns `cluster_level`, the cluster's feature level, or fails if this build does not support it. Such a build would
+/// apply later log entries differently from all other nodes.
 fn check_level_supported(cluster_level: u32) -> Result<u32, Fault> {
     let supported_level = levels::max_supported();
     if cluster_level > supported_level {

@@ -79,7 +79,8 @@ pub(crate) fn set(
     })
 }
 
-/// Returns whether the new settings keep fewer versions than the current ones.
+/// Returns whether `secret` would keep fewer versions under the new `settings` than it does now. `level` is the
+/// cluster's feature level.
 fn keeps_fewer(secret: &SecretRecord, settings: &v1::SecretSettings, level: u32) -> bool {
     let limit = |max_versions: u64| match versions_to_keep(max_versions, level) {
         0 => VERSIONS_MAX,

@@ -10,7 +10,7 @@ use symbolon_wire::path::Path;
 /// One entry of the name index, which looks up secrets, folders and principals by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NameEntry {
-    /// The index that the entry belongs to: secrets, folders or principals.
+    /// The name index that this entry belongs to: the one for secrets, folders or principals.
     pub kind: u8,
     /// The scope in which the name is unique: the tenant for a principal, or tenant ‖ folder for a secret or folder.
     pub parent: Vec<u8>,
@@ -45,7 +45,8 @@ pub fn names_of(key: &[u8], value: &Bytes) -> Result<Vec<NameEntry>, Fault> {
     }
 }
 
-/// Returns the index entries for a path: the secret in its folder, and each folder in its parent.
+/// Returns the entries with which the name index finds a secret by its path: one for the secret in its folder, and one
+/// for each folder in its parent.
 fn path_names(tenant: TenantId, path: &Path, id: SecretId) -> Vec<NameEntry> {
     let (folder, name) = path.split();
     let secret = NameEntry {
@@ -66,7 +67,8 @@ fn path_names(tenant: TenantId, path: &Path, id: SecretId) -> Vec<NameEntry> {
     std::iter::once(secret).chain(folders).collect()
 }
 
-/// Adds the names of a new secret to the index.
+/// Adds a new secret's path to the name index, in which paths are looked up. Also adds those of its folders that are
+/// not there yet.
 pub(crate) fn index_secret(
     records: &mut dyn Records,
     tenant: TenantId,

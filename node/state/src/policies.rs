@@ -33,11 +33,11 @@ pub(crate) fn current(view: &(impl View + ?Sized)) -> Result<(u64, Arc<PolicySet
     Ok((record.version, Arc::new(set)))
 }
 
-/// Validates a new policy set against what policies may use at feature level `level`, stores it, and returns its
-/// version and compiled form.
+/// Validates and stores a new policy set, and returns its version and compiled form. The policies may use only what
+/// feature level `level` allows.
 ///
-/// Sources that are unchanged from `active` are not validated again, because all nodes would wait for that. If they are
-/// validated anyway, as after a restart at level 1, the result is the same.
+/// Policy files that are the same in the current set `active` are not validated again, because all nodes would wait for
+/// that. If they are validated anyway, as after a restart at level 1, the result is the same.
 pub(crate) fn set(
     records: &mut (impl Records + ?Sized),
     active: &PolicySet,

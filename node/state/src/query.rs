@@ -213,7 +213,7 @@ pub struct UnconfirmedDealing {
     pub index: u64,
     /// The secret that was written.
     pub secret: SecretId,
-    /// The version that was written.
+    /// The number of the secret version that this dealing belongs to.
     pub version: u64,
 }
 
@@ -259,7 +259,7 @@ pub fn unconfirmed(
 /// One child of a folder.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Child {
-    /// The child's name, without the folder.
+    /// The name of the secret or subfolder, without the path of its parent folder.
     pub name: String,
     /// Whether the child is a folder rather than a secret.
     pub folder: bool,
@@ -268,10 +268,10 @@ pub struct Child {
 /// Children of a folder, and whether more follow.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Children {
-    /// The secrets and subfolders on this page, sorted by name, with a secret before a folder of the same name. The
-    /// page has no gaps up to its last name.
+    /// The secrets and subfolders on this page, sorted by name, with a secret before a folder of the same name. No
+    /// child is skipped before the last name on the page.
     pub page: Vec<Child>,
-    /// Whether more children may follow.
+    /// Whether the folder may have more entries after this page.
     pub more: bool,
 }
 
@@ -370,8 +370,8 @@ pub fn newest_boot(view: &(impl View + ?Sized), node: u16) -> Result<Option<v1::
     boots_newest_first(view, node).next().transpose()
 }
 
-/// Iterates over the boot statements of a node, newest first. Each costs one lookup if the node counts its boots
-/// without gaps, as honest nodes do, and a few dozen lookups at most.
+/// Iterates over the boot statements of a node, newest first. Each statement costs one lookup if the node's boot
+/// counters have no gaps, as with honest nodes. Otherwise it costs a few dozen lookups at most.
 pub fn boots_newest_first(view: &(impl View + ?Sized), node: u16) -> impl Iterator<Item = Result<v1::BootKeys, Fault>> {
     let mut upto = Some(u64::MAX);
     std::iter::from_fn(move || {

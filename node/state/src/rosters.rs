@@ -97,7 +97,8 @@ pub(crate) fn load(
     Ok((Arc::new(epochs), next))
 }
 
-/// Returns the reason why a validly signed roster cannot be the next one, or `None` if it can.
+/// Returns the reason why the validly signed roster `next` cannot succeed the newest of `rosters`, or `None` if it can.
+/// `lost` holds the nodes that were declared lost, which may not return.
 fn rejection_reason(rosters: &Rosters, lost: &BTreeSet<u16>, next: &Roster) -> Option<String> {
     let newest = rosters.newest();
     let staying = next
@@ -212,8 +213,10 @@ impl Machine {
         Ok(effects)
     }
 
-    /// Declares the nodes that the next roster removes as lost, once t of the staying nodes have signed that roster. A
-    /// node signs only after it has applied the proposal. These signatures therefore prove that enough nodes are
+    /// Marks nodes as lost if the proposed roster removes them. This happens once t of the remaining nodes have signed
+    /// that roster.
+    ///
+    /// A node signs only after it has applied the proposal. The signatures therefore prove that enough nodes are
     /// running, no matter how long ago the operators signed.
     fn declare_leaving_nodes_lost(&mut self, records: &mut dyn Records, log_index: u64) -> Vec<Effect> {
         let Some(next) = &self.successor else {

@@ -106,9 +106,9 @@ pub(crate) fn use_session(
     Ok(())
 }
 
-/// Records that one dealing of a sealing session (a writer's reusable key exchange) no longer waits for nodes to
-/// confirm their fragments. Drops the session if that was the last such dealing, and the session has expired or is used
-/// up.
+/// Records that one dealing of the sealing session `id` no longer waits for nodes to confirm their fragments. A sealing
+/// session is a writer's reusable key exchange. A session that has expired or is used up is dropped when its last
+/// dealing stops waiting.
 pub(crate) fn settle_session(records: &mut (impl Records + ?Sized), now_ms: u64, id: &[u8]) -> Result<(), Fault> {
     let id = Hash::try_from(id).map_err(|_| Fault::InvariantViolated {
         rule: "a dealing has a session",

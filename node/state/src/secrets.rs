@@ -28,8 +28,8 @@ use symbolon_wire::{Code, v1};
 /// Longest time to live: 100 years, so that no sum of times can overflow.
 const TTL_MS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1000;
 
-/// The hashes that identify a new secret version: of its sharing context, its dealing and its record. They are computed
-/// here, and never taken from the write command.
+/// The hashes that identify a new secret version: one of the parameters to which its fragments are bound, one of its
+/// dealing, and one of its record. The node computes them itself, and never takes them from the write command.
 struct Digests {
     sctx: Hash,
     dd: Hash,
@@ -204,7 +204,7 @@ fn check_form(machine: &Machine, author: &Subject, put: &v1::PutSecret) -> Resul
     Ok((path, id))
 }
 
-/// Rejects any tenant other than the author's as if it did not exist.
+/// Checks that `tenant` is the tenant of the command's author. Any other tenant is rejected as if it did not exist.
 pub(crate) fn check_tenant(author: &Subject, tenant: &[u8]) -> Result<(), Refusal> {
     match TenantId::parse(tenant) {
         Ok(tenant) if tenant == author.tenant => Ok(()),
@@ -307,8 +307,8 @@ pub(crate) fn check_permission(
     Err(Refusal::new(Code::Denied, message).because(decision.explain()))
 }
 
-/// Returns the record of the secret that a write goes to, and creates it for a new secret. Either `path` already
-/// belongs to `id`, or both must be new. The write must have the secret's next version number.
+/// Returns the stored record of the secret that `put` writes to, or creates the record if the secret is new. Either
+/// `path` already belongs to `id`, or both must be new. The write must have the secret's next version number.
 fn find_or_create_secret(
     machine: &Machine,
     records: &mut dyn Records,

@@ -24,8 +24,8 @@ fn default_versions_to_keep(level: u32) -> u64 {
     0
 }
 
-/// Returns how many versions a secret with the setting `max_versions` keeps. 0 means that only the global maximum
-/// applies.
+/// Returns how many versions a secret keeps: its setting `max_versions`, or the default of feature level `level` if
+/// that setting is 0. A result of 0 means that only the global maximum applies.
 pub(crate) fn versions_to_keep(max_versions: u64, level: u32) -> u64 {
     match max_versions {
         0 => default_versions_to_keep(level),
@@ -33,7 +33,8 @@ pub(crate) fn versions_to_keep(max_versions: u64, level: u32) -> u64 {
     }
 }
 
-/// Returns the newest version that is too old to be kept, or 0 if there is none.
+/// Returns the number of the newest version of `secret` that is too old to be kept, or 0 if there is none. `level` is
+/// the cluster's feature level.
 pub(crate) fn newest_excess_version(secret: &SecretRecord, level: u32) -> u64 {
     match versions_to_keep(secret.max_versions, level) {
         0 => 0,
@@ -41,7 +42,8 @@ pub(crate) fn newest_excess_version(secret: &SecretRecord, level: u32) -> u64 {
     }
 }
 
-/// Destroys the existing versions in the range `excess`, as `destroy` does.
+/// Destroys the old versions of a secret that exceed its retention limit, as the `destroy` command would. `excess` is
+/// the range of their version numbers.
 pub(crate) fn destroy_excess(
     records: &mut dyn Records,
     now_ms: u64,
@@ -70,7 +72,7 @@ pub(crate) fn destroy_excess(
     Ok(effects)
 }
 
-/// Drops the oldest version of a secret that has reached the limit.
+/// Removes the oldest version of a secret that has reached its maximum number of versions.
 pub(crate) fn drop_oldest(
     records: &mut dyn Records,
     now_ms: u64,

@@ -9,13 +9,13 @@ use prost::Message;
 /// than skip anything.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// Reading failed.
+    /// The replicated state could not be read from storage.
     #[error("state could not be read: {what}")]
     Read {
         /// The error message from storage.
         what: String,
     },
-    /// A record does not decode.
+    /// A stored record of the replicated state cannot be decoded.
     #[error("a record of kind {kind:#04x} does not decode")]
     Corrupt {
         /// The record's kind, which is the first byte of its key.
@@ -33,9 +33,9 @@ pub enum Fault {
          as the other nodes do (`symbolon status --wide` shows their builds)"
     )]
     NewerLevel {
-        /// The cluster's current level.
+        /// The cluster's current feature level.
         in_force: u32,
-        /// The highest level that this build supports.
+        /// The highest feature level that this build supports.
         known: u32,
     },
 }
@@ -64,7 +64,7 @@ pub trait View {
 /// Write access to the replicated state while one log entry is applied: its key-value records, and the index that looks
 /// them up by name.
 pub trait Records: View {
-    /// Writes a record.
+    /// Writes a key-value record of the replicated state.
     fn put(&mut self, key: Vec<u8>, value: Bytes);
     /// Removes a record.
     fn delete(&mut self, key: Vec<u8>);
@@ -87,7 +87,7 @@ pub(crate) fn decode<M: Message + Default>(key: &[u8], bytes: Bytes) -> Result<M
     })
 }
 
-/// Encodes and writes a record.
+/// Encodes `message` as protobuf, and writes it to the replicated state under `key`.
 pub(crate) fn store(records: &mut (impl Records + ?Sized), key: Vec<u8>, message: &impl Message) {
     records.put(key, message.encode_to_vec().into());
 }

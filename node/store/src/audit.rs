@@ -54,16 +54,16 @@ pub enum AuditFault {
     /// The stored audit log entries (leaves) do not match the hashes in the log's Merkle tree.
     #[error("the first {size} audit leaves do not match the root of the stored tree")]
     TreeContradicts {
-        /// Number of compared leaves.
+        /// The number of audit log entries (leaves) that were compared with the Merkle tree.
         size: u64,
     },
     /// The requested leaves were deleted from the database. Their hashes are kept.
     #[error("the audit log no longer stores the leaves before {kept_from}")]
     Forgotten {
-        /// The index of the first leaf that is kept.
+        /// The index of the oldest audit log entry that the node has not deleted.
         kept_from: u64,
     },
-    /// A proof or root was requested for a tree that is larger than the durable log.
+    /// A Merkle proof or root was requested for more entries than the audit log has durably stored.
     #[error("the audit log holds {size} durable leaves")]
     BeyondEnd {
         /// The number of durable leaves.
@@ -74,15 +74,15 @@ pub enum AuditFault {
 /// A group of entries (leaves) that were appended to the audit log, but may not be durable yet.
 #[derive(Debug)]
 pub struct Appended {
-    /// The index of the first leaf of the group.
+    /// The index in the audit log of the first appended entry.
     pub first: u64,
-    /// The number of leaves in the log, including this group.
+    /// The number of entries in the audit log, including those that were just appended.
     pub size: u64,
     durable: oneshot::Receiver<Result<(), StoreFault>>,
 }
 
 impl Appended {
-    /// Waits until the leaves are durable.
+    /// Waits until the appended audit log entries are durable on disk.
     ///
     /// # Errors
     /// [`StoreFault`]; the log takes no more leaves until it is opened again.
@@ -116,9 +116,10 @@ pub struct AuditLog {
 struct Shared {
     store: Arc<StoreInner>,
     tree: Mutex<Tree>,
-    /// Held while a group is queued, so that leaves reach the disk in the order of their indices.
+    /// The lock that is held while a batch of audit entries is queued for writing, so that entries reach the disk in
+    /// the order of their indices.
     append_order: Mutex<()>,
-    /// The number of durable leaves.
+    /// The number of audit log entries that are durably stored.
     durable: AtomicU64,
     /// The index of the oldest audit log entry (leaf) that has not been deleted. It is a multiple of 256, the number of
     /// hashes in a tile.
@@ -127,7 +128,8 @@ struct Shared {
     size_sender: watch::Sender<u64>,
 }
 
-/// The in-memory part of the audit log's Merkle tree: its right edge, and the tiles that are not durable yet.
+/// The in-memory part of the audit log's Merkle tree: its right edge, and the blocks of 256 hashes (tiles) that are not
+/// durable yet.
 #[derive(Default)]
 struct Tree {
     size: u64,
@@ -255,8 +257,9 @@ impl AuditLog {
         Ok(())
     }
 
-    /// Recomputes one hash of a tile (a block of 256 tree hashes) that is not full, and so is not on disk. This is the
-    /// hash of a log entry, or the root of a full tile one level below.
+    /// Recomputes one hash of an incomplete tile. A tile is a block of 256 Merkle tree hashes, and only full tiles are
+    /// stored on disk. At level 0, the result is the hash of an audit entry. At higher levels, it is the root of a full
+    /// tile one level below.
     fn recover_hash(&self, level: u8, index: u64) -> Result<Hash, AuditFault> {
         let Some(below) = level.checked_sub(1) else {
             let leaf = self.shared.store.get(Space::Audit, &keys::leaf(index))?;
@@ -331,8 +334,8 @@ impl AuditLog {
         self.enqueue(leaves, Durability::Synced)
     }
 
-    /// Appends entries (leaves) that no request waits for to the audit log. Unlike with [`AuditLog::append`], they may
-    /// be delayed by a few milliseconds to share the disk sync of another write.
+    /// Appends entries (leaves) to the audit log when no request is waiting for them. Unlike [`AuditLog::append`], this
+    /// may delay them by a few milliseconds, to share the disk sync of another write.
     ///
     /// # Errors
     /// As [`AuditLog::append`].
@@ -471,13 +474,13 @@ impl AuditLog {
         Ok((ops, filled))
     }
 
-    /// Returns the number of durable leaves.
+    /// Returns the number of audit log entries that are synced to disk.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.shared.durable.load(Ordering::Acquire)
     }
 
-    /// Returns a receiver that follows the number of durable leaves.
+    /// Returns a channel receiver that reports how many entries of the audit log are durable.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.shared.size_sender.subscribe()
@@ -741,7 +744,7 @@ impl AuditLog {
         Ok(Some(saved))
     }
 
-    /// Returns the number of bytes that the log occupies.
+    /// Returns the number of bytes that the audit log occupies on disk.
     ///
     /// # Errors
     /// [`StoreFault`].
@@ -751,7 +754,8 @@ impl AuditLog {
 }
 
 impl Shared {
-    /// Records the result of writing a group of leaves: advances the durable size, or marks the log as failed.
+    /// Records the result of writing a batch of audit entries. Success raises the number of durable entries to `size`.
+    /// An error marks the audit log as failed.
     fn finish_append(
         &self,
         size: u64,

@@ -41,11 +41,12 @@ const INFO_SEGMENT: &[u8] = b"segment";
 const INFO_HEADER: &[u8] = b"header";
 const INFO_NAMES: &[u8] = b"names";
 
-/// The format version of the store's header. The header records the number of the first encryption key (segment) that
-/// has not been reserved for use yet.
+/// The format version of the store's header. The store's encryption keys are numbered, and the header records the first
+/// number (segment) that has not been reserved for use yet.
 const HEADER_VERSION: u8 = 1;
 
-/// The number of bytes that encryption adds to a value: the segment number, the nonce and the authentication tag.
+/// The number of bytes that encryption adds to a stored value: the segment number, which identifies the encryption key,
+/// the nonce and the authentication tag.
 pub const OVERHEAD_BYTES: usize = SEGMENT_BYTES + NONCE_BYTES + 16;
 
 const SEGMENT_BYTES: usize = 4;
@@ -59,9 +60,11 @@ pub struct Barrier {
     name_hmac_key: Secret<32>,
     aead: Arc<dyn Aead + Send + Sync>,
     rng: Mutex<Box<dyn CryptoRng + Send>>,
-    /// The cache of derived encryption keys, by the number (segment) from which each is derived.
+    /// The cache of the keys that encrypt stored values, by segment. A segment is the number from which one such key is
+    /// derived.
     segment_keys: RwLock<HashMap<u32, Arc<Secret<32>>>>,
-    /// The first of the segments (numbers of encryption keys) that were reserved when the store was opened.
+    /// The first segment number in the range that was reserved when the store was opened. Each segment number selects
+    /// one derived key for encrypting data on disk.
     first_segment: u32,
     /// The number of values encrypted since the store was opened.
     seal_count: AtomicU64,
@@ -162,8 +165,8 @@ impl Barrier {
         Ok(key)
     }
 
-    /// Counts one more encryption, and returns the number (segment) of the key that it must use. The number advances so
-    /// that no key encrypts too many values.
+    /// Counts one more encryption, and returns its segment: the number from which its encryption key is derived. The
+    /// segment advances so that no key encrypts too many values.
     fn next_segment(&self) -> Result<u32, StoreFault> {
         let seal_count = self.seal_count.fetch_add(1, Ordering::Relaxed);
         let offset = u32::try_from(seal_count / SEALS_PER_SEGMENT)
@@ -212,8 +215,9 @@ impl Barrier {
         Ok(buffer)
     }
 
-    /// Returns the keyed hash that replaces `parent` in the database keys of the name index, so that names do not
-    /// appear on disk. That index lists names under a parent, such as a folder. `kind` selects the index.
+    /// Returns the keyed hash that stands for `parent` in database keys, so that names do not appear on disk. These
+    /// keys form the name indexes, which list the names under a parent such as a folder. `kind` selects one of the
+    /// indexes.
     pub(crate) fn parent(&self, kind: u8, parent: &[u8]) -> Result<[u8; 32], StoreFault> {
         self.mac(&[b"parent", &[kind], parent])
     }

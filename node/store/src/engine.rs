@@ -87,7 +87,7 @@ pub(crate) trait Read: Send + Sync {
         bytes_max: usize,
     ) -> Result<Vec<Pair>, StoreFault>;
 
-    /// Returns the pair with the highest key in `from..until`.
+    /// Returns the key-value pair with the highest database key in `from..until`.
     fn last(&self, space: Space, from: &[u8], until: &[u8]) -> Result<Option<Pair>, StoreFault>;
 }
 
@@ -136,7 +136,8 @@ pub(crate) trait Engine: Read + 'static {
     /// Returns the free disk space that is available to this process, in bytes.
     fn free_bytes(&self) -> Result<u64, StoreFault>;
 
-    /// Returns the number of bytes that a key space occupies.
+    /// Returns the number of bytes that `space` occupies. A space is a separate group of keys and values in the
+    /// database (a column family in RocksDB).
     fn space_bytes(&self, space: Space) -> Result<u64, StoreFault>;
 
     /// Returns the memory that the database uses, including its read-only copies for Raft snapshots.

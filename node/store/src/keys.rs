@@ -110,7 +110,7 @@ pub(crate) fn tile(level: u8, index: u64) -> Vec<u8> {
     key
 }
 
-/// Returns the first key after all keys that begin with `prefix`, which must not be empty.
+/// Returns the smallest database key that sorts after all keys that begin with `prefix`. The prefix must not be empty.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -123,7 +123,7 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     vec![u8::MAX; prefix.len().saturating_add(1)]
 }
 
-/// Returns the first key after `key`.
+/// Returns the smallest database key that sorts after `key`.
 pub(crate) fn after(key: &[u8]) -> Vec<u8> {
     let mut next = key.to_vec();
     next.push(0);

@@ -27,7 +27,8 @@ pub const MEMTABLE_BYTES: usize = 24 * 1024 * 1024;
 /// The size of one memtable.
 pub const MEMTABLE_BYTES_EACH: usize = 12 * 1024 * 1024;
 
-/// The step by which a memtable grows. An idle node has one such block for each column family.
+/// The step in bytes by which a memtable (RocksDB's in-memory write buffer) grows. An idle node has one such block for
+/// each column family.
 pub const MEMTABLE_BLOCK_BYTES: usize = 256 * 1024;
 
 /// The number of flushed (level 0) files in a column family that triggers a compaction.
@@ -40,7 +41,7 @@ pub const BLOCK_CACHE_BYTES: usize = 8 * 1024 * 1024;
 /// need.
 pub const STATE_CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The size of the largest record in the cache of state records.
+/// The maximum size of a record that is kept in the cache of the replicated state. Larger records are not cached.
 pub const STATE_CACHE_RECORD_BYTES_MAX: usize = 64 * 1024;
 
 /// The size of the cache of this node's decrypted local records. It holds the fragments of about 16,000 versions.

@@ -33,8 +33,9 @@ impl Default for LocalCache {
 }
 
 impl LocalCache {
-    /// Returns the cached record. On a cache miss, returns `Err` with the number of finished writes, which the caller
-    /// passes to [`LocalCache::insert`].
+    /// Returns the cached record under `key`. On a cache miss, returns `Err` with the number of writes that have
+    /// finished so far. The caller passes that number to [`LocalCache::insert`], which uses it to avoid caching a value
+    /// that was overwritten meanwhile.
     fn get(&self, key: &[u8]) -> Result<Bytes, u64> {
         let mut cache = self.0.lock();
         cache.records.get(key).flatten().ok_or(cache.finished_writes)

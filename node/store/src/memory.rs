@@ -42,7 +42,8 @@ struct Disk {
     visible: Arc<Map>,
     /// The batches that are visible but not durable, oldest first.
     journal: VecDeque<Vec<Op>>,
-    /// The number of batches written so far, which is also the number of the journal's last batch.
+    /// The number of write batches that the simulated disk has received. It is also the sequence number of the last
+    /// batch in `journal`.
     batches_written: u64,
     frozen: BTreeMap<u64, Arc<Map>>,
     /// The callbacks that wait for the next sync.
@@ -188,7 +189,7 @@ impl MemoryDisk {
         self.disk.lock().faults.skip_syncs = skipped;
     }
 
-    /// Returns the number of batches that a crash would lose.
+    /// Returns the number of write batches that are not yet synced, and that a simulated crash would lose.
     #[must_use]
     pub fn unsynced_batches(&self) -> usize {
         self.disk.lock().journal.len()

@@ -16,7 +16,7 @@ pub struct Options {
     pub state_key: Secret<32>,
     /// The implementation of AES-256-GCM.
     pub aead: Arc<dyn Aead + Send + Sync>,
-    /// The source of nonces.
+    /// The random generator for the nonces with which stored values are encrypted.
     pub rng: Box<dyn CryptoRng + Send>,
     /// The disk space to keep in reserve, in bytes. Writes are rejected when less space is free.
     pub reserve_bytes: u64,

@@ -18,13 +18,14 @@ pub(crate) struct StateCache {
     /// A counter that is incremented when a commit begins and when it finishes, so it is odd during a commit and after
     /// a failed one.
     commit_counter: AtomicU64,
-    /// The lock that is held during a commit, because a second concurrent commit would make the counter even.
+    /// The lock that allows only one commit at a time. `commit_counter` must be odd during a commit, and a second
+    /// concurrent commit would make it even.
     commit_lock: Mutex<()>,
     records: Mutex<RecordCache>,
 }
 
-/// A handle through which one view of the state uses the cache. It works only while no commit has begun since
-/// [`StateCache::handle`] created it.
+/// A handle through which one reader of the replicated state uses the cache. It stops working once a commit begins
+/// after [`StateCache::handle`] created it.
 #[derive(Clone, Copy)]
 pub(crate) struct CacheHandle<'a> {
     cache: &'a StateCache,
@@ -109,14 +110,15 @@ impl CacheHandle<'_> {
         newest && self.counter_at_creation.is_multiple_of(2)
     }
 
-    /// Returns the record, if it is cached and this view sees the newest state.
+    /// Returns the cached record under `key`. Returns `None` if it is not cached, or if this handle's reader sees an
+    /// older version of the replicated state than the newest.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
         let mut records = self.cache.records.lock();
         self.is_newest().then(|| records.get(key).flatten()).flatten()
     }
 
-    /// Caches a record that this view has read, if it sees the newest state. Missing records are not cached, because
-    /// unregistered clients could fill the memory with records that do not exist.
+    /// Caches a record of the replicated state, unless a commit has begun since this handle was created. Missing
+    /// records are not cached, because unregistered clients could fill the memory with records that do not exist.
     pub(crate) fn insert(&self, key: Vec<u8>, value: &Bytes) {
         if value.len() > STATE_CACHE_RECORD_BYTES_MAX {
             return;

@@ -73,8 +73,8 @@ impl StoreInner {
         sealed.map(|sealed| self.barrier.open(space, key, &sealed)).transpose()
     }
 
-    /// Fails if the disk has less free space than the store keeps in reserve. A replicated write needs only half as
-    /// much free space as a new one.
+    /// Fails if the disk has less free space than the store keeps in reserve. For [`WriteKind::Replicated`], half of
+    /// the reserve is enough.
     pub(crate) fn check_free_space(&self, kind: WriteKind) -> Result<(), StoreFault> {
         let free_bytes = self.engine.free_bytes()?;
         let reserve_bytes = match kind {

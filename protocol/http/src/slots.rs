@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub enum SlotOwner {
     /// All clients at this IP address.
     Source(IpAddr),
-    /// The client with this registered key.
+    /// The client that uses this registered public key.
     Key([u8; 32]),
     /// The node with this index.
     Node(u16),
@@ -47,7 +47,8 @@ struct Shared<T> {
 struct PoolState<T> {
     next_number: u64,
     total: usize,
-    /// The occupants of the slots, by owner and then by slot number, which puts the oldest first.
+    /// The items that occupy the pool's limited slots, grouped by owner. Each owner's items are ordered by slot number,
+    /// which puts the oldest first.
     by_owner: BTreeMap<SlotOwner, BTreeMap<u64, T>>,
 }
 
@@ -60,8 +61,8 @@ pub struct SlotGuard<T> {
 }
 
 impl<T> SlotPool<T> {
-    /// Creates a pool of `total_max` slots, of which one owner may have at most `per_owner_max`. Both must be at least
-    /// 1.
+    /// Creates a pool of `total_max` slots, which limits how many things, such as connections, are held at the same
+    /// time. One owner may occupy at most `per_owner_max` slots. Both limits must be at least 1.
     pub fn new(total_max: usize, per_owner_max: usize) -> Self {
         let state = Mutex::new(PoolState {
             next_number: 0,
@@ -80,7 +81,7 @@ impl<T> SlotPool<T> {
         lock(&self.0.state).total
     }
 
-    /// Returns the occupants of all slots.
+    /// Returns a clone of each value, such as a connection, that currently occupies a slot in the pool.
     pub fn occupants(&self) -> Vec<T>
     where
         T: Clone,
@@ -89,8 +90,8 @@ impl<T> SlotPool<T> {
         state.by_owner.values().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    /// Gives a slot to `occupant`. Returns the slot's guard and the occupant that was evicted to make room, if any,
-    /// which the caller must stop.
+    /// Gives `occupant` one of the pool's limited slots. Returns a guard that frees the slot when dropped. If another
+    /// occupant was evicted to make room, it is returned too, and the caller must stop it.
     #[must_use]
     pub fn admit(&self, owner: SlotOwner, occupant: T) -> (SlotGuard<T>, Option<T>) {
         let mut state = lock(&self.0.state);

@@ -22,8 +22,8 @@ pub struct Job {
     /// A display name such as `github:acme/shop`. No permission depends on it, because the name may later belong to
     /// someone else at the OIDC issuer.
     pub name: String,
-    /// The job's groups as policies name them. Each is built from a permanent id in the token, such as
-    /// `github:repository_id=1296269`.
+    /// The groups to which the job belongs, as policies name them. Each is built from a permanent id in the job's OIDC
+    /// token, such as `github:repository_id=1296269`.
     pub groups: Vec<String>,
     /// All claims of the job's OIDC token, as names and values.
     pub claims: Arc<[(String, String)]>,
@@ -107,7 +107,8 @@ fn truncate_text(text: &str, bytes_max: usize) -> &str {
     text.get(..text.floor_char_boundary(bytes_max)).unwrap_or_default()
 }
 
-/// The marker in the names of groups that also include jobs that outside contributors can start.
+/// The marker in the name of a group of CI jobs that shows that the group also includes jobs started by outside
+/// contributors.
 const OUTSIDE_CONTRIBUTOR_MARKER: &str = ":by-anyone:";
 
 /// Returns whether a job's policy groups mark it as one that outside contributors can start.

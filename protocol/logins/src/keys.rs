@@ -19,7 +19,7 @@ pub enum KeySetError {
     /// None of the set's keys can verify signatures.
     #[error("none of the {0} keys in the key set can verify signatures")]
     NoUsableKeys(usize),
-    /// The set has more signature keys than the limit allows.
+    /// The OIDC issuer's key set has more signing keys than the limit allows.
     #[error("the key set has {0} keys that can verify signatures; at most {ISSUER_KEYS_MAX} are allowed")]
     TooMany(usize),
 }

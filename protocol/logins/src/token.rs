@@ -15,7 +15,8 @@ use symbolon_wire::v1;
 /// Maximum size of an OIDC token, in bytes. GitHub's tokens have 2 KiB, and Kubernetes' have 1 KiB.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
-/// The accepted signature algorithms. All are asymmetric, so nodes can verify tokens but cannot forge them.
+/// The signature algorithms that are accepted for OIDC tokens. All are asymmetric, so nodes can verify tokens but
+/// cannot forge them.
 const ALGORITHMS: [(&str, Algorithm); 9] = [
     ("RS256", Algorithm::RS256),
     ("RS384", Algorithm::RS384),
@@ -157,7 +158,8 @@ impl<'a> Token<'a> {
         })
     }
 
-    /// Returns whether the token's header names this key, or no key at all.
+    /// Returns whether `key` may have signed this OIDC token: the token's header names either that key or no key at
+    /// all.
     #[must_use]
     pub fn may_be_signed_by(&self, key: &v1::IssuerKey) -> bool {
         self.key_id.is_empty() || self.key_id == key.id
@@ -238,7 +240,7 @@ fn flatten(prefix: &str, claims: &BTreeMap<String, Claim>, output: &mut BTreeMap
 #[derive(Debug, Clone, PartialEq)]
 enum Claim {
     Text(String),
-    /// A non-negative number, without its fraction.
+    /// A claim value that is a non-negative JSON number. Any fractional part is dropped.
     Number(u64),
     Bool(bool),
     List(Vec<Claim>),

@@ -96,7 +96,7 @@ impl PolicySet {
 }
 
 /// Returns whether the request's entities have the types that the policy's `is … in …` constraints require. The index
-/// does not check this, because it uses only the `in` part.
+/// that finds candidate policies does not check this, because it uses only the `in` part.
 fn entity_types_match(policy: &Policy, request: &Request<'_>, with_resource: bool) -> bool {
     let is_kind = |name: &EntityTypeName, kind| EntityKind::from_type_name(name) == Some(kind);
     let principal_matches = match policy.principal_constraint() {

@@ -133,7 +133,7 @@ impl AttributeSet {
         Self(self.0 | other.0)
     }
 
-    /// Returns whether the set includes any attribute of the context.
+    /// Returns whether the set includes any attribute of a Cedar request's `context`.
     pub(crate) const fn uses_context(self) -> bool {
         self.0 >> Attribute::LogTime as u32 != 0
     }

@@ -35,7 +35,7 @@ use crate::set::Source;
 /// be missing at evaluation.
 const DEREFERENCE_LEVEL: u32 = 1;
 
-/// A policy that has passed every check.
+/// A Cedar policy that has passed all validation during compilation, and may therefore be added to a policy set.
 pub(crate) struct CheckedPolicy {
     pub(crate) policy: Policy,
     /// The policy's scope and condition as one expression, which is built once instead of for each request.
@@ -153,7 +153,7 @@ pub(crate) fn compile_sources(
     Ok(checked_sources)
 }
 
-/// Checks the sizes and names of the sources, and orders them by name.
+/// Checks the sizes and names of the policy source files, and returns the files sorted by name.
 pub(crate) fn check_and_sort_sources(sources: &[Source]) -> Result<Vec<&Source>, CompileError> {
     if sources.len() > SOURCES_MAX {
         return Err(CompileError::SourcesTooMany { count: sources.len() });
@@ -339,8 +339,8 @@ fn is_risk_action(uid: &EntityUid) -> bool {
     uid.type_name().basename() == "Action" && uid.id().unescaped() == Action::Risk.name()
 }
 
-/// Rejects a policy that uses `@points` or the action `risk`, but would add no points to a request's risk score or
-/// would permit something.
+/// Checks a policy that uses `@points` or the action `risk`. Such a policy must add points to a request's risk score,
+/// and must not permit anything.
 fn check_points(checked: &CheckedPolicy) -> Result<(), CompileError> {
     let is_meant_as_risk_rule = checked.policy.annotation("points").is_some()
         || match checked.policy.action_constraint() {
@@ -356,7 +356,8 @@ fn check_points(checked: &CheckedPolicy) -> Result<(), CompileError> {
     }
 }
 
-/// Rejects a `permit` for all jobs, because anybody can start a job on a public CI platform.
+/// Rejects a `permit` policy that covers every job that logs in with an OIDC token, because anybody can start a job on
+/// a public CI platform.
 fn check_not_all_jobs(checked: &CheckedPolicy) -> Result<(), CompileError> {
     let scope = checked.policy.principal_constraint();
     let is_for_all_jobs =
@@ -403,8 +404,8 @@ fn validate(parsed: &[ParsedPolicy<'_>], schema_level: SchemaLevel) -> Result<()
     Problems::new(problems).map_or(Ok(()), |problems| Err(CompileError::Invalid(problems)))
 }
 
-/// Converts a Cedar diagnostic to a problem with its position, which is the beginning of the policy if Cedar gives
-/// none.
+/// Converts a Cedar diagnostic into a problem with a position in the source file. `start` is the policy's byte offset
+/// in that file. It is also the position if Cedar gives none.
 fn to_problem(diagnostic: &dyn Diagnostic, lines: &LineIndex<'_>, start: usize) -> Problem {
     let offset = diagnostic
         .labels()

@@ -93,7 +93,7 @@ pub struct NearMiss {
     pub miss: Miss,
 }
 
-/// The reason why a policy did not apply.
+/// The reason why a policy did not match an access request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Miss {
     /// The scope matches, but the `when` or `unless` condition is not met.

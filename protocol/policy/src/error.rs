@@ -24,7 +24,7 @@ pub enum CompileError {
     /// The set has too many source files.
     #[error("{count} sources; at most {SOURCES_MAX} make a set")]
     SourcesTooMany {
-        /// The number of sources.
+        /// The number of policy files that were given.
         count: usize,
     },
     /// A policy source file has an invalid name.
@@ -32,15 +32,15 @@ pub enum CompileError {
     SourceName {
         /// The invalid name of the source file.
         name: String,
-        /// The reason why the name is invalid.
+        /// The reason why the policy source file's name is invalid.
         defect: SourceNameDefect,
     },
-    /// Two sources have names that are equal, or differ only in case.
+    /// Two policy files have names that are equal, or differ only in case.
     #[error("the sources {first:?} and {second:?} have names that differ at most in case; rename one")]
     SourceDuplicate {
-        /// The first of the two names.
+        /// The name of the first of the two policy files whose names conflict.
         first: String,
-        /// The second of the two names.
+        /// The second of the two conflicting names of policy source files.
         second: String,
     },
     /// One policy source file exceeds the size limit.
@@ -48,7 +48,7 @@ pub enum CompileError {
     SourceTooLong {
         /// The source's name.
         file: String,
-        /// The source's size in bytes.
+        /// The size of the policy source file, in bytes.
         bytes: usize,
     },
     /// The policy source files together exceed the size limit.
@@ -114,9 +114,9 @@ pub enum CompileError {
     IdDuplicate {
         /// The id of the second policy.
         id: String,
-        /// The position of the first policy.
+        /// The source position of the first of two policies that have the same id.
         first: SourcePosition,
-        /// The position of the second policy.
+        /// The source position of the second of two policies that have the same id.
         second: SourcePosition,
     },
     /// A policy names a secret or folder that cannot exist.
@@ -126,7 +126,7 @@ pub enum CompileError {
         place: SourcePosition,
         /// The secret or folder, as the policy writes it.
         entity: String,
-        /// The reason why the entity's path is invalid.
+        /// The reason why the path of the secret or folder that the policy names is invalid.
         defect: LiteralDefect,
     },
     /// A `permit` applies to every job of any OIDC issuer.
@@ -200,10 +200,10 @@ pub enum SourceNameDefect {
 /// The reason why a path that a policy names is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LiteralDefect {
-    /// The path is not canonical.
+    /// The path is not in canonical form: segments joined by single slashes, without a slash at either end.
     #[error("{0}")]
     Path(PathDefect),
-    /// The path contains a `*`, but names do not support wildcards.
+    /// A path in a policy contains a `*`, but wildcards are not supported there.
     #[error("has a `*`, which is no wildcard here; write `resource in Folder::\"…\"`")]
     Wildcard,
 }

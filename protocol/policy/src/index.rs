@@ -24,7 +24,8 @@ use crate::schema::EntityKind;
 /// The position of a policy in its set.
 pub(crate) type PolicyNumber = u32;
 
-/// The constraint that a policy's scope puts on a principal or resource.
+/// The constraint that a policy's scope puts on a principal or resource. The scope is the part of a Cedar policy before
+/// its conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum ScopeKey {
     Any,
@@ -37,7 +38,8 @@ enum ScopeKey {
 /// An index of policies by action and principal, then by resource.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// The numbers assigned to the entities that policy scopes name, by entity type and id.
+    /// A number for each Cedar entity that appears in the scope of a policy, by entity type and id. The index uses
+    /// these numbers as lookup keys.
     entities: HashMap<EntityKind, HashMap<Box<str>, u32>>,
     entities_count: u32,
     by_principal: HashMap<(Action, ScopeKey), BTreeMap<ScopeKey, Vec<PolicyNumber>>>,

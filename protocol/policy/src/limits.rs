@@ -4,7 +4,8 @@
 /// value.
 pub const RISK_MAX: u32 = 100;
 
-/// Maximum number of source files in one policy set. People edit these files, and nobody reviews more than a thousand.
+/// Maximum number of source files in one policy set. People edit these files, and nobody reviews more than a thousand
+/// of them.
 pub const SOURCES_MAX: usize = 1_024;
 
 /// Maximum size of one policy source file, in bytes. It must fit into one log entry, and reviewers must read it.

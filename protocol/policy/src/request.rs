@@ -56,8 +56,8 @@ pub struct Principal<'a> {
     pub kind: PrincipalKind,
     /// The principal's id, which is never reused: `principal.id`, as 32 hex digits.
     pub id: &'a [u8; 16],
-    /// The principal's name, a SPIFFE ID: `principal.name` and, except for a job, the id of its entity. It is compared
-    /// byte for byte, without wildcards.
+    /// The principal's name, which is a SPIFFE ID. Policies see it as `principal.name`. Except for a job, it is also
+    /// the id of the principal's Cedar entity. It is compared byte for byte, without wildcards.
     pub name: &'a str,
     /// The names of the principal's groups: `principal in Group::"…"`.
     pub groups: &'a [String],
@@ -212,7 +212,7 @@ pub enum Resource<'a> {
         /// The folder's path inside the tenant.
         path: &'a str,
     },
-    /// A tenant: the root of its folders.
+    /// A tenant, which is the top-level owner of a tree of folders and secrets.
     Tenant {
         /// The tenant's name.
         name: &'a str,
@@ -221,7 +221,7 @@ pub enum Resource<'a> {
     Cluster,
 }
 
-/// The context of a request.
+/// The circumstances of a request, such as the log time, which policies read as Cedar's `context`.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     /// The log time at the log index of the decision, in ms since 1970: `context.logTime`, `logHour`, `logWeekday`.
@@ -229,8 +229,8 @@ pub struct Context<'a> {
     /// Whether a write is a check-and-set: `context.cas`. Decisions about other actions ignore it. If it is missing, a
     /// policy that uses it fails, which denies the request.
     pub cas: Option<bool>,
-    /// The context that only the answering node knows. If it is missing, a policy that uses it fails, which denies the
-    /// request.
+    /// The facts about a request that only the answering node knows, such as the client's IP address. If they are
+    /// missing, a policy that uses them fails, which denies the request.
     pub local: Option<Local<'a>>,
     /// The context for approvals and risk scores, which feature level 9 adds. It is `None` when the log is applied at a
     /// lower level.
@@ -244,9 +244,10 @@ pub struct Rights<'a> {
     pub approvals: u32,
     /// The details of the approval that the principal wants to give, if the action is [`Action::Approve`].
     pub approving: Option<Approving<'a>>,
-    /// The purpose that the client states for its request: `context.statedPurpose`. This field, `platform` and
-    /// `secrets` are used only if one node decides the request with its own [`Local`] context, and not while the log is
-    /// applied.
+    /// The purpose that the client states for its request, which policies see as `context.statedPurpose`.
+    ///
+    /// This field, `platform` and `secrets` are used only when a single node decides the request, with its own
+    /// [`Local`] context. They are not used for decisions that all nodes make while they apply the log.
     pub purpose: &'a str,
     /// The groups of the job whose OIDC token was presented on the connection: `context.platform`.
     pub platform: &'a [String],
@@ -280,7 +281,7 @@ pub struct Local<'a> {
     pub client_key: &'a [u8; 32],
 }
 
-/// A request for a decision.
+/// An access request for the policies to decide: which principal wants to perform which action on which resource.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The principal that makes the request.
@@ -312,7 +313,8 @@ pub enum InputDefect {
     /// The path is not canonical.
     #[error("the path {0}")]
     Path(PathDefect),
-    /// The schema does not have this action for this kind of principal or resource, so no policy was validated for it.
+    /// The Cedar schema does not allow the request's action for this type of principal or resource, so no policy was
+    /// validated for such a request.
     #[error("the action is not for this kind of principal or resource")]
     NotApplicable,
     /// A time does not fit into Cedar's signed 64-bit numbers.
@@ -343,7 +345,7 @@ pub enum PathDefect {
     HiddenCharacter,
 }
 
-/// Checks that `path` is canonical.
+/// Checks that `path` is in canonical form: segments joined by single slashes, without a slash at either end.
 pub(crate) fn check_path(path: &str) -> Result<(), PathDefect> {
     if path.is_empty() {
         return Err(PathDefect::Empty);
@@ -367,7 +369,7 @@ pub(crate) fn check_path(path: &str) -> Result<(), PathDefect> {
     Ok(())
 }
 
-/// Returns whether `name` is valid as the id of an entity.
+/// Returns whether `name` is valid as the id of a Cedar entity, such as a principal.
 pub(crate) fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.chars().any(is_deceptive)
 }
@@ -422,8 +424,8 @@ impl fmt::Display for Resource<'_> {
 }
 
 impl<'a> Request<'a> {
-    /// Returns the context that only this node knows, such as the client's address. Returns `None` for actions that all
-    /// nodes decide while they apply the log.
+    /// Returns the facts about the request that only this node knows, such as the client's address. Returns `None` for
+    /// actions that all nodes decide while they apply the replicated log.
     pub(crate) fn local_context(&self) -> Option<Local<'a>> {
         if self.action.at_apply() {
             None
@@ -432,8 +434,9 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Returns the context for policies about approvals and risk. If the decision has no node-local context, as while
-    /// the log is applied, the attributes that only one node knows are left empty.
+    /// Returns the attributes that policies about approvals and risk can test. Some are known only to the node that
+    /// received the request. These are left empty if the decision has no such node-local context, as when a replicated
+    /// log entry is applied.
     pub(crate) fn approval_context(&self) -> Option<Rights<'a>> {
         let complete = self.context.rights?;
         let replicated = Rights {
@@ -480,14 +483,23 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// Returns the SHA-256 hash of everything that can affect the decision, so that an audit record can be matched with
-    /// a replay.
+    /// Returns the SHA-256 hash of everything that can affect the policy decision, so that an audit entry can be
+    /// matched with a replay of the request.
     ///
-    /// `enc(label, kind, id, name, owner, purpose, number of groups, groups…, of a job: "claims", number, name and value of
-    /// each…, action, resource kind, resource, tenant,
-    /// log time, then if known of a write: "cas", 0 or 1; then "" or: "local", time, address, number of regions (0 or 1),
-    /// region, group, client key; then unless all are empty: "rights", approvals, purpose, secrets, number of the platform's groups,
-    /// these, and of an approval its action, holder and minutes)`.
+    /// The hash covers a label, and then the following fields, each prefixed with its length.
+    ///
+    /// First comes the principal: its kind, id, name, owner, purpose, number of groups, and each group. If it has OIDC
+    /// claims, `"claims"`, their number, and each name and value follow.
+    ///
+    /// Next come the action, the resource's kind and id, the tenant and the log time. If a write is known to be a
+    /// check-and-set or not, `"cas"` and 1 or 0 follow.
+    ///
+    /// Next comes what only the deciding node knows: `"local"`, its time, the client's address, the number of regions
+    /// (0 or 1), the region, the TLS group and the client key. Without this context, one empty field takes its place.
+    ///
+    /// Last comes the context about approvals, unless all of it is empty: `"rights"`, the `approvals`, `purpose` and
+    /// `secrets` attributes, the number of groups from the identity provider, and each of these groups. A request to
+    /// give an approval adds the approved action, the recipient and the duration in minutes.
     pub(crate) fn digest(&self) -> [u8; 32] {
         let Principal {
             kind,

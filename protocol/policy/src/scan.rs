@@ -42,7 +42,7 @@ pub fn is_deceptive(character: char) -> bool {
             | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
 }
 
-/// Splits Cedar policy text into statements, and checks their characters and depth.
+/// Splits Cedar policy text into statements. Rejects hidden characters, and statements that are nested too deeply.
 ///
 /// # Errors
 /// Returns the first defect that is found. Hidden characters are checked first.
@@ -91,15 +91,19 @@ pub(crate) fn split_statements(text: &str) -> Result<Vec<Statement<'_>>, ScanErr
 /// The counters that measure the depth of the expression inside one pair of brackets, as far as it has been read.
 #[derive(Clone, Copy, Default)]
 struct BracketLevel {
-    /// The number of chainable keywords and operators (`if`, `&&` and the like) since the last comma.
+    /// The number of chainable keywords and operators (`if`, `&&` and the like) since the last comma inside this pair
+    /// of brackets in a policy's text.
     chain_tokens: usize,
-    /// The number of other operators, such as `==`, since the last chainable one (`if`, `&&` and the like).
+    /// The number of Cedar operators that cannot be chained, such as `==`, since the last one that can, such as `if` or
+    /// `&&`.
     operators: usize,
-    /// The depth of the deepest nested bracket since the last chain token (`if`, `&&` and the like).
+    /// The depth of the deepest nested bracket since the last chainable operator (`if`, `&&` and the like) in the
+    /// policy text.
     nested_depth: usize,
     /// The greatest depth of an operand (`operators + nested_depth`) since the last comma.
     max_operand_depth: usize,
-    /// The greatest depth of the comma-separated elements before the current one.
+    /// The greatest nesting depth among the comma-separated elements that have already been scanned inside this pair of
+    /// brackets.
     max_element_depth: usize,
 }
 
@@ -169,9 +173,9 @@ enum Token {
     /// An operator such as `==` or `like`. Those that can be chained without limit, such as `&&`, are [`Token::Chain`]
     /// instead.
     Operator,
-    /// The `?` that begins a template slot.
+    /// The `?` that begins a slot of a Cedar policy template, as in `?principal`.
     Slot,
-    /// A name, number, string, or any other token that adds no depth.
+    /// A name, number, string, or any other lexer token that does not make a policy's expression more deeply nested.
     Atom,
 }
 
@@ -240,7 +244,7 @@ fn string_length(rest: &str) -> usize {
     rest.len()
 }
 
-/// Returns the token for the word at the beginning of `rest`, and its length in bytes.
+/// Returns the lexer token for the word at the beginning of the policy text `rest`, and the word's length in bytes.
 fn scan_word(rest: &str) -> (Token, usize) {
     let length = rest
         .find(|c: char| !(c.is_ascii_alphanumeric() || c == '_'))

@@ -24,13 +24,13 @@ const SET_LABEL: &str = "symbolon/v1/policy/set";
 /// One file of policies, as stored in the log: Cedar text, in which each policy may carry `@id("…")` and `@note("…")`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// A path such as `policies/billing.cedar`.
+    /// The name of the policy file, such as `policies/billing.cedar`.
     pub name: String,
     /// The Cedar text of the policies.
     pub text: String,
 }
 
-/// An entity that a policy names literally.
+/// A Cedar entity, such as a principal or a folder, that appears as a literal in a policy's text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
     /// The position of the policy that names the entity.
@@ -71,7 +71,8 @@ impl PolicySet {
         }
     }
 
-    /// Checks the sources and compiles them to a set; their order does not matter. Takes about 0.3 ms per policy.
+    /// Validates the policy files in `sources`, and compiles them to a policy set. Their order does not matter. Takes
+    /// about 0.3 ms per policy.
     ///
     /// # Errors
     /// [`CompileError`], naming file, line and column.
@@ -136,7 +137,8 @@ impl PolicySet {
         self.sources.get(name).map(|source| source.is_compiled_from(name, text))
     }
 
-    /// Returns `SHA-256(enc("symbolon/v1/policy/set", name, text, …))`, with the sources sorted by name.
+    /// Returns the hash that identifies this policy set. It covers the name and text of each source file, sorted by
+    /// name: `SHA-256(enc("symbolon/v1/policy/set", name, text, …))`.
     #[must_use]
     pub fn hash(&self) -> [u8; 32] {
         self.hash
@@ -233,8 +235,9 @@ impl PolicySet {
         }
     }
 
-    /// Converts a request to Cedar's types, for policies that read `used_attributes`. If they read the risk score, this
-    /// first evaluates the policies that add points to it, and records the results in `decision`.
+    /// Converts an access request to Cedar's types. `used_attributes` are the attributes that the policies to evaluate
+    /// will read. If the risk score is among them, this first evaluates the policies that add points to it, and records
+    /// their results in `decision`.
     fn prepare(
         &self,
         request: &Request<'_>,

@@ -6,7 +6,7 @@ use crate::v1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ChangeKind {
-    /// A version was written.
+    /// A new version of the secret was written.
     Put,
     /// Versions were deleted, which hides them from readers.
     Delete,
@@ -16,7 +16,7 @@ pub enum ChangeKind {
     Destroy,
     /// Metadata or settings were changed.
     Metadata,
-    /// A kind that this build does not know.
+    /// A kind of change to a secret that this version of Symbolon does not know. Holds its number.
     Other(u32),
 }
 
@@ -34,7 +34,7 @@ impl ChangeKind {
         }
     }
 
-    /// Returns the kind's number on the wire.
+    /// Returns the number that encodes this kind of change in protocol messages.
     #[must_use]
     pub fn number(self) -> u32 {
         match self {
@@ -71,7 +71,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// Returns the target of a watch request, without validating its path.
+    /// Returns the secret or folder that a watch request subscribes to, without validating its path.
     #[must_use]
     pub fn of(request: &v1::WatchRequest) -> Self {
         match request.folder {
@@ -80,7 +80,7 @@ impl Target {
         }
     }
 
-    /// Returns the target's path, without a trailing slash.
+    /// Returns the path of the watched secret or folder, without a trailing slash.
     #[must_use]
     pub fn path(&self) -> &str {
         match self {

@@ -62,8 +62,8 @@ impl From<v1::request::Kind> for v1::Request {
     }
 }
 
-/// The highest feature level that this build supports. A log entry raises the cluster's level once all nodes support it,
-/// so that a rolling upgrade never makes honest nodes differ.
+/// The highest feature level that this build supports. A log entry raises the cluster's level once all nodes support
+/// it, so that honest nodes apply the log identically during a rolling upgrade.
 ///
 /// `docs/operations/upgrade.md` lists what each level adds.
 pub const FEATURE_LEVEL: u32 = 10;

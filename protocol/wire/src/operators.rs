@@ -42,7 +42,7 @@ pub enum BadChange {
 pub struct Operators {
     /// All operators.
     pub list: Vec<Operator>,
-    /// The number of signatures required to change the operators (m).
+    /// The number of operators who must sign a change to the list of operators.
     pub needed: u32,
     /// The number of signatures required to change the policies.
     pub policy_signatures: u32,

@@ -169,8 +169,8 @@ impl SpiffeId {
         Self::parse(text).map_err(|error| error.after("spiffe://".len()))
     }
 
-    /// Parses `text`. Positions in errors count from the end of `spiffe://`. This must not change, because the
-    /// replicated state records these errors.
+    /// Parses a SPIFFE ID. Character positions in errors count from the end of the prefix `spiffe://`. That must not
+    /// change, because the replicated state records these errors.
     pub fn parse(text: &str) -> Result<Self, BadPath> {
         let rest = text.strip_prefix("spiffe://").ok_or(BadPath::NotSpiffe)?;
         check_grammar(rest)?;

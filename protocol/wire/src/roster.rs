@@ -76,7 +76,7 @@ pub enum RosterError {
     /// The threshold is not the smallest majority of the n nodes, ⌊n/2⌋+1.
     #[error("the threshold is {found}; with these nodes it is {expected}")]
     BadThreshold {
-        /// The threshold in the roster.
+        /// The invalid threshold t that the roster states.
         found: u32,
         /// The required threshold.
         expected: u16,
@@ -228,7 +228,7 @@ pub struct Roster {
     pub operators_needed: u32,
     /// The number of signatures that a policy change needs.
     pub policy_signatures: u32,
-    /// The number of signatures that an identity change needs.
+    /// The number of operator signatures that are needed to register, change or remove a principal or an OIDC issuer.
     pub identity_signatures: u32,
     /// The id of the tenant that is created with the cluster.
     pub first_tenant: TenantId,
@@ -237,7 +237,8 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Parses and verifies a genesis roster: all operators and every node must have signed it.
+    /// Parses and verifies a genesis roster. All operators and every node must have signed it. If `pinned` is given,
+    /// the roster must have that hash.
     pub fn genesis(encoded: Bytes, pinned: Option<&Hash>, verify: &dyn Verify) -> Result<Self, RosterError> {
         let (message, roster) = decode_genesis(encoded)?;
         if let Some(pinned) = pinned
@@ -381,7 +382,7 @@ pub struct RosterDraft {
 }
 
 impl RosterDraft {
-    /// Parses a draft and verifies the operators' signatures.
+    /// Parses a draft of the genesis roster, and verifies the operators' signatures on it.
     pub fn parse(encoded: Bytes, verify: &dyn Verify) -> Result<Self, RosterError> {
         let (message, roster) = decode_genesis(encoded)?;
         roster.verify_operator_signatures(&message, verify)?;

@@ -51,7 +51,7 @@ pub enum BadStep {
         version: u64,
         /// The group that has too few signatures: "operators" or "earlier nodes".
         who: &'static str,
-        /// The number of valid signatures.
+        /// The number of valid signatures that the rejected roster has from the group `who`.
         found: usize,
         /// The number of required signatures.
         needed: usize,
@@ -108,8 +108,8 @@ impl Rosters {
         Ok(rosters)
     }
 
-    /// Encodes all rosters for [`Rosters::known`]. If there is only genesis, returns its own bytes, which every build
-    /// can read.
+    /// Encodes all rosters in the form that [`Rosters::known`] parses. If there is only the genesis roster, returns
+    /// that roster's own encoding, which older builds can read too.
     #[must_use]
     pub fn encoded(&self) -> Bytes {
         let genesis = &self.genesis().encoded;
@@ -186,7 +186,8 @@ impl Rosters {
         &self.operators
     }
 
-    /// Returns the operator changes in `changes` that came after the newest roster.
+    /// Filters `changes`, a list of commands that change the cluster's operators. Returns those that came after the
+    /// newest roster.
     #[must_use]
     pub fn later_changes(&self, changes: &[v1::Command]) -> Vec<v1::Command> {
         let body_hash =
@@ -256,7 +257,8 @@ impl Rosters {
         Ok(())
     }
 
-    /// Verifies the next roster, except for the signatures of nodes, and returns it without adding it to the history.
+    /// Verifies the next roster, which `step` contains, and returns it without adding it to the roster history. The
+    /// nodes' signatures are not checked.
     ///
     /// # Errors
     /// [`BadStep`].

@@ -54,7 +54,8 @@ impl Signer {
         self.statement(b"symbolon/v1/tick", &[&sequence.to_be_bytes(), &time_ms.to_be_bytes()])
     }
 
-    /// Returns the bytes to sign to state that the log's hash chain has the value `chain` at `index`.
+    /// Returns the bytes that a node signs to announce its log head. A head states that the running hash of the
+    /// replicated log is `chain` at `index`.
     pub fn head(&self, index: u64, chain: &Hash) -> Vec<u8> {
         self.statement(b"symbolon/v1/head", &[&index.to_be_bytes(), chain])
     }
@@ -72,7 +73,8 @@ impl Signer {
     }
 
     /// Returns the bytes to sign to report that the node's fragment of a dealing is unusable. The dealing is at log
-    /// index `index`, where the hash chain has the value `chain`.
+    /// index `index`, where the log's hash chain has the value `chain`. `fragment_key` is the key that encrypts this
+    /// fragment, which is revealed so that every node can check the complaint.
     pub fn complaint(&self, index: u64, chain: &Hash, fragment_key: &[u8]) -> Vec<u8> {
         self.statement(b"symbolon/v1/complaint", &[&index.to_be_bytes(), chain, fragment_key])
     }
@@ -85,7 +87,8 @@ impl Signer {
         self.statement(b"symbolon/v1/issuer-keys", &rest)
     }
 
-    /// Returns the bytes to sign to certify a snapshot: the root hash of the state at log index `index`.
+    /// Returns the bytes that a node signs to certify a snapshot. They state that the replicated state has the root
+    /// hash `root` at log index `index`. `chain` is the value of the log's hash chain at that index.
     pub fn snapshot(&self, incarnation: u64, index: u64, chain: &Hash, root: &Hash, roster_hash: &Hash) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/snapshot",
@@ -99,9 +102,9 @@ impl Signer {
         )
     }
 
-    /// Returns the bytes to sign to report this node's Raft term and log position to another node that has booted and
-    /// needs them to rejoin the cluster. Each boot generates a new signing key, so the keys of both nodes also serve as
-    /// nonces. `last` is the term and index of this node's last log entry.
+    /// Returns the bytes that this node signs to report its Raft term and log position to `requester`. That is a node
+    /// that has booted, and needs the report to rejoin the cluster. Each boot generates a new signing key, so the keys
+    /// of both nodes also serve as nonces. `last` is the term and index of this node's last log entry.
     pub fn admission(
         &self,
         own_key: &[u8],
@@ -128,8 +131,9 @@ impl Signer {
         )
     }
 
-    /// Returns the bytes to sign to confirm that this node has applied an anchor: the entry at `log_index`, which
-    /// records the size and root hash of the audit log of the node `log`.
+    /// Returns the bytes that this node signs to confirm that it has applied an anchor. The anchor is the replicated
+    /// log's entry at `log_index`. It records the `size` and `root` hash of one audit log, and `log` is the index of
+    /// the node that owns that audit log.
     pub fn anchored(&self, log: u16, size: u64, root: &Hash, log_index: u64) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/anchored",
@@ -146,13 +150,14 @@ impl Signer {
         )
     }
 
-    /// Returns the bytes to sign for a batch of replies that were audited together. `root` is the root hash of their
-    /// Merkle tree.
+    /// Returns the bytes to sign for a batch of read replies whose decisions were written to the audit log together.
+    /// `root` is the root hash of the Merkle tree over these replies.
     pub fn replies(&self, root: &Hash) -> Vec<u8> {
         self.statement(b"symbolon/v1/replies", &[root])
     }
 
-    /// Encodes one reply as a leaf of the Merkle tree over a batch of replies that were audited together.
+    /// Encodes one read reply as a leaf of the Merkle tree over a batch of replies. The decisions of a batch are
+    /// written to the audit log together, and the node signs the tree's root.
     pub fn reply(&self, reply: &ReplyLeaf<'_>) -> Vec<u8> {
         self.statement(
             b"symbolon/v1/reply",
@@ -180,21 +185,23 @@ pub struct ReplyLeaf<'a> {
     pub client_key: &'a Hash,
     /// SHA-256 of the request as received.
     pub request_hash: &'a Hash,
-    /// The hash that identifies the stored record of the secret version that was read. It covers the version's contexts
-    /// and the digest of its dealing (vctx, sctx and dd in the specification).
+    /// The hash that identifies the secret version that was read. It covers the hashes of the value's identifiers, of
+    /// the secret sharing parameters and of the dealing's public data (vctx, sctx and dd in the specification).
     pub record_hash: &'a Hash,
     /// The epoch of the secret version that was read.
     pub epoch: u64,
-    /// The hash of the released fragment: SHA-256(s_i ‖ γ_i).
+    /// The SHA-256 hash of the released fragment, which is the node's Shamir share followed by its blinding value (s_i
+    /// ‖ γ_i).
     pub fragment_hash: &'a Hash,
-    /// The last applied log index at the time of the decision.
+    /// The index up to which the node had applied the replicated log when it decided the request.
     pub state_index: u64,
     /// The log index at which the secret version was written.
     pub record_index: u64,
-    /// The hash chain value at `record_index`.
+    /// The value of the replicated log's hash chain at `record_index`, the index at which the secret version was
+    /// written.
     pub record_chain: &'a Hash,
-    /// The log index `state_index`, rounded down to a multiple of 256. The reply includes the value of the log's hash
-    /// chain at this index.
+    /// The last log index that the node has applied (`state_index`), rounded down to a multiple of 256. The reply
+    /// includes the value of the log's hash chain at this index.
     pub anchor_index: u64,
     /// The value of the replicated log's hash chain at `anchor_index`, which is the last applied index rounded down to
     /// a multiple of 256.

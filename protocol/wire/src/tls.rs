@@ -55,7 +55,7 @@ pub enum TlsError {
     Configuration(#[from] rustls::Error),
 }
 
-/// A certificate and its key, ready for a handshake.
+/// A TLS certificate and its private key, ready for a handshake.
 pub struct Identity {
     /// The certificate, in DER.
     pub certificate: CertificateDer<'static>,

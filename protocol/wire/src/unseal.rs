@@ -25,10 +25,11 @@ const TERMS_LABEL: &[u8] = b"symbolon/v1/unseal/terms";
 const DEALING_LABEL: &[u8] = b"symbolon/v1/unseal/dealing";
 const CHANNEL_LABEL: &[u8] = b"symbolon/v1/unseal/channel";
 
-/// The TLS exporter label for channel binding (RFC 9266 has the reasons).
+/// The TLS exporter label for channel binding, which ties an operator's unseal request to one connection. RFC 9266 has
+/// the reasons.
 pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-symbolon-unseal";
 
-/// The encoded size, in bytes, of the part of a node's key that one operator contributes to unseal it.
+/// The encoded size, in bytes, of one operator's contribution to unsealing a node (a "part").
 const PART_BYTES: usize = 97;
 /// Maximum size of an encoded request to unseal a node. The operator sends at most one contribution to the node's key
 /// for each of the few sets of unseal keys that the node has.
@@ -47,8 +48,8 @@ pub enum BadKeys {
     /// The list of operators who hold a share of the unseal keys is invalid.
     #[error(transparent)]
     Holders(#[from] RosterError),
-    /// Too many operators hold a share of the unseal keys, or the number needed to unseal is zero or exceeds their
-    /// number.
+    /// Too many operators hold a share of the unseal keys, or the number of shares needed to unseal is zero or exceeds
+    /// the number of those operators.
     #[error("{needed} of {holders} holders: at least 1 and at most all of 1 to {UNSEAL_HOLDERS_MAX} can be needed")]
     Counts {
         /// The number of operators needed to unseal a node.
@@ -78,7 +79,7 @@ pub enum BadKeys {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Keys {
     message: v1::UnsealKeys,
-    /// The hash that identifies the key generation ceremony.
+    /// The hash that identifies the ceremony in which the operators generated these unseal keys.
     pub ceremony: Hash,
     /// The cluster whose nodes these keys unseal.
     pub cluster: ClusterId,
@@ -86,10 +87,11 @@ pub struct Keys {
     pub generation: u64,
     /// The number of operators who must use their share of these keys to unseal a node.
     pub needed: u16,
-    /// The operators who hold a share of the keys. A holder's place is their position in this list, starting at 1.
+    /// The operators who hold a share of the unseal keys. An operator's position in this list, starting at 1, is called
+    /// their place.
     pub holders: Vec<Operator>,
-    /// The holders' contributions (dealings) to the key generation so far, each with its holder's position in
-    /// `holders`, starting at 1.
+    /// The contributions that operators have made so far to generating the unseal keys. Each comes with its operator's
+    /// position in `holders`, starting at 1.
     dealings: Vec<(u16, Dealing)>,
 }
 
@@ -192,8 +194,8 @@ impl Keys {
         self.holders.get(usize::from(place).checked_sub(1)?)
     }
 
-    /// Returns the position, starting at 1, of the operator with the public key `key` among those who hold a share of
-    /// the unseal keys.
+    /// Returns an operator's position, starting at 1, in the list of those who hold a share of the unseal keys. `key`
+    /// is the operator's public key.
     #[must_use]
     pub fn place(&self, key: &VerifyingKey) -> Option<u16> {
         let position = self.holders.iter().position(|holder| holder.key == *key)?;
@@ -341,8 +343,8 @@ fn dealing_bytes(ceremony: &Hash, place: u16, dealing: &Dealing) -> Vec<u8> {
     ])
 }
 
-/// Returns the bytes that a node's HSM token signs to prove to an operator that the node is at the other end of this
-/// connection.
+/// Returns the bytes that a node's HSM token signs to prove to an operator that the node is at the other end of a
+/// connection. `exported` is keying material from that connection's TLS session.
 #[must_use]
 pub fn channel_bytes(cluster: ClusterId, node: u16, nonce: &[u8], exported: &[u8; 32]) -> Vec<u8> {
     enc(&[CHANNEL_LABEL, cluster.bytes(), &node.to_be_bytes(), nonce, exported])

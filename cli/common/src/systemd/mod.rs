@@ -78,8 +78,8 @@ impl Systemd {
         replace_file(&self.path(unit), text.as_bytes(), Readers::All)
     }
 
-    /// Prepares `sandbox` for a systemd unit, and returns it. Returns `None` if the unit runs without a sandbox. That
-    /// is the case for a user service, with `no_sandbox`, or if the installed unit already runs the user's programs as
+    /// Prepares `sandbox` for a systemd unit, and returns it. Returns `None` if the unit is to run without a sandbox:
+    /// if it is a user service, if `no_sandbox` is set, or if the installed unit already runs the user's programs as
     /// root.
     pub fn prepare_sandbox(&self, unit: &str, sandbox: Sandbox, no_sandbox: bool) -> Result<Option<Sandbox>, Error> {
         if self.is_user_instance || no_sandbox {
@@ -233,7 +233,8 @@ pub fn absolute(path: &Path) -> Result<String, Error> {
     Ok(absolute_path.display().to_string())
 }
 
-/// Returns the `Environment=` lines for the certificates that this user trusts, which databases with a private CA need.
+/// Returns the `Environment=` lines that make a systemd unit trust the same CA certificates as the current user. The
+/// unit needs them for databases with a private CA.
 fn certificate_environment() -> Result<String, Error> {
     let mut lines = String::new();
     for name in CERTIFICATE_VARIABLES {
@@ -246,12 +247,12 @@ fn certificate_environment() -> Result<String, Error> {
     Ok(lines)
 }
 
-/// Quotes a word for settings other than `ExecStart`, where `$` has no special meaning.
+/// Quotes a word for a systemd unit setting in which `$` has no special meaning. It is not for `ExecStart`.
 fn quote_setting(word: &str) -> String {
     quote_argument(word).replace("$$", "$")
 }
 
-/// Quotes a word for `ExecStart`.
+/// Quotes one command-line argument for the `ExecStart` line of a systemd unit.
 fn quote_argument(word: &str) -> String {
     let mut text = String::from("\"");
     for character in word.chars() {

@@ -44,7 +44,7 @@ pub(super) const IDENTITY: &str = "${CREDENTIALS_DIRECTORY}/identity";
 /// The user, files and capabilities that a sandboxed service needs.
 #[derive(Debug, Default)]
 pub struct Sandbox {
-    /// The system user, which is created if it is missing.
+    /// The name of the system user as which the service runs. The user is created if it is missing.
     pub user: &'static str,
     /// The name of the service's directory in `/var/lib`, the only one that it can write to.
     pub state_directory_name: String,
@@ -64,7 +64,8 @@ impl Sandbox {
         Path::new("/var/lib").join(&self.state_directory_name)
     }
 
-    /// Returns the executable files among `programs`, including those inside its directories.
+    /// Returns the user's executables that the service runs. The field `programs` lists them, either directly or by
+    /// their directory.
     pub(super) fn program_files(&self) -> Vec<PathBuf> {
         let files = |path: &PathBuf| match path.read_dir() {
             Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
@@ -74,7 +75,8 @@ impl Sandbox {
         self.programs.iter().flat_map(files).filter(is_program).collect()
     }
 
-    /// Checks that the service's user could run the programs, and creates that user.
+    /// Checks that the service's system user would be allowed to run the executables in `programs`, and creates that
+    /// user if it is missing.
     pub(super) fn prepare(&self) -> Result<(), Error> {
         let mut required_paths = self.program_files();
         required_paths.extend(self.programs.iter().filter(|path| path.is_dir()).cloned());

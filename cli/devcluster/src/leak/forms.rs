@@ -69,7 +69,7 @@ pub enum BadNeedle {
     },
 }
 
-/// The encoding, or the part of a secret, in which the leak scan found it.
+/// The form in which the leak scan found a secret: in a certain encoding, or only a part of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Form {
     /// The raw bytes.
@@ -77,9 +77,9 @@ pub enum Form {
     /// The second half of the raw bytes. It is searched for separately, because the allocator overwrites the first
     /// bytes of freed memory.
     RawHalf,
-    /// The raw bytes of one sample from a long secret, with the sample's number.
+    /// One excerpt of a long secret, as raw bytes. The number says which excerpt.
     RawPart(u8),
-    /// Hex, lower case.
+    /// The secret that the leak scan searches for, encoded as lower-case hex.
     HexLower,
     /// Hex, upper case.
     HexUpper,
@@ -93,7 +93,7 @@ pub enum Form {
     Utf16Be,
     /// The bytes in reverse order, as big numbers are stored in memory.
     Reversed,
-    /// The second half of the reversed bytes.
+    /// The second half of the secret's bytes after their order has been reversed.
     ReversedHalf,
 }
 

@@ -14,10 +14,11 @@ const CODE_EXTENSIONS: &str = "js mjs cjs ts tsx jsx py rb rs go java c h php md
 /// as an API key or a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FileKind {
-    /// Tests and examples, which are full of invented credentials. Only keys of known formats count.
+    /// Tests and examples, which are full of invented credentials. In such files, the scan reports only API keys of
+    /// known formats.
     Tests,
-    /// Source code and any other text. Private keys and URLs with passwords are reported, as well as keys of known
-    /// formats.
+    /// Source code and any other text. In such files, the scan reports private keys, URLs with passwords, and API keys
+    /// of known formats.
     Code,
     /// YAML, JSON, shell scripts and the like. Values under names such as `password` are also reported as keys, unless
     /// they are plain words.

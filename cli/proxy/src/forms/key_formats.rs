@@ -9,7 +9,7 @@ use super::{FileKind, KeyMatch, is_ordinary_text, is_placeholder, is_random, sli
 use crate::apis::Apis;
 
 const URL_MARKER: &str = "://";
-/// The marker that Azure's keys have after 52 of their 84 characters.
+/// The fixed text that Azure's API keys have after 52 of their 84 characters.
 const AZURE_MARKER: &str = "JQQJ9";
 const PRIVATE_KEY_MARKER: &str = "PRIVATE KEY-----";
 /// The maximum size in bytes of an API key that is detected in text.
@@ -33,7 +33,7 @@ pub struct KeyDetector {
 }
 
 impl KeyDetector {
-    /// Builds a detector for the key formats of these APIs and of the built-in vendors.
+    /// Builds a detector that finds API keys in text. It knows the key formats of `apis` and of the built-in vendors.
     ///
     /// # Errors
     /// Fails if there are too many formats.
@@ -78,7 +78,8 @@ impl KeyDetector {
         Ok(Self { prefixes, formats })
     }
 
-    /// Returns the keys of known formats, in order and without overlaps.
+    /// Finds the API keys, passwords and private keys in `text` that are recognizable by their format. The matches are
+    /// in order and do not overlap. `place` is the kind of file that contains the text.
     pub(super) fn find_by_format(&self, text: &str, place: FileKind) -> Vec<KeyMatch> {
         let mut keys: Vec<KeyMatch> = Vec::new();
         for hit in self.prefixes.find_iter(text) {
@@ -99,7 +100,8 @@ impl KeyDetector {
         keys
     }
 
-    /// Returns the key that starts at `start` with a vendor's `prefix`, if the following text has that vendor's format.
+    /// Returns the API key that starts at offset `start` with a vendor's `prefix`, if the text after the prefix has
+    /// that vendor's format.
     fn prefixed_key(&self, text: &str, start: usize, prefix: &str) -> Option<KeyMatch> {
         let preceding = text.get(..start)?;
         let is_escape = ["\\n", "\\t", "%3D", "%20", ":-"]
@@ -148,7 +150,8 @@ impl KeyDetector {
     }
 }
 
-/// Returns the Azure key whose marker is at this offset.
+/// Returns the Azure API key that surrounds `marker_offset` in `text`, if there is one. The offset is that of `JQQJ9`,
+/// a fixed string that such keys contain.
 fn azure_key(text: &str, marker_offset: usize) -> Option<KeyMatch> {
     let start = marker_offset.checked_sub(52)?;
     let is_letter = |letter: char| letter.is_ascii_alphanumeric();
@@ -176,7 +179,8 @@ fn has_checksum(body: &str) -> bool {
         == Some(crc.sum().into())
 }
 
-/// Returns the password of the URL whose `://` is at this offset.
+/// Finds the password in a URL such as `postgres://user:password@host`. `offset` is the position of the URL's `://` in
+/// `text`, and `place` is the kind of file being scanned.
 fn url_password(text: &str, offset: usize, place: FileKind) -> Option<KeyMatch> {
     let scheme = text
         .get(..offset)?
@@ -208,10 +212,11 @@ fn url_password(text: &str, offset: usize, place: FileKind) -> Option<KeyMatch> 
         .then(|| KeyMatch::new(&format!("{scheme} login"), start + user.len() + 1, ("", password)))
 }
 
-/// Returns the private key whose first line ends at this offset, unless it has a passphrase or is a sample in source
-/// code.
+/// Returns the PEM private key whose `-----BEGIN` line ends at offset `from` in `text`. Returns `None` if the key has a
+/// passphrase or is a sample in source code.
 fn private_key(text: &str, from: usize, place: FileKind) -> Option<KeyMatch> {
-    /// The base64 of the `openssh-key-v1` header with the cipher `none`.
+    /// The base64 text with which an unencrypted OpenSSH private key begins: the `openssh-key-v1` header with the
+    /// cipher `none`.
     const UNENCRYPTED_OPENSSH: &str = "b3BlbnNzaC1rZXktdjEAAAAABG5vbmU";
     let (_, label) = text
         .get(text.floor_char_boundary(from.saturating_sub(40))..from)?

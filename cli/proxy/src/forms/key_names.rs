@@ -11,16 +11,17 @@ pub(crate) const PASSWORD_WORDS: [&str; 5] = ["password", "passwd", "passphrase"
 /// key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hint {
-    /// The word marks a value as a secret key, even at the end of a longer word (`GHTOKEN`). Such words apply when
-    /// scanning files, masking output and classifying environment variables.
+    /// In a variable's name, this word marks the value as a secret, even at the end of a longer word (`TOKEN` in
+    /// `GHTOKEN`). Such words apply when scanning files, masking output and classifying environment variables.
     Suffix,
-    /// The word marks a value as a secret key if it stands separately (`API_KEY`, but not `HOTKEY`). Such words apply
-    /// when scanning files, masking output and classifying environment variables.
+    /// The word marks a value as a credential if it is a separate part of the value's name (`API_KEY`, but not
+    /// `HOTKEY`). Such words apply when scanning files, masking output and classifying environment variables.
     Word,
-    /// The word marks a value as a secret key only if the value also looks random. Such words apply only when scanning
-    /// files and masking output.
+    /// A word in a variable's name that marks the value as a secret key only if the value also looks random. Such words
+    /// apply only when scanning files and masking output.
     Weak,
-    /// The value is hidden in a command's output, but is not reported as a key. Only masking uses such words.
+    /// A word in a variable's name that causes the value to be masked in a command's output. The value is not reported
+    /// as a secret key.
     MaskOnly,
 }
 
@@ -43,7 +44,8 @@ pub(crate) const KEY_WORDS: [(&str, Hint); 14] = [
     ("pin", Hint::MaskOnly),
 ];
 
-/// Returns whether a word, in lower case, ends like the name of a password or another key.
+/// Returns whether the lower-case `word` ends with a term that suggests a password or another credential, such as an
+/// API key.
 #[must_use]
 pub fn may_mean_key(word: &str) -> bool {
     let scan_words = KEY_WORDS.iter().filter(|(_, hint)| *hint != Hint::MaskOnly);
@@ -51,7 +53,8 @@ pub fn may_mean_key(word: &str) -> bool {
     key_words.any(|key_word| word.ends_with(key_word) && (key_word != "pat" || word == key_word))
 }
 
-/// Returns whether a word, in lower case, ends like the name of a value that is masked in a command's output.
+/// Returns whether a lower-case word from a variable's name has an ending that suggests a secret. The value of such a
+/// variable may have to be masked in a command's output.
 #[must_use]
 pub fn may_need_masking(word: &str) -> bool {
     let is_match = |(key_word, hint): &(&str, Hint)| *hint == Hint::MaskOnly && word.ends_with(key_word);

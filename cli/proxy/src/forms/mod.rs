@@ -14,17 +14,19 @@ pub use file_kind::FileKind;
 pub use key_formats::KeyDetector;
 pub use ordinary_text::is_ordinary_text;
 
-/// The comments that mark a line as a false positive.
+/// The comments that tell the secret scanner to ignore a line as a false positive.
 const ALLOW_COMMENTS: [&str; 2] = ["symbolon:allow", "gitleaks:allow"];
-/// The minimum length of a key whose last characters are shown. They would reveal too much of a shorter key.
+/// The minimum length that a detected secret key must have for its last characters to be shown. Those characters would
+/// reveal too much of a shorter key.
 const TAIL_KEY_BYTES_MIN: usize = 16;
 
 /// A secret key, such as an API key or a password, that was found in a text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeyMatch {
-    /// The byte range of the key in the text.
+    /// The byte range of the API key or password in the scanned text.
     pub range: Range<usize>,
-    /// The kind of key: its API, the scheme of its URL, or the name of its setting.
+    /// The kind of secret that was found: the API to which it belongs, the scheme of the URL that contains it, or the
+    /// name of the setting that holds it.
     pub kind: String,
     /// The key's known prefix and at most its last four characters, for display.
     pub abbreviation: String,
@@ -72,7 +74,7 @@ impl KeyDetector {
         keys
     }
 
-    /// Abbreviates the keys of known formats in a text, such as a file name or a program's message.
+    /// Abbreviates the API keys of known formats in a text, such as a file name or a program's message.
     #[must_use]
     pub fn abbreviate_keys(&self, text: &str) -> String {
         let mut text = text.to_owned();

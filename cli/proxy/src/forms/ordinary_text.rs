@@ -4,7 +4,7 @@
 /// The maximum length in bytes of an ordinary word, such as `postgres`. Anything longer is treated as a secret.
 const WORD_BYTES_MAX: usize = 15;
 
-/// The maximum length of an ordinary number, such as a port or an amount.
+/// The maximum length of a number that counts as an ordinary setting, such as a port or an amount, and not as a secret.
 const NUMBER_BYTES_MAX: usize = 9;
 
 /// The maximum length in bytes of a number within an ordinary word (`18` in `node18`), and of a unit after a number

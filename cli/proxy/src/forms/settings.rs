@@ -104,7 +104,10 @@ fn classify_name(name: &str) -> Option<bool> {
         .then(|| ends_with_any(&PASSWORD_WORDS))
 }
 
-/// Returns the value after a name, in `a=b`, `a: b`, `"a": "b"`, `<a>b</a>`, `--a b`, or the pairs of `.netrc` and
+/// Returns the value that a text assigns to the setting `name`. `before` and `after` are the text on either side of the
+/// name.
+///
+/// The recognized forms are `a=b`, `a: b`, `"a": "b"`, `<a>b</a>`, `--a b`, and the name-value pairs of `.netrc` and
 /// Kubernetes.
 fn value_after_name<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a str> {
     if before.ends_with('<') {
@@ -149,7 +152,8 @@ fn value_after_name<'a>(before: &str, name: &str, after: &'a str) -> Option<&'a 
     }
 }
 
-/// Returns the default value in `${NAME:-otherwise}`, unless it is a plain word.
+/// Returns `default` from a setting's value of the form `${NAME:-default}`, because it may be a secret. Returns `None`
+/// if it is an ordinary word.
 fn default_value(value: &str) -> Option<&str> {
     let (_, default) = value.strip_prefix("${")?.trim_end_matches('}').split_once(":-")?;
     (!is_ordinary_text(default.as_bytes())).then_some(default)

@@ -12,7 +12,8 @@ const DESCRIPTIVE_SUFFIXES: [&str; 12] = [
     "file", "path", "url", "name", "length", "policy", "command", "cmd", "field", "column", "store", "hash",
 ];
 
-/// The length from which an unbroken run of letters and digits counts as a key. Ids of teams and channels are shorter.
+/// The minimum length at which an unbroken run of letters and digits counts as an API key. Harmless ids, such as those
+/// of teams and channels, are shorter.
 pub const KEY_CHARS_MIN: usize = 20;
 
 /// Returns whether a variable may hold a secret, such as an API key or a password, instead of a plain setting.
@@ -62,8 +63,8 @@ fn is_password_name(name: &str) -> bool {
     })
 }
 
-/// Returns whether a variable's name, such as `API_KEY`, marks its value as a key. Booleans, paths, references and
-/// samples do not count.
+/// Returns whether an environment variable's name, such as `API_KEY`, marks its value as a credential. Values that are
+/// booleans, paths, references or samples do not count.
 #[must_use]
 pub fn is_key_by_name(name: &str, value: &str) -> bool {
     let name = name.to_ascii_lowercase();

@@ -2,16 +2,17 @@
 
 use BodyFormat::{AtLeast, Exactly, Groups, Hex};
 
-/// The format of a key after its prefix. A short prefix also starts names in source code, so it needs an exact format.
+/// The format of the part of an API key that follows its vendor's prefix. A short prefix also occurs at the start of
+/// names in source code, so the rest of such a key must match an exact format.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum BodyFormat {
-    /// At least this many characters.
+    /// The API key has at least this many characters after its vendor's prefix.
     AtLeast(usize),
-    /// Exactly this many characters.
+    /// The API key has exactly this many characters after its vendor's prefix.
     Exactly(usize),
-    /// Exactly this many hexadecimal digits.
+    /// The API key has exactly this many hexadecimal digits after its vendor's prefix.
     Hex(usize),
-    /// Groups of letters and digits with these lengths, separated by `_`.
+    /// After its prefix, the API key has groups of letters and digits with these lengths, separated by `_`.
     Groups(&'static [usize]),
 }
 

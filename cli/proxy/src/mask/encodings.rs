@@ -32,20 +32,20 @@ impl Encoding {
         }
     }
 
-    /// Returns whether an escape starts with this byte.
+    /// Returns whether `byte` starts an escape sequence in this encoding.
     pub(super) fn starts_escape(self, byte: u8) -> bool {
         matches!((self, byte), (Self::Escaped, b'\\') | (Self::Percent, b'%'))
     }
 }
 
-/// Maximum length of an escape in bytes.
+/// The maximum length in bytes of an escape sequence, such as those in JSON strings and URLs.
 const ESCAPE_BYTES_MAX: usize = 12;
 
-/// The result of parsing a possible escape.
+/// The result of parsing bytes that may be an escape sequence, such as `%2F`.
 enum Escape {
-    /// The escape is not complete yet.
+    /// The bytes so far begin an escape sequence, but more are needed to complete it.
     Incomplete,
-    /// A buffer with the decoded bytes, and the number of bytes in it.
+    /// The escape sequence is complete. Holds a buffer with the decoded bytes, and the number of bytes in that buffer.
     Bytes([u8; 4], usize),
     /// The bytes are not a valid escape.
     Invalid,
@@ -55,7 +55,7 @@ enum Escape {
 #[derive(Debug)]
 pub(super) struct Reader {
     encoding: Encoding,
-    /// The bytes of an incomplete escape.
+    /// The bytes read so far of an incomplete escape sequence, such as `%2` of `%2F`.
     pending: Vec<u8>,
 }
 
@@ -67,13 +67,13 @@ impl Reader {
         }
     }
 
-    /// Returns whether the decoder is waiting for the rest of an escape.
+    /// Returns whether the decoder has read the start of an escape sequence, and is waiting for the rest.
     pub(super) fn is_waiting(&self) -> bool {
         !self.pending.is_empty()
     }
 
-    /// Decodes the byte at stream position `at`. Calls `emit` with each decoded byte and the position at which its
-    /// encoding begins.
+    /// Feeds the decoder one byte of encoded text, such as percent-encoded text. `at` is the byte's position in the
+    /// stream. Calls `emit` with each decoded byte and the position at which its encoding begins.
     pub(super) fn read(&mut self, byte: u8, at: u64, emit: &mut impl FnMut(u8, u64)) {
         if self.pending.is_empty() && !self.encoding.starts_escape(byte) {
             if let Some(byte) = self.encoding.normalize(byte) {
@@ -164,8 +164,8 @@ fn parse_backslash_escape(escape: &[u8]) -> Escape {
     }
 }
 
-/// Decodes an escape sequence of `digit_count` hex digits, of which `digits` have arrived so far. Two digits encode a
-/// byte, and more encode a Unicode character.
+/// Decodes an escape sequence that needs `digit_count` hex digits. `digits` holds those that have arrived so far. Two
+/// digits encode a byte, and more encode a Unicode character.
 fn parse_hex_escape(digits: &[u8], digit_count: usize, value_if_empty: u32) -> Escape {
     let number = if digits.is_empty() {
         Some(value_if_empty)

@@ -27,9 +27,9 @@ const MASKED_LINE_BYTES_MIN: usize = 8;
 /// The text that replaces a masked value in the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mask {
-    /// `***`, however long the value is.
+    /// Replaces a secret value with `***`, however long the value is.
     Short,
-    /// A `*` for each byte of the value, so that the length of the output does not change.
+    /// Replaces each byte of a secret value with `*`, so that the length of the output does not change.
     EachByte,
 }
 
@@ -72,7 +72,7 @@ impl MaskedValues {
         (masked, is_masked)
     }
 
-    /// Returns a new stream that masks these values.
+    /// Returns a new filter that hides these secret values in a stream of bytes. `mask` selects what replaces them.
     #[must_use]
     pub fn stream(self: &Arc<Self>, mask: Mask) -> Stream {
         Stream {
@@ -87,7 +87,8 @@ impl MaskedValues {
         }
     }
 
-    /// Masks a complete text.
+    /// Returns a copy of `text` in which these secret values are replaced as `mask` specifies. The text must be
+    /// complete, not one piece of a stream.
     #[must_use]
     pub fn mask_text(self: &Arc<Self>, text: &[u8], mask: Mask) -> Vec<u8> {
         let mut stream = self.stream(mask);
@@ -103,20 +104,21 @@ pub struct Stream {
     masked: Arc<MaskedValues>,
     mask: Mask,
     searches: Vec<SearchState>,
-    /// Bytes that are held back because they may begin a value.
+    /// The bytes that are not output yet, because they may be the start of a secret value to mask.
     held_back: Zeroizing<Vec<u8>>,
-    /// The number of input bytes that have been emitted.
+    /// The number of input bytes that have already been written to the output, masked or not.
     emitted: u64,
     /// The ranges of held-back bytes that belong to a masked value, in ascending order. No two ranges touch.
     masked_ranges: Vec<(u64, u64)>,
-    /// Whether the last emitted byte was masked.
+    /// Whether the last byte that was written to the output belonged to a secret value, and was therefore masked.
     last_was_masked: bool,
     /// Whether any byte was masked.
     has_masked: bool,
 }
 
 impl Stream {
-    /// Masks the next chunk of input, and appends to `out` the bytes that need not be held back.
+    /// Masks the secret values in the next chunk of input, and appends the result to `out`. Bytes that may be the start
+    /// of a secret value are held back.
     pub fn push(&mut self, mut input: &[u8], out: &mut Vec<u8>) {
         while !input.is_empty() {
             if self.searches.iter().all(SearchState::is_idle) {
@@ -137,7 +139,8 @@ impl Stream {
         self.emit_until(first.unwrap_or_else(|| self.end()), out);
     }
 
-    /// Holds back one byte, and advances the search in each encoding by it.
+    /// Buffers one input byte, and feeds it to the searches for secret values. There is one search for each encoding in
+    /// which a value may appear.
     fn advance(&mut self, byte: u8) {
         let at = self.end();
         self.held_back.push(byte);
@@ -152,8 +155,9 @@ impl Stream {
         }
     }
 
-    /// Handles a pause in the input. Emits the bytes held back if they are too few to reveal anything, such as an `s`
-    /// that a user has just typed. If the rest of a value follows, it is still masked.
+    /// Handles a pause in the input. Bytes that could begin a secret value are normally withheld. This writes them to
+    /// `out` if they are too few to reveal anything, such as an `s` that a user has just typed. If the rest of the
+    /// value follows, that rest is still masked.
     pub fn pause(&mut self, out: &mut Vec<u8>) {
         let partial = self.searches.iter().filter_map(SearchState::partial_match);
         let is_revealing = |start: u64| {
@@ -170,7 +174,8 @@ impl Stream {
         self.emit_until(self.end(), out);
     }
 
-    /// Returns whether any bytes are held back.
+    /// Returns whether any bytes are withheld from the output, because they could be the start of a secret value to
+    /// mask.
     #[must_use]
     pub fn is_holding_back(&self) -> bool {
         !self.held_back.is_empty()
@@ -187,7 +192,8 @@ impl Stream {
         self.emitted + self.held_back.len() as u64
     }
 
-    /// Emits the bytes before `end`, masked where necessary, and keeps the rest.
+    /// Writes the buffered bytes before the stream position `end` to `out`, with secret values masked. Later bytes stay
+    /// buffered.
     fn emit_until(&mut self, end: u64, out: &mut Vec<u8>) {
         if self.held_back.is_empty() {
             return;
@@ -232,7 +238,8 @@ impl Stream {
     }
 }
 
-/// Adds a range that ends no earlier than all others, and merges it with those that it touches.
+/// Appends `from..to` to the byte ranges to mask, and merges it with those that it touches. No existing range may end
+/// after `to`.
 fn add_range(ranges: &mut Vec<(u64, u64)>, mut from: u64, to: u64) {
     while let Some((last_from, _)) = ranges.pop_if(|(_, last_to)| *last_to >= from) {
         from = from.min(last_from);

@@ -21,11 +21,14 @@ pub(super) struct Automaton {
     bytes: Zeroizing<Vec<u8>>,
     /// The length in bytes of the pattern prefix that each state represents.
     lengths: Vec<u32>,
-    /// The failure link of each state: the longest other state that is a suffix of it.
+    /// The Aho-Corasick failure link of each state. It leads to the state for the longest proper suffix of the text
+    /// matched so far.
     failure_link: Vec<u32>,
-    /// The transitions from a state and a byte to any state other than the one with the next number.
+    /// Maps a state and an input byte to the following state. Transitions from a state k to the state k + 1 are not
+    /// stored here.
     branches: HashMap<(u32, u8), u32>,
-    /// The transitions of the empty state, where a search spends most of its time.
+    /// The next state for each input byte when no part of a pattern has matched yet. A search spends most of its time
+    /// in that initial state.
     root_transitions: Vec<u32>,
     /// The length of the longest search pattern that ends at each state. States at which no pattern ends have no entry.
     match_lengths: HashMap<u32, u32>,
@@ -123,7 +126,7 @@ impl Automaton {
         self.failure_link.get(state as usize).copied().unwrap_or(0)
     }
 
-    /// Returns the state after one more byte.
+    /// Advances the search for masked values by one input byte. Returns the automaton's state that follows `state`.
     fn next(&self, mut state: u32, byte: u8) -> u32 {
         loop {
             if state == 0 {
@@ -150,8 +153,8 @@ impl Automaton {
     }
 }
 
-/// Returns the search patterns that find a secret value in this encoding. Patterns that the search of the undecoded
-/// stream already finds are left out.
+/// Returns the byte patterns that find the secret `value` in output that uses `encoding`. Patterns are left out if the
+/// search of the raw, undecoded output already finds them.
 fn search_texts(encoding: Encoding, value: &[u8]) -> Vec<Zeroizing<Vec<u8>>> {
     let whole_and_lines = || {
         let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
@@ -191,9 +194,11 @@ fn shell_quoted(text: &[u8], apostrophe: &[u8]) -> Zeroizing<Vec<u8>> {
     Zeroizing::new(parts.join(apostrophe))
 }
 
-/// Returns the base64 characters that represent a value inside longer data, such as a password after the user name in
-/// HTTP Basic. `offset` is the number of preceding bytes, modulo three. One text is for a value at the end of the data,
-/// and one for a value with more data after it. Characters that also depend on the neighbouring bytes are left out.
+/// Returns the base64 texts that represent `value` inside longer data, such as a password after the user name in HTTP
+/// Basic. `offset` is the number of preceding bytes, modulo three.
+///
+/// One text applies if the value ends the data, and another if more data follows. Characters that also depend on the
+/// neighbouring bytes are left out.
 fn base64_substrings(value: &[u8], offset: usize) -> Vec<Zeroizing<Vec<u8>>> {
     let mut text = Zeroizing::new(vec![0; offset]);
     text.extend_from_slice(value);
@@ -209,7 +214,7 @@ fn base64_substrings(value: &[u8], offset: usize) -> Vec<Zeroizing<Vec<u8>>> {
         .collect()
 }
 
-/// The state of the search for one encoding in one stream.
+/// The progress of the search for secret values in one stream, for one encoding in which they may appear.
 pub(super) struct SearchState {
     reader: Reader,
     state: u32,
@@ -226,7 +231,7 @@ impl SearchState {
         }
     }
 
-    /// Returns whether the search is in neither a partial match nor an incomplete escape sequence.
+    /// Returns whether the search for secrets to mask is in neither a partial match nor an incomplete escape sequence.
     pub(super) fn is_idle(&self) -> bool {
         self.state == 0 && !self.reader.is_waiting()
     }
@@ -249,7 +254,8 @@ impl SearchState {
         });
     }
 
-    /// Returns the length and start position of the partial match, if there is one.
+    /// Returns the length and start position of a partial match: the end of the input so far, if it could be the
+    /// beginning of a secret to mask.
     pub(super) fn partial_match(&self) -> Option<(usize, u64)> {
         self.starts.front().map(|start| (self.starts.len(), *start))
     }

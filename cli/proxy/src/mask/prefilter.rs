@@ -11,7 +11,7 @@ pub(super) struct Prefilter {
     /// The pairs of adjacent bytes that can occur at the start of a value to mask: first and second, second and third,
     /// third and fourth.
     pairs: [BytePairSet; 3],
-    /// Bytes that begin an escape, after which anything can follow.
+    /// The bytes that begin an escape sequence. Any byte that follows them could belong to an encoded secret value.
     escapes: BytePairSet,
     /// The line-break bytes, which the search skips because they may occur within base64 and hex.
     skipped: BytePairSet,
@@ -54,7 +54,8 @@ impl Prefilter {
         prefilter
     }
 
-    /// Returns the position of the first byte at which a value may start, or the input's length if there is none.
+    /// Returns the position of the first byte at which one of the secret values to mask may start. Returns the input's
+    /// length if there is no such byte.
     pub(super) fn find(&self, input: &[u8]) -> usize {
         let mut windows = input.windows(4).enumerate();
         let candidate = windows.find(|(at, window)| match **window {
@@ -96,8 +97,8 @@ impl Prefilter {
     }
 }
 
-/// Returns all bytes that this encoding treats as equal to `normalized`, such as `a` and `A` in hex. Escape sequences
-/// are not included.
+/// Returns all bytes that `encoding` treats as equal to the byte `normalized`, such as `a` and `A` in hex. Escape
+/// sequences are not included.
 fn spellings(encoding: Encoding, normalized: u8) -> Vec<u8> {
     (0..=u8::MAX)
         .filter(|byte| encoding.normalize(*byte) == Some(normalized))

@@ -11,11 +11,12 @@ use symbolon_proxy::mask::{Mask, MaskedValues};
 
 use super::ready::wait_readable;
 
-/// The outcome of copying one output stream.
+/// The outcome of forwarding one of the command's output streams.
 pub(super) struct CopyOutcome {
-    /// Whether anything was masked.
+    /// Whether any secret value was masked in the command's output.
     pub(super) has_masked: bool,
-    /// Whether another process still holds the stream open for writing.
+    /// Whether another process still holds the command's output stream open for writing, although the command has
+    /// exited.
     pub(super) is_still_open: bool,
 }
 

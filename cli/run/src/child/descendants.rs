@@ -40,7 +40,8 @@ impl Descendants {
         Self(descendants)
     }
 
-    /// Sends a signal to the descendants that still run. Returns false if there are none.
+    /// Sends a signal to the command's descendant processes that still run, and returns whether there are any. With
+    /// `None`, it only checks for them.
     fn send_signal(&self, signal: Option<Signal>) -> bool {
         let mut any_running = false;
         for (id, start_time) in &self.0 {

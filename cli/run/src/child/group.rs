@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-/// How many times to check whether a signal has also terminated the sentinel, an idle process in our process group. A
-/// signal that was sent only to this process is forwarded to the command after all of these checks.
+/// How many times to check whether a received signal was sent to the whole process group. Such a signal also terminates
+/// the sentinel, an idle process in that group. If the sentinel survives all checks, the signal is forwarded to the
+/// command.
 const POLL_ATTEMPTS: u32 = 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -23,7 +24,7 @@ impl GroupSentinel {
         Self(cat.spawn().ok())
     }
 
-    /// Returns whether the signal that this process has just received was sent to the whole group.
+    /// Returns whether the signal that this process has just received was sent to its whole process group.
     pub(super) async fn signal_reached_group(&mut self) -> bool {
         for _ in 0..POLL_ATTEMPTS {
             let Some(cat) = &mut self.0 else { return false };

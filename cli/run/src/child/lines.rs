@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use symbolon_cli_common::limits::MESSAGE_BYTES_MAX;
 
-/// A filter for the lines that a command reads and writes.
+/// A filter for the lines on a child command's standard input and output, such as MCP messages.
 pub trait LineFilter: Send + Sync {
     /// Checks one line of input for the command. Returns `None` to pass it on, or a reply for the sender to block it.
     /// `line` is `None` if the line is too long.
@@ -23,12 +23,12 @@ pub trait LineFilter: Send + Sync {
     fn filter_output(&self, line: Vec<u8>) -> Vec<u8>;
 }
 
-/// A writer that filters the command's output. It forwards only whole lines, because the filter's own replies are
-/// written between them.
+/// A writer that passes the output of the command under `symbolon run` through a line filter. It forwards only whole
+/// lines, because the filter may write replies of its own between them.
 pub(super) struct FilteredWriter<W: Write> {
     filter: Arc<dyn LineFilter>,
     to: W,
-    /// The line that is not complete yet.
+    /// The buffered start of an output line whose newline has not arrived yet.
     partial_line: Vec<u8>,
 }
 
@@ -73,8 +73,8 @@ impl<W: Write> Drop for FilteredWriter<W> {
     }
 }
 
-/// Replaces the characters that some programs also treat as line breaks. Such a program would see several messages
-/// where the filter has checked only one.
+/// Replaces the characters within `line` that some programs treat as line breaks. Otherwise such a program would see
+/// several messages in a line that was checked as only one.
 fn escape_line_breaks(line: &[u8]) -> Cow<'_, [u8]> {
     const SEPARATORS: [(&[u8], &[u8]); 2] = [(b"\xe2\x80\xa8", b"\\u2028"), (b"\xe2\x80\xa9", b"\\u2029")];
     let (message, end) = line.split_at(line.trim_ascii_end().len());
@@ -109,7 +109,7 @@ fn escape_line_breaks(line: &[u8]) -> Cow<'_, [u8]> {
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Forwards our standard input to the command through `filter`, until the input closes or the command exits. If the
-/// client that sends the input is gone, the command is stopped, because it would otherwise keep its keys forever.
+/// client that sends the input is gone, the command is stopped, because it would otherwise keep its secrets forever.
 pub(super) fn forward_stdin(filter: Arc<dyn LineFilter>, mut command: ChildStdin, id: Option<Pid>) {
     thread::spawn(move || {
         // An error means that the command or the client is gone; the other notices that its stream ends.

@@ -30,12 +30,14 @@ pub fn print_or_defer(text: &str) {
     }
 }
 
-/// Records that the command has started on this terminal.
+/// Records that the child process has started on `terminal`. This program defers its own messages if the child uses
+/// that terminal's whole screen.
 pub(super) fn command_started(terminal: OwnedFd) {
     QUEUE.lock().terminal = Some(terminal);
 }
 
-/// Prints the deferred messages after the command has exited.
+/// Records that the child command has exited, and prints the messages that were held back while it used the whole
+/// terminal screen.
 pub(super) fn command_exited() {
     let mut queue = QUEUE.lock();
     queue.terminal = None;

@@ -75,7 +75,8 @@ pub(crate) fn report_start_failure(program: &OsStr, error: &io::Error) -> u8 {
     }
 }
 
-/// Returns the exit code that shells use for a command that a signal terminated, and records a SIGINT.
+/// Returns the exit code that shells use for a command that `signal` terminated. If the signal is SIGINT, also sets
+/// `WAS_INTERRUPTED`.
 fn exit_code_for_signal(signal: Signal) -> u8 {
     WAS_INTERRUPTED.fetch_or(signal == Signal::SIGINT, Ordering::Relaxed);
     u8::try_from(128 + signal as i32).unwrap_or(1)
@@ -154,7 +155,7 @@ pub(crate) async fn run(
 #[derive(Default)]
 struct Streams {
     masked: Option<Arc<MaskedValues>>,
-    /// The filter for the command's input and output lines.
+    /// An optional filter that can block lines of the child process's input and rewrite lines of its output.
     filter: Option<Arc<dyn LineFilter>>,
     terminal: Option<Terminal>,
     /// The threads that copy the output streams. Each reports whether it masked output that does not go to a terminal.
@@ -176,7 +177,8 @@ impl Streams {
         }
     }
 
-    /// Connects each stream that is a terminal to the command's own terminal. Any other standard error becomes a pipe.
+    /// Creates a pseudo-terminal for the command, and connects to it each standard stream that is a terminal in this
+    /// process. If standard error is not a terminal, it becomes a pipe.
     fn with_terminal(masked: MaskedValues, our_terminal: File, command: &mut Command) -> io::Result<Self> {
         let (terminal, slave) = Terminal::new(our_terminal)?;
         if io::stdin().is_terminal() {
@@ -195,7 +197,7 @@ impl Streams {
         })
     }
 
-    /// Starts the threads that copy the command's streams.
+    /// Starts the threads that copy data between the child process's standard streams and those of this process.
     fn start_copying(&mut self, child: &mut Child) -> io::Result<()> {
         let (exit_pipe, exit_notifier) = io::pipe()?;
         self.exit_notifier = Some(exit_notifier);

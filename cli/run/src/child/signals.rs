@@ -30,7 +30,8 @@ pub(crate) struct ReceivedSignal {
     pub(super) sent_to_group: bool,
 }
 
-/// Returns a channel that receives the forwarded signals and `others`, from now on.
+/// Starts catching the signals that are forwarded to the child command, and those in `others`. Returns a channel that
+/// receives them.
 pub(crate) fn watch(others: &[Signal]) -> io::Result<UnboundedReceiver<ReceivedSignal>> {
     let mut signals = SignalsInfo::<WithOrigin>::new(signals_to_handle(others))?;
     symbolon_cli_common::interrupt::start_forwarding();

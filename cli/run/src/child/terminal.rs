@@ -34,7 +34,8 @@ pub(super) fn open_controlling() -> Option<File> {
 }
 
 impl Terminal {
-    /// Creates a pseudo-terminal with the settings and size of ours. Also returns the slave side, for the command.
+    /// Creates a pseudo-terminal with the settings and size of `our_terminal`, in which `symbolon run` was started.
+    /// Also returns the slave side, for the command to use.
     pub(super) fn new(our_terminal: File) -> io::Result<(Self, OwnedFd)> {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
         grantpt(&master)?;
@@ -80,7 +81,7 @@ impl Terminal {
         Ok(())
     }
 
-    /// Restores the settings of our terminal.
+    /// Restores the original settings of the terminal in which `symbolon run` was started.
     pub(super) fn restore_settings(&mut self) {
         if std::mem::take(&mut self.is_raw) {
             // If the terminal is gone, there is nothing to restore.

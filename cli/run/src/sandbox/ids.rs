@@ -12,7 +12,7 @@ use symbolon_cli_common::failure::{DONE, Error, local, usage};
 
 use crate::child::SELF_EXE;
 
-/// The internal subcommand that writes the id maps of a new namespace.
+/// The internal subcommand that writes the user and group id maps of a new Linux user namespace.
 pub(crate) const MAP_SUBCOMMAND: &str = "__map";
 
 /// Enters a new user namespace, a new mount namespace, and any other namespaces that `others` names.
@@ -43,7 +43,8 @@ pub(super) fn enter_new_namespaces(others: CloneFlags) -> io::Result<()> {
     }
 }
 
-/// Returns an id map that maps each id of this namespace to itself.
+/// Returns the text of a `uid_map` or `gid_map` file that maps each id of the current user namespace to itself. `map`
+/// is the text of that file for the current namespace.
 fn identity_map(map: &str) -> String {
     let lines = map.lines().filter_map(|line| {
         let mut words = line.split_whitespace();

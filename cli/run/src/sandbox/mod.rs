@@ -47,11 +47,11 @@ pub(crate) struct Isolation {
     pub(crate) writable: Option<Vec<PathBuf>>,
 }
 
-/// The settings of a network namespace in which every address leads to the proxy.
+/// The settings of the sandbox's network namespace, in which every address leads to the credential proxy.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Network {
-    /// The path of the Unix socket over which the process that launches the sandbox sends the namespace's listening
-    /// sockets to the proxy.
+    /// The path of a Unix socket to the proxy. The process that launches the sandbox uses it to pass the listening
+    /// sockets of the sandbox's network namespace to the proxy.
     pub(crate) doors: PathBuf,
     /// The ports to listen on in the namespace, and those to expose outside it.
     pub(crate) ports: Ports,

@@ -11,18 +11,19 @@ use nix::fcntl::OFlag;
 use nix::mount::{MsFlags, mount};
 use nix::unistd::geteuid;
 
-/// Kernel settings that root may change without a capability. Some name programs that the kernel starts outside the
-/// namespace.
+/// The paths of kernel settings that root may change even without a Linux capability. Some of these settings name
+/// programs that the kernel would start outside the sandbox's namespace.
 const KERNEL_SETTINGS: [&str; 3] = ["/proc/sys", "/proc/sysrq-trigger", "/sys"];
 
 /// The directories of which a command under `--lock` gets its own empty copy, because other programs keep sockets and
 /// shared memory there.
 const PRIVATE_DIRS: [&str; 5] = ["/run", "/var/run", "/tmp", "/var/tmp", "/dev/shm"];
 
-/// The DNS resolver's configuration file. A command under `--lock` gets one that names only the proxy.
+/// The path of the DNS resolver's configuration file. A command that is sandboxed with `--lock` sees a replacement that
+/// names only the proxy's DNS server.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// Mount options as the kernel shows them.
+/// The names of mount options as the kernel lists them, each with its mount flag.
 const MOUNT_OPTIONS: [(&str, MsFlags); 6] = [
     ("nosuid", MsFlags::MS_NOSUID),
     ("nodev", MsFlags::MS_NODEV),
@@ -159,7 +160,8 @@ pub(super) fn restrict_signals() -> io::Result<()> {
         .map_err(|error: RulesetError| io::Error::other(error))
 }
 
-/// Makes the proxy the only name server.
+/// Makes the credential proxy the sandbox's only DNS server, by replacing the resolver configuration file at
+/// `resolver`.
 fn use_proxy_for_dns(resolver: &Path) -> io::Result<()> {
     let text = "nameserver 127.0.0.1\n";
     if resolver.exists() {

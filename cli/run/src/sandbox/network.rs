@@ -17,10 +17,10 @@ use symbolon_cli_common::failure::{DONE, Error, local};
 use super::sockets;
 use crate::child::SELF_EXE;
 
-/// The internal subcommand that creates sockets in the command's network.
+/// The internal subcommand that creates sockets in the network namespace of a sandboxed command.
 pub(crate) const SOCKETS_SUBCOMMAND: &str = "__sockets";
 
-/// The index of the loopback device, which is the first device of each network.
+/// The interface index of the loopback device, which is the first device in every network namespace.
 const LOOPBACK_INDEX: u32 = 1;
 
 /// The TCP ports that are used in the sandboxed command's network namespace.
@@ -28,13 +28,13 @@ const LOOPBACK_INDEX: u32 = 1;
 pub(crate) struct Ports {
     /// The proxy's port, as it appears in the command's environment variables, such as `HTTPS_PROXY`.
     pub(crate) proxy: u16,
-    /// Ports on which the proxy accepts connections to any address.
+    /// The ports on which the proxy intercepts the sandboxed command's connections, whatever their destination address.
     pub(crate) any: Vec<u16>,
-    /// Ports of the command's own servers that other programs can reach.
+    /// The ports on which the sandboxed command runs servers that programs outside the sandbox can reach.
     pub(crate) served: Vec<u16>,
 }
 
-/// The sockets in the command's network that this program holds.
+/// The sockets that `symbolon run` holds inside the sandboxed command's network namespace.
 pub(crate) struct NetworkSockets {
     /// The socket that receives DNS queries.
     pub(crate) dns: UdpSocket,
@@ -42,15 +42,16 @@ pub(crate) struct NetworkSockets {
     pub(crate) proxy: TcpListener,
     /// The listeners that intercept direct connections to any address, one for each port.
     pub(crate) interceptors: Vec<TcpListener>,
-    /// The source of more sockets, for connections to the command's own servers.
+    /// The factory for more sockets in the sandbox's network namespace. They are used to connect to servers that the
+    /// sandboxed command runs.
     pub(crate) factory: SocketFactory,
 }
 
-/// A connection to the helper process that creates sockets in the command's network.
+/// A connection to the helper process that creates sockets inside the network namespace of the sandboxed command.
 pub(crate) struct SocketFactory(UnixStream);
 
 impl SocketFactory {
-    /// Returns a new socket that is not connected yet.
+    /// Returns a new, unconnected TCP socket in the sandboxed command's network namespace.
     pub(crate) fn new_socket(&mut self) -> io::Result<TcpStream> {
         self.0.write_all(b".")?;
         let socket = sockets::receive(&self.0)?.pop();
@@ -112,8 +113,9 @@ pub(super) fn set_up(ports: &Ports, handover_socket: &Path) -> io::Result<()> {
     }
 }
 
-/// Creates a socket for each request on standard input. The process is detached from its parent, because the command
-/// must not find a child that it did not start.
+/// Runs the helper process that creates TCP sockets in the sandboxed command's network namespace. Standard input is a
+/// Unix socket, over which the helper sends back one new socket for each byte that it receives. The helper detaches
+/// from its parent, because the command must not find a child process that it did not start.
 pub(crate) fn make_sockets(args: &[OsString]) -> Result<u8, Error> {
     let socket_error = |error: io::Error| local(format!("cannot open sockets in the command's network: {error}"));
     if !args.is_empty() {

@@ -14,7 +14,7 @@ use crate::verbs::access::{TENANT, applicable_rules};
 /// someone's approval.
 pub(super) struct ApprovalReview<'a> {
     pub(super) policies: &'a PolicySet,
-    /// The name of the new policy's file, which replaces a file of the same name.
+    /// The name of the new policy's file. It replaces any existing policy file of that name.
     pub(super) file: &'a str,
     /// The agent that gets access.
     pub(super) holder: &'a v1::Principal,
@@ -22,8 +22,8 @@ pub(super) struct ApprovalReview<'a> {
 }
 
 impl ApprovalReview<'_> {
-    /// Returns the warnings for a new policy without `--if-approved-by`. They name the other policies that require an
-    /// approval for the same secrets.
+    /// Returns the warnings for a new policy that requires no approval, because `--if-approved-by` was not given. The
+    /// warnings name the other policies that do require an approval for the same secrets.
     pub(super) fn warnings_without_approval(&self) -> Result<BTreeSet<String>, Error> {
         let named_paths = self.policies.names().filter_map(|name| match name.kind {
             "Secret" => Some(name.id),
@@ -106,7 +106,8 @@ impl ApprovalReview<'_> {
         Ok(permits.iter().map(location).collect())
     }
 
-    /// Returns the policies outside the new policy's file that apply to this request.
+    /// Returns the policies that apply when `principal` performs `action` on the secret at `path`. Leaves out those in
+    /// the file that `symbolon allow` is generating.
     fn other_policies(&self, principal: &v1::Principal, action: Action, path: &str) -> Result<Vec<PolicyRef>, Error> {
         let secret = Resource::Secret { tenant: TENANT, path };
         let matching_rules = applicable_rules(self.policies, principal, action, Some(secret))?;

@@ -89,7 +89,7 @@ pub(crate) struct Allow {
 struct Subject {
     /// The name for messages: an agent's name, or the issuer and the job.
     display_name: String,
-    /// The prefix of the policy's file name.
+    /// The text that stands for this agent or job at the start of the generated policy's file name.
     label: String,
     /// The name and the identifying claims of the agent or job.
     identity: SubjectClaims,
@@ -98,7 +98,7 @@ struct Subject {
     conditions: Vec<String>,
 }
 
-/// Runs `allow`.
+/// Runs `symbolon allow`, which grants an agent, a CI job or a pod read access through a policy. Returns the exit code.
 pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Error> {
     let expires_ms = allow.expires.ms()?;
     let client = connect(settings).await?;
@@ -196,7 +196,8 @@ async fn approval_warnings(
     }
 }
 
-/// Returns the subject for a registered principal. The policy also names its id, because a name can be reassigned.
+/// Looks up the registered principal to which `symbolon allow` grants access, and returns it as the subject of the new
+/// policy. The policy also names the principal's id, because a name can be reassigned.
 async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error> {
     let has_job_options = [&allow.branch, &allow.tag, &allow.environment]
         .into_iter()
@@ -239,7 +240,8 @@ impl Allow {
         self.read.join(", ") + &String::from_iter(condition)
     }
 
-    /// Returns the arguments of `symbolon allow` that renew the policy.
+    /// Returns the arguments with which `symbolon allow` must be run again to renew the policy that this invocation
+    /// creates.
     fn renewal_arguments(&self) -> String {
         let mut words = vec![self.whom.clone()];
         let options = [

@@ -20,8 +20,8 @@ use crate::upgrade;
 
 const DEFAULT_APPROVAL_DURATION: Duration = Duration::from_secs(30 * 60);
 const DEFAULT_REFUSAL_DURATION: Duration = Duration::from_secs(3_600);
-/// The maximum number of attempts to submit a decision. A submission conflicts if another approver concurrently decides
-/// about the same principal.
+/// The maximum number of attempts to submit an approval or refusal. A submission conflicts if another approver
+/// concurrently decides about the same principal.
 const ATTEMPTS_MAX: usize = 5;
 
 #[derive(Debug, Args)]
@@ -62,7 +62,7 @@ pub(crate) struct Approve {
     follow: bool,
 }
 
-/// Runs `approve`.
+/// Runs `symbolon approve`, with which a person lists access requests, and grants or refuses temporary access.
 pub(crate) async fn approve(args: &Approve, settings: &Settings) -> Result<u8, Error> {
     if args
         .term

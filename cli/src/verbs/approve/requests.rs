@@ -141,7 +141,7 @@ fn request_record(name: &str, attempts: &[v1::Attempt], now_ms: u64, settings: &
         .with("utc", format_short_time(first_attempt_ms(attempts), now_ms))
 }
 
-/// Prints the pending requests.
+/// Prints the access requests that are waiting for this user's approval.
 pub(super) async fn list(client: &Client, settings: &Settings) -> Result<(), Error> {
     let records: Vec<_> = pending_requests(client)
         .await?

@@ -257,15 +257,15 @@ fn outdated_reason(keys: &Keys, operators: &Operators) -> Option<String> {
     ))
 }
 
-/// Returns an unused file name for the next ceremony.
+/// Returns an unused name for a new ceremony file next to `path`, such as `NAME-2.ceremony`.
 fn unused_file_name(path: &Path) -> PathBuf {
     let stem = path.file_stem().unwrap_or_default().to_string_lossy();
     let mut names = (2..).map(|number: u32| path.with_file_name(format!("{stem}-{number}.ceremony")));
     names.find(|name| !name.exists()).unwrap_or_default()
 }
 
-/// Refuses to create keys while too few nodes are unsealed. The other nodes adopt the new keys later, and until then
-/// only the earlier keys unseal them.
+/// Refuses to create new unseal keys while too few nodes are unsealed. Nodes that are still sealed adopt the new keys
+/// later, and until then only the earlier keys unseal them.
 fn check_enough_unsealed(nodes: &[NodeUnsealState], threshold: usize) -> Result<(), Error> {
     let is_unsealed = |state: &&NodeUnsealState| state.1.as_ref().is_ok_and(|node| node.open);
     let unavailable: Vec<String> = nodes
@@ -364,7 +364,8 @@ fn require_share(unsealer: &Unsealer, nodes: Vec<NodeUnsealState>) -> Result<Vec
     }
 }
 
-/// Runs `ceremony unseal`.
+/// Runs `symbolon ceremony unseal`, with which one operator contributes to unsealing the nodes. With `paper`, the user
+/// enters the operator's share from its paper copy. Returns the exit code.
 async fn unseal(plain: bool, paper: bool, settings: &Settings) -> Result<u8, Error> {
     let mut unsealer = unsealer(settings).await?;
     if paper {

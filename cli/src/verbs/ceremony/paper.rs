@@ -51,7 +51,8 @@ pub(super) async fn show(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Reads the words of an unseal share's paper backup, and prints which operator holds that share.
+/// Reads the paper backup of a share of the unseal keys, which is a list of words. Prints which operator the share
+/// belongs to.
 pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     let share = read_share()?;
     let unsealer = unsealer(settings).await?;
@@ -66,8 +67,8 @@ pub(super) async fn check(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Returns the newest set of unseal keys that any node reports. They unseal the nodes now, or will do so once operators
-/// have confirmed them.
+/// Returns the newest set of unseal keys that any node reports. These keys either unseal the nodes already, or will do
+/// so once operators have confirmed them.
 fn newest_keys(nodes: &[NodeUnsealState]) -> Result<Keys, Error> {
     let states = nodes.iter().filter_map(|(_, node)| node.as_ref().ok());
     let newest_keys = states

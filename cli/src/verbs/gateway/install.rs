@@ -41,7 +41,8 @@ pub(super) struct Install {
     yes: bool,
 }
 
-/// The gateway's identity: the file of a machine that has joined, or an invitation that is still unused.
+/// The source of a gateway's identity: the identity file of a machine that has already joined the cluster, or an unused
+/// invitation to join.
 enum GatewayIdentity {
     Joined(PathBuf),
     Invited(Box<Invitation>),
@@ -102,7 +103,8 @@ fn create_programs_folder(sandbox: &Sandbox) -> Result<(), Error> {
         .map_err(|error| failure::file(folder, &error))
 }
 
-/// Runs `gateway install`.
+/// Runs `gateway install`: joins the cluster, writes and starts a systemd unit, and waits until programs can reach the
+/// gateway.
 pub(super) async fn install(args: &Install, settings: &Settings) -> Result<u8, Error> {
     let (cluster, identity_source) = resolve_identity(settings)?;
     let socket = args.place.socket(&cluster)?;

@@ -111,7 +111,7 @@ async fn listen(socket: SocketAddr) -> Result<TcpListener, Error> {
     })
 }
 
-/// Runs `gateway`.
+/// Runs `symbolon gateway`, which starts the gateway daemon or installs it as a service.
 pub(crate) async fn gateway(gateway: &Gateway, settings: &Settings) -> Result<u8, Error> {
     if let Some(Verb::Install(args)) = &gateway.verb {
         return install::install(args, settings).await;

@@ -53,8 +53,8 @@ pub(in crate::verbs) struct Plan<'a> {
     options: &'a GatewayPolicyOptions,
     /// The permissions of all gateways after the change.
     pub(in crate::verbs) permissions: Vec<GatewayPolicy>,
-    /// The current operators, the policy change if any, and the invitation if a gateway is new. `None` if there is
-    /// nothing to submit.
+    /// The parts of the change to submit: the current operators, the change of policies if there is one, and an
+    /// invitation if a gateway is new. It is `None` if there is nothing to submit.
     change: Option<(Operators, Option<PolicyChange>, Option<Invitation>)>,
 }
 

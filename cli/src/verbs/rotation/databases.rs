@@ -81,7 +81,7 @@ pub(crate) async fn databases(verb: &Databases, settings: &Settings) -> Result<u
     }
 }
 
-/// Runs `database add`.
+/// Runs `symbolon database add`, which registers a database for password rotation and leases.
 async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
     let source = Source::parse(&add.password)?;
     let (address, admin) = Address::parse(&add.url).map_err(from_account_error)?;
@@ -263,7 +263,7 @@ fn read_admin_password(source: Option<&Source>, admin: &str) -> Result<Password,
     Ok(Password::new(text.trim_end_matches(['\r', '\n'])))
 }
 
-/// Runs `database list`.
+/// Runs `symbolon database list`, which prints the databases that are registered for password rotation and leases.
 async fn list(settings: &Settings) -> Result<u8, Error> {
     let cluster = ClusterRecords::new(connect(settings).await?);
     let mut database_records = Vec::new();
@@ -291,7 +291,8 @@ async fn list(settings: &Settings) -> Result<u8, Error> {
     Ok(DONE)
 }
 
-/// Runs `database remove`.
+/// Runs `symbolon database remove`, which removes a database's stored settings and the gateways' access to them. Fails
+/// if a password rotation still uses the database.
 async fn remove(name: &str, signed: &GatewayPolicyOptions, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(&format!("{DATABASES_FOLDER}/{name}"))?;
     let cluster = ClusterRecords::new(connect_without_deadline(settings).await?);

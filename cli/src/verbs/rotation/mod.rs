@@ -125,7 +125,7 @@ pub(crate) struct Run {
     metrics: Option<PathBuf>,
 }
 
-/// Runs a subcommand of `rotation`.
+/// Runs a subcommand of `symbolon rotation`, which manages the automatic rotation of passwords. Returns the exit code.
 pub(crate) async fn rotations(verb: &Rotations, settings: &Settings) -> Result<u8, Error> {
     match verb {
         Rotations::Add(add) => self::add_rotation(add, settings).await,
@@ -274,7 +274,7 @@ fn rotation_record(path: &str, rotation: &Rotation, times: ClusterTimes) -> Reco
         .with("state", state)
 }
 
-/// Prints a progress message or an error.
+/// Prints a progress message or an error from work on password rotations.
 fn print_outcome(outcome: Result<String, Error>) {
     outcome.map_or_else(|error| show(&error), |message| say(&message));
 }
@@ -386,7 +386,7 @@ async fn run_due(metrics: Option<&FilePath>, settings: &Settings) -> Result<u8, 
     )
 }
 
-/// Pauses or resumes a rotation.
+/// Pauses or resumes the automatic rotation of the secret at `path`.
 async fn set_paused(path: &str, paused: bool, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = ClusterRecords::new(connect(settings).await?);
@@ -397,7 +397,7 @@ async fn set_paused(path: &str, paused: bool, settings: &Settings) -> Result<u8,
     Ok(DONE)
 }
 
-/// Runs `rotation remove`.
+/// Runs `symbolon rotation remove`, which stops rotating the secret at `path`. Returns the exit code.
 async fn remove(path: &str, signed: &GatewayPolicyOptions, settings: &Settings) -> Result<u8, Error> {
     let path = secret_path(path)?;
     let cluster = ClusterRecords::new(connect(settings).await?);

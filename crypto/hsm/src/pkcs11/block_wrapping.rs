@@ -12,7 +12,7 @@ use crate::{
 /// The initial value of RFC 3394 (2.2.3.1). Unwrapping must recover it together with the secret, which proves the
 /// secret's integrity.
 const INITIAL_VALUE: u64 = 0xa6a6_a6a6_a6a6_a6a6;
-/// The number of 64-bit half blocks in a secret.
+/// The length of a secret to be wrapped, in 64-bit units. Each unit is half of an AES block.
 const HALF_BLOCKS: usize = SECRET_BYTES / 8;
 const ROUNDS: usize = 6;
 const _: () = assert!(WRAPPED_BYTES == SECRET_BYTES + 8);

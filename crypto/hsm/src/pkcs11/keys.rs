@@ -150,7 +150,7 @@ pub(super) fn public_template(label: &KeyLabel, detail: TemplateDetail) -> Vec<A
     template
 }
 
-/// Returns the template for a wrapping key.
+/// Returns the PKCS#11 attributes with which the HSM token is asked to create a key that wraps (encrypts) other keys.
 pub(super) fn wrapping_template(label: &KeyLabel, purpose: Purpose, detail: TemplateDetail) -> Vec<Attribute> {
     let mut template = template(label, purpose, &SECRET_KEY_FLAGS, detail);
     template.extend([
@@ -161,8 +161,9 @@ pub(super) fn wrapping_template(label: &KeyLabel, purpose: Purpose, detail: Temp
     template
 }
 
-/// The flags in the template of a session key. CKA_MODIFIABLE is not among them: SoftHSM 2.6.1 modifies a key after it
-/// unwraps it, and refuses a template that forbids this.
+/// The boolean attributes that are set explicitly for a temporary key, which exists only during one PKCS#11 session.
+/// CKA_MODIFIABLE is not among them: SoftHSM 2.6.1 modifies a key after it unwraps it, and refuses a template that
+/// forbids this.
 const SESSION_KEY_FLAGS: [Flag; 10] = [
     Flag::Token,
     Flag::Private,
@@ -279,7 +280,7 @@ fn class_of(reported: &[Attribute]) -> KeyClass {
     }
 }
 
-/// Returns the point of a public key, if the token reports it.
+/// Returns the elliptic curve point of a public key, if the HSM token reports it.
 pub(super) fn ec_point(session: &Session, key: ObjectHandle) -> Result<Option<Vec<u8>>, TokenError> {
     let reported = session.get_attributes(key, &[AttributeType::EcPoint])?;
     Ok(reported.into_iter().find_map(|attribute| match attribute {

@@ -35,9 +35,9 @@ use crate::{
 /// each start.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenSelector {
-    /// The token's label, which must be unique.
+    /// Selects the HSM token with this label, which must be unique.
     Label(String),
-    /// The token's serial number.
+    /// Selects the HSM token with this serial number.
     Serial(String),
 }
 
@@ -121,8 +121,8 @@ impl Pkcs11Root {
         Ok(Self { module, slot, info })
     }
 
-    /// Runs `operation` in the token's session, with exclusive access to the module. If it fails, checks whether the
-    /// token is still present, and converts the error accordingly.
+    /// Runs `operation` in the HSM token's session, with exclusive access to the PKCS#11 library. If the operation
+    /// fails, checks whether the token is still present, and converts the error accordingly.
     fn with_session<T>(
         &self,
         during: Operation,
@@ -293,7 +293,7 @@ impl fmt::Debug for Pkcs11Root {
     }
 }
 
-/// Returns the description of the token in `slot`.
+/// Returns the description of the HSM token in a PKCS#11 `slot`.
 fn describe(pkcs11: &Pkcs11, slot: Slot) -> Result<RootInfo, TokenError> {
     let info = pkcs11.get_token_info(slot)?;
     Ok(RootInfo {
@@ -305,8 +305,8 @@ fn describe(pkcs11: &Pkcs11, slot: Slot) -> Result<RootInfo, TokenError> {
     })
 }
 
-/// Returns the only slot whose token matches. Slots whose token does not respond are skipped, so that a broken token
-/// does not prevent the use of another.
+/// Returns the only PKCS#11 slot whose HSM token matches `token`. Tokens that do not respond are skipped, so that a
+/// broken one does not prevent the use of another.
 fn find_token(pkcs11: &Pkcs11, token: &TokenSelector) -> Result<(Slot, RootInfo), RootError> {
     let slots = pkcs11.get_slots_with_token().map_err(refused_error(Operation::Open))?;
     let candidates = slots

@@ -25,7 +25,8 @@ pub(super) struct Module(Mutex<ModuleAccess>);
 /// Access to the module's functions; the lock grants it to one thread at a time.
 pub(super) struct ModuleAccess {
     pkcs11: Pkcs11,
-    /// The session of each open token, by slot number, which does not change within one process.
+    /// The PKCS#11 session of each open HSM token, by slot number. A token's slot number does not change within one
+    /// process.
     sessions: BTreeMap<u64, Session>,
 }
 

@@ -108,8 +108,8 @@ fn export_secret(session: &Session, object: ObjectHandle, label: &KeyLabel) -> R
     )
 }
 
-/// Returns whether the token's error means that the bytes were not wrapped under the key that was used to unwrap them.
-/// The standard code is CKR_WRAPPED_KEY_INVALID (PKCS#11 v2.40, 5.14.4), but SoftHSM 2.6.1 returns CKR_GENERAL_ERROR.
+/// Returns whether an HSM token's error means that the bytes to unwrap were wrapped under a different key. The standard
+/// code is CKR_WRAPPED_KEY_INVALID (PKCS#11 v2.40, 5.14.4), but SoftHSM 2.6.1 returns CKR_GENERAL_ERROR.
 fn is_invalid_wrapping(error: &TokenError) -> bool {
     let TokenError::Pkcs11(code, _) = error else {
         return false;

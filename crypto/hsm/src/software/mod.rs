@@ -164,8 +164,9 @@ impl RootOfTrust for SoftwareRoot {
         self.files.destroy(label)
     }
 
-    /// Returns the attributes that this root enforces: no method returns a key, and each key serves only the purpose in
-    /// its file name. [`SOFTWARE_ROOT_WARNING`] states that the files themselves can be read.
+    /// Returns the PKCS#11-style attributes of the key `label`. They describe only what this software root of trust
+    /// enforces: no method returns a key, and each key serves only the purpose in its file name. The key files
+    /// themselves can still be read, as [`SOFTWARE_ROOT_WARNING`] states.
     fn attributes(&self, label: &KeyLabel) -> Result<KeyAttributes, RootError> {
         Ok(KeyAttributes::required_for(self.files.purpose(label)?))
     }

@@ -9,10 +9,11 @@ use crate::AccountError;
 
 const ID_ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 const ID_LENGTH: usize = 10;
-/// The maximum number of characters that the database server stores of the name of the principal that holds a lease.
+/// The maximum length, in characters, of the principal's name that a database server stores with a lease. Longer names
+/// are truncated.
 const HOLDER_NAME_CHARS_MAX: usize = 96;
-/// How many seconds before its expiry an account is locked. Only PostgreSQL rejects logins after the expiry
-/// automatically.
+/// How many seconds before its expiry a lease's database account is locked. Only PostgreSQL automatically rejects
+/// logins after the expiry.
 const LOCK_EARLY_S: u64 = 1;
 
 /// The id of a lease, chosen by the program that requests it. It is appended to the name of the lease's account, and to
@@ -71,7 +72,8 @@ impl fmt::Display for Id {
     }
 }
 
-/// Returns whether `account` has the name of a lease's account, whichever gateway account created it.
+/// Returns whether the database account name `account` has the form that is used for leases. It does not matter which
+/// gateway created the account.
 pub(crate) fn is_lease(account: &str) -> bool {
     let parts = account.strip_prefix("symbolon_").and_then(|rest| rest.split_once('_'));
     parts.is_some_and(|(_, id)| id.parse::<Id>().is_ok())
@@ -81,19 +83,19 @@ pub(crate) fn is_lease(account: &str) -> bool {
 /// privileges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Holder {
-    /// The principal's id, in hex.
+    /// The id of the principal that holds the lease, in hex.
     pub principal: String,
     /// A prefix of the fingerprint of the principal's key, in hex. The CI jobs of one repository differ only in this
     /// field.
     pub key: String,
-    /// The name of the role, without its database.
+    /// The name of the lease role, which sets the lease's privileges and TTL. It does not include the database's name.
     pub role: String,
     /// The principal's name, for display.
     pub name: String,
 }
 
 impl Holder {
-    /// Encodes the holder as a string without spaces, which every server can store.
+    /// Encodes the description of who holds a lease as a string without spaces, which every database server can store.
     pub(crate) fn encode(&self) -> String {
         let sanitize = |text: &str| -> String {
             let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._:=@".contains(letter);
@@ -133,11 +135,11 @@ pub(crate) struct LeaseMetadata {
     /// The principal that holds the lease and its role, as the string that [`Holder::encode`] returns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holder: Option<String>,
-    /// The name of the existing database account whose privileges the lease gets. It inherits the tables that the lease
-    /// creates.
+    /// The name of the existing database account whose privileges the lease gets. That account inherits the tables that
+    /// the lease creates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) like: Option<String>,
-    /// The expiry time. Only a renewal changes it.
+    /// The time at which the lease expires. Only a renewal changes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) end: Option<u64>,
     /// The time at which the account was locked. A renewal that arrives late does not change it.
@@ -194,8 +196,9 @@ impl Account {
         locked_at_s.map(|locked_at_s| self.now_s.saturating_sub(locked_at_s))
     }
 
-    /// Returns the time to record as the lease's end when its account is locked, in seconds since 1970. It is the time
-    /// of an earlier lock or else the expiry time, but never later than now.
+    /// Returns the time to record as the lease's end when its database account is locked, in seconds since 1970. If the
+    /// account was locked before, this is the time of that lock. Otherwise it is the lease's expiry time. The result is
+    /// never later than now.
     pub(super) fn effective_end_s(&self) -> u64 {
         self.metadata
             .shut

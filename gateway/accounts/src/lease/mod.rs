@@ -24,8 +24,8 @@ use crate::{AccountError, ErrorCategory};
 /// The maximum skew of a server's clock when a lease is created, in seconds. Correcting the clock shifts the expiry of
 /// all leases by as much.
 const CLOCK_SKEW_S_MAX: u64 = 300;
-/// The maximum number of attempts to lock an account and terminate its sessions. The pause grows by [`BACKOFF_STEP`] with each
-/// attempt.
+/// The maximum number of attempts to lock a lease's database account and terminate its sessions. The pause between
+/// attempts grows by [`BACKOFF_STEP`] each time.
 const ATTEMPTS_MAX: u32 = 16;
 const BACKOFF_STEP: Duration = Duration::from_millis(10);
 
@@ -64,15 +64,15 @@ pub struct AccountOptions {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SetRole {
-    /// Every session switches to the account whose privileges the lease gets. Lease roles that earlier builds created
-    /// behave this way.
+    /// Every database session of a lease switches, with `SET ROLE`, to the existing account whose privileges the lease
+    /// gets. Lease roles that earlier builds of Symbolon created behave this way.
     #[default]
     Always,
-    /// Sessions switch to the account whose privileges the lease gets only if that account can create or owns objects,
-    /// or if the database uses row security.
+    /// A lease takes its privileges from an existing account. Its sessions switch to that account (`SET ROLE`) only if
+    /// the account owns or can create objects, or if the database uses row security.
     Auto,
-    /// Sessions stay in the lease's own account. When the lease is revoked, its new objects are transferred to the
-    /// account whose privileges it had.
+    /// Database sessions stay in the lease's own account, without `SET ROLE`. When the lease is revoked, the objects
+    /// that it created are transferred to the account from which it took its privileges.
     Never,
 }
 
@@ -96,8 +96,8 @@ pub trait Leases {
     /// could outlive its TTL.
     async fn has_admin_rights(&mut self, account: &str) -> Result<bool, AccountError>;
 
-    /// Checks that leases can get the privileges of the account `like`, and prepares the server for them. Returns
-    /// warnings.
+    /// Checks that lease accounts can get the same privileges as the existing account `like`, and prepares the database
+    /// server for such leases. Returns warnings.
     async fn check_leasable(&mut self, like: &str) -> Result<Vec<String>, AccountError>;
 
     /// Returns the server's time in seconds since 1970, and the account of the lease `id`, or the accounts of all
@@ -280,8 +280,8 @@ impl LeaseSession {
         ))
     }
 
-    /// Drops the account if it has been locked for `retention_s` seconds. Until then, the account prevents reuse of its
-    /// name.
+    /// Drops the database account of the lease `id` if it has been locked for `retention_s` seconds. Until then, the
+    /// locked account prevents reuse of its name.
     pub async fn remove(&mut self, id: &Id, retention_s: u64) -> Result<(), AccountError> {
         let account = self.find(id).await?;
         let Some(account) = account.filter(|account| account.locked_for_s() >= Some(retention_s)) else {
@@ -298,7 +298,7 @@ impl LeaseSession {
         self.server.sync_replicas(None).await
     }
 
-    /// Terminates the sessions that locked accounts still have on a replica.
+    /// Terminates the sessions that the locked accounts of leases still have on a database replica.
     pub async fn terminate_replica_sessions(&mut self, replica: &mut Self) -> Result<(), AccountError> {
         for replica_account in replica
             .list()
@@ -382,7 +382,8 @@ fn check_holder(account: &Account, holder: &Holder) -> Result<(), AccountError> 
     }
 }
 
-/// Returns the error for a lease role that takes its privileges from the database account `like`, which does not exist.
+/// Returns the error that the database account `like` does not exist. It is the account whose privileges a lease should
+/// get.
 pub(crate) fn missing_account_error(address: &Address, like: &str) -> AccountError {
     AccountError::new(
         format!("{address} has no account {like}, whose privileges the leases should get"),

@@ -34,8 +34,9 @@ fn marker_prefix(manager: &str) -> String {
     format!("{}-", manager.replace('_', "-"))
 }
 
-/// Returns a dummy grant whose database name stores `text` as lease metadata on MariaDB. The gateway's own account
-/// `manager` holds this grant for the wildcard `%`, and so may grant it for any text.
+/// Returns a dummy grant that stores `text`, a lease's metadata, on MariaDB. The text is part of the database name in
+/// the grant. The gateway's own account, `manager`, holds the same grant for the wildcard `%`, so it may grant it for
+/// any text.
 pub(super) fn metadata_grant(manager: &str, text: &str) -> Grant {
     Grant::on(
         "SHOW VIEW",

@@ -57,7 +57,8 @@ impl Mysql {
         Ok(warnings)
     }
 
-    /// Returns each host of an account with its restrictions, as `ALTER USER` takes them.
+    /// Returns each host from which `account` may connect, with the account's restrictions for that host, such as TLS
+    /// requirements and resource limits. The restrictions are in the syntax of `ALTER USER`.
     async fn limits(&mut self, account: &str, requires_tls: bool) -> Result<Vec<(String, String)>, AccountError> {
         let product_columns = match self.is_mariadb {
             true => ", max_statement_time",

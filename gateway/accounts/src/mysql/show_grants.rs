@@ -13,7 +13,8 @@ use super::quote_identifier;
 #[error("unknown syntax")]
 pub struct UnknownSyntax;
 
-/// Parses one line, and returns the grant and its recipient. Returns `None` for a line that gives no privilege.
+/// Parses one line of `SHOW GRANTS` output, and returns the grant and its recipient. Returns `None` for a line that
+/// gives no privilege.
 ///
 /// # Errors
 /// Fails with [`UnknownSyntax`] if the line does not fit the grammar.
@@ -124,7 +125,8 @@ impl<'a> Parser<'a> {
         Some(items)
     }
 
-    /// Parses `ROLE, ROLE TO`.
+    /// Parses a comma-separated list of roles in a line of `SHOW GRANTS`, followed by the keyword `preposition`, such
+    /// as `TO`.
     fn roles(&mut self, preposition: &str) -> Option<BTreeSet<String>> {
         self.attempt(|parser| {
             let roles = parser.list(Self::account)?;
@@ -133,7 +135,8 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Parses `PRIVILEGE, PRIVILEGE ON OBJECT TO`.
+    /// Parses the `PRIVILEGE, PRIVILEGE ON OBJECT TO` part of a `SHOW GRANTS` line, and returns the privileges and the
+    /// object. `preposition` is the keyword that is expected after the object, here `TO`.
     fn privileges_on_object(&mut self, preposition: &str) -> Option<(BTreeSet<String>, String)> {
         let privileges = self.list(Self::privilege)?;
         self.keyword("ON")?;
@@ -145,7 +148,8 @@ impl<'a> Parser<'a> {
         (!has_columns || object.ends_with('`')).then_some((privileges, object))
     }
 
-    /// Parses one privilege. With columns, it returns one privilege for each column.
+    /// Parses one privilege in a line of `SHOW GRANTS` output. If the privilege lists columns, returns a separate
+    /// privilege for each column.
     fn privilege(&mut self) -> Option<Vec<String>> {
         let is_part = |word: &&str| !["ON", "TO", "FROM"].contains(word) && *word == word.to_ascii_uppercase();
         let mut words = Vec::new();
@@ -161,7 +165,7 @@ impl<'a> Parser<'a> {
         Some(columns.iter().map(|column| format!("{privilege} ({column})")).collect())
     }
 
-    /// Parses `*.*`, `` `database`.* ``, a table, or a routine with its kind.
+    /// Parses the object of a `GRANT` statement: `*.*`, `` `database`.* ``, a table, or a stored routine with its kind.
     fn object(&mut self) -> Option<String> {
         let mut object = String::new();
         for kind in ["PROCEDURE", "FUNCTION", "LIBRARY", "PACKAGE", "BODY"] {

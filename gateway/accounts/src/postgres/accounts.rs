@@ -184,7 +184,8 @@ impl Postgres {
         Ok(rows.iter().filter_map(setting).collect())
     }
 
-    /// Gives `alternate` the connection limit of `owner`.
+    /// Copies the connection limit of the database account `owner` to the account `alternate`. The two accounts take
+    /// turns when a password is rotated.
     pub(super) async fn copy_connection_limit(&self, owner: &str, alternate: &str) -> Result<(), AccountError> {
         let query = "SELECT owner.rolconnlimit, owner.rolconnlimit <> twin.rolconnlimit FROM pg_roles owner, pg_roles twin \
                      WHERE owner.rolname = $1 AND twin.rolname = $2";
@@ -202,9 +203,10 @@ impl Postgres {
         }
     }
 
-    /// Returns the settings with which another account behaves like `owner`, such as its search path. In the path,
-    /// `"$user"` is replaced by the role that `owner` acts as, because sessions of the other account may act as a
-    /// different role.
+    /// Returns the PostgreSQL settings, such as the search path, that make another account behave like the account
+    /// `owner`. In the search path, `"$user"` is replaced by the role that `owner` acts as, because the other account
+    /// may act as a different role. If `switches_role` is set, the settings also switch sessions to the role of
+    /// `owner`.
     async fn desired_settings(&self, owner: &str, switches_role: bool) -> Result<Settings, AccountError> {
         let mut desired_settings = self.settings(owner).await?;
         let role = (None, "role".to_owned());
@@ -228,7 +230,7 @@ impl Postgres {
         Ok(desired_settings)
     }
 
-    /// Returns the statements that give a new account the settings of `owner`.
+    /// Returns the SQL statements that copy the session settings of the PostgreSQL role `owner` to the new `account`.
     pub(super) async fn copy_settings_statements(
         &self,
         owner: &str,
@@ -243,7 +245,8 @@ impl Postgres {
             .join("; "))
     }
 
-    /// Gives `alternate` the settings of `owner`.
+    /// Copies the PostgreSQL settings (`ALTER ROLE … SET`) of the account `owner` to `alternate`, and resets any
+    /// others. `alternate` is the second account, which takes turns with `owner` in password rotations.
     pub(super) async fn copy_settings(&self, owner: &str, alternate: &str) -> Result<(), AccountError> {
         let desired_settings = self.desired_settings(owner, true).await?;
         let current_settings = self.settings(alternate).await?;

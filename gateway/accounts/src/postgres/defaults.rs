@@ -10,7 +10,8 @@ use crate::AccountError;
 use crate::lease::SetRole;
 
 impl Postgres {
-    /// Returns whether the sessions of a new lease should switch their role to the account `template`.
+    /// Returns whether the sessions of a new lease should act as `template`, the account whose privileges the lease
+    /// gets. They do so by switching their PostgreSQL role.
     pub(super) async fn should_switch_role(&self, template: &str, mode: SetRole) -> Result<bool, AccountError> {
         if mode != SetRole::Auto {
             return Ok(mode == SetRole::Always);

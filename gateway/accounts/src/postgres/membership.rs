@@ -31,8 +31,9 @@ impl Postgres {
             .any(|row| row.get::<_, i32>(0) >= FIRST_VERSION_REQUIRING_ADMIN_OPTION))
     }
 
-    /// Makes sure that Symbolon's own account `manager` can later become a member of the login roles that have no
-    /// administrative attributes. Returns the names of those that it can join. The session must be an admin's.
+    /// Makes sure that Symbolon's own database account, `manager`, can later become a member of other accounts. This
+    /// covers the login roles that have no administrative attributes. Returns the names of the roles that `manager` can
+    /// join. The session must belong to an administrator.
     pub(super) async fn make_logins_joinable(
         &mut self,
         manager: &str,
@@ -108,8 +109,8 @@ impl Postgres {
         )))
     }
 
-    /// Revokes the membership of `manager` in the login roles that it neither rotates nor uses for leases, and returns
-    /// their names. The session must be an admin's.
+    /// Removes `manager`, Symbolon's own database account, from the login roles that it neither rotates nor uses as
+    /// templates for leases. Returns the names of those roles. The session must be an admin's.
     pub(super) async fn leave_unused_logins(
         &self,
         manager: &str,

@@ -28,7 +28,8 @@ use crate::server::{
 };
 use crate::{AccountError, ErrorCategory};
 
-/// The oldest supported version. It is the first that closes idle sessions, on which [`Postgres::lock`] depends.
+/// The oldest supported version of PostgreSQL, which is 14. It is the first that can close idle sessions, which
+/// [`Postgres::lock`] depends on.
 const OLDEST_VERSION: i32 = 140_000;
 
 /// A session on a PostgreSQL server.

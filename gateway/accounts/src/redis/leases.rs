@@ -38,7 +38,8 @@ impl Leases for Redis {
         Ok(())
     }
 
-    /// Returns false, because a lease gets a copy of the account's rules without the admin commands.
+    /// Always returns false, because a Redis lease never has admin permissions. It gets a copy of the given account's
+    /// ACL rules without the admin commands.
     async fn has_admin_rights(&mut self, _: &str) -> Result<bool, AccountError> {
         Ok(false)
     }
@@ -192,7 +193,7 @@ impl Redis {
         format!("{}:{})", self.marker_rule(), new.holder.encode())
     }
 
-    /// Returns the ACL rules that grant an account's permissions, without the admin commands.
+    /// Returns the ACL rules that grant the permissions of the Redis account `template`, without the admin commands.
     async fn permissions_of(&mut self, template: &str) -> Result<Vec<String>, AccountError> {
         let rules = self
             .rules(template)

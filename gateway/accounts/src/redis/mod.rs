@@ -26,8 +26,8 @@ use crate::server::{
     summarize_sessions, timeout_error,
 };
 
-/// The oldest supported major version. It is the first with ACL selectors, which mark the accounts that Symbolon
-/// creates.
+/// The oldest supported major version of Redis. It is the first with ACL selectors, which Symbolon uses to mark the
+/// accounts that it creates.
 const OLDEST_VERSION: u32 = 7;
 /// The ACL rules of the managing account, with which Symbolon changes other accounts.
 const MANAGER_RULES: [&str; 10] = [
@@ -505,7 +505,7 @@ where
     Ok(connection)
 }
 
-/// Returns the rule that sets a password by its hash, so that the server never sees a new password.
+/// Returns the Redis ACL rule that sets a password by its hash, so that the server never sees a new password.
 fn password_rule(password: &Password) -> String {
     let mut text = "#".to_owned();
     for byte in sha256(password.expose().as_bytes()) {

@@ -55,8 +55,8 @@ impl Drop for FrozenDatabase {
     }
 }
 
-/// Removes the directory of a frozen database copy. The directory is durably renamed first, because a crash could
-/// otherwise leave half of it under its original name, and the store would then fail to open.
+/// Removes the directory of a frozen (read-only) copy of the database. The directory is durably renamed first.
+/// Otherwise a crash could leave half of it under its original name, and the store would then fail to open.
 fn remove(path: &Path) -> Result<(), StoreFault> {
     let partial_path = path.with_extension(PARTIAL_EXTENSION);
     if partial_path.exists() {
