@@ -220,8 +220,8 @@ fn check_form(
     // Older builds record a refusal for this kind of principal, so this build must record the same below that level.
     let supports_people = rules.level >= levels::APPROVALS;
     #[cfg(feature = "sabotage")]
-    let knows_people = supports_people || symbolon_sabotage::Bug::PersonTooEarly.on();
-    match PrincipalKind::from_number(command.kind).filter(|kind| knows_people || *kind != PrincipalKind::Person) {
+    let supports_people = supports_people || symbolon_sabotage::Bug::PersonTooEarly.on();
+    match PrincipalKind::from_number(command.kind).filter(|kind| supports_people || *kind != PrincipalKind::Person) {
         Some(kind) if is_registrable(kind) => {}
         Some(kind) => {
             return Err(Refusal::new(
