@@ -185,7 +185,7 @@ mod tests {
     fn a_word_of_another_tool_leads_to_our_verb() {
         insta::assert_snapshot!(error_text(&["symbolon", "kv", "get", "prod/key"]), @r"
         error[SY0701]: unknown command 'kv'
-          because  what other tools call 'kv get' is 'get' here
+          because  the equivalent of 'kv get' in symbolon is 'get'
           next     symbolon get --help
         ");
     }

@@ -242,7 +242,7 @@ impl Scenario {
                 self.ceremony("rekey");
             } else if status.contains("symbolon ceremony unseal") {
                 self.unseal(status.contains("is sealed"));
-            } else if status.contains("once it has disk space") {
+            } else if status.contains("make room there") || status.contains("once it has disk space") {
                 std::fs::remove_file(self.world.path("filler")).unwrap();
             } else if status.contains("set it (NTP)") {
                 self.clocks.values().for_each(|clock| clock.set_offset_ms(0).unwrap());

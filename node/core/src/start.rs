@@ -65,7 +65,7 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// Consensus panicked.
-    #[error("agreement ended by a panic; see the log for the location. The node must be started again")]
+    #[error("the consensus task panicked; see the log for the location, then restart the node")]
     ConsensusPanicked,
     /// The roster is invalid.
     #[error(transparent)]
