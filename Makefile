@@ -13,11 +13,14 @@ setup:
 # means that Cedar is compiled only once.
 BUILD = cargo build -p symbolon-cli -p symbolon-node --bins --no-default-features --features serde_json/unbounded_depth
 
+# Settings that shorten a build which nobody will edit or debug, such as a new user's first. `.ci/run` explains them.
+ONE_TIME_BUILD = CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_DEV_STRIP=none
+
 # The main job on real processes: three nodes, three tokens, kill -9, a leak scan. The feature lets the client reveal the
-# data key and fragments that the scan looks for; no release build has it. This is a new user's first build, so it is not
-# incremental, which saves time. Fewer arenas in the C library's allocator keep the core dumps small.
+# data key and fragments that the scan looks for; no release build has it. Fewer arenas in the C library's allocator
+# keep the core dumps small.
 demo: setup-build
-	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 $(BUILD) --features symbolon-cli/evidence
+	$(ONE_TIME_BUILD) $(BUILD) --features symbolon-cli/evidence
 	MALLOC_ARENA_MAX=2 target/debug/symbolon demo
 
 # An agent that uses a key without having it.
@@ -55,7 +58,7 @@ sabotaged: setup
 # What finds defects quickly. The package that is tried is made of the programs at hand.
 TEST = SYMBOLON_BIN=$(CURDIR)/target/sabotaged/debug scripts/test
 test: sabotaged
-	scripts/try-package "$$(scripts/package target/sabotaged/debug)"
+	scripts/try-package "$$(DPKG_DEB_COMPRESSOR_LEVEL=1 scripts/package target/sabotaged/debug)"
 	$(TEST)
 
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
