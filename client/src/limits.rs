@@ -20,8 +20,8 @@ pub const TIMES_APART_MS_MAX: u64 = 10_000;
 /// that any node has reported (docs/specs/release.md).
 pub const FRESH_WITHIN: Duration = Duration::from_secs(2);
 
-/// How long the client repeats a read while nodes do not agree: after the loss of a region, the others need some seconds to
-/// elect a leader.
+/// How long the client retries a read while the cluster may have no leader. After the loss of a region, the remaining
+/// nodes need some seconds to elect one, and their answers differ until then.
 pub const LEADERLESS_WITHIN: Duration = Duration::from_secs(8);
 
 /// The pause before retrying a call that failed because nodes were still starting. They serve within two seconds.

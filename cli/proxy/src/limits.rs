@@ -10,8 +10,8 @@ pub(crate) const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
 /// Timeout for a connection, and for its TLS handshake. A working host answers sooner.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The TLS handshake timeout for a server on this machine. It is short because a server without TLS may never answer,
-/// while it waits for the end of a line.
+/// The TLS handshake timeout for a server on this machine. It is short because a server without TLS may never answer:
+/// it takes the handshake for the start of an HTTP request, and waits for the rest.
 pub(crate) const LOCAL_TLS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a stream must be idle before the proxy forwards the few bytes that it held back because they might begin an

@@ -31,7 +31,7 @@ pub(crate) type Answer = (u16, Result<StatusReply, Error>);
 /// Runs `status`.
 pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
-    let answers = while_waiting("asking every node", client.status()).await;
+    let answers = while_waiting("querying every node", client.status()).await;
     // These nodes are not down: they do not know the caller's key.
     let is_unknown_key = |answer: &Answer| matches!(answer, (_, Err(error)) if error.code == Code::UnknownKey);
     if let (true, Some((_, Err(error)))) = (answers.iter().all(is_unknown_key), answers.first()) {

@@ -29,8 +29,8 @@ pub struct Misbehavior {
     pub corrupts_repair_parts: bool,
     /// Whether the node withholds its log heads, the signed hashes with which nodes compare their logs.
     pub withholds_heads: bool,
-    /// A function that fakes this node's answer when another node asks for its signed log hashes. A node asks when
-    /// others contradict its log. Each asking node can get a different answer.
+    /// A function that fakes this node's answer when another node asks for its heads, the signed hashes of the
+    /// replicated log. A node asks when its own hash is contradicted. Each asking node can get a different answer.
     pub fake_heads: Option<FakeHeads>,
 }
 
