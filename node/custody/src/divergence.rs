@@ -294,10 +294,37 @@ impl Heads {
                 .copied();
             oldest.map(|oldest| node_heads.remove(&oldest));
         }
-        match own_chain(index) {
-            Some(chain) => self.compare(index, &chain),
-            None => Finding::Nothing,
-        }
+        let Some(chain) = own_chain(index) else {
+            return Finding::Nothing;
+        };
+        // Only a node's first contradiction counts, so an earlier head that is still pending must be compared first.
+        // Otherwise this node could wait for support at an index that no honest node can reach while it is frozen.
+        let (index, chain) = self
+            .earlier_contradiction(index, &chain, own_chain)
+            .unwrap_or((index, chain));
+        self.compare(index, &chain)
+    }
+
+    /// Looks at the nodes that newly contradict this node's hash `chain` at `index`. Returns the lowest index at which
+    /// a pending head of one of them contradicts this node's log too, with this node's hash there.
+    fn earlier_contradiction(
+        &self,
+        index: u64,
+        chain: &Hash,
+        own_chain: impl Fn(u64) -> Option<Hash>,
+    ) -> Option<(u64, Hash)> {
+        let differs = |stored: &StoredHead, chain: &Hash| stored.announcement.head.chain != chain.as_slice();
+        self.signed
+            .iter()
+            .filter(|(node, _)| **node != self.own_node && !self.differing.contains_key(node))
+            .filter(|(_, heads)| heads.get(&index).is_some_and(|stored| differs(stored, chain)))
+            .flat_map(|(_, heads)| heads.range(..index))
+            .filter(|(_, stored)| !stored.compared)
+            .filter_map(|(earlier, stored)| {
+                let chain = own_chain(*earlier)?;
+                differs(stored, &chain).then_some((*earlier, chain))
+            })
+            .min()
     }
 
     /// Excludes a node that signed the two conflicting log hashes `first` and `second`. Its signed hashes no longer

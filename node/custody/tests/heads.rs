@@ -579,3 +579,48 @@ fn t_others_must_confirm_that_chain_values_are_gone() {
     heads.record(head(2, 5, B), not_applied);
     assert!(!heads.check_replaceable(7), "what an excluded node says counts no more");
 }
+
+#[test]
+fn a_contradiction_that_arrived_early_counts_before_a_later_one() {
+    let mut heads = Heads::new(1, 2);
+    // Both heads arrive before this node has applied index 22. Node 2 never gets further while this node is frozen.
+    assert_eq!(heads.record(head(3, 22, B), not_applied), Finding::Nothing);
+    assert_eq!(heads.record(head(2, 22, A), not_applied), Finding::Nothing);
+
+    let finding = heads.record(head(3, 23, B), on_a);
+    assert_eq!(finding, Finding::Outvoted { node: 3, index: 22 });
+    for index in heads.take_indices_to_compare(23) {
+        assert_eq!(heads.compare(index, &chain(A, index)), Finding::Nothing);
+    }
+    assert_eq!(heads.contested().count(), 0);
+    assert!(heads.is_outvoted(3));
+}
+
+#[test]
+fn another_node_s_head_does_not_skip_a_contradiction_that_arrived_early() {
+    let mut heads = Heads::new(1, 2);
+    for index in [22, 23] {
+        assert_eq!(heads.record(head(3, index, B), not_applied), Finding::Nothing);
+    }
+
+    let (index, against) = (22, vec![3]);
+    assert_eq!(heads.record(head(2, 23, A), on_a), Finding::Freeze { index, against });
+    for index in heads.take_indices_to_compare(23) {
+        heads.compare(index, &chain(A, index));
+    }
+    assert_eq!(heads.contested().count(), 1, "the support was counted after index 22");
+    assert_eq!(heads.compare(22, &chain(A, 22)), Finding::Outvoted { node: 3, index });
+}
+
+#[test]
+fn a_contradiction_that_arrived_early_freezes_a_node_without_support() {
+    let mut heads = Heads::new(1, 2);
+    assert_eq!(heads.record(head(3, 22, B), not_applied), Finding::Nothing);
+
+    let (index, against) = (22, vec![3]);
+    assert_eq!(heads.record(head(3, 23, B), on_a), Finding::Freeze { index, against });
+    for index in heads.take_indices_to_compare(23) {
+        heads.compare(index, &chain(A, index));
+    }
+    assert_eq!(Vec::from_iter(heads.contested()), [22]);
+}
