@@ -372,8 +372,9 @@ impl Heads {
             return Finding::Nothing;
         };
         self.differing.extend(against.iter().map(|node| (*node, index)));
-        let lost_supporter = against.iter().any(|node| self.agreed.remove(node).is_some());
-        if lost_supporter {
+        let supporters_before = self.agreed.len();
+        self.agreed.retain(|node, _| !against.contains(node));
+        if self.agreed.len() < supporters_before {
             self.compare_again();
         }
         let supporters = self.agreed.values().filter(|upto| **upto >= index).count();

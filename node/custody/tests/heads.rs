@@ -624,3 +624,17 @@ fn a_contradiction_that_arrived_early_freezes_a_node_without_support() {
     }
     assert_eq!(Vec::from_iter(heads.contested()), [22]);
 }
+
+#[test]
+fn two_supporters_that_contradict_at_one_index_both_stop_counting() {
+    let mut heads = Heads::new(1, 3);
+    for node in [2, 3, 4] {
+        assert_eq!(heads.record(head(node, 30, A), on_a), Finding::Nothing);
+    }
+    for node in [2, 3] {
+        assert_eq!(heads.record(head(node, 20, B), not_applied), Finding::Nothing);
+    }
+
+    let (index, against) = (20, vec![2, 3]);
+    assert_eq!(heads.compare(20, &chain(A, 20)), Finding::Freeze { index, against });
+}
