@@ -202,12 +202,17 @@ fn answer_contested(member: &Arc<Member>, from: u16, contested: &[u64]) {
 /// Compares this node's replicated log with the pending heads, which are signed log hashes from other nodes. A head is
 /// pending if it arrived before this node reached its index, or must be evaluated again because a node was excluded.
 fn compare_pending_heads(member: &Arc<Member>, applied: u64) {
-    let pending_indices = member.heads.lock().take_indices_to_compare(applied);
-    for index in pending_indices {
+    // The lock is held throughout, so that a head that arrives meanwhile is not compared before these earlier ones.
+    let mut heads = member.heads.lock();
+    let mut findings = Vec::new();
+    for index in heads.take_indices_to_compare(applied) {
         if let Ok(Some(own_chain)) = member.consensus.chain_at(index) {
-            let finding = member.heads.lock().compare(index, &own_chain);
-            handle_finding(member, finding);
+            findings.push(heads.compare(index, &own_chain));
         }
+    }
+    drop(heads);
+    for finding in findings {
+        handle_finding(member, finding);
     }
 }
 
