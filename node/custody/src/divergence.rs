@@ -81,6 +81,13 @@ struct StoredHead {
     compared: bool,
 }
 
+impl StoredHead {
+    /// Returns whether the signed hash equals `chain`.
+    fn matches(&self, chain: &Hash) -> bool {
+        self.announcement.head.chain == chain.as_slice()
+    }
+}
+
 /// The log heads of all nodes, including this one, and the results of comparing them with this node's log. A head is a
 /// node's signed hash of its log up to an index.
 pub struct Heads {
@@ -297,12 +304,31 @@ impl Heads {
         let Some(chain) = own_chain(index) else {
             return Finding::Nothing;
         };
+        // A matching head at this index also supports this node at the earlier indices that are compared next.
+        self.record_support(index, &chain);
         // Only a node's first contradiction counts, so an earlier head that is still pending must be compared first.
         // Otherwise this node could wait for support at an index that no honest node can reach while it is frozen.
-        let (index, chain) = self
-            .earlier_contradiction(index, &chain, own_chain)
-            .unwrap_or((index, chain));
-        self.compare(index, &chain)
+        // Each comparison adds a node to `differing`, so the loop ends.
+        let mut findings = Vec::new();
+        while let Some((earlier_index, earlier_chain)) = self.earlier_contradiction(index, &chain, &own_chain) {
+            findings.push(self.compare(earlier_index, &earlier_chain));
+        }
+        findings.push(self.compare(index, &chain));
+        most_urgent(findings)
+    }
+
+    /// Counts each node whose head at `index` matches `own_chain` as a supporter of this node's log up to there. A node
+    /// that has contradicted the log at another index does not count.
+    fn record_support(&mut self, index: u64, own_chain: &Hash) {
+        for (node, heads) in &self.signed {
+            if *node == self.own_node || self.differing.get(node).is_some_and(|first| *first != index) {
+                continue;
+            }
+            if heads.get(&index).is_some_and(|stored| stored.matches(own_chain)) {
+                let upto = self.agreed.entry(*node).or_default();
+                *upto = index.max(*upto);
+            }
+        }
     }
 
     /// Looks at the nodes that newly contradict this node's hash `chain` at `index`. Returns the lowest index at which
@@ -313,16 +339,15 @@ impl Heads {
         chain: &Hash,
         own_chain: impl Fn(u64) -> Option<Hash>,
     ) -> Option<(u64, Hash)> {
-        let differs = |stored: &StoredHead, chain: &Hash| stored.announcement.head.chain != chain.as_slice();
         self.signed
             .iter()
             .filter(|(node, _)| **node != self.own_node && !self.differing.contains_key(node))
-            .filter(|(_, heads)| heads.get(&index).is_some_and(|stored| differs(stored, chain)))
+            .filter(|(_, heads)| heads.get(&index).is_some_and(|stored| !stored.matches(chain)))
             .flat_map(|(_, heads)| heads.range(..index))
             .filter(|(_, stored)| !stored.compared)
             .filter_map(|(earlier, stored)| {
                 let chain = own_chain(*earlier)?;
-                differs(stored, &chain).then_some((*earlier, chain))
+                (!stored.matches(&chain)).then_some((*earlier, chain))
             })
             .min()
     }
@@ -353,6 +378,7 @@ impl Heads {
     /// Compares all nodes' signed log hashes at `index` with this node's hash there, `own_chain`. Also call it for each
     /// index that [`Heads::take_indices_to_compare`] returns.
     pub fn compare(&mut self, index: u64, own_chain: &Hash) -> Finding {
+        self.record_support(index, own_chain);
         let mut against = Vec::new();
         for (node, heads) in &mut self.signed {
             let Some(stored) = heads.get_mut(&index) else { continue };
@@ -360,10 +386,7 @@ impl Heads {
             if *node == self.own_node || self.differing.get(node).is_some_and(|first| *first != index) {
                 continue;
             }
-            if stored.announcement.head.chain == own_chain.as_slice() {
-                let upto = self.agreed.entry(*node).or_default();
-                *upto = index.max(*upto);
-            } else {
+            if !stored.matches(own_chain) {
                 against.push(*node);
             }
         }
@@ -441,6 +464,17 @@ impl Heads {
             .chain(evidence)
             .collect()
     }
+}
+
+/// Returns the first of `findings` that makes this node freeze. If there is none, returns the first that reports
+/// anything.
+fn most_urgent(findings: Vec<Finding>) -> Finding {
+    let priority = |finding: &Finding| match finding {
+        Finding::Freeze { .. } => 0,
+        Finding::Equivocation { .. } | Finding::Outvoted { .. } => 1,
+        Finding::Nothing => 2,
+    };
+    findings.into_iter().min_by_key(priority).unwrap_or(Finding::Nothing)
 }
 
 /// Returns whether `head`, a node's signed hash of the replicated log, has a valid signature. `key` is the signing key

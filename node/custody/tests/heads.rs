@@ -603,13 +603,20 @@ fn another_node_s_head_does_not_skip_a_contradiction_that_arrived_early() {
         assert_eq!(heads.record(head(3, index, B), not_applied), Finding::Nothing);
     }
 
-    let (index, against) = (22, vec![3]);
-    assert_eq!(heads.record(head(2, 23, A), on_a), Finding::Freeze { index, against });
-    for index in heads.take_indices_to_compare(23) {
-        heads.compare(index, &chain(A, index));
+    let finding = heads.record(head(2, 23, A), on_a);
+    assert_eq!(finding, Finding::Outvoted { node: 3, index: 22 });
+    assert_eq!(heads.contested().count(), 0, "support at 23 counts at 22");
+}
+
+#[test]
+fn a_new_contradiction_freezes_a_node_while_an_earlier_one_is_outvoted() {
+    let mut heads = Heads::new(1, 2);
+    for early_head in [head(3, 22, B), head(3, 23, B), head(2, 22, A)] {
+        assert_eq!(heads.record(early_head, not_applied), Finding::Nothing);
     }
-    assert_eq!(heads.contested().count(), 1, "the support was counted after index 22");
-    assert_eq!(heads.compare(22, &chain(A, 22)), Finding::Outvoted { node: 3, index });
+
+    let (index, against) = (23, vec![2]);
+    assert_eq!(heads.record(head(2, 23, B), on_a), Finding::Freeze { index, against });
 }
 
 #[test]
