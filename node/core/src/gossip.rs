@@ -340,9 +340,9 @@ fn handle_finding(member: &Arc<Member>, finding: Finding) {
         Finding::Freeze { index, against } => freeze(member, index, &against),
     }
     // The node thaws once t heads agree with it wherever it was contradicted, or no node contradicts it there any more.
-    let can_thaw =
-        matches!(member.serving_state(), ServingState::Frozen(_)) && member.heads.lock().contested().next().is_none();
-    if can_thaw {
+    // The lock is held until the node has thawed, so that a new contradiction cannot arrive in between and be missed.
+    let heads = member.heads.lock();
+    if matches!(member.serving_state(), ServingState::Frozen(_)) && heads.contested().next().is_none() {
         tracing::warn!("this node's log is no longer contradicted; resuming");
         member.thaw();
     }
