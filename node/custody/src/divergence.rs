@@ -292,15 +292,31 @@ impl Heads {
                 compared: false,
             },
         );
-        if node_heads.len() > HEADS_PER_NODE {
-            // Keep the heads that show that the logs differ, or that they agree.
-            let evidence_indices = [self.differing.get(&node), self.agreed.get(&node)];
-            let oldest = node_heads
-                .keys()
-                .find(|index| !evidence_indices.contains(&Some(*index)))
-                .copied();
-            oldest.map(|oldest| node_heads.remove(&oldest));
+        // The head is compared before any is discarded. Otherwise a node could fill its quota with heads far ahead,
+        // and the head that shows that it contradicts this log would be discarded unread.
+        let finding = self.compare_new_head(index, own_chain);
+        self.discard_excess_head(node);
+        finding
+    }
+
+    /// Discards the oldest head of `node` if more than [`HEADS_PER_NODE`] are stored. Keeps the heads that show that the
+    /// logs differ, or that they agree.
+    fn discard_excess_head(&mut self, node: u16) {
+        let Some(node_heads) = self.signed.get_mut(&node).filter(|heads| heads.len() > HEADS_PER_NODE) else {
+            return;
+        };
+        let evidence_indices = [self.differing.get(&node), self.agreed.get(&node)];
+        let oldest = node_heads
+            .keys()
+            .find(|index| !evidence_indices.contains(&Some(*index)));
+        if let Some(&oldest) = oldest {
+            node_heads.remove(&oldest);
         }
+    }
+
+    /// Compares the heads at `index`, where one has just arrived, with this node's log. Does nothing if `own_chain` has
+    /// no hash there.
+    fn compare_new_head(&mut self, index: u64, own_chain: impl Fn(u64) -> Option<Hash>) -> Finding {
         let Some(chain) = own_chain(index) else {
             return Finding::Nothing;
         };

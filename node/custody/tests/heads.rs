@@ -645,3 +645,22 @@ fn two_supporters_that_contradict_at_one_index_both_stop_counting() {
     let (index, against) = (20, vec![2, 3]);
     assert_eq!(heads.compare(20, &chain(A, 20)), Finding::Freeze { index, against });
 }
+
+#[test]
+fn a_flood_of_heads_far_ahead_does_not_hide_a_supporter_s_contradiction() {
+    let mut heads = Heads::new(1, 2);
+    for index in 1_000_000..1_002_000 {
+        assert_eq!(heads.record(head(3, index, A), not_applied), Finding::Nothing);
+        if index == 1_000_000 {
+            assert_eq!(heads.record(head(3, 30, A), on_a), Finding::Nothing);
+        }
+    }
+    let finding = heads.record(head(2, 25, B), on_a);
+    assert_eq!(finding, Finding::Outvoted { node: 2, index: 25 });
+
+    // Node 3 supports the log of node 2 as well, and node 2 passes that head on.
+    let (index, against) = (31, vec![3]);
+    assert_eq!(heads.record(head(3, 31, B), on_a), Finding::Freeze { index, against });
+    let is_evidence = |announcement: &HeadAnnouncement| announcement.head == head(3, 31, B);
+    assert!(heads.announcements().iter().any(is_evidence));
+}
