@@ -128,7 +128,7 @@ fn sign_head(member: &Member, index: u64) -> Option<v1::Head> {
 /// Sends `head`, this node's signed hash of the replicated log, to all nodes. The message also forwards the other
 /// nodes' signed hashes, and lists the log indices at which this node needs theirs.
 fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
-    let (newest, mut contested, mut own_heads) = {
+    let (newest, mut contested, differing_indices, mut own_heads) = {
         let heads = member.heads.lock();
         let replaced_heads = Vec::from_iter(
             heads
@@ -139,6 +139,7 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
         (
             heads.announcements(),
             Vec::from_iter(heads.indices_to_request()),
+            heads.differing_indices(),
             replaced_heads,
         )
     };
@@ -148,6 +149,8 @@ fn broadcast_heads(member: &Arc<Member>, head: v1::Head) {
         contested.push(head.index);
     }
     let boot = Some(Arc::new(member.boot.statement.clone()));
+    let earlier_indices = differing_indices.into_iter().filter(|index| *index != head.index);
+    own_heads.extend(earlier_indices.filter_map(|index| sign_head(member, index)));
     // Later heads do not cover the log that a snapshot has replaced, so the head at its end is sent too.
     own_heads.push(head);
     let own_announcements = own_heads.into_iter().map(|head| HeadAnnouncement {

@@ -110,6 +110,9 @@ pub struct Heads {
     /// The nodes whose copy of the replicated log differs from the majority's. The majority is t nodes that agree,
     /// including this one.
     outvoted: BTreeSet<u16>,
+    /// For each node that helped to outvote another, the index of the head with which it did so. Unlike the index in
+    /// `agreed`, this one stays in place as the log grows, so the outvoted node can catch up with it and compare it.
+    deciding_support: BTreeMap<u16, u64>,
     /// The pending replacement of this node's state by a snapshot, if there is one.
     pending_replacement: Option<PendingReplacement>,
     /// This node's own signed log hashes from just before a snapshot replaced its state, by log index. Only recent ones
@@ -142,6 +145,7 @@ impl Heads {
             agreed: BTreeMap::new(),
             differing: BTreeMap::new(),
             outvoted: BTreeSet::new(),
+            deciding_support: BTreeMap::new(),
             pending_replacement: None,
             replaced_heads: BTreeMap::new(),
         }
@@ -217,6 +221,12 @@ impl Heads {
         let replaced = self.pending_replacement.as_ref().filter(|replaced| !replaced.settled);
         let replaced = replaced.map(|replaced| replaced.index);
         self.contested.iter().copied().chain(replaced).collect()
+    }
+
+    /// Returns the indices at which other nodes' logs were first seen to differ from this node's. This node must keep
+    /// announcing its own heads there: a node that stays behind can compare no later head, and would never notice.
+    pub fn differing_indices(&self) -> BTreeSet<u64> {
+        self.differing.values().copied().collect()
     }
 
     /// Returns the nodes that signed two different hashes of their log at one index. Their connections are closed and
@@ -305,7 +315,8 @@ impl Heads {
         let Some(node_heads) = self.signed.get_mut(&node).filter(|heads| heads.len() > HEADS_PER_NODE) else {
             return;
         };
-        let evidence_indices = [self.differing.get(&node), self.agreed.get(&node)];
+        let evidence_indices =
+            [&self.differing, &self.agreed, &self.deciding_support].map(|indices| indices.get(&node));
         let oldest = node_heads
             .keys()
             .find(|index| !evidence_indices.contains(&Some(*index)));
@@ -376,6 +387,7 @@ impl Heads {
         self.signed.remove(&node);
         self.differing.remove(&node);
         self.agreed.remove(&node);
+        self.deciding_support.remove(&node);
         if let Some(replacement) = &mut self.pending_replacement {
             replacement.nodes_without_chain.remove(&node);
         }
@@ -426,7 +438,18 @@ impl Heads {
         }
         self.contested.remove(&index);
         self.outvoted.extend(against);
+        self.keep_deciding_support(index);
         Finding::Outvoted { node: first, index }
+    }
+
+    /// Notes the heads that support this node's log at `index`, where it outvotes another node. A head that was noted
+    /// earlier stays, if it covers `index`.
+    fn keep_deciding_support(&mut self, index: u64) {
+        for (node, upto) in self.agreed.iter().filter(|(_, upto)| **upto >= index) {
+            if self.deciding_support.get(node).is_none_or(|kept| *kept < index) {
+                self.deciding_support.insert(*node, *upto);
+            }
+        }
     }
 
     /// Returns the indices up to `applied` at which other nodes' signed hashes of the replicated log must still be
@@ -450,9 +473,9 @@ impl Heads {
     /// Returns the log heads to pass on to other nodes. A head is a node's signed hash of its log up to an index.
     ///
     /// For each node, the result includes its newest head, and its newest head at an index that this node has reached.
-    /// That way, a head far ahead does not hide one that can be compared. The result also includes that node's head
-    /// that agrees with this node, and its heads at indices where this node's log is contradicted or a snapshot
-    /// replaced this node's state.
+    /// That way, a head far ahead does not hide one that can be compared. The result also includes that node's
+    /// newest head that agrees with this node, the head with which it helped to outvote another node, and its heads at
+    /// indices where this node's log is contradicted or a snapshot replaced this node's state.
     ///
     /// For a node that is excluded because it signed two conflicting heads, the result holds those two.
     pub fn announcements(&self) -> Vec<HeadAnnouncement> {
@@ -466,8 +489,8 @@ impl Heads {
             let reached = heads.iter().rev().find(|(_, stored)| stored.compared);
             let ahead = heads.iter().next_back();
             let furthest = [reached, ahead].map(|entry| entry.map(|(index, _)| *index));
-            let supporting_index = self.agreed.get(node).copied();
-            let selected: BTreeSet<u64> = furthest.into_iter().flatten().chain(supporting_index).collect();
+            let supporting = [&self.agreed, &self.deciding_support].map(|indices| indices.get(node).copied());
+            let selected: BTreeSet<u64> = furthest.into_iter().chain(supporting).flatten().collect();
             let selected = selected.union(&required_indices).filter_map(|index| heads.get(index));
             selected.collect::<Vec<_>>()
         });

@@ -664,3 +664,91 @@ fn a_flood_of_heads_far_ahead_does_not_hide_a_supporter_s_contradiction() {
     let is_evidence = |announcement: &HeadAnnouncement| announcement.head == head(3, 31, B);
     assert!(heads.announcements().iter().any(is_evidence));
 }
+
+/// One of two honest nodes whose logs differ from the first entry on, because node 3 leads and lies to them.
+struct DivergedNode {
+    node: u16,
+    history: u8,
+    applied: u64,
+    heads: Heads,
+}
+
+impl DivergedNode {
+    /// Returns a node that has applied `applied` entries, and has the leader's support for all of them.
+    fn new(node: u16, history: u8, applied: u64) -> Self {
+        let mut diverged = Self {
+            node,
+            history,
+            applied: 0,
+            heads: Heads::new(node, 2),
+        };
+        diverged.advance_with_support(applied);
+        diverged
+    }
+
+    fn receive(&mut self, head: Head) {
+        let (history, applied) = (self.history, self.applied);
+        self.heads
+            .record(head, |index| (index <= applied).then(|| chain(history, index)));
+    }
+
+    fn advance_with_support(&mut self, applied: u64) {
+        self.applied = applied;
+        self.receive(head(3, applied, self.history));
+        for index in self.heads.take_indices_to_compare(applied) {
+            self.heads.compare(index, &chain(self.history, index));
+        }
+    }
+
+    /// Delivers the heads of one gossip message to `receiver`.
+    fn gossip_to(&self, receiver: &mut Self) {
+        let own_indices = self.heads.differing_indices().into_iter().chain([self.applied]);
+        let own_heads = own_indices.map(|index| head(self.node, index, self.history));
+        for head in own_heads.chain(newest(&self.heads)) {
+            if head.node != u32::from(receiver.node) {
+                receiver.receive(head);
+            }
+        }
+    }
+
+    fn is_frozen(&self) -> bool {
+        self.heads.contested().next().is_some()
+    }
+}
+
+#[test]
+fn a_node_that_the_leader_keeps_behind_notices_that_it_was_outvoted() {
+    let (mut ahead, mut behind) = (DivergedNode::new(1, A, 20), DivergedNode::new(2, B, 10));
+    // The leader's head at 10 does not reach the other node, so only the two honest nodes' own heads can help.
+    ahead.receive(head(2, 10, B));
+    assert!(ahead.heads.is_outvoted(2));
+    assert!(!behind.heads.is_outvoted(1));
+
+    ahead.gossip_to(&mut behind);
+    assert_eq!(Vec::from_iter(behind.heads.differing_indices()), [10]);
+    behind.gossip_to(&mut ahead);
+    assert!(
+        ahead.is_frozen(),
+        "the leader supports both logs, so it counts for neither"
+    );
+}
+
+#[test]
+fn a_leader_cannot_support_two_logs_by_flooding_and_advancing_them_in_turn() {
+    let (mut first, mut second) = (DivergedNode::new(1, A, 10), DivergedNode::new(2, B, 11));
+    for index in 1_000_000..1_001_000 {
+        first.receive(head(3, index, A));
+        second.receive(head(3, index, A));
+    }
+    // Each node's newest support is always at an index that the other node has not applied yet.
+    for applied in (20..100).step_by(20) {
+        first.advance_with_support(applied);
+        first.gossip_to(&mut second);
+        second.advance_with_support(applied + 10);
+        second.gossip_to(&mut first);
+        if first.is_frozen() || second.is_frozen() {
+            return;
+        }
+    }
+    panic!("both nodes keep serving");
+}
