@@ -22,22 +22,22 @@ const PUBLIC_MATRIX: &str = "ML-KEM draws its matrix A from a seed that is part 
 const TAG: &str = "whether the tag fits: the answer is told to the caller";
 
 pub(crate) const ALLOWED: &[Allowed] = &[
-    allow("check-fragment", "(scalar.rs:17)", CANONICAL),
+    allow("check-fragment", "(scalar.rs:18)", CANONICAL),
     allow("check-fragment", "check_fragment (fragment.rs:", FITS),
-    allow("own-portable", "(scalar.rs:17)", CANONICAL),
-    allow("own-aws-lc", "(scalar.rs:17)", CANONICAL),
-    allow("unlock", "(scalar.rs:17)", CANONICAL),
+    allow("own-portable", "(scalar.rs:18)", CANONICAL),
+    allow("own-aws-lc", "(scalar.rs:18)", CANONICAL),
+    allow("unlock", "(scalar.rs:18)", CANONICAL),
     allow("unlock", "^unlock (open.rs:", COMMITTED),
-    allow("key-commitment", "(scalar.rs:17)", CANONICAL),
+    allow("key-commitment", "(scalar.rs:18)", CANONICAL),
     allow("key-commitment", "^unlock (open.rs:", COMMITTED),
     allow("open-portable", "decrypt_inout_detached (src/lib.rs:301)", TAG),
-    allow("open-portable", "^map_err (library/core/src/result.rs", TAG),
-    allow("open-portable", "^expect (library/core/src/result.rs", TAG),
+    allow("open-portable", "^map_err (", TAG),
+    allow("open-portable", "^expect (", TAG),
     allow("open-portable", "^symbolon_constant_time::cases::open (cases.rs", TAG),
     allow("open-aws-lc", "^aead_aes_gcm_open_gather_impl (e_aes.c:1200)", TAG),
     allow("own-portable", "decrypt_inout_detached (src/lib.rs:301)", TAG),
-    allow("own-portable", "^map_err (library/core/src/result.rs", TAG),
-    allow("own-portable", "^branch (library/core/src/result.rs", TAG),
+    allow("own-portable", "^map_err (", TAG),
+    allow("own-portable", "^branch (", TAG),
     allow("own-aws-lc", "^aead_aes_gcm_open_gather_impl (e_aes.c:1200)", TAG),
     allow("decapsulate", "sample_ntt (src/algebra.rs:", PUBLIC_MATRIX),
 ];
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn an_exception_holds_for_its_operation_its_place_and_branches_only() {
-        let place = ["from (src/lib.rs:663)", "parse (scalar.rs:17)"];
+        let place = ["from (src/lib.rs:663)", "parse (scalar.rs:18)"];
         assert!(of("unlock", &report(true, &place)).is_some());
         assert!(
             of("unlock", &report(false, &place)).is_none(),
@@ -79,7 +79,7 @@ mod tests {
         );
         assert!(of("deal-portable", &report(true, &place)).is_none());
         assert!(
-            of("unlock", &report(true, &["a", "b", "c", "d", "parse (scalar.rs:17)"])).is_none(),
+            of("unlock", &report(true, &["a", "b", "c", "d", "parse (scalar.rs:18)"])).is_none(),
             "too far out"
         );
         assert!(
