@@ -25,8 +25,10 @@ pub mod own;
 pub mod padme;
 pub mod provider;
 pub mod sealing;
+pub mod seat_secret;
 pub mod secret;
 pub mod sign;
+pub mod threshold_rsa;
 pub mod unseal;
 pub mod witness;
 

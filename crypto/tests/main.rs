@@ -16,4 +16,5 @@ mod repair;
 mod replicated_errors;
 mod rfc9380;
 mod specs;
+mod threshold_rsa;
 mod wycheproof;

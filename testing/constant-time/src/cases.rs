@@ -18,7 +18,8 @@ use symbolon_crypto::hedge::Hedge;
 use symbolon_crypto::own::{open_own_fragment, seal_own_fragment};
 use symbolon_crypto::provider::{Aead, AwsLc, Portable};
 use symbolon_crypto::sealing::{SealingKeyPair, SealingPublicKey, SealingSession, SessionScope, fragment_key};
-use symbolon_crypto::secret::Secret;
+use symbolon_crypto::secret::{Secret, SecretBytes};
+use symbolon_crypto::threshold_rsa::{KeyShare, PublicKey};
 
 /// The expected result of an operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub(crate) const CASES: &[Case] = &[
     holds("own-portable", || own(&Portable)),
     holds("own-aws-lc", || own(&AwsLc)),
     holds("secret-compare", compare),
+    holds("rsa-part-2048", || rsa_part(256)),
+    holds("rsa-part-3072", || rsa_part(384)),
     leaks("planted-compare", planted_compare),
     leaks("planted-table", planted_table),
 ];
@@ -109,6 +112,14 @@ fn secret<const N: usize>(bytes: [u8; N]) -> Secret<N> {
 
 fn known<const N: usize>(byte: u8) -> Secret<N> {
     Secret::fill(|place: &mut [u8; N]| place.fill(byte))
+}
+
+/// Computes a partial RSA signature with a secret share. The arithmetic is the same for any odd modulus.
+fn rsa_part(modulus_bytes: usize) {
+    let key = PublicKey::new(&vec![0xc5; modulus_bytes], 3, 2).expect("an odd modulus");
+    let share = SecretBytes::fill(modulus_bytes, |bytes| SecretRng(rng()).fill_bytes(bytes));
+    let share = KeyShare::new(&key, share).expect("as long as the modulus");
+    black_box(share.sign(&key, b"a token"));
 }
 
 fn sharing() -> Sharing {
