@@ -12,6 +12,7 @@ use std::time::Duration;
 pub(crate) struct HedgeDelays {
     pub(crate) reads: HedgeDelay,
     pub(crate) queries: HedgeDelay,
+    pub(crate) signatures: HedgeDelay,
     pub(crate) confirmations: HedgeDelay,
     pub(crate) commands: HedgeDelay,
     pub(crate) large_commands: HedgeDelay,
@@ -27,6 +28,7 @@ impl HedgeDelays {
         Self {
             reads: HedgeDelay::new(spare_delay),
             queries: HedgeDelay::new(spare_delay),
+            signatures: HedgeDelay::new(spare_delay),
             confirmations: HedgeDelay::new(spare_delay),
             commands: HedgeDelay::new(write_spare_delay),
             large_commands: HedgeDelay::new(write_spare_delay.max(LARGE_SPARE_DELAY)),

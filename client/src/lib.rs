@@ -54,6 +54,7 @@ mod rights;
 mod roster_chain;
 mod round;
 mod session;
+mod signing;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod submit;
@@ -78,6 +79,7 @@ pub use read::KeyMaterial;
 pub use read::{Opened, Receipt};
 pub use resolve::Intent;
 pub use rights::Rights;
+pub use signing::IssuedToken;
 pub use submit::{Level, Submitted};
 pub use symbolon_wire::change::ChangeKind;
 pub use symbolon_wire::{Code, v1};

@@ -77,6 +77,8 @@ from_answer! {
     v1::OutcomesReply = Outcomes;
     v1::OperatorsReply = Operators;
     v1::IssuersReply = Issuers;
+    v1::AuthoritiesReply = Authorities;
+    v1::IssueReply = Issue;
     v1::Reported = Reported;
     v1::Submitted = Submitted;
     v1::RostersReply = Rosters;
@@ -90,6 +92,7 @@ replicated_reply! {
     v1::PrincipalsReply;
     v1::OperatorsReply;
     v1::IssuersReply;
+    v1::AuthoritiesReply;
 }
 
 impl ReplicatedReply for v1::ResolveReply {
@@ -433,7 +436,7 @@ impl Inner {
 
     /// Asks all nodes for their status. If `grace_period` is given, it waits only that long for the remaining nodes
     /// once t nodes agree on the time.
-    async fn fetch_statuses(
+    pub(crate) async fn fetch_statuses(
         self: &Arc<Self>,
         grace_period: Option<Duration>,
     ) -> Vec<(u16, Result<v1::StatusReply, Error>)> {

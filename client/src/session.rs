@@ -101,7 +101,7 @@ impl SessionSlot {
     }
 }
 
-fn create_session(client: &Inner) -> Result<SealingSession, Error> {
+pub(crate) fn create_session(client: &Inner) -> Result<SealingSession, Error> {
     let roster = &client.net.roster;
     let identity = &client.net.identity;
     let scope = SessionScope {

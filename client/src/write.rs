@@ -360,7 +360,7 @@ impl Inner {
 
         let write_nonce = dealt.write_nonce;
         let record_hash = dealt.record_hash;
-        let mut put = self.put_message(path, resolved, previous, version, dealt, &session);
+        let mut put = self.put_message(path.as_str(), resolved, previous, version, dealt, &session);
         put.ttl_ms = options.ttl_ms;
         put.cas = options.cas.is_some();
         put.open = matches!(lease, SessionForWrite::New(_)).then(|| open_session(&session));
@@ -409,9 +409,9 @@ impl Inner {
         }
     }
 
-    fn put_message(
+    pub(crate) fn put_message(
         &self,
-        path: &Path,
+        path: &str,
         resolved: ResolvedPath,
         previous: u64,
         version: u64,
@@ -423,7 +423,7 @@ impl Inner {
         v1::PutSecret {
             suite: u32::from(SUITE),
             tenant: copy(resolved.tenant.bytes()),
-            path: path.as_str().to_owned(),
+            path: path.to_owned(),
             secret: copy(resolved.secret.bytes()),
             version,
             previous,
@@ -445,7 +445,7 @@ impl Inner {
     }
 }
 
-fn open_session(session: &SealingSession) -> v1::OpenSession {
+pub(crate) fn open_session(session: &SealingSession) -> v1::OpenSession {
     let scope = session.scope();
     v1::OpenSession {
         epoch: scope.epoch,

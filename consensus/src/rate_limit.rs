@@ -7,6 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+/// The number of new members after which those without recent actions are forgotten.
+const PRUNE_EVERY: usize = 256;
+
 /// A rate limiter that allows each member a burst of `burst` actions, and one more action per `refill_interval`. Clones
 /// share the counts.
 #[derive(Clone, Debug)]
@@ -41,6 +44,10 @@ impl RateLimit {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         let now = Instant::now();
         let mut full_at = self.full_at.lock();
+        // A member whose burst is full again needs no entry. Callers with many members would otherwise grow the map.
+        if full_at.len().is_multiple_of(PRUNE_EVERY) && !full_at.contains_key(&member) {
+            full_at.retain(|_, at| *at > now);
+        }
         let new_full_at =
             full_at.get(&member).map_or(now, |at| (*at).max(now)) + self.refill_interval.saturating_mul(count);
         let allowed = new_full_at.duration_since(now) <= self.refill_interval * self.burst;

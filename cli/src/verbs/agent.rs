@@ -357,7 +357,7 @@ fn principal_record(principal: &v1::Principal, now_ms: u64) -> Record {
         .with("invited_until", timestamp_json(principal.invited_until_ms))
         .with("groups", principal.groups.clone())
         .with("principal", hex::encode(&principal.id))
-        .with("fingerprints", command::fingerprints(&principal.keys))
+        .with("fingerprints", super::command_summary::fingerprints(&principal.keys))
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use symbolon_settings::text;
 use symbolon_wire::v1;
 
 use crate::genesis::Draft;
-use crate::verbs::command::fingerprints;
+use crate::verbs::command_summary::fingerprints;
 use crate::verbs::identity::PublicIdentity;
 
 #[derive(Debug, Args)]

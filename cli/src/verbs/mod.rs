@@ -11,6 +11,7 @@ mod audit_saved_logs;
 mod audit_search;
 pub(crate) mod ceremony;
 pub(crate) mod command;
+mod command_summary;
 pub(crate) mod dev;
 pub(crate) mod docs;
 pub(crate) mod doctor;

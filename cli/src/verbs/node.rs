@@ -17,7 +17,7 @@ use symbolon_crypto::enc::sha256;
 use symbolon_wire::roster::{Node as Member, Roster};
 use symbolon_wire::{Code, Message, v1};
 
-use super::command::fingerprints;
+use super::command_summary::fingerprints;
 use super::node_checks::{self, CORRECT_ADDRESS_HINT, check_feature_level};
 use super::status::Answer;
 use super::{audit_saved_logs, init, unseal_keys};

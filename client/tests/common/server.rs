@@ -741,6 +741,7 @@ fn describe(kind: &Kind) -> (&'static str, u64) {
         Kind::Login(_) => ("login", 0),
         Kind::Rights(_) | Kind::Attempts(_) | Kind::Holders(_) => ("rights", 0),
         Kind::Issuers(issuers) => ("issuers", issuers.min_index),
+        Kind::Authorities(_) | Kind::Issue(_) => ("tokens", 0),
         Kind::Successor(_) | Kind::SuccessorSigned(_) => ("next roster", 0),
     }
 }

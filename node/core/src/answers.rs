@@ -107,7 +107,9 @@ impl RequestContext<'_> {
                 crate::member::count(&self.member.counters.denials);
                 Err(refusal_error(refusal, &receipt))
             }
-            Recorded::Permitted(..) => Err(error(Code::Internal, "unexpected decision to release a fragment", "")),
+            Recorded::Permitted(..) | Recorded::MaySign(..) => {
+                Err(error(Code::Internal, "unexpected decision to use key material", ""))
+            }
         }
     }
 

@@ -124,10 +124,10 @@ impl FragmentInventory {
         let mut versions = Vec::with_capacity(listed.len());
         for (id, version) in listed {
             // A version that was destroyed since the count no longer needs a fragment.
-            if let Some(secret) = query::secret(&view, member.roster.first_tenant, id)?
-                && query::version(&view, id, version)?.is_some_and(|(_, state)| !state.destroyed)
-            {
-                let path = secret.path;
+            if query::version(&view, id, version)?.is_some_and(|(_, state)| !state.destroyed) {
+                // A version without a secret is the carrier of a signing key.
+                let secret = query::secret(&view, member.roster.first_tenant, id)?;
+                let path = secret.map_or_else(|| "(a key for tokens)".to_owned(), |secret| secret.path);
                 versions.push(v1::LostFragment { path, version });
             }
         }

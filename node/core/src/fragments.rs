@@ -243,11 +243,11 @@ impl PendingWork {
             Ok(Some(FragmentCheck::Good { at_rest })) => {
                 // Stored even if no confirmation is due: a restored node finds dealings that it confirmed before it was
                 // restored.
-                self.writes
-                    .insert(own_key(&record), Some(Bytes::copy_from_slice(&at_rest)));
-                if let Some(chain) = chain {
+                let at_rest = Bytes::copy_from_slice(&at_rest);
+                if let Some(chain) = chain.filter(|_| holder.may_confirm(&record, &at_rest)) {
                     self.to_confirm.insert(index, chain);
                 }
+                self.writes.insert(own_key(&record), Some(at_rest));
             }
             Ok(Some(FragmentCheck::Complaint { fragment_key })) => {
                 let Some(chain) = chain else { return };
@@ -285,11 +285,13 @@ impl PendingWork {
         match repaired {
             RepairedFragment::Proven(at_rest) => {
                 let at_rest = Bytes::copy_from_slice(&at_rest);
-                self.writes.insert(own_key(&record), Some(at_rest));
-                self.writes.insert(unproven_key(&record), None);
-                if let Some(chain) = chain {
+                let holder = member.holder.load_full();
+                let may_confirm = holder.is_some_and(|holder| holder.may_confirm(&record, &at_rest));
+                if let Some(chain) = chain.filter(|_| may_confirm) {
                     self.to_confirm.insert(missing.index, chain);
                 }
+                self.writes.insert(own_key(&record), Some(at_rest));
+                self.writes.insert(unproven_key(&record), None);
             }
             RepairedFragment::Unproven(fragment) => drop(self.writes.insert(unproven_key(&record), Some(fragment))),
         }

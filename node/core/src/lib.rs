@@ -48,6 +48,7 @@ pub mod requests;
 #[cfg(feature = "sabotage")]
 pub mod sabotage;
 mod secrets_per_hour;
+mod signing;
 mod snapshot_marks;
 mod snapshot_signatures;
 mod start;

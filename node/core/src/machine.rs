@@ -270,6 +270,7 @@ impl StateMachine for NodeMachine {
                     | Effect::Operators
                     | Effect::Principals
                     | Effect::Issuers
+                    | Effect::Authorities
                     | Effect::WentOn
                     | Effect::Lost { .. }
             )

@@ -188,6 +188,8 @@ pub struct Member {
     pub provider: Arc<Remembering<AwsLc>>,
     /// The rate limit, per node, on signature checks that messages from other nodes cause.
     pub(crate) signature_check_limit: RateLimit,
+    /// The limits on signing tokens.
+    pub(crate) signing_limits: crate::signing::SigningLimits,
     /// The rate limit on recording denials of unregistered clients.
     pub(crate) unregistered_denial_limit: RateLimit,
     /// The nodes that operators have declared lost. This boot does not wait for them.

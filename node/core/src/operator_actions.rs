@@ -11,9 +11,11 @@ use symbolon_policy::PolicySet;
 use symbolon_state::rosters::Successor;
 use symbolon_state::{Fault, View, issuers, query};
 use symbolon_wire::command::ParsedCommand;
+use symbolon_wire::jwt;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::rights::SIGNED_BY;
 use symbolon_wire::roster::Operator;
+use symbolon_wire::signing::{TOKENS_FOLDER, token_path};
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{audit, ids::PrincipalId};
 use tokio::sync::mpsc;
@@ -207,6 +209,18 @@ pub(crate) fn change_entry(
             let issuer = issuers::issuer(view, &removal.id)?;
             let name = issuer.map(|issuer| issuer.config.name).unwrap_or_default();
             ("removeIssuer", format!("issuers/{name}"), String::new())
+        }
+        Payload::DealSigningKey(deal) => {
+            let details = format!("key {}", jwt::format_key_id(&jwt::key_id(&deal.modulus)));
+            ("dealSigningKey", TOKENS_FOLDER.to_owned(), details)
+        }
+        Payload::SetSigningKeys(set) => ("setSigningKeys", TOKENS_FOLDER.to_owned(), set.describe()),
+        Payload::SetAudience(set) => {
+            let audience = set.audience.clone().unwrap_or_default();
+            match set.remove {
+                true => ("removeAudience", token_path(&audience.name), String::new()),
+                false => ("setAudience", token_path(&audience.name), audience.describe()),
+            }
         }
         Payload::LoseNode(lose) => ("loseNode", format!("nodes/{}", lose.node), String::new()),
         Payload::Put(_)

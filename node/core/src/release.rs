@@ -368,7 +368,7 @@ async fn finish_group(member: &Arc<Member>, recorded: impl Iterator<Item = (Reco
                         continue;
                     }
                     // A read is never answered without key material.
-                    Recorded::Answered(..) => continue,
+                    Recorded::Answered(..) | Recorded::MaySign(..) => continue,
                 };
                 // Step 5: if an entry that the decision may depend on was applied since, decide again.
                 let published = member.published.load();

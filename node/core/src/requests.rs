@@ -86,10 +86,10 @@ pub async fn answer(
         Ok(kind) => kind,
         Err(parse_error) => return Some((error_frame(parse_error), None)),
     };
-    let purpose = if let request::Kind::Resolve(resolve) = &kind {
-        resolve.purpose.clone()
-    } else {
-        String::new()
+    let purpose = match &kind {
+        request::Kind::Resolve(resolve) => resolve.purpose.clone(),
+        request::Kind::Issue(issue) => issue.purpose.clone(),
+        _ => String::new(),
     };
     let context = RequestContext {
         purpose: &purpose,
@@ -204,6 +204,8 @@ async fn dispatch(context: &RequestContext<'_>, kind: request::Kind) -> Result<r
         request::Kind::Attempts(_) => context.attempts().await,
         request::Kind::Holders(request) => context.holders(request).await,
         request::Kind::Issuers(request) => context.issuers(request).await,
+        request::Kind::Authorities(request) => context.authorities(request).await,
+        request::Kind::Issue(request) => context.issue(request).await,
         request::Kind::Report(report) => {
             require_registered(member, client)?;
             gossip::report(member, &report);

@@ -139,6 +139,15 @@ pub(crate) fn head(mut chain: Hash) -> Hash {
     chain
 }
 
+/// Returns the partial signature that this node sends. This is `part`, unless the simulated bug
+/// [`Bug::WrongSignaturePart`] is enabled and alters it.
+pub(crate) fn signature_part(mut part: Vec<u8>) -> Vec<u8> {
+    if let Some(byte) = part.last_mut().filter(|_| Bug::WrongSignaturePart.on()) {
+        *byte ^= 1;
+    }
+    part
+}
+
 /// Returns a forged success reply for a command that this node drops, or `None` unless that deliberate bug is enabled.
 /// `index` is the last log index that the node knows.
 pub(crate) fn fake_success(command: &ParsedCommand, index: u64, chain: Hash) -> Option<v1::Submitted> {

@@ -326,6 +326,7 @@ impl Member {
             admission_position,
             provider,
             signature_check_limit: rate_limits::signature_checks(),
+            signing_limits: crate::signing::SigningLimits::new(),
             unregistered_denial_limit: rate_limits::unregistered_denials(),
             boot,
             local: store.local(),
@@ -549,7 +550,9 @@ async fn handle_effects(
                 tracing::warn!(node, "operators declared a node lost");
                 disconnect_lost_nodes(&member).await;
             }
-            Effect::Policies | Effect::Principals | Effect::Issuers => member.permission_events.notify_changed(),
+            Effect::Policies | Effect::Principals | Effect::Issuers | Effect::Authorities => {
+                member.permission_events.notify_changed();
+            }
             Effect::Settled { holder, what, refused } => member
                 .permission_events
                 .attempts

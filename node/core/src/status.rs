@@ -67,6 +67,7 @@ pub fn status(member: &Member) -> v1::StatusReply {
         fragments_missing,
         fragments_unproven,
         counting,
+        lacks_key_share: crate::signing::lacks_key_share(member),
         wrong_parts: member.inventory.faulty_helpers().into_iter().map(u32::from).collect(),
         lost: published.lost.iter().copied().map(u32::from).collect(),
         moved: member

@@ -192,8 +192,8 @@ impl RequestContext<'_> {
                     crate::member::count(&self.member.counters.denials);
                     return Err(refusal_error(refusal, &receipt));
                 }
-                Recorded::Permitted(..) => {
-                    return Err(error(Code::Internal, "unexpected decision to release a fragment", ""));
+                Recorded::Permitted(..) | Recorded::MaySign(..) => {
+                    return Err(error(Code::Internal, "unexpected decision to use key material", ""));
                 }
             }
             if self.member.published.load().decision_revision == evaluation.sensitive {

@@ -4,6 +4,10 @@
 //! rule ──► Ruling ──► record (durable) ──► Permit + Receipt ──► ReleaseGrant ──► Holder::release
 //! ```
 
+mod signing;
+
+pub use signing::{SigningGrant, SigningPermit, decide_issue};
+
 use crate::caller::Caller;
 use crate::freshness::Deadline;
 use crate::login::Login;
@@ -132,11 +136,12 @@ pub struct Ruling {
     verdict: Verdict,
 }
 
-/// What an access decision allows: releasing a fragment of a secret version, an answer without key material, or
-/// nothing.
+/// What an access decision allows: releasing a fragment of a secret version, signing a token, an answer without key
+/// material, or nothing.
 #[derive(Debug)]
 enum Verdict {
     Release(Box<VersionRecord>),
+    Sign(Box<signing::SigningTask>),
     Answer(Box<Caller>),
     Refuse(Refusal),
 }
@@ -148,7 +153,7 @@ impl Ruling {
     pub fn released_record_hash(&self) -> Option<&[u8]> {
         match &self.verdict {
             Verdict::Release(record) => Some(&record.record_hash),
-            Verdict::Answer(_) | Verdict::Refuse(_) => None,
+            Verdict::Sign(_) | Verdict::Answer(_) | Verdict::Refuse(_) => None,
         }
     }
 
@@ -157,7 +162,7 @@ impl Ruling {
     pub fn allowed_caller(&self) -> Option<&Caller> {
         match &self.verdict {
             Verdict::Answer(caller) => Some(caller),
-            Verdict::Release(_) | Verdict::Refuse(_) => None,
+            Verdict::Release(_) | Verdict::Sign(_) | Verdict::Refuse(_) => None,
         }
     }
 
@@ -183,7 +188,7 @@ impl Ruling {
     pub fn ciphertext_bytes(&self) -> usize {
         match &self.verdict {
             Verdict::Release(record) => record.ciphertext.len(),
-            Verdict::Answer(_) | Verdict::Refuse(_) => 0,
+            Verdict::Sign(_) | Verdict::Answer(_) | Verdict::Refuse(_) => 0,
         }
     }
 }
@@ -242,6 +247,8 @@ impl Receipt {
 pub enum Recorded {
     /// The request is allowed, and a fragment may be released.
     Permitted(Permit, Receipt),
+    /// The request is allowed, and this node may sign its part of a token.
+    MaySign(SigningPermit, Receipt),
     /// The request is allowed, and this caller may get an answer without key material.
     Answered(Box<Caller>, Receipt),
     /// The request is refused. The receipt identifies the audit log entry that records the refusal.
@@ -322,6 +329,7 @@ impl Verdict {
         let decision = receipt.decision;
         match self {
             Self::Release(record) => Recorded::Permitted(Permit { decision, record }, receipt),
+            Self::Sign(task) => Recorded::MaySign(SigningPermit(task), receipt),
             Self::Answer(caller) => Recorded::Answered(caller, receipt),
             Self::Refuse(refusal) => Recorded::Refused(refusal, receipt),
         }
@@ -636,7 +644,7 @@ fn find_visible_version(
     let number = if version == 0 { secret.latest } else { version };
     let stored: Option<(VersionRecord, VersionState)> = query::version(context.view, id, number)?;
     Ok(stored
-        .filter(|(_, state)| is_visible(state, expiry_time_ms(context)))
+        .filter(|(record, state)| record.seat_secrets.is_none() && is_visible(state, expiry_time_ms(context)))
         .map(|(record, _)| (id, record)))
 }
 
@@ -716,6 +724,7 @@ fn denial(context: &DecisionContext<'_>, access: &Access<'_>, decision: &Decisio
         _ if subject.kind == PrincipalKind::Job && action.at_apply() => {
             "a job that logs in with a token can only read; to write, it needs its own key: symbolon agent invite"
         }
+        Action::Issue => "an operator can permit it: symbolon allow WHO --token AUDIENCE --expires 90d",
         _ if subject.kind == PrincipalKind::Job => "an operator can permit it: symbolon allow --help",
         Action::ReadPolicy => "ask an operator for a policy that permits it",
         _ => "an operator can permit it: symbolon policy apply FOLDER; what is in force: symbolon policy show",

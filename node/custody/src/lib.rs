@@ -2,12 +2,14 @@
 //! what other nodes claim. The crate does no I/O: the HSM token, the audit log and the clocks are passed in as traits
 //! or values.
 //!
-//! There are two capabilities. Each has a private constructor, so that code that skips a step does not compile:
+//! There are three capabilities. Each has a private constructor, so that code that skips a step does not compile:
 //!
 //! - *verify*: [`fragments::Holder::check`] opens a fragment and says only whether it is good;
 //! - *release*: [`fragments::Holder::release`] needs a [`gate::ReleaseGrant`], made only from a [`gate::Permit`]
 //!   (policy allows the release) and a [`gate::Receipt`] (the audit log reported the decision durable) of the same
-//!   decision.
+//!   decision;
+//! - *sign*: [`fragments::Holder::sign`] needs a [`gate::SigningGrant`], made only from a decision that allows one
+//!   token and is durable in the audit log.
 //!
 //! This is the only way to a fragment:
 //!
@@ -134,6 +136,7 @@ pub mod divergence;
 pub mod fragments;
 pub mod freshness;
 pub mod gate;
+pub mod key_shares;
 pub mod login;
 #[cfg(feature = "sabotage")]
 pub mod malice;

@@ -112,6 +112,9 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
             | Payload::LoseNode(_)
             | Payload::Invite(_)
             | Payload::Join(_)
+            | Payload::DealSigningKey(_)
+            | Payload::SetSigningKeys(_)
+            | Payload::SetAudience(_)
             | Payload::SetIssuer(_)
             | Payload::RemoveIssuer(_) => false,
         }
@@ -156,6 +159,9 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
                     Payload::LoseNode(v1::LoseNode::default()),
                     Payload::Invite(v1::InvitePrincipal::default()),
                     Payload::Join(v1::JoinPrincipal::default()),
+                    Payload::DealSigningKey(v1::DealSigningKey::default()),
+                    Payload::SetSigningKeys(v1::SetSigningKeys::default()),
+                    Payload::SetAudience(v1::SetAudience::default()),
                     Payload::SetIssuer(v1::SetIssuer::default()),
                     Payload::RemoveIssuer(v1::RemoveIssuer::default()),
                 ];

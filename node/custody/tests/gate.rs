@@ -574,6 +574,7 @@ fn a_group_of_decisions_is_one_append_and_each_gets_its_own_index() {
             Recorded::Permitted(_, receipt) => ("permitted", receipt.index()),
             Recorded::Answered(_, receipt) => ("answered", receipt.index()),
             Recorded::Refused(_, receipt) => ("refused", receipt.index()),
+            Recorded::MaySign(_, receipt) => ("may sign", receipt.index()),
         })
         .collect();
     assert_eq!(outcomes, [("permitted", 1), ("refused", 2), ("refused", 3)]);

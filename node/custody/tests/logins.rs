@@ -1,10 +1,13 @@
 //! Tests OIDC login: which tokens let a job log in, and when a login stops being valid.
 
+use crate::common::signing::{assert_applied, claims_of};
 use crate::common::{PATH, RequestParams, SecretFixture, record_ruling};
 use bytes::Bytes;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 use symbolon_crypto::sign::SigningKey;
+use symbolon_custody::freshness::Deadline;
+use symbolon_custody::gate::SigningGrant;
 use symbolon_custody::gate::{self, Recorded, Refusal};
 use symbolon_custody::login::{Login, LoginRefusal, log_in};
 use symbolon_logins::testing::IssuerSigningKey;
@@ -86,7 +89,7 @@ fn read(stage: &SecretFixture, login: Login) -> (Result<(), Refusal>, v1::AuditL
     match recorded {
         Recorded::Permitted(..) => (Ok(()), leaf),
         Recorded::Refused(refusal, _) => (Err(refusal), leaf),
-        Recorded::Answered(..) => panic!("a read is a release"),
+        Recorded::Answered(..) | Recorded::MaySign(..) => panic!("a read is a release"),
     }
 }
 
@@ -319,5 +322,38 @@ fn beside_a_registered_key_a_token_is_a_second_factor_and_gives_no_rights_of_its
     assert!(
         leaf.allowed && leaf.policies[1] == "alert: moderate risk" && leaf.policies[2].contains("risk 35"),
         "{leaf:?}"
+    );
+}
+
+#[test]
+fn a_job_gets_tokens_under_its_id_only_from_a_policy_that_names_it() {
+    let signing_key = issuer_key("k1", 1);
+    let mut stage = SecretFixture::with_tokens(3);
+    assert_applied(
+        &stage
+            .world
+            .submit_as_operators(Payload::SetIssuer(github_issuer(&[&signing_key]))),
+    );
+    let policy = r#"permit(principal is Job in Group::"github:repository_id=1", action == Action::"issue",
+        resource == Secret::"tokens/crm"); permit(principal, action == Action::"issue", resource);"#;
+    assert_applied(&stage.world.set_policies(policy));
+    let params = RequestParams {
+        login: Some(log_in_with(&stage, &signing_key.token(&claims(&stage))).unwrap()),
+        ..job_request(&stage)
+    };
+    assert_eq!(
+        stage.issue(&params, &stage.token_request("payroll")).unwrap_err().code,
+        Code::Denied
+    );
+
+    let request = stage.token_request("crm");
+    let grant = SigningGrant::new(stage.issue(&params, &request).unwrap(), Deadline::start(0), 0).unwrap();
+    let token_claims = claims_of(grant.token());
+    let job_id = token_claims["registration"].as_str().unwrap();
+    assert_eq!(token_claims["sub"], format!("spiffe://test/job/{job_id}"));
+    assert_eq!(
+        token_claims["exp"],
+        request.start_s + 900,
+        "it outlives the job's login"
     );
 }

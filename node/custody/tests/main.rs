@@ -19,5 +19,7 @@ mod heads;
 mod logins;
 mod repair;
 mod replies;
+mod signing_keys;
 mod snapshots;
+mod tokens;
 mod witness;

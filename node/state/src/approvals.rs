@@ -17,13 +17,14 @@ use symbolon_wire::{Code, v1};
 
 /// The actions that can be approved. Listing is not among them: it omits denied entries silently, so nobody could
 /// request approval for those.
-pub const APPROVABLE: [Action; 6] = [
+pub const APPROVABLE: [Action; 7] = [
     Action::Read,
     Action::Write,
     Action::WriteMetadata,
     Action::Delete,
     Action::Undelete,
     Action::Destroy,
+    Action::Issue,
 ];
 
 /// A person's approval or refusal of an access request, together with that person. It has not expired yet.
@@ -295,7 +296,7 @@ pub(crate) fn apply(
     let level = query::feature_level(records)?;
     let mut grants = grants(&holder)?;
     grants.approvals.retain(|approval| approval.until_ms > now_ms);
-    check_form(command)?;
+    check_form(command, level)?;
     match command.until_ms {
         0 => withdraw(&mut grants, author, command)?,
         _ => add_approval(&mut grants, policies, (author, &holder), command, now_ms, level)?,
@@ -306,7 +307,7 @@ pub(crate) fn apply(
     Ok(())
 }
 
-fn check_form(command: &v1::ApproveAccess) -> Result<(), Refusal> {
+fn check_form(command: &v1::ApproveAccess, level: u32) -> Result<(), Refusal> {
     if command.what.len() > APPROVED_MAX || command.what.is_empty() && command.until_ms != 0 {
         let message = format!("an approval names 1 to {APPROVED_MAX} secrets or folders");
         return Err(Refusal::new(Code::TooLarge, message).next("name their folder"));
@@ -319,7 +320,8 @@ fn check_form(command: &v1::ApproveAccess) -> Result<(), Refusal> {
     }
     for item in &command.what {
         Path::parse(&item.path).map_err(|error| Refusal::new(Code::BadPath, error.to_string()))?;
-        if APPROVABLE.iter().all(|action| action.name() != item.action) {
+        let is_too_new = item.action == Action::Issue.name() && level < levels::TOKENS;
+        if is_too_new || APPROVABLE.iter().all(|action| action.name() != item.action) {
             return Err(Refusal::new(
                 Code::Malformed,
                 "only reads and changes of secrets can be approved",

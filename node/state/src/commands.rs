@@ -6,6 +6,7 @@
 
 use crate::access::Subject;
 use crate::approvals;
+use crate::audiences;
 use crate::identity;
 use crate::issuers;
 use crate::keys;
@@ -17,6 +18,7 @@ use crate::operators;
 use crate::policies;
 use crate::records::{Done, PrincipalUse};
 use crate::secrets;
+use crate::signing_keys;
 use crate::suspensions;
 use crate::versions::{self, VersionChange};
 use crate::view::{Fault, Records, View, load, store};
@@ -380,6 +382,9 @@ impl Machine {
                 .map(|()| approval_settled(approval)),
             Payload::SetIssuer(set) => issuers::set_issuer(records, set).map(issuers_changed),
             Payload::RemoveIssuer(remove) => issuers::remove(records, remove).map(issuers_changed),
+            Payload::DealSigningKey(deal) => signing_keys::deal(self, records, position, command, author, deal),
+            Payload::SetSigningKeys(set) => signing_keys::set(records, position.now_ms, set),
+            Payload::SetAudience(set) => audiences::set(records, position.index, set),
         }
     }
 }

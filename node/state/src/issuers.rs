@@ -107,6 +107,13 @@ pub fn issuer(view: &(impl View + ?Sized), id: &[u8]) -> Result<Option<Issuer>, 
 /// Adds or updates an OIDC issuer, and returns the new revision number of its configuration.
 pub(crate) fn set_issuer(records: &mut (impl Records + ?Sized), command: &v1::SetIssuer) -> Result<u64, ApplyError> {
     let id = check_form(command)?;
+    if crate::signing_keys::token_authority(records)?.issuer == command.url {
+        let message = format!(
+            "{} is this cluster's own issuer, whose tokens cannot log in",
+            command.url
+        );
+        return Err(Refusal::new(Code::Exists, message).into());
+    }
     let others = all(records)?;
     let name = &command.name;
     let mut same_name = others.iter().filter(|other| other.config.name == *name);

@@ -58,6 +58,12 @@ pub const ISSUER: u8 = 0x2b;
 /// The first byte of the keys under which the replicated state stores the rosters after genesis. The roster's version
 /// follows it.
 pub const ROSTER: u8 = 0x2c;
+/// Record kind for the signing keys of one usage, such as tokens. The usage's number follows it.
+pub const AUTHORITY: u8 = 0x2d;
+/// Record kind for the list of token audiences.
+pub const AUDIENCES: u8 = 0x2e;
+/// Record kind for the ids of all signing keys that were ever dealt. The record is empty.
+pub const DEALT_KEY: u8 = 0x2f;
 /// The byte that selects the namespace of secrets in the index of names. Each secret's name is stored under its tenant
 /// and folder.
 pub const NAME_SECRET: u8 = 0x40;
@@ -119,6 +125,21 @@ pub fn operators(number: u64) -> Vec<u8> {
 /// Returns the record key of an OIDC issuer.
 pub fn issuer(id: &[u8; 16]) -> Vec<u8> {
     key(ISSUER, &[id])
+}
+
+/// Returns the record key of the signing keys of one usage.
+pub fn authority(usage: u32) -> Vec<u8> {
+    key(AUTHORITY, &[&usage.to_be_bytes()])
+}
+
+/// Returns the key of the record that marks the signing key with this id as dealt.
+pub fn dealt_key(key_id: &[u8]) -> Vec<u8> {
+    key(DEALT_KEY, &[key_id])
+}
+
+/// Returns the record key of the list of token audiences.
+pub fn audiences() -> Vec<u8> {
+    key(AUDIENCES, &[])
 }
 
 /// Returns the record key of one version of the policy set.

@@ -59,6 +59,10 @@ pub const STRICT_APPROVALS: u32 = 10;
 /// nodes have signed the next roster.
 pub const SAFE_REPLACEMENT: u32 = 10;
 
+/// The feature level from which the cluster has signing keys and issues tokens. From this level on, policies and
+/// approvals can name the action `issue`.
+pub const TOKENS: u32 = 11;
+
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
 /// outside them.
@@ -105,6 +109,7 @@ fn needed_for_kind(payload: &Payload) -> u32 {
         Payload::Approve(_) | Payload::Limit(_) => APPROVALS,
         Payload::LoseNode(_) => LOST_NODES,
         Payload::SetIssuer(_) | Payload::RemoveIssuer(_) | Payload::Invite(_) | Payload::Join(_) => LOGINS,
+        Payload::DealSigningKey(_) | Payload::SetSigningKeys(_) | Payload::SetAudience(_) => TOKENS,
         Payload::Put(_)
         | Payload::Delete(_)
         | Payload::Undelete(_)

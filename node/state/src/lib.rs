@@ -10,6 +10,8 @@
 mod access;
 mod anchors;
 pub mod approvals;
+pub mod audiences;
+mod carriers;
 mod clock;
 mod commands;
 mod dealings;
@@ -29,6 +31,7 @@ pub mod rosters;
 mod sealing_sessions;
 mod secrets;
 mod signatures;
+pub mod signing_keys;
 mod suspensions;
 #[cfg(feature = "testing")]
 #[expect(

@@ -118,6 +118,8 @@ pub enum Effect {
     Principals,
     /// Operators added, changed or removed an OIDC issuer.
     Issuers,
+    /// Operators changed the signing keys or the audiences of tokens.
+    Authorities,
     /// A node reported the keys of an OIDC issuer.
     IssuerKeys,
     /// Operators allowed the cluster to go on without its lost nodes. A booting node no longer waits for them to report

@@ -24,6 +24,7 @@ pub(crate) fn current(view: &(impl View + ?Sized)) -> Result<(u64, Arc<PolicySet
         .collect();
     // A set that was stored at an earlier feature level was checked against the vocabulary of that level.
     let set = PolicySet::compile(&sources)
+        .or_else(|_| PolicySet::compile_at(&sources, 9))
         .or_else(|_| PolicySet::compile_at(&sources, 6))
         .or_else(|_| PolicySet::compile_at(&sources, 2))
         .or_else(|_| PolicySet::compile_at(&sources, 1))

@@ -10,7 +10,7 @@ use crate::query;
 use crate::records::{PendingDealing, SecretRecord, VersionRecord, VersionState};
 use crate::sealing_sessions::{epoch_changed, open_session, use_session};
 use crate::versions_kept::{destroy_excess, drop_oldest, newest_excess_version};
-use crate::view::{Records, store};
+use crate::view::{Fault, Records, store};
 use bytes::Bytes;
 use symbolon_crypto::Hash;
 use symbolon_crypto::context::ValueContext;
@@ -30,7 +30,7 @@ const TTL_MS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1000;
 
 /// The hashes that identify a new secret version: one of the parameters to which its fragments are bound, one of its
 /// dealing, and one of its record. The node computes them itself, and never takes them from the write command.
-struct Digests {
+pub(crate) struct Digests {
     sctx: Hash,
     dd: Hash,
     record: Hash,
@@ -55,7 +55,7 @@ pub(crate) fn put(
             .into());
     }
     let digests = check_dealing(machine, command, author, put, id)?;
-    let session = check_session(machine, records, position, author, put)?;
+    check_session(machine, records, position, author, put)?;
 
     if secret.latest == 0 {
         names::index_secret(records, author.tenant, &path, id)?;
@@ -89,16 +89,8 @@ pub(crate) fn put(
         &effects,
     ));
     store(records, keys::secret(author.tenant, id), &secret);
-    write_version(records, position, author, put, command, &digests, id);
-    let pending = PendingDealing {
-        epoch: put.epoch,
-        secret: Bytes::copy_from_slice(id.bytes()),
-        version: put.version,
-        confirmed: 0,
-        session: Bytes::copy_from_slice(&session),
-        chain: Bytes::copy_from_slice(position.chain),
-    };
-    store(records, keys::pending(position.index), &pending);
+    let record = version_record(position, author, put, command, &digests);
+    store_version(records, position, id, &record, put.ttl_ms);
     Ok(Success {
         version: put.version,
         record_hash: Bytes::copy_from_slice(&digests.record),
@@ -128,16 +120,15 @@ pub(crate) fn change_effect(
     })
 }
 
-fn write_version(
-    records: &mut dyn Records,
+/// Builds the record of the version that `put` writes.
+pub(crate) fn version_record(
     position: LogPosition<'_>,
     author: &Subject,
     put: &v1::PutSecret,
     command: &ParsedCommand,
     digests: &Digests,
-    id: SecretId,
-) {
-    let record = VersionRecord {
+) -> VersionRecord {
+    VersionRecord {
         suite: put.suite,
         secret: put.secret.clone(),
         version: put.version,
@@ -160,31 +151,59 @@ fn write_version(
         dd: Bytes::copy_from_slice(&digests.dd),
         record_hash: Bytes::copy_from_slice(&digests.record),
         tenant: put.tenant.clone(),
-    };
-    store(records, keys::version(id, put.version), &record);
+        seat_secrets: None,
+    }
+}
+
+/// Stores a new version, and notes that the nodes have yet to confirm their fragments of it. A `ttl_ms` of 0 means that
+/// it does not expire.
+pub(crate) fn store_version(
+    records: &mut dyn Records,
+    position: LogPosition<'_>,
+    id: SecretId,
+    record: &VersionRecord,
+    ttl_ms: u64,
+) {
+    store(records, keys::version(id, record.version), record);
     let state = VersionState {
         created_ms: position.now_ms,
-        expires_ms: if put.ttl_ms == 0 {
-            0
-        } else {
-            position.now_ms + put.ttl_ms
-        },
-        author: record.author,
-        ciphertext_bytes: u32::try_from(put.ciphertext.len()).unwrap_or(u32::MAX),
+        expires_ms: if ttl_ms == 0 { 0 } else { position.now_ms + ttl_ms },
+        author: record.author.clone(),
+        ciphertext_bytes: u32::try_from(record.ciphertext.len()).unwrap_or(u32::MAX),
         log_index: position.index,
         ..VersionState::default()
     };
-    store(records, keys::version_state(id, put.version), &state);
+    store(records, keys::version_state(id, record.version), &state);
+    let pending = PendingDealing {
+        epoch: record.epoch,
+        secret: record.secret.clone(),
+        version: record.version,
+        confirmed: 0,
+        session: record.session.clone(),
+        chain: record.chain.clone(),
+    };
+    store(records, keys::pending(position.index), &pending);
 }
 
 fn check_form(machine: &Machine, author: &Subject, put: &v1::PutSecret) -> Result<(Path, SecretId), Refusal> {
+    check_suite(put)?;
+    let path = Path::parse(&put.path).map_err(|error| Refusal::new(Code::BadPath, error.to_string()))?;
+    Ok((path, check_parameters(machine, author, put)?))
+}
+
+/// Checks that this build knows the write's cipher suite.
+pub(crate) fn check_suite(put: &v1::PutSecret) -> Result<(), Refusal> {
     if put.suite != u32::from(SUITE) {
         return Err(Refusal::new(
             Code::UnknownVersion,
             format!("unknown suite {}", put.suite),
         ));
     }
-    let path = Path::parse(&put.path).map_err(|error| Refusal::new(Code::BadPath, error.to_string()))?;
+    Ok(())
+}
+
+/// Checks the write's secret id, tenant, epoch and time to live. Returns the id.
+pub(crate) fn check_parameters(machine: &Machine, author: &Subject, put: &v1::PutSecret) -> Result<SecretId, Refusal> {
     let id = SecretId::parse(&put.secret).map_err(|e| Refusal::new(Code::Malformed, e.to_string()))?;
     check_tenant(author, &put.tenant)?;
     let roster = &machine.roster;
@@ -201,7 +220,7 @@ fn check_form(machine: &Machine, author: &Subject, put: &v1::PutSecret) -> Resul
             format!("a time to live is at most {TTL_MS_MAX} ms"),
         ));
     }
-    Ok((path, id))
+    Ok(id)
 }
 
 /// Checks that `tenant` is the tenant of the command's author. Any other tenant is rejected as if it did not exist.
@@ -331,7 +350,7 @@ fn find_or_create_secret(
     let secret = match query::secret_at(records, author.tenant, path)? {
         Some((existing_id, secret)) if existing_id == id => secret,
         Some((_, secret)) => return conflict(secret.latest),
-        None if records.get(&keys::secret(author.tenant, id))?.is_some() => {
+        None if is_id_used(records, author.tenant, id)? => {
             return Err(Refusal::new(Code::Exists, "this secret id belongs to another path").into());
         }
         None => SecretRecord {
@@ -350,7 +369,13 @@ fn find_or_create_secret(
     Ok(secret)
 }
 
-fn check_dealing(
+/// Returns whether `id` belongs to a secret or to a carrier. A carrier has a version, but no record of a secret.
+pub(crate) fn is_id_used(records: &dyn Records, tenant: TenantId, id: SecretId) -> Result<bool, Fault> {
+    Ok(records.get(&keys::secret(tenant, id))?.is_some() || records.get(&keys::version_state(id, 1))?.is_some())
+}
+
+/// Checks the public part of the write's dealing, and returns its hashes.
+pub(crate) fn check_dealing(
     machine: &Machine,
     command: &ParsedCommand,
     author: &Subject,
@@ -383,13 +408,14 @@ fn check_dealing(
     })
 }
 
-fn check_session(
+/// Opens the sealing session that the write carries, if any, and counts the write against its session.
+pub(crate) fn check_session(
     machine: &Machine,
     records: &mut dyn Records,
     position: LogPosition<'_>,
     author: &Subject,
     put: &v1::PutSecret,
-) -> Result<Hash, ApplyError> {
+) -> Result<(), ApplyError> {
     let Ok(session_id) = Hash::try_from(put.session.as_ref()) else {
         return Err(Refusal::new(Code::BadSession, "a session id has 32 bytes").into());
     };
@@ -411,6 +437,5 @@ fn check_session(
             .into());
         }
     }
-    use_session(records, position, author, put.epoch, &session_id)?;
-    Ok(session_id)
+    use_session(records, position, author, put.epoch, &session_id)
 }

@@ -159,7 +159,11 @@ fn signatures_needed(payload: &Payload, operators: &Operators) -> u32 {
         | Payload::Change(_)
         | Payload::Invite(_)
         | Payload::SetIssuer(_)
-        | Payload::RemoveIssuer(_) => operators.identity_signatures,
+        | Payload::RemoveIssuer(_)
+        | Payload::SetSigningKeys(_)
+        | Payload::SetAudience(_) => operators.identity_signatures,
+        // A new key signs nothing until `SetSigningKeys` publishes it.
+        Payload::DealSigningKey(_) => 1,
         // Suspending is urgent and can be undone, so one operator is enough.
         Payload::Suspend(_) | Payload::Limit(_) => 1,
         Payload::Put(_)

@@ -21,6 +21,7 @@ use symbolon_crypto::hedge::Hedge;
 use symbolon_crypto::limits::SUITE;
 use symbolon_crypto::provider::{Portable, Provider};
 use symbolon_crypto::sealing::{SealingKeyPair, SealingPublicKey, SealingSession, SessionScope};
+use symbolon_crypto::seat_secret::{DealtCarrier, SeatSecrets, deal_carrier};
 use symbolon_crypto::secret::Secret;
 use symbolon_crypto::sign::{Ed25519SigningKey, SigningKey};
 use symbolon_wire::command::{encode_body, signing_bytes};
@@ -608,12 +609,56 @@ impl TestCluster {
         )
         .expect("a deal");
         let message = v1::PutSecret {
+            path: path.to_owned(),
+            open,
+            ..self.put_message(&write, &dealt, session)
+        };
+        Put { message, dealt }
+    }
+
+    /// Builds an unsigned carrier with the id `secret`, as the first operator deals it. Also returns the wrapped secrets.
+    pub fn carrier(&mut self, secret: SecretId, seat_secrets: SeatSecrets<'_>) -> (Put, Vec<Bytes>) {
+        let mut dealer = self.operators.remove(0);
+        let open = Some(self.open_session(&mut dealer));
+        let session = dealer.session.take().expect("just opened");
+        let write = Write {
+            cluster: self.roster.cluster.bytes(),
+            tenant: self.roster.first_tenant.bytes(),
+            secret: secret.bytes(),
+            version: 1,
+            author: dealer.id.bytes(),
+            content_type: "",
+        };
+        let sharing = &self.epochs.newest().sharing;
+        let carrier = deal_carrier(
+            &Portable,
+            &mut self.rng,
+            &dealer.hedge,
+            &write,
+            seat_secrets,
+            sharing,
+            &session,
+        );
+        let DealtCarrier {
+            dealing: dealt,
+            wrapped,
+        } = carrier.expect("a deal");
+        let message = v1::PutSecret {
+            open,
+            ..self.put_message(&write, &dealt, &session)
+        };
+        self.operators.insert(0, dealer);
+        (Put { message, dealt }, wrapped.into_iter().map(Bytes::from).collect())
+    }
+
+    /// Returns the message for a dealing, without a path and without the opening of its session.
+    fn put_message(&self, write: &Write<'_>, dealt: &Dealt, session: &SealingSession) -> v1::PutSecret {
+        v1::PutSecret {
             suite: SUITE.into(),
             tenant: copy(self.roster.first_tenant.bytes()),
-            path: path.to_owned(),
-            secret: copy(secret.bytes()),
-            version,
-            previous: version - 1,
+            secret: copy(write.secret),
+            version: write.version,
+            previous: write.version - 1,
             epoch: self.roster.version,
             roster_hash: copy(&self.roster.hash),
             n: self.roster.n().into(),
@@ -625,11 +670,8 @@ impl TestCluster {
             z: dealt.z.iter().map(|z| copy(z)).collect(),
             session: copy(session.id()),
             sealed: dealt.sealed.iter().map(|sealed| copy(sealed)).collect(),
-            open,
-            ttl_ms: 0,
-            cas: false,
-        };
-        Put { message, dealt }
+            ..v1::PutSecret::default()
+        }
     }
 
     /// Signs and applies a put.

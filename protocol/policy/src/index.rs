@@ -5,8 +5,9 @@
 //! kind, itself, its ancestors). The scopes of all other policies do not match the request. Cedar evaluates the scope
 //! first, so such a policy can neither apply nor fail, and leaving it out changes nothing.
 //!
-//! One rule goes beyond Cedar: a `permit` for any principal does not apply to jobs that log in with an OIDC token,
-//! because anybody may have such a token.
+//! Two rules go beyond Cedar. A `permit` for any principal does not apply to jobs that log in with an OIDC token,
+//! because anybody may have such a token. A `permit` for any action does not apply to `issue`, because its author may
+//! have written it before that action existed.
 //!
 //! A policy that is found may still not match, since `is … in …` is indexed by its `in` alone; Cedar evaluates the
 //! whole policy anyway.
@@ -74,6 +75,10 @@ impl Index {
         }
         let to_action = |uid: &EntityUid| Action::from_name(uid.id().unescaped());
         let mut actions: Vec<Action> = match policy.action_constraint() {
+            ActionConstraint::Any if policy.effect() == cedar_policy::Effect::Permit => Action::ALL
+                .into_iter()
+                .filter(|action| *action != Action::Issue)
+                .collect(),
             ActionConstraint::Any => Action::ALL.to_vec(),
             ActionConstraint::Eq(uid) => to_action(&uid).into_iter().collect(),
             ActionConstraint::In(uids) => uids.iter().filter_map(to_action).collect(),
@@ -163,7 +168,7 @@ impl Index {
             .iter()
             .filter_map(|group| self.find_entity_key(EntityKind::Group, group));
         keys.into_iter().any(|key| {
-            let actions = [Action::Read, Action::List, Action::ReadMetadata];
+            let actions = [Action::Read, Action::List, Action::ReadMetadata, Action::Issue];
             actions
                 .iter()
                 .any(|action| self.by_principal.contains_key(&(*action, key)))

@@ -111,11 +111,13 @@ pub enum Action {
     /// A pseudo-action that nobody performs. A policy for this action adds points to a request's risk score, which
     /// other policies read as `context.risk`.
     Risk,
+    /// Get a token in one's own name. A `permit` grants this action only if its scope names it.
+    Issue,
 }
 
 impl Action {
     /// All actions, in the order of the variants.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Read,
         Self::List,
         Self::ReadMetadata,
@@ -129,6 +131,7 @@ impl Action {
         Self::Destroy,
         Self::Approve,
         Self::Risk,
+        Self::Issue,
     ];
 
     /// Returns the action's name in policies, as in `Action::"readMetadata"`.
@@ -148,6 +151,7 @@ impl Action {
             Self::Destroy => "destroy",
             Self::Approve => "approve",
             Self::Risk => "risk",
+            Self::Issue => "issue",
         }
     }
 
@@ -175,6 +179,7 @@ impl Action {
                 matches!(principal, EntityKind::Person | EntityKind::Operator)
                     && matches!(resource, EntityKind::Secret | EntityKind::Folder)
             }
+            Self::Issue => !by_node && matches!(resource, EntityKind::Secret),
             Self::Read if by_job => matches!(resource, EntityKind::Secret),
             Self::List | Self::ReadMetadata if by_job => {
                 matches!(resource, EntityKind::Secret | EntityKind::Folder | EntityKind::Tenant)

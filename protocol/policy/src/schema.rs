@@ -142,6 +142,9 @@ static VALIDATOR_LEVEL_2: LazyLock<Validator> = LazyLock::new(|| build_validator
 
 static VALIDATOR_LEVEL_6: LazyLock<Validator> = LazyLock::new(|| build_validator(&schema_text_at_level(6)));
 
+/// The validator for feature levels 9 and 10, which have no action `issue`.
+static VALIDATOR_LEVEL_9: LazyLock<Validator> = LazyLock::new(|| build_validator(&schema_text_at_level(9)));
+
 /// The version of the schema against which policies are checked, which depends on the cluster's feature level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SchemaLevel {
@@ -149,6 +152,8 @@ pub(crate) enum SchemaLevel {
     FromLevel2,
     FromLevel6,
     FromLevel9,
+    /// The schema with the action `issue`.
+    FromLevel11,
 }
 
 impl SchemaLevel {
@@ -157,7 +162,8 @@ impl SchemaLevel {
             0..=1 => Self::Initial,
             2..=5 => Self::FromLevel2,
             6..=8 => Self::FromLevel6,
-            _ => Self::FromLevel9,
+            9..=10 => Self::FromLevel9,
+            _ => Self::FromLevel11,
         }
     }
 
@@ -166,7 +172,8 @@ impl SchemaLevel {
             Self::Initial => &VALIDATOR_LEVEL_1,
             Self::FromLevel2 => &VALIDATOR_LEVEL_2,
             Self::FromLevel6 => &VALIDATOR_LEVEL_6,
-            Self::FromLevel9 => &VALIDATOR,
+            Self::FromLevel9 => &VALIDATOR_LEVEL_9,
+            Self::FromLevel11 => &VALIDATOR,
         }
     }
 }

@@ -303,7 +303,15 @@ fn context(test_request: &TestRequest<'_>) -> Value {
 
 /// Decides a request with Cedar's own authorizer, over all policies. Returns `None` if the schema has no such request.
 fn outcome_unsliced(policies: &[String], test_request: &TestRequest<'_>) -> Option<Outcome> {
-    let cedar_set: Whole = policies.join("\n").parse().expect("what was compiled parses");
+    let mut cedar_set: Whole = policies.join("\n").parse().expect("what was compiled parses");
+    // Unlike in plain Cedar, a permit for any action does not grant `issue`.
+    if test_request.action == Action::Issue {
+        for policy in cedar_set.clone().policies() {
+            if policy.effect() == Effect::Permit && policy.action_constraint() == cedar_policy::ActionConstraint::Any {
+                cedar_set.remove_static(policy.id().clone()).expect("a static policy");
+            }
+        }
+    }
     let (entities, principal, resource) = entities(test_request, true);
     let action: EntityUid = format!("Action::{:?}", test_request.action.name())
         .parse()

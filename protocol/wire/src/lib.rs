@@ -15,6 +15,7 @@ pub mod epochs;
 pub mod frame;
 pub mod framed;
 pub mod ids;
+pub mod jwt;
 pub mod limits;
 pub mod operators;
 pub mod path;
@@ -24,6 +25,7 @@ pub mod rights;
 pub mod roster;
 pub mod rosters;
 pub mod seats;
+pub mod signing;
 pub mod statements;
 #[cfg(feature = "tls")]
 pub mod tls;
@@ -31,7 +33,6 @@ pub mod unseal;
 
 /// The generated messages (`proto/symbolon/v1/`).
 #[expect(missing_docs, reason = "generated; the .proto file documents each field")]
-#[expect(clippy::large_enum_variant, reason = "generated; one of them lives at a time")]
 pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/symbolon.v1.rs"));
 }
@@ -66,4 +67,4 @@ impl From<v1::request::Kind> for v1::Request {
 /// it, so that honest nodes apply the log identically during a rolling upgrade.
 ///
 /// `docs/operations/upgrade.md` lists what each level adds.
-pub const FEATURE_LEVEL: u32 = 10;
+pub const FEATURE_LEVEL: u32 = 11;

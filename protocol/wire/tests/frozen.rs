@@ -36,6 +36,8 @@ messages! {
     AnchorRequest AnchorReply ProofRequest ProofReply WatchRequest WatchReply Change
     PoliciesRequest PoliciesReply PrincipalsRequest PrincipalsReply Principal LoginRequest LoginReply IssuersRequest IssuersReply Issuer HeadReport Reported
     AuditLeaf
+    DealSigningKey ThresholdKey SetSigningKeys Audience SetAudience Authority AuthorityKey Audiences StoredAudience
+    AuthoritiesRequest AuthoritiesReply IssueRequest IssueReply UnsignedToken
     Approved ApproveAccess LimitPrincipal Suspension Approval Grants RightsRequest RightsReply AttemptsRequest AttemptsReply Attempt HoldersRequest HoldersReply Holder
     UnsealTerms UnsealKeys UnsealDealing SealedShare UnsealRequest UnsealPart UnsealReply UnsealStanding UnsealDrawn
 }

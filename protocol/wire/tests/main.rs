@@ -17,6 +17,7 @@ mod later_rosters;
 mod paths;
 mod replies;
 mod rosters;
+mod signing;
 mod specs;
 mod statements;
 mod tls;

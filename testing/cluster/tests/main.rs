@@ -28,6 +28,7 @@ mod restore;
 mod room;
 mod stopped_leader;
 mod token;
+mod tokens;
 mod upgrade;
 mod vouchers;
 mod watching;

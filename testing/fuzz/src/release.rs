@@ -333,8 +333,10 @@ impl GateHarness {
         assert_eq!(recorded.len(), expected.len(), "each ruling is recorded");
         let leaves = self.leaves();
         for (outcome, expected) in recorded.into_iter().zip(expected) {
-            let (Recorded::Permitted(_, receipt) | Recorded::Answered(_, receipt) | Recorded::Refused(_, receipt)) =
-                &outcome;
+            let (Recorded::Permitted(_, receipt)
+            | Recorded::MaySign(_, receipt)
+            | Recorded::Answered(_, receipt)
+            | Recorded::Refused(_, receipt)) = &outcome;
             let leaf_index = usize::try_from(receipt.index()).expect("few leaves");
             let leaf = audit::decode(leaves.get(leaf_index).cloned().expect("a receipt is of a durable leaf"));
             let leaf = leaf.expect("a leaf that can be read again");
@@ -350,7 +352,7 @@ impl GateHarness {
                     self.permits.push((permit, receipt.index(), version));
                     self.receipts.push(receipt);
                 }
-                Recorded::Answered(_, receipt) | Recorded::Refused(_, receipt) => {
+                Recorded::MaySign(_, receipt) | Recorded::Answered(_, receipt) | Recorded::Refused(_, receipt) => {
                     assert!(expected.is_none(), "what may be read is permitted");
                     self.receipts.push(receipt);
                 }

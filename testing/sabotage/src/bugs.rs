@@ -527,6 +527,9 @@ bugs! {
     "A node signs heads of another history."
     OtherHeads "other-heads" at "node/core/src/sabotage.rs" breaks "claim 22"
         Found "testing/cluster/tests/lying.rs" "lying::a_node_that_signs_heads_of_another_history_is_outvoted_and_the_others_go_on";
+    "A node sends a wrong partial signature of a token."
+    WrongSignaturePart "wrong-signature-part" at "node/core/src/sabotage.rs" breaks "claim T4"
+        Found "testing/cluster/tests/tokens.rs" "tokens::a_node_that_sends_a_wrong_part_is_named_and_the_token_is_still_valid";
     "A node releases a fragment without recording it in its audit log."
     Unrecorded "unrecorded" at "node/core/src/sabotage.rs" breaks "claim 11"
         Found "testing/cluster/tests/audit_liars.rs" "audit_liars::a_node_that_releases_without_writing_it_down_is_named_by_its_own_receipt";

@@ -8,6 +8,8 @@
     reason = "helpers of tests; each file uses a part"
 )]
 
+pub mod signing;
+
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::pin::pin;

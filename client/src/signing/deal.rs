@@ -1,0 +1,147 @@
+//! Generates a signing key, and gives each node its share. The key is whole only in this process, and only until the
+//! shares are wrapped.
+
+use crate::client::{Client, Inner};
+use crate::error::Error;
+use crate::random;
+use crate::resolve::ResolvedPath;
+use crate::session::create_session;
+use crate::submit::Level;
+use crate::write::open_session;
+use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
+use aws_lc_rs::rsa::{KeyPair, KeySize};
+use bytes::Bytes;
+use pkcs8::PrivateKeyInfoRef;
+use pkcs8::der::Decode;
+use pkcs8::der::asn1::UintRef;
+use symbolon_crypto::Hash;
+use symbolon_crypto::dealing::Write;
+use symbolon_crypto::provider::AwsLc;
+use symbolon_crypto::seat_secret::{SeatSecrets, deal_carrier};
+use symbolon_crypto::secret::SecretBytes;
+use symbolon_crypto::threshold_rsa::{KeyShare, deal_shares, is_suitable_prime};
+use symbolon_wire::ids::SecretId;
+use symbolon_wire::signing::USAGE_TOKENS;
+use symbolon_wire::v1::command_body::Payload;
+use symbolon_wire::{Code, jwt, v1};
+
+impl Client {
+    /// Generates a key for tokens, and gives each node its share. Returns the key's id. The caller must be an operator.
+    ///
+    /// The key signs nothing until operators publish it with [`v1::SetSigningKeys`]. It replaces any other key that is
+    /// not published yet.
+    ///
+    /// # Errors
+    /// The nodes' refusal, or an error that says why the command could not be submitted.
+    pub async fn deal_token_key(&self) -> Result<Hash, Error> {
+        let share_count = self.roster().n();
+        let generation = tokio::task::spawn_blocking(move || generate_primes(share_count));
+        let primes = generation.await.map_err(generation_error)??;
+        let (key_id, command) = self.inner().deal_command(primes)?;
+        self.submit_signed(command, Level::Committed).await?;
+        Ok(key_id)
+    }
+}
+
+impl Inner {
+    /// Splits the key with these primes, and returns its id and the signed command that carries its shares.
+    fn deal_command(&self, primes: [SecretBytes; 2]) -> Result<(Hash, v1::Command), Error> {
+        let (roster, identity) = (&self.net.roster, &self.net.identity);
+        let (key, shares) = deal_shares(&mut random::rng(), primes.each_ref(), roster.n(), roster.threshold)
+            .map_err(generation_error)?;
+        let key_id = jwt::key_id(key.modulus());
+
+        // Nodes repair fragments in the order of their ids, so these leading zeros put the carrier first.
+        let carrier_id = SecretId(u128::from(u64::from_be_bytes(random::bytes())).to_be_bytes());
+        let author = identity.principal();
+        let write = Write {
+            cluster: roster.cluster.bytes(),
+            tenant: roster.first_tenant.bytes(),
+            secret: carrier_id.bytes(),
+            version: 1,
+            author: author.bytes(),
+            content_type: "",
+        };
+        let seat_secrets = SeatSecrets {
+            key_hash: &key_id,
+            secrets: &Vec::from_iter(shares.iter().map(KeyShare::expose)),
+        };
+        let session = create_session(self)?;
+        let sharing = &self.epochs.newest().sharing;
+        let carrier = deal_carrier(
+            &AwsLc,
+            &mut random::rng(),
+            identity.hedge(),
+            &write,
+            seat_secrets,
+            sharing,
+            &session,
+        )
+        .map_err(generation_error)?;
+
+        let write_nonce = carrier.dealing.write_nonce;
+        let target = ResolvedPath {
+            tenant: roster.first_tenant,
+            secret: carrier_id,
+            latest: 0,
+        };
+        let put = v1::PutSecret {
+            open: Some(open_session(&session)),
+            ..self.put_message("", target, 0, 1, carrier.dealing, &session)
+        };
+        let payload = Payload::DealSigningKey(v1::DealSigningKey {
+            usage: USAGE_TOKENS,
+            modulus: Bytes::copy_from_slice(key.modulus()),
+            carrier: Some(put),
+            wrapped_shares: carrier.wrapped.into_iter().map(Bytes::from).collect(),
+        });
+        Ok((key_id, self.signed_command(write_nonce, payload)?))
+    }
+}
+
+/// Returns two primes for an RSA-2048 key with `share_count` shares.
+///
+/// The library generates only whole keys, and few primes are suitable. Taking the two primes from different keys needs
+/// about five keys, where waiting for one key with two suitable primes would need 16 to 41.
+fn generate_primes(share_count: u16) -> Result<[SecretBytes; 2], Error> {
+    let mut first_prime = None;
+    loop {
+        for prime in primes_of_new_key()? {
+            if !is_suitable_prime(&prime, share_count) {
+                continue;
+            }
+            match first_prime {
+                Some(first_prime) => return Ok([first_prime, prime]),
+                None => first_prime = Some(prime),
+            }
+        }
+    }
+}
+
+/// Generates an RSA-2048 key, and returns its primes. Both exceed √2 · 2¹⁰²³, so the product of any two has 2048 bits.
+fn primes_of_new_key() -> Result<[SecretBytes; 2], Error> {
+    let key = KeyPair::generate(KeySize::Rsa2048).map_err(generation_error)?;
+    let encoded: Pkcs8V1Der<'_> = key.as_der().map_err(generation_error)?;
+    let key_info = PrivateKeyInfoRef::from_der(encoded.as_ref()).map_err(generation_error)?;
+    let fields = Vec::<UintRef<'_>>::from_der(key_info.private_key.as_bytes()).map_err(generation_error)?;
+    match fields.as_slice() {
+        [_version, _n, _e, _d, p, q, ..] => Ok([p, q].map(|prime| SecretBytes::copy_from(prime.as_bytes()))),
+        _ => Err(generation_error("the library's key has no primes")),
+    }
+}
+
+fn generation_error(cause: impl std::fmt::Display) -> Error {
+    Error::new(Code::Internal, format!("cannot generate a signing key: {cause}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn generated_primes_give_a_key_of_2048_bits() {
+        let primes = generate_primes(3).unwrap();
+        let (key, shares) = deal_shares(&mut random::rng(), primes.each_ref(), 3, 2).unwrap();
+        assert_eq!((key.modulus().len(), shares.len()), (256, 3));
+    }
+}
