@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
 }
 
 /// The groups in which `--help` lists the commands, with the most frequently used ones first.
-const HELP_GROUPS: [(&str, &[&str]); 7] = [
+const HELP_GROUPS: [(&str, &[&str]); 8] = [
     (
         "Secrets",
         &[
@@ -39,6 +39,7 @@ const HELP_GROUPS: [(&str, &[&str]); 7] = [
         "Dynamic credentials and rotation",
         &["database", "gateway", "lease", "rotation"],
     ),
+    ("Workload identity", &["token"]),
     (
         "Access control",
         &[
@@ -164,7 +165,15 @@ pub(crate) enum Verb {
                       symbolon issuer list"
     )]
     Issuer(verbs::issuer::Issuer),
-    /// Grant an agent, a CI job or a pod read access
+    /// Issue JWTs with which agents log in to clouds and APIs
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon token setup https://id.acme.example\n  \
+                      symbolon token add reports --aws arn:aws:iam::123456789012:role/reports\n  \
+                      symbolon run --token reports -- aws s3 ls"
+    )]
+    Token(verbs::token::Token),
+    /// Let an agent, a CI job or a pod read secrets or get tokens
     Allow(Box<verbs::allow::Allow>),
     /// List, approve or refuse requests for just-in-time access
     Approve(verbs::approve::Approve),

@@ -37,5 +37,6 @@ mod scan;
 #[path = "../../gateway/accounts/tests/server.rs"]
 mod server;
 mod stopped_while_waiting;
+mod tokens;
 
 use live::on_each_server;

@@ -21,6 +21,7 @@ impl AccessImport {
     /// Compares the source cluster `old` with the destination cluster `new`, and returns the policies, issuers and
     /// agents that `new` lacks.
     pub(super) async fn compare(old: &Client, new: &Client, now_ms: u64) -> Result<Self, Error> {
+        warn_about_audiences(old).await?;
         let (old_policies, new_policies) = while_waiting("comparing the policies", async {
             Ok::<_, Error>((old.policies().await?, new.policies().await?))
         })
@@ -153,6 +154,23 @@ fn reason_to_skip(agent: &v1::Principal, now_ms: u64) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+/// Names the token audiences of the source cluster. They are not migrated, because no signing key can leave a cluster.
+async fn warn_about_audiences(old: &Client) -> Result<(), Error> {
+    let audiences = match old.authorities().await {
+        // Nodes of an earlier build issue no tokens.
+        Err(error) if matches!(error.code, Code::UnknownVersion | Code::Malformed) => return Ok(()),
+        result => result?.audiences.unwrap_or_default().audiences,
+    };
+    for audience in audiences.into_iter().filter_map(|stored| stored.audience) {
+        say(&format!(
+            "warning: the token audience {} is not migrated; after symbolon token setup, add it again ({})",
+            audience.name,
+            audience.describe()
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the OIDC issuers that the source cluster `old` has and the destination cluster `new` lacks. They keep their

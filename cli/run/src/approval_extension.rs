@@ -1,4 +1,4 @@
-//! Asks approvers for an extension before an approval expires, while the command still has its lease or its key.
+//! Asks approvers for an extension before an approval expires, while the command still has its lease, key or token.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -7,9 +7,10 @@ use std::time::Duration;
 use futures::future::pending;
 use symbolon_cli_common::times::format_short_time;
 use symbolon_client::voucher::marked;
-use symbolon_client::{Client, Rights};
+use symbolon_client::{Client, Error, Rights};
 use symbolon_wire::Code;
 use symbolon_wire::rights::EXTENSION_MARK;
+use symbolon_wire::signing::token_path;
 
 use crate::child::print_or_defer;
 
@@ -22,12 +23,37 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// time only approximately.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 
-/// Watches the temporary access approvals that cover `paths`. Before an approval expires, asks the approvers once to
+/// Something that a run requests again and again, and that may need an approval.
+pub(super) enum Renewed {
+    /// The secret at this path: a proxied key, or the role of a lease.
+    Secret(String),
+    /// A token for the audience of this name.
+    Token(String),
+}
+
+impl Renewed {
+    /// Returns the action and the path that an approval must cover.
+    fn access(&self) -> (&'static str, String) {
+        match self {
+            Self::Secret(path) => ("read", path.clone()),
+            Self::Token(audience) => ("issue", token_path(audience)),
+        }
+    }
+
+    async fn request(&self, client: &Client, purpose: &str) -> Result<(), Error> {
+        match self {
+            Self::Secret(path) => client.get(path, None, purpose).await.map(drop),
+            Self::Token(audience) => client.issue_token(audience, purpose).await.map(drop),
+        }
+    }
+}
+
+/// Watches the temporary access approvals that cover `renewed`. Before an approval expires, asks the approvers once to
 /// extend it.
 pub(super) async fn request_before_expiry(
     client: &Client,
     permissions: Option<&Rights>,
-    paths: &[String],
+    renewed: &[Renewed],
     purpose: &str,
 ) -> Infallible {
     // Jobs get no approvals.
@@ -37,7 +63,7 @@ pub(super) async fn request_before_expiry(
     let purpose = marked(purpose, EXTENSION_MARK);
     let mut requested = BTreeSet::new();
     loop {
-        let pause = match request_due_extensions(client, paths, &purpose, &mut requested).await {
+        let pause = match request_due_extensions(client, renewed, &purpose, &mut requested).await {
             Ok(pause) => pause,
             // Nodes of an earlier build have no approvals, and a suspended agent has none that count.
             Err(Code::Malformed | Code::UnknownVersion | Code::UnknownKey | Code::Denied) => CHECK_INTERVAL,
@@ -47,11 +73,11 @@ pub(super) async fn request_before_expiry(
     }
 }
 
-/// Asks for an extension of each approval for `paths` that is about to expire. Returns the time until the next such
+/// Asks for an extension of each approval for `renewed` that is about to expire. Returns the time until the next such
 /// request is due. `requested` holds the path and expiry of each approval whose extension was already requested.
 async fn request_due_extensions(
     client: &Client,
-    paths: &[String],
+    renewed: &[Renewed],
     purpose: &str,
     requested: &mut BTreeSet<(String, u64)>,
 ) -> Result<Duration, Code> {
@@ -65,20 +91,24 @@ async fn request_due_extensions(
             pause = pause.min(Duration::from_millis(approval.extendable_from_ms() - now_ms) + CLOCK_MARGIN);
             continue;
         }
-        let is_covered = |path: &&String| approval.what.iter().any(|item| item.covers("read", path, false));
-        for path in paths.iter().filter(is_covered) {
+        for item in renewed {
+            let (action, path) = item.access();
+            let is_covered = approval
+                .what
+                .iter()
+                .any(|approved| approved.covers(action, &path, false));
             let request = (path.clone(), approval.until_ms);
-            if requested.contains(&request) {
+            if !is_covered || requested.contains(&request) {
                 continue;
             }
-            match client.get(path, None, purpose).await {
+            match item.request(client, purpose).await {
                 Err(error) if error.code == Code::ApprovalMissing => print_or_defer(&format!(
                     "the approval for {path} expires at {} UTC; approvers are asked to extend it",
                     format_short_time(approval.until_ms, now_ms)
                 )),
                 Err(error) => return Err(error.code),
                 // The command does not depend on this approval.
-                Ok(_) => {}
+                Ok(()) => {}
             }
             requested.insert(request);
         }

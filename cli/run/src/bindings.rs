@@ -53,17 +53,23 @@ impl Binding {
     }
 }
 
+/// Checks that `name` can be the name of an environment variable.
+pub(super) fn check_variable_name(name: &str) -> Result<(), String> {
+    let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if name.is_empty() || !has_valid_chars || name.starts_with(|c: char| c.is_ascii_digit()) {
+        return Err(
+            "a variable name may contain only letters, digits and _, and must not start with a digit".to_owned(),
+        );
+    }
+    Ok(())
+}
+
 impl FromStr for Binding {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, path) = text.split_once('=').ok_or("write it as NAME=path/of/secret")?;
-        let has_valid_chars = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        if name.is_empty() || !has_valid_chars || name.starts_with(|c: char| c.is_ascii_digit()) {
-            return Err(
-                "a variable name may contain only letters, digits and _, and must not start with a digit".to_owned(),
-            );
-        }
+        check_variable_name(name)?;
         // A path never contains `#`.
         let (path, part) = match path.split_once('#') {
             Some((_, "")) => return Err("name a part after #, such as username".to_owned()),

@@ -22,6 +22,7 @@ pub mod run_log;
 pub mod runs;
 mod sandbox;
 mod serve;
+mod tokens;
 mod unreachable_processes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,8 +49,10 @@ use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
 use crate::child::lines::LineFilter;
+use crate::child::masks::Masks;
 use crate::run_log::RunLog;
 use crate::sandbox::Isolation;
+use approval_extension::Renewed;
 use bindings::{Binding, EnvFileBindings};
 use env_files::{EnvFiles, PlainVariables};
 use files::TempFiles;
@@ -58,6 +61,7 @@ use lease::Leases;
 use proxy::ProxiedKey;
 pub(crate) use restart::RunOutcome;
 use restart::Watches;
+use tokens::Tokens;
 
 /// The arguments of `symbolon run`, parsed without the other commands. `mcp.toml` stores servers in this form.
 #[derive(Debug, Parser)]
@@ -83,6 +87,7 @@ pub struct RunArguments {
   symbolon run --env-from prod/app -- ./server       # prod/app/database_url becomes DATABASE_URL
   symbolon run --env-from prod/app --restart 5m -- ./server      # picks up rotated passwords
   symbolon run --lease DB=main/orders -- ./report    # dynamic database credentials
+  symbolon run --token reports -- aws s3 ls          # a JWT instead of an AWS key
   symbolon run --file GOOGLE_APPLICATION_CREDENTIALS=prod/gcp.json -- terraform apply
 
 With --proxy, the command gets a placeholder, and a local proxy adds the real key to requests for
@@ -145,6 +150,10 @@ struct SecretOptions {
     /// (repeatable)
     #[arg(long = "lease", value_name = "NAME=DATABASE/ROLE")]
     leases: Vec<lease::LeaseRequest>,
+    /// Keep a fresh JWT for this audience in a file, and set the variables of its platform, or NAME, to the file's path
+    /// (repeatable)
+    #[arg(long = "token", value_name = "[NAME=]AUDIENCE")]
+    tokens: Vec<tokens::TokenRequest>,
 }
 
 impl Run {
@@ -155,7 +164,7 @@ impl Run {
         !self.proxied.apis.is_empty()
     }
 
-    /// Returns whether the command line names any secret, proxied API or lease.
+    /// Returns whether the command line names any secret, proxied API, lease or token.
     fn needs_cluster(&self) -> bool {
         let SecretOptions {
             env,
@@ -163,12 +172,14 @@ impl Run {
             env_from,
             env_file: _,
             leases,
+            tokens,
         } = &self.given;
         !(self.proxied.apis.is_empty()
             && env.is_empty()
             && files.is_empty()
             && env_from.is_empty()
-            && leases.is_empty())
+            && leases.is_empty()
+            && tokens.is_empty())
     }
 }
 
@@ -210,13 +221,14 @@ pub async fn run_with(
     let explicit_apis = &run.proxied.apis;
     let uses_proxy = !explicit_apis.is_empty() || env_files.have_apis();
     let mut isolation = isolation_for(run, uses_proxy || line_filter.is_some(), settings)?;
-    let client = if uses_proxy || run.restart.is_some() || line_filter.is_some() || !run.given.leases.is_empty() {
+    let renews_access = uses_proxy || !run.given.leases.is_empty() || !run.given.tokens.is_empty();
+    let client = if renews_access || run.restart.is_some() || line_filter.is_some() {
         connect_without_deadline(settings).await?
     } else {
         run.waiting.connect(settings).await?
     };
     // Start watching permissions before the first read, so that no change is missed.
-    let permissions = match uses_proxy || !run.given.leases.is_empty() {
+    let permissions = match renews_access {
         true => Some(client.rights().await),
         false => None,
     };
@@ -361,6 +373,19 @@ pub async fn run_with(
         proxy = Some(running_proxy);
     }
 
+    let tokens = Tokens::acquire(&client, &run.given.tokens, (run.waiting, &run.purpose), &mut files).await?;
+    let explicit_names = run
+        .given
+        .env
+        .iter()
+        .chain(&run.given.files)
+        .map(|binding| binding.name.as_str());
+    let proxy_names = proxy
+        .iter()
+        .flat_map(|proxy| &proxy.variables)
+        .map(|(name, _)| name.as_str());
+    tokens.check_conflicts(explicit_names.chain(proxy_names))?;
+
     let log = match &proxy {
         Some(proxy) => Some(Arc::clone(&proxy.log)),
         None if line_filter.is_some() => Some(Arc::new(RunLog::create(&settings.user_file, &run.command, Vec::new())?)),
@@ -374,6 +399,7 @@ pub async fn run_with(
     let lease_variables = leases.variables();
     let lost_roles = watches.as_ref().map(Watches::lost_roles_sender);
     let masked = (!run.no_mask).then(|| masking::values_to_mask(&values, leases.passwords(), &guard));
+    let masked = masked.map(|secrets| Masks::new(secrets, tokens.masked()));
     let variable_count = values.len() - file_variables.len();
     let variables = values.into_iter().take(variable_count);
     let command = child::run(&run.command, masked, isolation.as_ref(), line_filter, |command| {
@@ -389,6 +415,7 @@ pub async fn run_with(
             command.envs(proxy.variables.iter().map(|(name, value)| (name, value)));
         }
         plain_variables.apply_to(command, &guard, isolation.is_some());
+        tokens.apply_to(command);
     });
 
     let proxied_keys = proxy
@@ -396,13 +423,23 @@ pub async fn run_with(
         .flat_map(|proxy| &proxy.keys)
         .map(|key| key.path.to_string());
     let leased_roles = run.given.leases.iter().map(|lease| lease.role.path());
-    let renewed_paths: Vec<String> = proxied_keys.chain(leased_roles).collect();
+    let audiences = run
+        .given
+        .tokens
+        .iter()
+        .map(|token| Renewed::Token(token.audience.clone()));
+    let renewed: Vec<Renewed> = proxied_keys
+        .chain(leased_roles)
+        .map(Renewed::Secret)
+        .chain(audiences)
+        .collect();
     let command = async {
         let outcome = tokio::select! {
             outcome = restart::run_until_change(command, watches) => outcome,
             never = restart::report_changes(&client, watched_paths) => match never {},
             never = leases.keep_renewed(permissions.as_ref(), run.proxied.ask_every, lost_roles) => match never {},
-            never = approval_extension::request_before_expiry(&client, permissions.as_ref(), &renewed_paths, &run.purpose) => match never {},
+            never = tokens.keep_renewed(&client, permissions.as_ref(), &run.purpose) => match never {},
+            never = approval_extension::request_before_expiry(&client, permissions.as_ref(), &renewed, &run.purpose) => match never {},
         };
         leases.revoke().await;
         outcome

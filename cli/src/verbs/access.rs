@@ -214,7 +214,7 @@ fn rules_of_job(set: &PolicySet, group: &str, action: Action, resource: Resource
     };
     // Jobs have no other actions.
     match action {
-        Action::Read | Action::List | Action::ReadMetadata => set
+        Action::Read | Action::List | Action::ReadMetadata | Action::Issue => set
             .rules(subject, action, Some(resource))
             .map_err(|error| Error::new(Code::BadPolicy, error.to_string())),
         _ => Ok(Vec::new()),

@@ -122,7 +122,7 @@ impl Search {
 }
 
 /// The actions that appear in audit logs but are not policy actions.
-const OTHER_ACTIONS: [&str; 16] = [
+const OTHER_ACTIONS: [&str; 20] = [
     "changeNodes",
     "refuse",
     "withdraw",
@@ -136,6 +136,10 @@ const OTHER_ACTIONS: [&str; 16] = [
     "inviteAgent",
     "setIssuer",
     "removeIssuer",
+    "dealSigningKey",
+    "setSigningKeys",
+    "setAudience",
+    "removeAudience",
     "setOperators",
     "override",
     "loseNode",

@@ -41,6 +41,7 @@ pub(crate) mod rotation;
 mod saving;
 pub(crate) mod secrets;
 pub(crate) mod status;
+pub(crate) mod token;
 mod unseal_keys;
 pub(crate) mod versions;
 mod warnings;
@@ -120,6 +121,7 @@ async fn dispatch(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Agent(agent) => agent::agent(&agent, settings).await,
         Verb::Join(join) => join::join(&join, settings).await,
         Verb::Issuer(issuer) => issuer::issuer(&issuer, settings).await,
+        Verb::Token(verb) => token::token(&verb, settings).await,
         Verb::Allow(allow) => allow::allow(&allow, settings).await,
         Verb::Database(verb) => rotation::databases::databases(&verb, settings).await,
         Verb::Rotation(verb) => rotation::rotations(&verb, settings).await,

@@ -64,7 +64,34 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
             error.message
         )),
     }
+    warn_about_tokens(&client).await;
     Ok(DONE)
+}
+
+/// Prints the warnings about the keys for tokens, if the caller is an operator.
+async fn warn_about_tokens(client: &Client) {
+    let warnings = async {
+        let operators = client.operators().await?;
+        match operators
+            .list
+            .iter()
+            .any(|operator| operator.id == client.identity().principal())
+        {
+            true => symbolon_token::keys::warnings(client).await,
+            false => Ok(Vec::new()),
+        }
+    };
+    let warnings = warnings.await.unwrap_or_else(|error| match error.code {
+        // Nodes of an earlier build issue no tokens.
+        Code::UnknownVersion | Code::Malformed => Vec::new(),
+        _ => vec![format!("cannot check the keys for tokens: {}", error.message)],
+    });
+    for warning in warnings {
+        say(&format!(
+            "warning: {}",
+            symbolon_cli_common::output::printable(&warning)
+        ));
+    }
 }
 
 /// Prints the status table and the warnings. Returns the number of nodes that are serving.

@@ -291,6 +291,11 @@ fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
              values, or a node sent wrong parts. Store them again: symbolon list --unproven"
         ));
     }
+    if status.lacks_key_share {
+        warnings.push(format!(
+            "node {node} cannot sign tokens. If this stays after its fragments are repaired: symbolon token rekey"
+        ));
+    }
     for faulty_node in &status.wrong_parts {
         warnings.push(match faulty_node {
             0 => format!("one of the other nodes gave node {node} wrong parts of fragments; which one is not known"),

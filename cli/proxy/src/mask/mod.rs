@@ -169,6 +169,18 @@ impl Stream {
         self.emit_until(first.unwrap_or_else(|| self.end()), out);
     }
 
+    /// Masks `values` from now on, instead of the earlier ones. The bytes that were held back are searched again.
+    pub fn switch_to(&mut self, values: &Arc<MaskedValues>, out: &mut Vec<u8>) {
+        if Arc::ptr_eq(&self.masked, values) {
+            return;
+        }
+        let masked_end = self.masked_ranges.last().map_or(self.emitted, |(_, end)| *end);
+        self.emit_until(masked_end, out);
+        let previous = std::mem::replace(self, values.stream(self.mask));
+        self.has_masked = previous.has_masked;
+        self.push(&previous.held_back, out);
+    }
+
     /// Ends the stream, and appends to `out` the bytes that were held back as the possible start of a secret value.
     pub fn finish(mut self, out: &mut Vec<u8>) {
         self.emit_until(self.end(), out);

@@ -3,11 +3,11 @@
 use std::fs::File;
 use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::OwnedFd;
-use std::sync::Arc;
 
 use nix::errno::Errno;
 use symbolon_cli_common::limits::{MASK_FLUSH_DELAY, PIPE_BUFFER_BYTES};
-use symbolon_proxy::mask::{Mask, MaskedValues};
+
+use super::masks::Masks;
 
 use super::ready::wait_readable;
 
@@ -29,12 +29,12 @@ pub(super) struct CopyOutcome {
 pub(super) fn copy_masked(
     from: OwnedFd,
     mut to: impl Write,
-    masked: &Arc<MaskedValues>,
+    masked: &Masks,
     exit_pipe: &PipeReader,
     may_be_binary: bool,
 ) -> io::Result<CopyOutcome> {
     let mut from = File::from(from);
-    let mut stream = masked.stream(Mask::Short);
+    let mut stream = masked.filter();
     let mut is_text = (!may_be_binary).then_some(true);
     let mut chunk = vec![0; PIPE_BUFFER_BYTES];
     let mut output = Vec::new();
@@ -98,10 +98,11 @@ fn write_output(to: &mut impl Write, output: &[u8]) -> io::Result<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use symbolon_proxy::mask::MaskedValues;
 
     #[test]
     fn output_is_masked_and_copying_ends_with_the_command() {
-        let masked = Arc::new(MaskedValues::new([b"hunter2hunter2".as_slice()]).0);
+        let masked = Masks::new(MaskedValues::new([b"hunter2hunter2".as_slice()]).0, None);
         let (from, mut writer) = io::pipe().unwrap();
         let (exit_pipe, command) = io::pipe().unwrap();
         writer.write_all(b"a hunter2hunter2 b hunt").unwrap();
@@ -115,7 +116,7 @@ mod tests {
 
     #[test]
     fn output_that_is_no_text_stays_as_it_is() {
-        let masked = Arc::new(MaskedValues::new([b"hunter2hunter2".as_slice()]).0);
+        let masked = Masks::new(MaskedValues::new([b"hunter2hunter2".as_slice()]).0, None);
         let (from, mut writer) = io::pipe().unwrap();
         let (exit_pipe, _command) = io::pipe().unwrap();
         writer.write_all(b"\0archive hunter2hunter2").unwrap();

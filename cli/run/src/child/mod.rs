@@ -14,6 +14,7 @@ pub mod descendants;
 mod group;
 mod leader;
 pub mod lines;
+pub(crate) mod masks;
 mod messages;
 mod ready;
 pub mod signals;
@@ -34,6 +35,8 @@ use nix::unistd::Pid;
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::output::say;
 use symbolon_proxy::mask::MaskedValues;
+
+use masks::Masks;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::sandbox;
@@ -96,7 +99,7 @@ pub fn exit_if_interrupted(code: u8) {
 /// `prepare` sets its environment. With a line filter, the command gets pipes even on a terminal.
 pub(crate) async fn run(
     command_line: &[OsString],
-    masked: Option<MaskedValues>,
+    masked: Option<Masks>,
     isolation: Option<&Isolation>,
     filter: Option<Arc<dyn LineFilter>>,
     prepare: impl FnOnce(&mut Command),
@@ -105,7 +108,7 @@ pub(crate) async fn run(
     // Begin before the command starts, so that no signal is lost.
     let received_signals = signals::watch(&[Signal::SIGWINCH, Signal::SIGCONT]).map_err(stream_error)?;
     // The filter applies even if there are no values to mask.
-    let masked = masked.or_else(|| filter.as_ref().map(|_| MaskedValues::new([]).0));
+    let masked = masked.or_else(|| filter.as_ref().map(|_| Masks::new(MaskedValues::new([]).0, None)));
     let our_terminal = (masked.is_some() && filter.is_none())
         .then(terminal::open_controlling)
         .flatten();
@@ -154,7 +157,7 @@ pub(crate) async fn run(
 /// The state that connects the command's standard streams with those of this process.
 #[derive(Default)]
 struct Streams {
-    masked: Option<Arc<MaskedValues>>,
+    masked: Option<Masks>,
     /// An optional filter that can block lines of the child process's input and rewrite lines of its output.
     filter: Option<Arc<dyn LineFilter>>,
     terminal: Option<Terminal>,
@@ -165,13 +168,13 @@ struct Streams {
 }
 
 impl Streams {
-    fn with_pipes(masked: MaskedValues, filter: Option<Arc<dyn LineFilter>>, command: &mut Command) -> Self {
+    fn with_pipes(masked: Masks, filter: Option<Arc<dyn LineFilter>>, command: &mut Command) -> Self {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         if filter.is_some() {
             command.stdin(Stdio::piped());
         }
         Self {
-            masked: Some(Arc::new(masked)),
+            masked: Some(masked),
             filter,
             ..Self::default()
         }
@@ -179,7 +182,7 @@ impl Streams {
 
     /// Creates a pseudo-terminal for the command, and connects to it each standard stream that is a terminal in this
     /// process. If standard error is not a terminal, it becomes a pipe.
-    fn with_terminal(masked: MaskedValues, our_terminal: File, command: &mut Command) -> io::Result<Self> {
+    fn with_terminal(masked: Masks, our_terminal: File, command: &mut Command) -> io::Result<Self> {
         let (terminal, slave) = Terminal::new(our_terminal)?;
         if io::stdin().is_terminal() {
             command.stdin(slave.try_clone()?);
@@ -191,7 +194,7 @@ impl Streams {
         }
         command.stdout(slave);
         Ok(Self {
-            masked: Some(Arc::new(masked)),
+            masked: Some(masked),
             terminal: Some(terminal),
             ..Self::default()
         })

@@ -18,6 +18,8 @@ pub(super) struct ApprovalReview<'a> {
     pub(super) file: &'a str,
     /// The agent that gets access.
     pub(super) holder: &'a v1::Principal,
+    /// The action that the new policy permits.
+    pub(super) action: Action,
     pub(super) scopes: &'a [Scope],
 }
 
@@ -35,7 +37,7 @@ impl ApprovalReview<'_> {
 
         let mut warnings = BTreeSet::new();
         for path in secrets {
-            let mut approval_policies = self.other_policies(self.holder, Action::Read, &path)?;
+            let mut approval_policies = self.other_policies(self.holder, self.action, &path)?;
             approval_policies.retain(|policy| {
                 self.policies
                     .asking_for_approvals()
@@ -76,8 +78,13 @@ impl ApprovalReview<'_> {
             ));
         }
         for path in self.scopes.iter().map(Scope::sample_path) {
-            for permit in self.permits_without_approval(self.holder, Action::Read, &path)? {
-                warnings.insert(format!("{permit} no longer lets it read there without an approval"));
+            for permit in self.permits_without_approval(self.holder, self.action, &path)? {
+                let access = if self.action == Action::Issue {
+                    "get these tokens"
+                } else {
+                    "read there"
+                };
+                warnings.insert(format!("{permit} no longer lets it {access} without an approval"));
             }
             for person in &outsiders {
                 for permit in self.permits_without_approval(person, Action::Approve, &path)? {

@@ -3,6 +3,7 @@
 
 mod approvals;
 mod scope;
+mod tokens;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -18,9 +19,11 @@ use symbolon_cli_common::times::{Expiry, format_timestamp, parse_expiry, timesta
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
 use symbolon_logins::job::group_name;
+use symbolon_policy::Action;
 use symbolon_settings::text::shell_join;
+use symbolon_token::audiences::parse_name;
 use symbolon_wire::Code;
-use symbolon_wire::ids::PrincipalKind;
+use symbolon_wire::ids::{PrincipalId, PrincipalKind};
 use symbolon_wire::v1;
 
 use super::agent::find_principal;
@@ -40,6 +43,7 @@ const GENERATED_HEADER: &str = "// Made by: symbolon allow ";
 #[command(
     after_help = "Example:\n  symbolon allow billing-bot --read prod/stripe --expires 90d\n  \
                   symbolon allow billing-bot --read prod/db --if-approved-by leads --expires 365d\n  \
+                  symbolon allow report-bot --token reports --expires 90d\n  \
                   symbolon allow github:acme/shop --branch main --read prod/shop --expires 90d\n  \
                   symbolon allow prod-k8s:shop/web --read prod/shop --expires 2027-06-30\n\n\
                   The policy is saved as a file in --policies; commit it. Run the command again to renew it."
@@ -49,8 +53,11 @@ pub(crate) struct Allow {
     #[arg(value_name = "WHO")]
     whom: String,
     /// Secret or folder to grant read access to; a trailing / means the folder (repeatable)
-    #[arg(long, required = true, value_name = "PATH")]
+    #[arg(long, required_unless_present = "token", value_name = "PATH")]
     read: Vec<String>,
+    /// Audience for which it may get tokens (repeatable)
+    #[arg(long, conflicts_with_all = ["read", "secret"], value_parser = parse_name, value_name = "AUDIENCE")]
+    token: Vec<String>,
     /// Treat paths without a trailing / as secrets, even if they do not exist yet
     #[arg(long)]
     secret: bool,
@@ -96,9 +103,11 @@ struct Subject {
     /// The `principal` clause of the Cedar policy's scope. Together with `conditions`, it selects the agent or job.
     scope: String,
     conditions: Vec<String>,
+    /// The principal id of a job. It is `None` for an agent, and if the policy covers jobs with different ids.
+    job_id: Option<PrincipalId>,
 }
 
-/// Runs `symbolon allow`, which grants an agent, a CI job or a pod read access through a policy. Returns the exit code.
+/// Runs `symbolon allow`, which grants an agent, a CI job or a pod access through a policy. Returns the exit code.
 pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Error> {
     let expires_ms = allow.expires.ms()?;
     let client = connect(settings).await?;
@@ -114,7 +123,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     let current = while_waiting("fetching the current policies", client.policies()).await?;
     let previous = current.sources.iter().find(|source| source.name.ends_with(&name));
     let previous = previous.map_or("", |source| source.text.as_str());
-    let mut scopes = Vec::new();
+    let (mut scopes, token_notes) = tokens::resolve(allow, &client, &subject).await?;
     for path in &allow.read {
         scopes.push(Scope::resolve(&client, path, allow.secret, previous).await?);
     }
@@ -152,8 +161,13 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     let change = |payload| SignedChange {
         signatures_needed: operators.policy_signatures,
         success_message: format!(
-            "{} may read {} until {}",
+            "{} may {} {} until {}{token_notes}",
             subject.display_name,
+            if allow.token.is_empty() {
+                "read"
+            } else {
+                "get tokens for"
+            },
             allow.describe_access(),
             format_utc_minute(expires_ms)
         ),
@@ -188,6 +202,7 @@ async fn approval_warnings(
         policies: &compile_active(current)?,
         file,
         holder,
+        action: allow.action(),
         scopes,
     };
     match &allow.if_approved_by {
@@ -224,6 +239,7 @@ async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error>
         label: principal.name.rsplit('/').next().unwrap_or_default().to_owned(),
         scope: format!("principal == {kind}::{}", cedar_string(&principal.name)?),
         conditions: vec![format!("principal.id == \"{id}\"")],
+        job_id: None,
         identity: SubjectClaims {
             name: principal.name,
             claims: vec![("id".to_owned(), id)],
@@ -232,12 +248,21 @@ async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error>
 }
 
 impl Allow {
+    /// Returns the action that the policy permits, and for which `--if-approved-by` requires an approval.
+    fn action(&self) -> Action {
+        if self.token.is_empty() {
+            Action::Read
+        } else {
+            Action::Issue
+        }
+    }
+
     fn describe_access(&self) -> String {
         let condition = self
             .if_approved_by
             .iter()
             .map(|group| format!(", if approved by {group},"));
-        self.read.join(", ") + &String::from_iter(condition)
+        [&self.read[..], &self.token].concat().join(", ") + &String::from_iter(condition)
     }
 
     /// Returns the arguments with which `symbolon allow` must be run again to renew the policy that this invocation
@@ -255,7 +280,8 @@ impl Allow {
             .filter_map(|(option, value)| Some((option, value.as_ref()?)));
         let claims = self.claims.iter().map(|claim| ("--claim", claim));
         let paths = self.read.iter().map(|path| ("--read", path));
-        for (option, value) in options.chain(claims).chain(paths) {
+        let audiences = self.token.iter().map(|audience| ("--token", audience));
+        for (option, value) in options.chain(claims).chain(paths).chain(audiences) {
             words.extend([option.to_owned(), value.clone()]);
         }
         if self.secret {
@@ -281,7 +307,9 @@ impl Allow {
             self.claims,
             self.also_by_outsiders
         ]);
-        let hash = hex::encode(sha256(identifying_fields.to_string().as_bytes()));
+        let hash = hex::encode(sha256(
+            (identifying_fields.to_string() + &self.token.join(" ")).as_bytes(),
+        ));
         let mut name = slugify(&subject.label);
         name.truncate(100);
         format!("{name}-{}.cedar", &hash[..8])
@@ -364,6 +392,7 @@ async fn job_subject(allow: &Allow, client: &Client, platform: &str, job_name: &
         display_name,
         scope: format!("principal is Job in Group::{}", in_group(first)?),
         conditions,
+        job_id: tokens::job_id(issuer, &identity),
         identity,
     })
 }
@@ -375,10 +404,21 @@ fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file,
     let id = file.trim_end_matches(".cedar");
     let subject_name = symbolon_cli_common::output::printable(&subject.identity.name);
     let mut text = format!(
-        "{GENERATED_HEADER}{}\n// {subject_name} reads {} until {until}.\n",
+        "{GENERATED_HEADER}{}\n// {subject_name} {} {} until {until}.\n",
         allow.renewal_arguments(),
+        if allow.token.is_empty() {
+            "reads"
+        } else {
+            "gets tokens for"
+        },
         allow.describe_access()
     );
+    let action = allow.action().name();
+    let browsing_actions: &[&str] = if allow.token.is_empty() {
+        &["list", "readMetadata"]
+    } else {
+        &[]
+    };
     for (number, resource) in resources.iter().enumerate() {
         let id = match number {
             0 => id.to_owned(),
@@ -398,7 +438,7 @@ fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file,
             permit(
                 &id,
                 scope,
-                &["read", "list", "readMetadata"],
+                &[&[action], browsing_actions].concat(),
                 &[subject_conditions, &expiry],
             );
             continue;
@@ -406,18 +446,20 @@ fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file,
         permit(
             &id,
             scope,
-            &["read"],
+            &[action],
             &[subject_conditions, &["context.approvals >= 1".to_owned()], &expiry],
         );
         // This lets the agent request all secrets of a folder together.
-        permit(
-            &format!("{id}-list"),
-            scope,
-            &["list", "readMetadata"],
-            &[subject_conditions, &expiry],
-        );
+        if !browsing_actions.is_empty() {
+            permit(
+                &format!("{id}-list"),
+                scope,
+                browsing_actions,
+                &[subject_conditions, &expiry],
+            );
+        }
         let approval_conditions = [
-            "context.approvedAction == \"read\"".to_owned(),
+            format!("context.approvedAction == \"{action}\""),
             format!("context.holder == \"{subject_name}\""),
         ];
         permit(
@@ -429,7 +471,7 @@ fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file,
         // Permits add up, so only a forbid keeps a wider policy from lifting the requirement. It does not expire, because
         // the wider policy would apply from that day on.
         text.push_str(&format!(
-            "@id(\"{id}-approval-required\")\nforbid(\n  {scope},\n  action == Action::\"read\",\n  {resource}\n) when {{\n  {} &&\n  context.approvals < 1\n}};\n",
+            "@id(\"{id}-approval-required\")\nforbid(\n  {scope},\n  action == Action::\"{action}\",\n  {resource}\n) when {{\n  {} &&\n  context.approvals < 1\n}};\n",
             subject_conditions.join(" &&\n  ")
         ));
     }

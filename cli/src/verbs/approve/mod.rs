@@ -43,7 +43,7 @@ pub(crate) struct Approve {
     #[arg(long = "for", requires = "who", value_parser = parse_duration, value_name = "TIME")]
     term: Option<Duration>,
     /// Action to approve for these paths
-    #[arg(long, requires = "paths", default_value = "read", value_delimiter = ',', value_parser = ["read", "write", "writeMetadata", "delete", "undelete", "destroy"])]
+    #[arg(long, requires = "paths", default_value = "read", value_delimiter = ',', value_parser = ["read", "write", "writeMetadata", "delete", "undelete", "destroy", "issue"])]
     action: Vec<String>,
     /// Reason for the access, recorded in the audit log
     #[arg(long, requires = "who", value_name = "TEXT")]

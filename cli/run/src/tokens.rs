@@ -1,0 +1,324 @@
+//! `run --token`: keeps a fresh JWT in a private file while the command runs, and points the command to that file.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use arc_swap::ArcSwap;
+use futures::future::{pending, select_all};
+use parking_lot::Mutex;
+use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::waiting::Waiting;
+use symbolon_client::voucher::marked;
+use symbolon_client::{Client, IssuedToken, Rights};
+use symbolon_crypto::secret::SecretBytes;
+use symbolon_gateway::is_refusal;
+use symbolon_proxy::mask::MaskedValues;
+use symbolon_token::platforms::{ClientSettings, Platform};
+use symbolon_wire::rights::RENEWAL_MARK;
+use symbolon_wire::signing::check_audience_name;
+use tempfile::NamedTempFile;
+
+use crate::bindings::check_variable_name;
+use crate::child::masks::ReplaceableValues;
+use crate::child::print_or_defer;
+use crate::files::TempFiles;
+
+/// How often a token is replaced. Azure's libraries reread the file only every ten minutes, so even a token with the
+/// shortest lifetime must have that long left.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(180);
+/// The pause before the nodes are asked again after they have denied a token, unless permissions change earlier.
+const DENIED_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause before a renewal that failed for another reason is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// How often the wall clock is read during a pause. Timers stand still while the machine is suspended.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The number of earlier tokens of each audience that stay masked. They cover more than the longest lifetime.
+const MASKED_TOKENS_MAX: usize = 32;
+
+/// One `--token` option: `AUDIENCE`, or `NAME=AUDIENCE`.
+#[derive(Debug, Clone)]
+pub(super) struct TokenRequest {
+    /// The variable that gets the token file's path. Without one, the variables of the audience's platform are set.
+    variable: Option<String>,
+    pub(super) audience: String,
+}
+
+impl FromStr for TokenRequest {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (variable, audience) = match text.split_once('=') {
+            Some((variable, audience)) => (Some(variable), audience),
+            None => (None, text),
+        };
+        variable.map_or(Ok(()), check_variable_name)?;
+        check_audience_name(audience).map_err(|error| error.to_string())?;
+        Ok(Self {
+            variable: variable.map(str::to_owned),
+            audience: audience.to_owned(),
+        })
+    }
+}
+
+/// The token files of a run, and the environment that points the command to them.
+pub(super) struct Tokens {
+    /// The path of each audience's token file, and when its first token is due for renewal.
+    files: BTreeMap<String, (PathBuf, Duration)>,
+    variables: BTreeMap<String, OsString>,
+    /// The variables that would make a platform's clients ignore the token.
+    overriding_variables: Vec<&'static str>,
+    recent_tokens: Mutex<BTreeMap<String, VecDeque<SecretBytes>>>,
+    masked: ReplaceableValues,
+}
+
+impl Tokens {
+    /// Gets the first token for each request, and writes the files.
+    pub(super) async fn acquire(
+        client: &Client,
+        requests: &[TokenRequest],
+        (waiting, purpose): (Waiting, &str),
+        temp_files: &mut TempFiles,
+    ) -> Result<Self, Error> {
+        let mut tokens = Self {
+            files: BTreeMap::new(),
+            variables: BTreeMap::new(),
+            overriding_variables: Vec::new(),
+            recent_tokens: Mutex::default(),
+            masked: Arc::new(ArcSwap::from_pointee(MaskedValues::new([]).0)),
+        };
+        for request in requests {
+            let token = symbolon_token::issue(client, &request.audience, waiting, purpose).await?;
+            let path = temp_files
+                .private_dir()?
+                .join(format!("token-{}.jwt", request.audience));
+            match &request.variable {
+                Some(variable) => tokens.set_variable(variable, path.clone().into())?,
+                None => tokens.add_platform(&token, &path)?,
+            }
+            let pause = renewal_pause(token.expires_s, client.now_ms());
+            tokens
+                .store(&request.audience, &path, token)
+                .map_err(|error| file(&path, &error))?;
+            tokens.files.insert(request.audience.clone(), (path, pause));
+        }
+        Ok(tokens)
+    }
+
+    /// Adds the variables and files with which the clients of the token's platform find the token at `path`.
+    fn add_platform(&mut self, token: &IssuedToken, path: &Path) -> Result<(), Error> {
+        let name = &token.audience.name;
+        let Some(platform) = Platform::of(&token.audience)? else {
+            let message = format!("the audience {name} has no platform, so the command needs a variable for its token");
+            return Err(usage(message).next(format!("--token TOKEN_FILE={name}")));
+        };
+        let ClientSettings {
+            variables,
+            credentials_file,
+            overriding_variables,
+        } = platform.client_settings(&token.subject, path);
+        if let Some((path, content)) = credentials_file {
+            write_atomically(&path, content.as_bytes()).map_err(|error| file(&path, &error))?;
+        }
+        self.overriding_variables.extend(overriding_variables);
+        variables
+            .into_iter()
+            .try_for_each(|(name, value)| self.set_variable(name, value))
+    }
+
+    fn set_variable(&mut self, name: &str, value: OsString) -> Result<(), Error> {
+        match self.variables.insert(name.to_owned(), value) {
+            Some(_) => Err(usage(format!("two --token options would both set {name}"))
+                .next("give one of them its own variable: --token NAME=AUDIENCE")),
+            None => Ok(()),
+        }
+    }
+
+    /// Rejects the `names` of variables that other options set, if a token needs to set or remove one of them.
+    pub(super) fn check_conflicts<'a>(&self, mut names: impl Iterator<Item = &'a str>) -> Result<(), Error> {
+        match names.find(|name| self.variables.contains_key(*name) || self.overriding_variables.contains(name)) {
+            Some(name) => Err(usage(format!(
+                "another option sets {name}, so the command would not use its token"
+            ))
+            .next("remove that option, or --token")),
+            None => Ok(()),
+        }
+    }
+
+    /// Sets the tokens' variables in the command's environment, and removes those that would take precedence.
+    pub(super) fn apply_to(&self, command: &mut Command) {
+        for name in &self.overriding_variables {
+            let changed_value = command.get_envs().find(|(changed_name, _)| changed_name == name);
+            if changed_value.map_or_else(|| std::env::var_os(name).is_some(), |(_, value)| value.is_some()) {
+                say(&format!(
+                    "note: the command does not get {name}, which would take precedence over its token"
+                ));
+                command.env_remove(name);
+            }
+        }
+        command.envs(&self.variables);
+    }
+
+    /// Returns the tokens to mask in the command's output, or `None` if the run has none.
+    pub(super) fn masked(&self) -> Option<ReplaceableValues> {
+        (!self.files.is_empty()).then(|| Arc::clone(&self.masked))
+    }
+
+    /// Masks `token`, and then makes it the content of the file at `path`.
+    fn store(&self, audience: &str, path: &Path, token: IssuedToken) -> io::Result<()> {
+        let mut recent_tokens = self.recent_tokens.lock();
+        let earlier_tokens = recent_tokens.values().flatten();
+        let values = earlier_tokens.chain([&token.jwt]).map(SecretBytes::expose);
+        self.masked.store(Arc::new(MaskedValues::new(values).0));
+        write_atomically(path, token.jwt.expose())?;
+
+        let audience_tokens = recent_tokens.entry(audience.to_owned()).or_default();
+        audience_tokens.push_front(token.jwt);
+        audience_tokens.truncate(MASKED_TOKENS_MAX);
+        Ok(())
+    }
+
+    /// Renews the tokens for as long as the command runs. A token's file is deleted while the nodes deny the token.
+    pub(super) async fn keep_renewed(
+        &self,
+        client: &Client,
+        permissions: Option<&Rights>,
+        purpose: &str,
+    ) -> Infallible {
+        let Some(permissions) = permissions.filter(|_| !self.files.is_empty()) else {
+            return pending().await;
+        };
+        let purpose = marked(purpose, RENEWAL_MARK);
+        let files = self.files.iter();
+        let tasks = files.map(|file| Box::pin(self.renew_file((client, permissions.clone()), file, &purpose)));
+        select_all(tasks).await.0
+    }
+
+    async fn renew_file(
+        &self,
+        (client, mut permissions): (&Client, Rights),
+        (audience, (path, first_pause)): (&String, &(PathBuf, Duration)),
+        purpose: &str,
+    ) -> Infallible {
+        let mut pause = *first_pause;
+        let mut last_outcome = Renewal::Renewed;
+        loop {
+            tokio::select! {
+                () = permissions.changed(pause) => {}
+                () = wait_on_wall_clock(pause, SystemTime::now) => {}
+            }
+            let result = client.issue_token(audience, purpose).await.and_then(|token| {
+                let next_pause = renewal_pause(token.expires_s, client.now_ms());
+                self.store(audience, path, token).map_err(|error| file(path, &error))?;
+                Ok(next_pause)
+            });
+            let (outcome, next_pause, message) = match result {
+                Ok(next_pause) => (
+                    Renewal::Renewed,
+                    next_pause,
+                    format!("symbolon renewed the token for {audience}"),
+                ),
+                Err(error) if is_refusal(&error) => {
+                    (Renewal::Denied, DENIED_INTERVAL, withdraw(audience, path, &error))
+                }
+                Err(error) => {
+                    let reason = &error.message;
+                    let message = format!("symbolon cannot renew the token for {audience}, and keeps trying: {reason}");
+                    (Renewal::Failed, RETRY_INTERVAL, message)
+                }
+            };
+            pause = next_pause;
+            if std::mem::replace(&mut last_outcome, outcome) != outcome {
+                print_or_defer(&printable(&message));
+            }
+        }
+    }
+}
+
+/// The outcome of an attempt to renew a token. The user is told when it changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Renewal {
+    Renewed,
+    Denied,
+    Failed,
+}
+
+/// Returns the time until a token is renewed. That is earlier than usual if the token expires soon.
+fn renewal_pause(expires_s: u64, now_ms: u64) -> Duration {
+    let remaining = Duration::from_secs(expires_s).saturating_sub(Duration::from_millis(now_ms));
+    (remaining / 2).clamp(RETRY_INTERVAL, RENEWAL_INTERVAL)
+}
+
+/// Deletes the file of a token that the nodes now deny, and returns the message for the user.
+fn withdraw(audience: &str, path: &Path, denial: &Error) -> String {
+    let reason = &denial.message;
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            format!("symbolon cannot delete the token for {audience} ({error}), although {reason}")
+        }
+        _ => format!("symbolon deleted the token for {audience}: {reason}"),
+    }
+}
+
+/// Waits until the wall clock `now` has advanced by `pause`, or has been set back.
+async fn wait_on_wall_clock(pause: Duration, now: impl Fn() -> SystemTime) {
+    let start = now();
+    while now().duration_since(start).is_ok_and(|elapsed| elapsed < pause) {
+        tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
+    }
+}
+
+/// Replaces the file at `path`, so that a reader sees either the old or the new content. Only its owner can read it.
+fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut temporary = NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+    temporary.write_all(content)?;
+    temporary.persist(path).map(drop).map_err(|error| error.error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+    use std::cell::Cell;
+
+    #[test]
+    fn an_option_names_an_audience_and_optionally_a_variable() {
+        let parse = |text: &str| {
+            text.parse()
+                .map(|request: TokenRequest| (request.variable, request.audience))
+        };
+        assert_eq!(parse("crm"), Ok((None, "crm".to_owned())));
+        assert_eq!(parse("JWT=crm"), Ok((Some("JWT".to_owned()), "crm".to_owned())));
+        for invalid in ["", "tokens/crm", "../crm", "1=crm", "JWT="] {
+            assert!(parse(invalid).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn a_short_token_is_renewed_before_it_expires() {
+        let pause_s = |remaining_s: u64| renewal_pause(1_000 + remaining_s, 1_000_000).as_secs();
+        assert_eq!([840, 60, 0].map(pause_s), [180, 30, 3]);
+    }
+
+    #[tokio::test]
+    async fn a_renewal_is_due_as_soon_as_the_wall_clock_has_jumped() {
+        let hour = Duration::from_secs(3_600);
+        let start = SystemTime::UNIX_EPOCH + 2 * hour;
+        for (later, is_due) in [
+            (start + hour, true),
+            (start - hour, true),
+            (start + RETRY_INTERVAL, false),
+        ] {
+            let clock = Cell::new(start);
+            let waiting = wait_on_wall_clock(RENEWAL_INTERVAL, || clock.replace(later));
+            assert_eq!(waiting.now_or_never().is_some(), is_due);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! `token add|remove|list`: manages the services for which the cluster issues tokens.
+
+use std::time::Duration;
+
+use clap::Args;
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::times::parse_duration;
+use symbolon_wire::Code;
+use symbolon_wire::signing::check_audience_name;
+use symbolon_wire::v1::{self, command_body::Payload};
+
+use crate::platforms::Platform;
+use crate::{Change, TokenSettings};
+
+/// The options of `symbolon token add`.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub struct Add {
+    /// Name of the audience; policies know it as tokens/NAME
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// The aud claim of its tokens [default: ISSUER/NAME]
+    #[arg(long, value_name = "TEXT")]
+    aud: Option<String>,
+    /// Lifetime of its tokens, from 15m to 1h
+    #[arg(long = "for", default_value = "15m", value_parser = parse_duration, value_name = "TIME")]
+    lifetime: Duration,
+    /// Exchange its tokens for this AWS role
+    #[arg(long, group = "platform", value_name = "ROLE_ARN")]
+    aws: Option<String>,
+    /// Exchange them at this Google Cloud provider: projects/…/workloadIdentityPools/…/providers/…
+    #[arg(long, group = "platform", value_name = "PROVIDER")]
+    google: Option<String>,
+    /// Exchange them for this Microsoft Entra application
+    #[arg(long, group = "platform", value_name = "TENANT/CLIENT")]
+    azure: Option<String>,
+    /// Exchange them for this Anthropic service account
+    #[arg(long, group = "platform", value_name = "ORG/RULE/ACCOUNT")]
+    anthropic: Option<String>,
+    /// Change an existing audience; everyone who may get its tokens gets the new ones
+    #[arg(long)]
+    replace: bool,
+}
+
+/// Parses the name of an audience on the command line.
+pub fn parse_name(text: &str) -> Result<String, String> {
+    check_audience_name(text).map_err(|error| error.to_string())?;
+    Ok(text.to_owned())
+}
+
+/// Returns the change that adds or replaces an audience.
+pub fn add(add: &Add, settings: &TokenSettings) -> Result<Change, Error> {
+    let (name, issuer) = (&add.name, &settings.authority.issuer);
+    let platforms = [
+        ("aws", &add.aws),
+        ("google", &add.google),
+        ("azure", &add.azure),
+        ("anthropic", &add.anthropic),
+    ];
+    let mut chosen = platforms
+        .into_iter()
+        .filter_map(|(platform, target)| Some((platform, target.clone()?)));
+    let (platform, target) = chosen.next().unwrap_or_default();
+    let audience = v1::Audience {
+        name: name.clone(),
+        aud: add.aud.clone().unwrap_or_else(|| format!("{issuer}/{name}")),
+        lifetime_s: u32::try_from(add.lifetime.as_secs()).unwrap_or(u32::MAX),
+        platform: platform.to_owned(),
+        target,
+    };
+    let platform = Platform::of(&audience)?;
+    audience.check().map_err(|error| usage(error.to_string()))?;
+    if let Some(platform) = platform {
+        check_issuer_suits(platform, issuer)?;
+    }
+    if let Some(existing) = settings
+        .audience(name)
+        .ok()
+        .filter(|existing| **existing != audience && !add.replace)
+    {
+        return Err(Error::new(
+            Code::Exists,
+            format!("the audience {name} already exists with other settings"),
+        )
+        .because(existing.describe())
+        .next("choose another name, or add --replace"));
+    }
+
+    let setup = match platform {
+        Some(platform) => format!(
+            "Make the platform trust it. SUBJECT is the name that symbolon allow prints:\n{}",
+            platform.setup_steps(issuer, &audience)
+        ),
+        None => format!(
+            "Its verifier must check that iss is {issuer}, and that aud is {}",
+            audience.aud
+        ),
+    };
+    Ok(Change {
+        message: format!(
+            "added the audience {name}, with tokens for {} minutes. {setup}",
+            audience.lifetime_s / 60
+        ),
+        record: record(&audience),
+        next: format!("symbolon allow WHO --token {name} --expires 90d"),
+        payload: Payload::SetAudience(v1::SetAudience {
+            previous: settings.revision_of(name),
+            audience: Some(audience),
+            remove: false,
+        }),
+    })
+}
+
+/// Rejects an issuer URL that the platform can never accept. A loopback URL only gets a warning, as it serves for tests.
+fn check_issuer_suits(platform: Platform<'_>, issuer: &str) -> Result<(), Error> {
+    match issuer.strip_prefix("https://") {
+        None => say(&format!(
+            "warning: only a local mock of this platform can trust the issuer {issuer}"
+        )),
+        Some(address) if address.contains(':') && matches!(platform, Platform::Aws { .. }) => {
+            let message = format!("AWS accepts no issuer with a port, such as {issuer}");
+            return Err(usage(message).next("symbolon token setup URL"));
+        }
+        Some(_) => {}
+    }
+    Ok(())
+}
+
+/// Returns the change that removes the audience `name`.
+pub fn remove(name: &str, settings: &TokenSettings) -> Result<Change, Error> {
+    let audience = settings.audience(name)?;
+    Ok(Change {
+        message: format!(
+            "removed the audience {name}; its tokens stay valid for up to {} minutes",
+            audience.lifetime_s / 60
+        ),
+        record: Record::new().with("name", name),
+        next: format!("remove the policies for tokens/{name}, which would apply to a new audience of that name"),
+        payload: Payload::SetAudience(v1::SetAudience {
+            audience: Some(v1::Audience {
+                name: name.to_owned(),
+                ..v1::Audience::default()
+            }),
+            previous: settings.revision_of(name),
+            remove: true,
+        }),
+    })
+}
+
+/// Returns the rows of `symbolon token list`.
+pub fn list(settings: &TokenSettings) -> Vec<Record> {
+    settings.all_audiences().map(record).collect()
+}
+
+fn record(audience: &v1::Audience) -> Record {
+    let unless_empty = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    Record::new()
+        .with("name", audience.name.as_str())
+        .with("aud", audience.aud.as_str())
+        .with("lifetime_s", audience.lifetime_s)
+        .with("platform", unless_empty(&audience.platform))
+        .with("target", unless_empty(&audience.target))
+}

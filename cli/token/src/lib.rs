@@ -1,0 +1,111 @@
+//! `symbolon token` sets up the cluster as an OIDC issuer, and gets the JWTs that its nodes sign (docs/tokens.md).
+//!
+//! Commands that operators must sign return a [`Change`], which the caller submits or saves for more signatures.
+#![forbid(unsafe_code)]
+
+pub mod audiences;
+mod get;
+pub mod keys;
+pub mod platforms;
+pub mod publish;
+
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::Record;
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::Client;
+use symbolon_wire::Code;
+use symbolon_wire::signing::{TOKENS_FOLDER, token_path};
+use symbolon_wire::v1::{self, command_body::Payload};
+
+pub use get::{Get, get, issue};
+
+/// A change that as many operators must sign as a change of identities, and what to print once it is applied.
+pub struct Change {
+    /// The command.
+    pub payload: Payload,
+    /// The message that says what has changed.
+    pub message: String,
+    /// The command's result, for `--output`.
+    pub record: Record,
+    /// What the operator should do next.
+    pub next: String,
+}
+
+/// Returns whether `path` is that of an audience, or the folder of all audiences. No secret needs to exist there. Also
+/// returns `false` if the audiences cannot be fetched.
+pub async fn covers_an_audience(client: &Client, path: &str) -> bool {
+    let is_covered = |audience: &v1::Audience| path == TOKENS_FOLDER || path == token_path(&audience.name);
+    let covers_any = |settings: TokenSettings| settings.all_audiences().any(is_covered);
+    path.starts_with(TOKENS_FOLDER) && TokenSettings::fetch(client).await.is_ok_and(covers_any)
+}
+
+/// The cluster's token issuer and its audiences.
+pub struct TokenSettings {
+    authority: v1::Authority,
+    audiences: Vec<v1::StoredAudience>,
+    /// The revision that a new audience follows.
+    last_removal: u64,
+}
+
+impl TokenSettings {
+    /// Fetches the settings. They are empty before `token setup`.
+    pub async fn fetch(client: &Client) -> Result<Self, Error> {
+        let reply = while_waiting("fetching the token settings", client.authorities()).await?;
+        let v1::Audiences {
+            audiences,
+            last_removal,
+        } = reply.audiences.unwrap_or_default();
+        Ok(Self {
+            authority: reply.tokens.unwrap_or_default(),
+            audiences,
+            last_removal,
+        })
+    }
+
+    /// Fetches the settings, and fails if the cluster issues no tokens yet.
+    pub async fn fetch_existing(client: &Client) -> Result<Self, Error> {
+        let settings = Self::fetch(client).await?;
+        match settings.is_set_up() {
+            true => Ok(settings),
+            false => Err(Error::new(Code::NotFound, "this cluster has no key for tokens yet")
+                .next("symbolon token setup https://id.example.org")),
+        }
+    }
+
+    /// Returns the trust domain in the SPIFFE IDs of jobs.
+    pub fn trust_domain(&self) -> &str {
+        &self.authority.trust_domain
+    }
+
+    /// Returns the audience `name`, or an error that lists the existing ones.
+    pub fn audience(&self, name: &str) -> Result<&v1::Audience, Error> {
+        self.all_audiences()
+            .find(|audience| audience.name == name)
+            .ok_or_else(|| {
+                let names: Vec<&str> = self.all_audiences().map(|audience| audience.name.as_str()).collect();
+                let error = Error::new(Code::NotFound, format!("there is no audience '{name}'"));
+                match names.is_empty() {
+                    true => error,
+                    false => error.because(format!("the audiences are {}", names.join(", "))),
+                }
+                .next("symbolon token add --help")
+            })
+    }
+
+    fn is_set_up(&self) -> bool {
+        self.authority.signing_key().is_some()
+    }
+
+    fn all_audiences(&self) -> impl Iterator<Item = &v1::Audience> {
+        self.audiences.iter().filter_map(|stored| stored.audience.as_ref())
+    }
+
+    /// Returns the revision that a change of the audience `name` must follow.
+    fn revision_of(&self, name: &str) -> u64 {
+        let has_name = |stored: &&v1::StoredAudience| stored.audience.as_ref().is_some_and(|known| known.name == name);
+        self.audiences
+            .iter()
+            .find(has_name)
+            .map_or(self.last_removal, |stored| stored.revision)
+    }
+}
