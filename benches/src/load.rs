@@ -63,10 +63,19 @@ impl Paths {
 /// An operation to benchmark, together with the client that performs it. Clones share the client's connection.
 #[derive(Clone)]
 pub(crate) enum Operation {
-    Symbolon { client: Client, kind: Kind, paths: Paths },
-    Etcd { connection: Connection, paths: Paths },
+    Symbolon {
+        client: Client,
+        kind: Kind,
+        paths: Paths,
+    },
+    Etcd {
+        connection: Connection,
+        paths: Paths,
+    },
     Connect(Connector),
     Lease(Client),
+    /// Gets a JWT.
+    Token(Client),
 }
 
 impl Operation {
@@ -88,6 +97,7 @@ impl Operation {
             }
             Self::Connect(connector) => connector.connect_once().await?,
             Self::Lease(client) => crate::leases::begin(client).await?.revoke().await?,
+            Self::Token(client) => client.issue_token(crate::tokens::AUDIENCE, "bench").await.map(drop)?,
         }
         Ok(())
     }

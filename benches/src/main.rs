@@ -19,6 +19,7 @@ mod outages;
 mod plot;
 mod rows;
 mod table;
+mod tokens;
 mod waiting;
 
 use clap::{Parser, ValueEnum};
@@ -49,7 +50,7 @@ struct Cli {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "etcd,clients,open,scale,dealers,logins,leases,waiting,failover,buffered"
+        default_value = "etcd,clients,open,scale,dealers,logins,tokens,leases,waiting,failover,buffered"
     )]
     rows: Vec<Rows>,
     /// Connected clients, each with one operation in flight
@@ -96,6 +97,8 @@ enum Rows {
     Dealers,
     /// New connections, and logins with a platform's token on them
     Logins,
+    /// JWTs, and reads beside them
+    Tokens,
     /// Accounts for one run, on PostgreSQL
     Leases,
     /// Reads beside programs that wait for approvals
@@ -169,6 +172,9 @@ async fn run(cli: &Cli) -> Result<(), BenchError> {
     }
     if is_selected(Rows::Logins) {
         bench.logins().await?;
+    }
+    if is_selected(Rows::Tokens) {
+        bench.tokens().await?;
     }
     if is_selected(Rows::Leases) {
         bench.leases().await?;
