@@ -99,6 +99,7 @@ async fn the_page_about_tokens_works_as_printed() {
     world.verify(&world.bot_token()).unwrap();
 
     world.expect_output(0, aws_blocks[0], "must trust the subject spiffe://");
+    world.expect_output(8, "symbolon token add reports --for 30m --replace", "repeat --aws arn:");
     let line = "AWS_ACCESS_KEY_ID=old symbolon --identity bot run --token reports -- env";
     let environment = world.expect_exit(0, line);
     assert!(
@@ -180,6 +181,24 @@ async fn mistakes_with_tokens_are_explained_and_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn saved_commands_print_their_next_steps_and_do_not_switch_to_a_key_that_is_not_hosted() {
+    let world = World::with_a_bot().await;
+    // Nothing answers at this address, because the listener accepts no connection.
+    let host = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let save = |arguments: &str| world.expect_exit(0, &format!("symbolon token {arguments} --save change --force"));
+    let submit = "symbolon command submit change";
+    save(&format!("setup http://{}", host.local_addr().unwrap()));
+    world.expect_output(0, "symbolon command show change", "destroys any other published key");
+    world.expect_output(0, submit, "symbolon token publish");
+
+    world.expect_exit(0, "symbolon token rekey; symbolon token rekey --now --save switch");
+    save("add reports --aws arn:aws:iam::123456789012:role/reports");
+    world.expect_output(0, submit, "aws iam create-role");
+    world.expect_output(8, "symbolon command submit switch", "would not find the new key");
+    world.expect_output(0, "symbolon token keys", "next");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_running_program_has_a_token_only_while_it_is_permitted() {
     let world = World::with_tokens().await;
     let script = "echo $JWT; read line; cat $JWT; echo; exec cat";
@@ -222,15 +241,25 @@ async fn a_token_waits_for_its_approval_and_expires_with_it() {
     let world = World::with_tokens().await;
     world.expect_exit(
         0,
-        "symbolon allow billing-bot --token crm --if-approved-by operators --expires 1d",
+        "symbolon allow billing-bot --token crm --if-approved-by leads --expires 1d",
     );
-    // Nobody approves for their own agent.
-    world.expect_exit(0, "symbolon agent change billing-bot --owner billing@acme");
+    let typing = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../testing/third-party/approvals/type 'four secret words here'"
+    );
+    world.expect_exit(
+        0,
+        &format!("{typing} symbolon identity new spiffe://acme/person/lead --passphrase --out lead"),
+    );
+    let registration = "--kind person --group leads --owner lead@acme --purpose approvals --expires 1d";
+    world.expect_exit(0, &format!("symbolon agent register lead.pub {registration}"));
     world.expect_output(5, "symbolon --identity bot token get crm", "once 1 person approves");
     let mut waiting = world.start("--identity bot token get crm --wait 10m --purpose refunds", "get.log");
     world.wait_for_log("get.log", "waiting until").await;
-    world.expect_output(0, "symbolon approve", "issue tokens/crm");
-    world.expect_exit(0, "symbolon approve billing-bot tokens/crm --action issue --for 5m");
+    let approve = format!("{typing} symbolon --identity lead approve");
+    world.expect_output(0, &approve, "issue tokens/crm");
+    world.expect_output(4, &format!("{approve} billing-bot tokens/crm"), "add --action issue");
+    world.expect_exit(0, &format!("{approve} billing-bot tokens/crm --action issue --for 5m"));
     let claims = world.verify(&waiting.read_line()).unwrap();
     let lifetime_s = claims["exp"].as_u64().unwrap() - claims["iat"].as_u64().unwrap();
     assert!(lifetime_s <= 60 + 305, "{claims}");

@@ -57,6 +57,9 @@ pub(super) fn action_parser() -> impl TypedValueParser<Value = Action> {
 /// Runs `symbolon access`, which shows what the policies allow.
 pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, Error> {
     let path = access.path.as_deref().map(secret_path).transpose()?;
+    if let Some(path) = &path {
+        symbolon_token::hint_at_issue_action(access.action.name(), path.as_str());
+    }
     if path.is_none() && access.agent.is_none() {
         return Err(usage("name an agent, or --path PATH").next("symbolon access --help"));
     }

@@ -102,6 +102,9 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             let (kind, description) = describe_command(&parsed);
             check_nodes_still_down(&parsed.payload, settings).await?;
             let client = connect(settings).await?;
+            if let Payload::SetSigningKeys(set) = &parsed.payload {
+                symbolon_token::keys::check_saved_command(&client, set).await?;
+            }
             let submission = while_waiting("submitting", send(&client, message)).await;
             let submission = submission.map_err(|error| match error.code {
                 Code::Expired => error.next(
@@ -123,8 +126,17 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             say(&format!("{kind} {outcome}: {}", printable(&description)));
             let record = Record::new().with("kind", kind).with("what", description);
             settings.output.one(&with_submission(record, &submission))?;
-            if matches!(parsed.payload, Payload::SetOperators(_)) {
-                super::unseal_keys::print_warnings(&client).await?;
+            match &parsed.payload {
+                Payload::SetOperators(_) => super::unseal_keys::print_warnings(&client).await?,
+                Payload::SetSigningKeys(_) => say(&format!("  next     {}", symbolon_token::keys::PUBLISH_STEP)),
+                Payload::SetAudience(v1::SetAudience {
+                    audience: Some(audience),
+                    remove: false,
+                    ..
+                }) => {
+                    symbolon_token::audiences::print_setup_instructions(&client, audience).await;
+                }
+                _ => {}
             }
         }
     }

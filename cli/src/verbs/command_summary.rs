@@ -124,7 +124,10 @@ pub(super) fn describe_command(command: &ParsedCommand) -> (&'static str, String
         }
         Payload::RemoveIssuer(remove) => ("issuer remove", hex::encode(&remove.id)),
         Payload::DealSigningKey(deal) => ("token key", jwt::format_key_id(&jwt::key_id(&deal.modulus))),
-        Payload::SetSigningKeys(set) => ("token keys", set.describe()),
+        Payload::SetSigningKeys(set) => (
+            "token keys",
+            format!("{}; destroys any other published key", set.describe()),
+        ),
         Payload::SetAudience(set) => {
             let audience = set.audience.clone().unwrap_or_default();
             match set.remove {

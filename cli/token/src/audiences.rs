@@ -6,6 +6,7 @@ use clap::Args;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::times::parse_duration;
+use symbolon_client::Client;
 use symbolon_wire::Code;
 use symbolon_wire::signing::check_audience_name;
 use symbolon_wire::v1::{self, command_body::Payload};
@@ -74,32 +75,13 @@ pub fn add(add: &Add, settings: &TokenSettings) -> Result<Change, Error> {
     if let Some(platform) = platform {
         check_issuer_suits(platform, issuer)?;
     }
-    if let Some(existing) = settings
-        .audience(name)
-        .ok()
-        .filter(|existing| **existing != audience && !add.replace)
-    {
-        return Err(Error::new(
-            Code::Exists,
-            format!("the audience {name} already exists with other settings"),
-        )
-        .because(existing.describe())
-        .next("choose another name, or add --replace"));
-    }
+    let existing = settings.audience(name).ok().filter(|existing| **existing != audience);
+    existing.map_or(Ok(()), |existing| check_replacement(add, existing, &audience))?;
 
-    let setup = match platform {
-        Some(platform) => format!(
-            "Make the platform trust it. SUBJECT is the name that symbolon allow prints:\n{}",
-            platform.setup_steps(issuer, &audience)
-        ),
-        None => format!(
-            "Its verifier must check that iss is {issuer}, and that aud is {}",
-            audience.aud
-        ),
-    };
+    let setup = setup_instructions(&audience, issuer)?;
     Ok(Change {
         message: format!(
-            "added the audience {name}, with tokens for {} minutes. {setup}",
+            "the audience {name} has tokens for {} minutes. {setup}",
             audience.lifetime_s / 60
         ),
         record: record(&audience),
@@ -110,6 +92,56 @@ pub fn add(add: &Add, settings: &TokenSettings) -> Result<Change, Error> {
             remove: false,
         }),
     })
+}
+
+/// Checks that the operator means to replace `existing`, all of whose settings are lost.
+fn check_replacement(add: &Add, existing: &v1::Audience, replacement: &v1::Audience) -> Result<(), Error> {
+    let name = &existing.name;
+    let next = if !add.replace {
+        "choose another name, or add --replace and repeat the options that should stay".to_owned()
+    } else if replacement.platform.is_empty() && !existing.platform.is_empty() {
+        format!(
+            "repeat --{} {}, or run symbolon token remove {name} first",
+            existing.platform, existing.target
+        )
+    } else {
+        say(&format!(
+            "note: this replaces the settings of {name}: {}",
+            existing.describe()
+        ));
+        return Ok(());
+    };
+    let error = Error::new(
+        Code::Exists,
+        format!("the audience {name} already exists with other settings"),
+    );
+    Err(error.because(existing.describe()).next(next))
+}
+
+/// Returns what the audience's service needs in order to trust the tokens of `issuer`.
+fn setup_instructions(audience: &v1::Audience, issuer: &str) -> Result<String, Error> {
+    Ok(match Platform::of(audience)? {
+        Some(platform) => format!(
+            "Make the platform trust it. SUBJECT is the name that symbolon allow prints:\n{}",
+            platform.setup_steps(issuer, audience)
+        ),
+        None => format!(
+            "Its verifier must check that iss is {issuer}, and that aud is {}",
+            audience.aud
+        ),
+    })
+}
+
+/// Prints the setup instructions for an audience that a saved command has just added.
+pub async fn print_setup_instructions(client: &Client, audience: &v1::Audience) {
+    let settings = TokenSettings::fetch(client).await;
+    match settings.and_then(|settings| setup_instructions(audience, &settings.authority.issuer)) {
+        Ok(instructions) => say(&instructions),
+        Err(error) => say(&format!(
+            "warning: cannot show how to set up the audience: {}",
+            error.message
+        )),
+    }
 }
 
 /// Rejects an issuer URL that the platform can never accept. A loopback URL only gets a warning, as it serves for tests.

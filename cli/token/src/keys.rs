@@ -25,6 +25,9 @@ const RETIRED_FOR_MS: u64 = (*TOKEN_LIFETIMES_S.end() as u64 + 300) * 1000;
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// What an operator must do after the published keys have changed.
+pub const PUBLISH_STEP: &str = "symbolon token publish DIR, and upload jwks.json wherever you uploaded it before";
+
 /// The options of `symbolon token setup`.
 #[derive(Debug, Args)]
 #[group(skip)]
@@ -151,7 +154,6 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
     let settings = TokenSettings::fetch_existing(client).await?;
     let now_ms = client.ask_the_time().await;
     let mut command = settings.current_command(now_ms);
-    let publish = "symbolon token publish DIR, and upload jwks.json wherever you uploaded it before";
     if rekey.leaked {
         command.signing = deal_key(client).await?;
         command.published = vec![command.signing.clone()];
@@ -159,14 +161,17 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
             "the key {} signs now. Verifiers reject it, and still accept the leaked key, until they have the new key set",
             format_key_id(&command.signing)
         );
-        return Ok(change(command, message, publish.to_owned()));
+        return Ok(change(command, message, PUBLISH_STEP.to_owned()));
     }
 
     if let Some(next_key) = settings.next_key() {
         check_may_switch(rekey, &settings, next_key, now_ms).await?;
         command.signing = next_key.id.clone();
         let message = format!("the key {} signs now", format_key_id(&command.signing));
-        let next = format!("in {} minutes, remove the old key: {publish}", RETIRED_FOR_MS / 60_000);
+        let next = format!(
+            "in {} minutes, remove the old key: {PUBLISH_STEP}",
+            RETIRED_FOR_MS / 60_000
+        );
         return Ok(change(command, message, next));
     }
 
@@ -178,11 +183,11 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
     let message = format!("added the key {}; the old key still signs", format_key_id(&key_id));
     command.published.push(key_id);
     let switch = if rekey.now {
-        "symbolon token rekey --now"
+        "once verifiers have the new key, symbolon token rekey --now"
     } else {
         "a day later, symbolon token rekey"
     };
-    Ok(change(command, message, format!("{publish}\n  then     {switch}")))
+    Ok(change(command, message, format!("{PUBLISH_STEP}\n  then     {switch}")))
 }
 
 /// Checks that verifiers can know `next_key`, so that switching to it causes no outage.
@@ -199,8 +204,13 @@ async fn check_may_switch(
         let next = format!("run this again after {}, or add --now", format_timestamp(switch_ms));
         return Err(Error::new(Code::Conflict, message).next(next));
     }
+    check_is_hosted(settings, &key_id, now_ms).await
+}
+
+/// Checks that the platforms that fetch the keys find the one with this id.
+async fn check_is_hosted(settings: &TokenSettings, key_id: &str, now_ms: u64) -> Result<(), Error> {
     let problem = match compare_hosted_keys(settings, now_ms).await {
-        Ok(difference) if !difference.missing.contains(&key_id) => return Ok(()),
+        Ok(difference) if difference.missing.iter().all(|missing| missing != key_id) => return Ok(()),
         Ok(_) => format!("{} does not serve it", settings.authority.issuer),
         Err(reason) => reason,
     };
@@ -210,6 +220,22 @@ async fn check_may_switch(
     )
     .because(problem)
     .next("symbolon token publish DIR, and serve that directory"))
+}
+
+/// Checks a saved command again before it is submitted, because the hosted keys may have changed since it was made.
+pub async fn check_saved_command(client: &Client, command: &v1::SetSigningKeys) -> Result<(), Error> {
+    let settings = match TokenSettings::fetch(client).await {
+        // Anyone may submit a signed command, even without permission to see the settings.
+        Err(error) if error.code == Code::Denied => {
+            say("warning: you may not see the token settings, so the hosted keys were not checked");
+            return Ok(());
+        }
+        result => result?,
+    };
+    match settings.next_key().filter(|key| key.id == command.signing) {
+        Some(key) => check_is_hosted(&settings, &format_key_id(&key.id), client.now_ms()).await,
+        None => Ok(()),
+    }
 }
 
 /// Generates a key, gives the nodes their shares, and waits for their confirmations. Returns the key's id.
@@ -294,10 +320,15 @@ pub async fn warnings(client: &Client) -> Result<Vec<String>, Error> {
                 .extend(missing.map(|key| format!("{issuer} does not serve the key {key}: symbolon token publish")));
             let foreign = difference.foreign.iter();
             warnings.extend(foreign.map(|key| {
-                format!("{issuer} serves the key {key}, which is not this cluster's; its holder can forge tokens")
+                format!(
+                    "{issuer} serves the key {key}, which is not this cluster's; its holder can forge tokens. \
+                     Unless you added it with --also, find out who did, and run symbolon token publish"
+                )
             }));
         }
-        Err(reason) => warnings.push(format!("cannot check the published keys for tokens: {reason}")),
+        Err(reason) => warnings.push(format!(
+            "AWS and Azure may not find the keys for tokens: {reason}. Serve the files of symbolon token publish"
+        )),
     }
     Ok(warnings)
 }

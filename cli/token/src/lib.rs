@@ -10,7 +10,7 @@ pub mod platforms;
 pub mod publish;
 
 use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::Record;
+use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_wire::Code;
@@ -37,6 +37,15 @@ pub async fn covers_an_audience(client: &Client, path: &str) -> bool {
     let is_covered = |audience: &v1::Audience| path == TOKENS_FOLDER || path == token_path(&audience.name);
     let covers_any = |settings: TokenSettings| settings.all_audiences().any(is_covered);
     path.starts_with(TOKENS_FOLDER) && TokenSettings::fetch(client).await.is_ok_and(covers_any)
+}
+
+/// Prints a hint if a command is about reading at `path`, where the user probably means tokens.
+pub fn hint_at_issue_action(action: &str, path: &str) {
+    if action == "read" && path.split('/').next() == Some(TOKENS_FOLDER) {
+        say(&format!(
+            "note: this is about reading secrets at {path}; for tokens, add --action issue"
+        ));
+    }
 }
 
 /// The cluster's token issuer and its audiences.

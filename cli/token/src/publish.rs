@@ -53,6 +53,10 @@ pub fn publish(publish: &Publish, settings: &TokenSettings, now_ms: u64) -> Resu
     let mut keys: Vec<Value> = settings.needed_keys(now_ms).map(web_key).collect();
     for key in publish.also.as_deref().map_or(Ok(Vec::new()), read_public_keys)? {
         if !keys.iter().any(|known| is_same_key(known, &key)) {
+            let key_id = printable(text(&key, "kid"));
+            say(&format!(
+                "warning: whoever holds the key {key_id} can sign tokens too; never add a key that has leaked"
+            ));
             keys.push(key);
         }
     }
@@ -136,7 +140,7 @@ async fn fetch_json(url: &str) -> Result<Value, String> {
     let response = tokio::time::timeout(FETCH_TIMEOUT, request).await;
     let body = response
         .map_err(|_| format!("{url} did not answer in time"))?
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| format!("cannot fetch {url}: {error}"))?;
     serde_json::from_slice(&body).map_err(|_| format!("{url} is not JSON"))
 }
 
@@ -163,7 +167,8 @@ fn keys_of(key_set: &Value) -> Option<Vec<Value>> {
 
 /// Reads the key set of `--also`. Rejects anything but public RSA keys, so that no private key is ever published.
 fn read_public_keys(path: &Path) -> Result<Vec<Value>, Error> {
-    let key_set = read_json(path)?.ok_or_else(|| file(path, &ErrorKind::NotFound.into()))?;
+    let key_set = read_json(path)?
+        .ok_or_else(|| local(format!("--also: {} does not exist", path.display())).next("check its spelling"))?;
     let is_public = |key: &Value| {
         text(key, "kty") == "RSA"
             && !text(key, "n").is_empty()

@@ -78,6 +78,7 @@ pub(crate) async fn approve(args: &Approve, settings: &Settings) -> Result<u8, E
     {
         let is_folder = path.ends_with('/');
         let path = secret_path(path.trim_end_matches('/'))?.to_string();
+        symbolon_token::hint_at_issue_action(action, &path);
         permissions.push(v1::Approved {
             action: action.clone(),
             path,
