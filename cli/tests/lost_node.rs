@@ -6,8 +6,11 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use symbolon_devcluster::Spec;
+use symbolon_devcluster::limits::READY_TIMEOUT;
 use symbolon_fault_injection::ClockShim;
+use symbolon_wire::v1::StatusReply;
 
+use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -77,6 +80,53 @@ async fn operators_end_the_wait_an_hour_later() {
         world.ok(&["operator", command, "3"]);
         assert_eq!(world.ok(&["get", "prod/key", "--reveal"]), "value");
         world.put("prod/later", b"value");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_can_make_changes_while_log_time_lags_but_not_with_a_wrong_clock() {
+    let mut world = World::with_a_bot().await;
+    let clock = ClockShim::new(&world.path("clock"));
+    for node in [1, 2] {
+        world.cluster.stop(node).await.unwrap();
+        world.cluster.start_with(node, clock.variables()).unwrap();
+        world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
+    }
+    let run_with_clock = |world: &World, line: &str| world.line(line).envs(clock.variables()).output().unwrap();
+    let change = "symbolon token add sales";
+    world.expect_exit(0, "symbolon token setup https://id.acme.example");
+
+    let wrong_clock = ClockShim::new(&world.path("wrong-clock"));
+    wrong_clock.set_offset_ms(3_600_000).unwrap();
+    let output = world.line(change).envs(wrong_clock.variables()).output().unwrap();
+    assert!(text(&output.stderr).contains("SY0411"), "{}", text(&output.stderr));
+
+    // Without node 3, log time follows the other two clocks only after a minute.
+    world.cluster.kill(3).unwrap();
+    eventually("a change succeeds", async || {
+        run_with_clock(&world, change).status.success()
+    })
+    .await;
+    clock.set_offset_ms(3_600_000).unwrap();
+    let operator = world.cluster.operator().await.unwrap();
+    let is_lagging = |(_, status): &(u16, Result<StatusReply, _>)| {
+        status
+            .as_ref()
+            .is_ok_and(|status| status.clocks_ms > status.log_time_ms + 600_000)
+    };
+    eventually("log time lags", async || {
+        operator
+            .status()
+            .await
+            .iter()
+            .filter(|answer| is_lagging(answer))
+            .count()
+            == 2
+    })
+    .await;
+    for line in ["symbolon token add crm", "symbolon agent suspend billing-bot"] {
+        let output = run_with_clock(&world, line);
+        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
     }
 }
 

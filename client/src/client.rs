@@ -181,6 +181,12 @@ impl Client {
         inner.clock.now_ms()
     }
 
+    /// Like [`Client::ask_the_time`], but returns the median of the nodes' own clocks, or `None` if no node answers.
+    /// After a long outage, the cluster's time lags behind those clocks for up to a minute.
+    pub async fn ask_node_clocks(&self) -> Option<u64> {
+        self.inner().median_node_clock_ms().await
+    }
+
     /// Returns the identity under which the nodes accepted this client, if it logged in with an OIDC token.
     #[must_use]
     pub fn login(&self) -> Option<v1::LoginReply> {

@@ -434,6 +434,14 @@ impl Inner {
         self.fetch_statuses(Some(OTHERS_WITHIN)).await;
     }
 
+    /// Like [`Self::refresh_log_time`], and returns the median of the nodes' clocks, in ms since 1970.
+    pub(crate) async fn median_node_clock_ms(self: &Arc<Self>) -> Option<u64> {
+        let statuses = self.fetch_statuses(Some(OTHERS_WITHIN)).await.into_iter();
+        let mut clocks: Vec<u64> = statuses.filter_map(|(_, status)| Some(status.ok()?.clock_ms)).collect();
+        clocks.sort_unstable();
+        clocks.get(clocks.len().saturating_sub(1) / 2).copied()
+    }
+
     /// Asks all nodes for their status. If `grace_period` is given, it waits only that long for the remaining nodes
     /// once t nodes agree on the time.
     pub(crate) async fn fetch_statuses(

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use symbolon_cli_common::failure::{Error, local, usage};
-use symbolon_cli_common::limits::{DEFAULT_SIGNING_PERIOD, EXPIRY_MARGIN};
+use symbolon_cli_common::limits::{CLOCK_SKEW_FAIL, DEFAULT_SIGNING_PERIOD, EXPIRY_MARGIN};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::{Readers, new_file, replace_file};
-use symbolon_cli_common::times::{ms, parse_duration};
+use symbolon_cli_common::times::{ms, now_ms, parse_duration};
 use symbolon_client::{Client, Options, Submitted};
 use symbolon_wire::limits::{EXPIRY_AHEAD_MS_MAX, EXPIRY_AHEAD_SEVERAL_MS_MAX};
 use symbolon_wire::v1::command_body::Payload;
@@ -133,9 +133,7 @@ pub(super) async fn deliver(
         });
         return Ok(Delivery::Saved(encoded));
     }
-    let mut message = client.build_command(payload, Options::default().command_life);
-    client.sign_command(&mut message)?;
-    let result = while_waiting("submitting", send(client, message)).await;
+    let result = while_waiting("submitting", sign_and_send(client, payload)).await;
     let result = crate::upgrade::explain_outdated_nodes(client, result)
         .await
         .map_err(|error| match error.code {
@@ -143,6 +141,23 @@ pub(super) async fn deliver(
             _ => error,
         })?;
     Ok(Delivery::Submitted(result))
+}
+
+/// Signs a change and submits it.
+///
+/// After a long outage, log time lags behind the clocks for up to a minute, so the command's expiry is taken from log
+/// time. If this machine's clock is wrong, the times inside the change may be wrong too. The command then keeps an
+/// expiry that the nodes reject.
+async fn sign_and_send(client: &Client, payload: Payload) -> Result<Submitted, Error> {
+    let build = || client.build_command(payload.clone(), Options::default().command_life);
+    let mut message = build();
+    let node_clock_ms = client.ask_node_clocks().await;
+    let local_ms = now_ms()?;
+    if node_clock_ms.is_some_and(|node_clock_ms| node_clock_ms.abs_diff(local_ms) <= ms(CLOCK_SKEW_FAIL)) {
+        message = build();
+    }
+    client.sign_command(&mut message)?;
+    send(client, message).await
 }
 
 #[cfg(test)]

@@ -37,6 +37,8 @@ impl Client {
         let share_count = self.roster().n();
         let generation = tokio::task::spawn_blocking(move || generate_primes(share_count));
         let primes = generation.await.map_err(generation_error)??;
+        // Generating takes seconds, and log time may have jumped meanwhile.
+        self.inner().refresh_log_time().await;
         let (key_id, command) = self.inner().deal_command(primes)?;
         self.submit_signed(command, Level::Committed).await?;
         Ok(key_id)
@@ -64,7 +66,7 @@ impl Inner {
         };
         let seat_secrets = SeatSecrets {
             key_hash: &key_id,
-            secrets: &Vec::from_iter(shares.iter().map(KeyShare::expose)),
+            secrets: &shares.iter().map(KeyShare::expose).collect::<Vec<_>>(),
         };
         let session = create_session(self)?;
         let sharing = &self.epochs.newest().sharing;

@@ -26,7 +26,7 @@ const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_m
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct IssuedToken {
-    /// The JWT. Whoever has it can act as its subject until it expires.
+    /// The JWT. Anyone who has it can act as its subject until it expires.
     pub jwt: SecretBytes,
     /// The SPIFFE ID in the token's `sub`.
     pub subject: String,
@@ -57,7 +57,7 @@ impl Client {
             match inner.issue(request_at(inner.clock.now_ms())).await {
                 // This machine's clock is wrong, or the machine was suspended.
                 Err(error) if error.code == Code::Expired => {
-                    let now_ms = inner.time_of_nodes().await.ok_or(error)?;
+                    let now_ms = inner.median_node_clock_ms().await.ok_or(error)?;
                     inner.issue(request_at(now_ms)).await
                 }
                 result => result,
@@ -176,14 +176,6 @@ impl AgreedToken<'_> {
 }
 
 impl Inner {
-    /// Returns the median of the nodes' clocks, in ms since 1970.
-    async fn time_of_nodes(self: &Arc<Self>) -> Option<u64> {
-        let statuses = self.fetch_statuses(Some(OTHERS_WITHIN)).await.into_iter();
-        let mut clocks: Vec<u64> = statuses.filter_map(|(_, status)| Some(status.ok()?.clock_ms)).collect();
-        clocks.sort_unstable();
-        clocks.get(clocks.len().saturating_sub(1) / 2).copied()
-    }
-
     /// Asks the nodes until t of them sign the same token.
     async fn issue(self: &Arc<Self>, mut request: v1::IssueRequest) -> Result<IssuedToken, Error> {
         let mut retries = Retries::default();
