@@ -29,7 +29,7 @@ struct ActiveSession {
 
 /// The sealing session (a reusable key exchange with every node) with which one write encrypts its fragments.
 #[derive(Debug)]
-pub(crate) enum SessionForWrite {
+pub(crate) enum AcquiredSession {
     /// A session that the cluster already knows.
     Existing(Arc<SealingSession>),
     /// A session that the cluster does not know yet, so this write must include its key exchange.
@@ -57,7 +57,7 @@ impl UnopenedSession {
     }
 }
 
-impl SessionForWrite {
+impl AcquiredSession {
     pub(crate) fn session(&self) -> &Arc<SealingSession> {
         match self {
             Self::Existing(session) => session,
@@ -69,19 +69,19 @@ impl SessionForWrite {
 impl SessionSlot {
     /// Returns the sealing session (a reusable key exchange with every node) for one more write. Creates a new one if
     /// there is none, or if the current one is used up or too old.
-    pub(crate) async fn acquire(&self, client: &Inner) -> Result<SessionForWrite, Error> {
+    pub(crate) async fn acquire(&self, client: &Inner) -> Result<AcquiredSession, Error> {
         let mut slot = self.0.clone().lock_owned().await;
         if let Some(current) = slot.as_mut()
             && current.dealing_count < SESSION_DEALINGS_MAX
             && current.created_at.elapsed() < SESSION_USED_WITHIN
         {
             current.dealing_count += 1;
-            return Ok(SessionForWrite::Existing(current.session.clone()));
+            return Ok(AcquiredSession::Existing(current.session.clone()));
         }
         *slot = None;
         let created_at = Instant::now();
         let session = Arc::new(create_session(client)?);
-        Ok(SessionForWrite::New(UnopenedSession {
+        Ok(AcquiredSession::New(UnopenedSession {
             session,
             created_at,
             slot,

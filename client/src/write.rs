@@ -6,7 +6,7 @@ use crate::error::{Error, Misdeed};
 use crate::limits::{CONFLICT_ATTEMPTS, PATHS_KNOWN_MAX, SESSION_ATTEMPTS};
 use crate::random;
 use crate::resolve::{Intent, ResolvedPath};
-use crate::session::SessionForWrite;
+use crate::session::AcquiredSession;
 use crate::submit::{CommandOutcome, Level, Submitted};
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -363,7 +363,7 @@ impl Inner {
         let mut put = self.put_message(path.as_str(), resolved, previous, version, dealt, &session);
         put.ttl_ms = options.ttl_ms;
         put.cas = options.cas.is_some();
-        put.open = matches!(lease, SessionForWrite::New(_)).then(|| open_session(&session));
+        put.open = matches!(lease, AcquiredSession::New(_)).then(|| open_session(&session));
         let command = self.signed_command(write_nonce, Payload::Put(put))?;
         let outcome = self.submit(&format!("write {path}"), &command, options.level).await?;
 
@@ -372,7 +372,7 @@ impl Inner {
                 if done.version != version || done.record_hash != Some(record_hash) {
                     return Err(Error::at_fault(done.node, Misdeed::WrongOutcome));
                 }
-                if let SessionForWrite::New(opening) = lease {
+                if let AcquiredSession::New(opening) = lease {
                     opening.mark_opened();
                 }
                 let Submitted {

@@ -527,8 +527,8 @@ impl Consensus {
     /// yet. A reader uses this to skip waiting for those entries (docs/specs/release.md).
     ///
     /// Returns `false` if one of them is no longer in memory, or a snapshot is being installed.
-    pub fn all_unapplied_satisfy(&self, sample: Sample, check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
-        !self.inner.progress.is_installing_snapshot() && self.inner.log.all_unapplied_satisfy(sample, check)
+    pub fn check_unapplied_entries(&self, sample: Sample, check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
+        !self.inner.progress.is_installing_snapshot() && self.inner.log.check_unapplied_entries(sample, check)
     }
 
     /// Returns the value of the log's hash chain at `index`, if this member has applied that entry and still keeps the

@@ -118,11 +118,15 @@ impl LogAdapter {
 
     /// Returns whether `check` holds for every entry up to the log position `sample` that is not applied yet. Also
     /// returns `false` if some of them are no longer in memory.
-    pub(crate) fn all_unapplied_satisfy(&self, sample: Sample, mut check: impl FnMut(&UnappliedEntry) -> bool) -> bool {
+    pub(crate) fn check_unapplied_entries(
+        &self,
+        sample: Sample,
+        mut check: impl FnMut(&UnappliedEntry) -> bool,
+    ) -> bool {
         let tail = self.shared.tail.lock();
         // Read under the lock: entries applied and evicted in between would otherwise seem to be missing.
         let applied = self.shared.progress.applied();
-        tail.all_unapplied_satisfy(applied, &mut |entry| entry.index > sample.accepted || check(&entry))
+        tail.check_unapplied_entries(applied, &mut |entry| entry.index > sample.accepted || check(&entry))
     }
 
     /// Submits log operations to the store, and waits until they are durable.

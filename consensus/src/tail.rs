@@ -163,7 +163,7 @@ impl Tail {
 
     /// Returns whether `visit` returns `true` for every Raft log entry after the index `applied`. Returns `false` if
     /// one of those entries is no longer in memory.
-    pub(crate) fn all_unapplied_satisfy(&self, applied: u64, visit: &mut dyn FnMut(UnappliedEntry) -> bool) -> bool {
+    pub(crate) fn check_unapplied_entries(&self, applied: u64, visit: &mut dyn FnMut(UnappliedEntry) -> bool) -> bool {
         let Some(last) = self.last else { return true };
         if last.index <= applied {
             return true;
@@ -279,14 +279,14 @@ mod tests {
             tail.push(entry(index, TAIL_BYTES_MAX / 2));
         }
         let mut visited_indices = Vec::new();
-        assert!(tail.all_unapplied_satisfy(2, &mut |entry| {
+        assert!(tail.check_unapplied_entries(2, &mut |entry| {
             visited_indices.push(entry.index);
             true
         }));
         assert_eq!(visited_indices, [3, 4]);
         tail.mark_durable(3);
-        assert!(!tail.all_unapplied_satisfy(1, &mut |_| true), "entry 2 was dropped");
-        assert!(tail.all_unapplied_satisfy(4, &mut |_| panic!("nothing is unapplied")));
+        assert!(!tail.check_unapplied_entries(1, &mut |_| true), "entry 2 was dropped");
+        assert!(tail.check_unapplied_entries(4, &mut |_| panic!("nothing is unapplied")));
     }
 
     #[test]

@@ -31,7 +31,7 @@ impl Gateway {
         lease_id: LeaseId,
         password: &Password,
     ) -> Result<LeaseResponse<AccountName>, Error> {
-        let grant = self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_mark())?;
+        let grant = self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_tag())?;
         let text = password.expose();
         if !PASSWORD_LENGTH.contains(&text.len())
             || !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
@@ -98,7 +98,7 @@ impl Gateway {
     /// Extends a lease by the TTL that its lease role sets. `token` is a voucher: the nodes' proof that the caller may
     /// use that role. While the cluster does not answer, the last known TTL is used for a limited time.
     pub(crate) async fn renew(&self, token: &str, lease_id: LeaseId) -> Result<LeaseResponse<()>, Error> {
-        let grant = self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_mark())?;
+        let grant = self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_tag())?;
         let database = self.served_database(&lease_id.role.database)?;
         let ttl_s = match self.read_role(&lease_id.role).await {
             Ok(role) => {
@@ -136,7 +136,7 @@ impl Gateway {
 
     pub(crate) async fn revoke(&self, token: &str, lease_id: &LeaseId) -> Result<(), Error> {
         let database = &lease_id.role.database;
-        let holder = match self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_mark()) {
+        let holder = match self.verify_voucher(token, &lease_id.role.path(), &lease_id.voucher_tag()) {
             // A voucher of any age is accepted here, because the holder may have lost access.
             Ok(grant) => Some(lease_holder(&grant, &lease_id.role)),
             Err(_) => self

@@ -220,19 +220,18 @@ impl Lease {
 
 async fn read_role_with_voucher(client: &Client, lease_id: &LeaseId, purpose: &str) -> Result<(Role, Voucher), Error> {
     let (role, path) = (&lease_id.role, lease_id.role.path());
-    let (opened, voucher) =
-        client
-            .vouch(&path, purpose, &lease_id.voucher_mark())
-            .await
-            .map_err(|error| match error.code {
-                Code::NotFound => Error::new(Code::NotFound, format!("there is no role {role}")).next(format!(
-                    "symbolon lease roles; an operator can create one with: symbolon lease add {role} --like ACCOUNT"
-                )),
-                Code::Denied => error.next(format!(
-                    "an operator can grant access: symbolon allow WHO --read {path} --expires 90d"
-                )),
-                _ => error,
-            })?;
+    let (opened, voucher) = client
+        .vouch(&path, purpose, &lease_id.voucher_tag())
+        .await
+        .map_err(|error| match error.code {
+            Code::NotFound => Error::new(Code::NotFound, format!("there is no role {role}")).next(format!(
+                "symbolon lease roles; an operator can create one with: symbolon lease add {role} --like ACCOUNT"
+            )),
+            Code::Denied => error.next(format!(
+                "an operator can grant access: symbolon allow WHO --read {path} --expires 90d"
+            )),
+            _ => error,
+        })?;
     Ok((parse_record(&path, &opened)?, voucher))
 }
 

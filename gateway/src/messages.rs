@@ -30,7 +30,7 @@ pub(crate) struct LeaseId {
 impl LeaseId {
     /// Returns the tag that binds a voucher (the nodes' proof of a caller's permission) to this lease. The principal
     /// that holds the lease must present vouchers with this tag.
-    pub(crate) fn voucher_mark(&self) -> String {
+    pub(crate) fn voucher_tag(&self) -> String {
         format!("lease {}", self.id)
     }
 

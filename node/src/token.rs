@@ -65,7 +65,7 @@ pub(crate) enum TokenError {
     /// The key file belongs to a node that has run before. The seed of that node's key pair for receiving fragments has
     /// therefore moved from the file into the encrypted store.
     #[error("{} is from a node that has already run: it already belongs to a cluster, and its keys stay with it", path.display())]
-    HasRun {
+    NodeAlreadyStarted {
         /// The path of the file that holds the node's wrapped keys.
         path: PathBuf,
     },
@@ -253,7 +253,7 @@ impl Token {
     /// Returns the X-Wing public key to which writers encrypt this node's fragments. This works only before the first
     /// boot, while the key's seed is still in the key file.
     pub(crate) fn sealing_key(&self, data: &Path) -> Result<Vec<u8>, TokenError> {
-        let wrapped = KeyFile::read(data)?.seed.ok_or(TokenError::HasRun {
+        let wrapped = KeyFile::read(data)?.seed.ok_or(TokenError::NodeAlreadyStarted {
             path: KeyFile::path(data),
         })?;
         let seed = self.root.unwrap(&self.wrapping, &wrapped)?;

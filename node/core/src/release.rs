@@ -255,7 +255,7 @@ pub(crate) async fn catch_up(
     let can_skip_wait = dependencies.is_some_and(|dependencies| {
         let interest = dependencies.interest();
         let check = |entry: &UnappliedEntry| is_harmless(entry.kind, &entry.payload, &interest);
-        member.consensus.all_unapplied_satisfy(sample, check)
+        member.consensus.check_unapplied_entries(sample, check)
     });
     let time_left = || Duration::from_millis(deadline.remaining_ms(member.host.boot_ms()));
     if !can_skip_wait {

@@ -270,8 +270,8 @@ fn a_proposal_of_an_isolated_leader_is_unknown_and_overwritten() {
         });
         eventually("accepted, not applied", || progress.accepted() > applied).await;
         let sample = progress.sample();
-        assert!(!old_member.all_unapplied_satisfy(sample, |entry| entry.kind != common::KIND_PUT));
-        assert!(old_member.all_unapplied_satisfy(sample, |entry| entry.payload.starts_with(b"lost")));
+        assert!(!old_member.check_unapplied_entries(sample, |entry| entry.kind != common::KIND_PUT));
+        assert!(old_member.check_unapplied_entries(sample, |entry| entry.payload.starts_with(b"lost")));
 
         let other_members: Vec<&Consensus> = cluster
             .member_refs()

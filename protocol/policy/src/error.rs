@@ -46,7 +46,7 @@ pub enum CompileError {
     /// One policy source file exceeds the size limit.
     #[error("{file} has {bytes} bytes; at most {SOURCE_BYTES_MAX} are allowed, so split it")]
     SourceTooLong {
-        /// The source's name.
+        /// The name of the policy file that is too long.
         file: String,
         /// The size of the policy source file, in bytes.
         bytes: usize,

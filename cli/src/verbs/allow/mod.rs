@@ -262,7 +262,7 @@ impl Allow {
             .if_approved_by
             .iter()
             .map(|group| format!(", if approved by {group},"));
-        [&self.read[..], &self.token].concat().join(", ") + &String::from_iter(condition)
+        [&self.read[..], &self.token].concat().join(", ") + &condition.collect::<String>()
     }
 
     /// Returns the arguments with which `symbolon allow` must be run again to renew the policy that this invocation
