@@ -181,6 +181,10 @@ async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_
         "symbolon issuer add oidc --name ci --url https://ci.example.org --keys keys.json",
     );
     old.expect_exit(0, "symbolon agent suspend billing-bot prod/payroll");
+    old.expect_exit(
+        0,
+        "symbolon token setup https://id.acme.example; symbolon token add crm",
+    );
     old.put("prod/key", b"value");
     let identity = old.cluster.paths().identity("op-1");
     let context = format!(
@@ -189,10 +193,12 @@ async fn access_comes_with_its_issuers_and_without_agents_that_are_suspended_in_
     );
     fs::create_dir_all(new.path(".config/symbolon")).unwrap();
     fs::write(new.path(".config/symbolon/config.toml"), context).unwrap();
-    new.expect_output(
-        0,
-        "symbolon import --from old --access --yes",
+    let output = new.expect_exit(0, "symbolon import --from old --access --yes");
+    for warning in [
         "billing-bot is skipped because it is suspended",
-    );
+        "the token audience crm is not migrated",
+    ] {
+        assert!(output.contains(warning), "{output}");
+    }
     new.expect_output(0, "symbolon issuer list", "ci.example.org");
 }

@@ -426,6 +426,19 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_cannot_sign_tokens_is_named() {
+        let without_share = StatusReply {
+            lacks_key_share: true,
+            ..serving(9, b"a")
+        };
+        let text = warning_text(&[(1, Ok(serving(9, b"a"))), (2, Ok(without_share))]);
+        assert!(
+            text.contains("node 2 cannot sign tokens") && !text.contains("node 1"),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn forks_lag_another_leader_and_exclusions_give_warnings() {
         let mut divergent = serving(10_000, b"b");
         divergent.leader = 2;

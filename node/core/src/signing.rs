@@ -179,3 +179,20 @@ async fn sign(member: &Member, grant: SigningGrant, turn: OwnedSemaphorePermit) 
         part: part.into(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_principal_that_exceeds_its_rate_does_not_limit_another() {
+        let limits = SigningLimits::new();
+        let [greedy, other] = [1_u128, 2].map(|id| PrincipalId(id.to_be_bytes()));
+        for _ in 0..TOKEN_BURST {
+            limits.charge(greedy).unwrap();
+        }
+        let refusal = (0..TOKEN_BURST).find_map(|_| limits.charge(greedy).err());
+        assert_eq!(refusal.unwrap().code, Code::Overloaded as u32);
+        limits.charge(other).unwrap();
+    }
+}

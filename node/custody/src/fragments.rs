@@ -46,6 +46,13 @@ pub enum NoValidFragment {
     DoesNotOpen,
 }
 
+/// Returns the record in `grant`, unless it is a carrier. The gate grants no carrier, so this is a second line of defence
+/// for the key shares that its fragments unwrap.
+pub(crate) fn releasable_record(grant: &ReleaseGrant) -> Result<&VersionRecord, NoValidFragment> {
+    let record = Some(grant.record()).filter(|record| record.seat_secrets.is_none());
+    record.ok_or(NoValidFragment::DoesNotOpen)
+}
+
 /// A fragment on its way to the client, and the hash that represents it in the signed reply.
 #[derive(Debug)]
 pub struct Released {
@@ -203,7 +210,7 @@ impl Holder {
     /// Decrypts this node's stored fragment, `at_rest`, so that it can be sent to a client. Consumes `grant`, the proof
     /// that this one release was allowed and audited.
     pub fn release(&self, grant: ReleaseGrant, at_rest: &Bytes) -> Result<Released, NoValidFragment> {
-        self.open(grant.record(), at_rest).map(Released::of)
+        self.open(releasable_record(&grant)?, at_rest).map(Released::of)
     }
 
     /// Checks that this node's stored fragment can be decrypted. The fragment is not returned.

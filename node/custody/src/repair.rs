@@ -1,7 +1,7 @@
 //! A node's part in repairs (docs/specs/repair.md): it helps another node to recover a lost fragment, and recovers its
 //! own.
 
-use crate::fragments::{Holder, NoValidFragment, Released, digests};
+use crate::fragments::{Holder, NoValidFragment, Released, digests, releasable_record};
 use crate::gate::ReleaseGrant;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -107,7 +107,7 @@ impl Holder {
     /// # Errors
     /// [`NoValidFragment`] if the stored fragment cannot be decrypted.
     pub fn release_unproven(&self, grant: ReleaseGrant, stored: &Bytes) -> Result<Released, NoValidFragment> {
-        self.open_unproven(grant.record(), stored).map(Released::of)
+        self.open_unproven(releasable_record(&grant)?, stored).map(Released::of)
     }
 
     fn open_unproven(&self, record: &VersionRecord, stored: &Bytes) -> Result<Fragment, NoValidFragment> {

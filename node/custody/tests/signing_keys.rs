@@ -8,6 +8,7 @@ use symbolon_state::testing::TestCluster;
 use symbolon_state::{audiences, keys, levels, query};
 use symbolon_wire::Code;
 use symbolon_wire::ids::SecretId;
+use symbolon_wire::signing::AUDIENCES_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 #[track_caller]
@@ -224,6 +225,46 @@ fn shares_cannot_be_unwrapped_for_another_modulus() {
             .holder(0)
             .may_confirm(&carrier, &fixture.carrier_fragment(0, &carrier))
     );
+}
+
+#[test]
+fn an_invalid_or_delayed_change_of_the_keys_is_refused_and_changes_nothing() {
+    let mut fixture = SecretFixture::new();
+    let key_id = fixture.deal_confirmed_key(0);
+    assert_applied(&fixture.set_keys(&[&key_id], &key_id));
+    let before = fixture.authority();
+    type Spoiler = fn(&mut v1::SetSigningKeys);
+    let cases: [(Spoiler, Code); 8] = [
+        (|set| set.previous -= 1, Code::Conflict),
+        (|set| set.usage = 2, Code::Malformed),
+        (|set| set.issuer = "http://id.example".to_owned(), Code::Malformed),
+        (|set| set.trust_domain = "test/job".to_owned(), Code::Malformed),
+        (|set| set.published.clear(), Code::Malformed),
+        (|set| set.published.push(set.signing.clone()), Code::Malformed),
+        (|set| set.signing = vec![7; 32].into(), Code::Malformed),
+        (|set| set.published.push(vec![7; 32].into()), Code::NotFound),
+    ];
+    for (spoil, code) in cases {
+        let mut command = fixture.keys_command(&[&key_id], &key_id);
+        spoil(&mut command);
+        assert_refused(
+            &fixture.world.submit_as_operators(Payload::SetSigningKeys(command)),
+            code,
+        );
+        assert_eq!(fixture.authority(), before);
+    }
+}
+
+#[test]
+fn an_audience_needs_a_published_key_and_their_number_is_limited() {
+    let mut fixture = SecretFixture::new();
+    let key_id = fixture.deal_confirmed_key(0);
+    assert_refused(&fixture.set_audience(audience("crm"), 0), Code::NotFound);
+    assert_applied(&fixture.set_keys(&[&key_id], &key_id));
+    for number in 0..AUDIENCES_MAX {
+        assert_applied(&fixture.set_audience(audience(&format!("api-{number}")), 0));
+    }
+    assert_refused(&fixture.set_audience(audience("crm"), 0), Code::TooLarge);
 }
 
 #[test]

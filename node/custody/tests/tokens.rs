@@ -10,6 +10,7 @@ use symbolon_custody::freshness::{Deadline, FRESH_MS_MAX};
 use symbolon_custody::gate::{self, GrantError, SigningGrant, SigningPermit};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
+use symbolon_wire::rights::EXTENSION_MARK;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 fn grant(permit: SigningPermit) -> SigningGrant {
@@ -262,6 +263,27 @@ fn a_token_expires_with_the_earliest_approval_that_it_needed() {
         Ok(now_ms / 1000 + 840),
         "it no longer needs them"
     );
+}
+
+#[test]
+fn a_request_to_extend_an_approval_does_not_count_one_that_expires_soon() {
+    let mut fixture = SecretFixture::with_tokens(3);
+    let policies = r#"permit(principal is Person, action == Action::"approve", resource);
+        permit(principal, action == Action::"issue", resource) when { context.approvals >= 1 };"#;
+    assert_applied(&fixture.world.set_policies(policies));
+    let until_ms = fixture.world.log_time_ms() + 120_000;
+    approve(&mut fixture, ("lead", 0), "issue", until_ms);
+    let refusal_code = |purpose: String| {
+        let params = RequestParams {
+            purpose,
+            local_time_ms: until_ms - 5_000,
+            clocks_ms: until_ms - 5_000,
+            ..fixture.request()
+        };
+        token(&fixture, &params, &fixture.token_request("crm")).err()
+    };
+    assert_eq!(refusal_code(String::new()), None);
+    assert_eq!(refusal_code(format!("[{EXTENSION_MARK}]")), Some(Code::ApprovalMissing));
 }
 
 #[test]

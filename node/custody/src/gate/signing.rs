@@ -229,3 +229,23 @@ fn token_end_s(
     }
     Ok(end_s)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fragments::releasable_record;
+    use crate::gate::ReleaseGrant;
+    use symbolon_state::records::WrappedSeatSecrets;
+
+    #[test]
+    fn even_a_grant_does_not_release_a_carrier() {
+        let grant_for = |seat_secrets| ReleaseGrant {
+            record: Box::new(VersionRecord {
+                seat_secrets,
+                ..VersionRecord::default()
+            }),
+        };
+        assert!(releasable_record(&grant_for(None)).is_ok());
+        assert!(releasable_record(&grant_for(Some(WrappedSeatSecrets::default()))).is_err());
+    }
+}
