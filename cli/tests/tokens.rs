@@ -1,14 +1,16 @@
 //! Tests `symbolon token`, `allow --token` and `run --token` against real nodes.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::Value;
 use symbolon_devcluster::limits::READY_TIMEOUT;
-use symbolon_fault_injection::ClockShim;
+use symbolon_fault_injection::{ClockShim, DiskFault, DiskShim};
 
+use crate::leases::ChildGuard;
 use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
@@ -49,6 +51,15 @@ impl World {
 
     fn bot_token(&self) -> String {
         self.expect_exit(0, "symbolon --identity bot token get crm")
+    }
+
+    /// Starts `run --token` with a program that prints the path of its token, and then waits. Messages go to `run.log`.
+    fn start_token_holder(&self, configure: impl FnOnce(&mut Command) -> &mut Command) -> ChildGuard {
+        let arguments = ["run", "--token", "JWT=crm", "--", "sh", "-c", "echo $JWT; exec cat"];
+        let mut command = self.command(&self.path("bot"), &arguments);
+        let log = File::create(self.path("run.log")).unwrap();
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log);
+        ChildGuard(configure(&mut command).spawn().unwrap())
     }
 
     /// Waits until the two nodes other than `absent` sign a valid token.
@@ -100,15 +111,22 @@ async fn the_page_about_tokens_works_as_printed() {
 
     world.expect_output(0, aws_blocks[0], "must trust the subject spiffe://");
     world.expect_output(8, "symbolon token add reports --for 30m --replace", "repeat --aws arn:");
-    let line = "AWS_ACCESS_KEY_ID=old symbolon --identity bot run --token reports -- env";
+    fs::create_dir(world.path(".aws")).unwrap();
+    fs::write(world.path(".aws/config"), "[default]\nregion=eu-west-1\nrole_arn=old\n").unwrap();
+    let line = "AWS_ACCESS_KEY_ID=old symbolon --identity bot run --token reports -- sh -c 'env; cat $AWS_CONFIG_FILE'";
     let environment = world.expect_exit(0, line);
     assert!(
-        environment.contains("AWS_ROLE_SESSION_NAME=billing-bot\n"),
+        environment.contains("AWS_ROLE_SESSION_NAME=billing-bot\n") && environment.contains("region=eu-west-1"),
         "{environment}"
     );
     assert!(
         environment.contains("does not get AWS_ACCESS_KEY_ID") && !environment.contains("=old"),
         "{environment}"
+    );
+    // A hidden file is not copied.
+    world.expect_exit(
+        0,
+        "symbolon --identity bot run --token reports --hide .aws -- sh -c '! grep region $AWS_CONFIG_FILE'",
     );
 }
 
@@ -135,6 +153,11 @@ async fn mistakes_with_tokens_are_explained_and_change_nothing() {
         r#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB","d":"AQAB"}]}"#,
     )
     .unwrap();
+    world.put("prod/key", b"value");
+    world.expect_exit(
+        0,
+        "echo A=prod/key > keys.env; symbolon allow billing-bot --read prod/key --expires 1d",
+    );
     for (code, line, expected) in [
         (8, "token setup https://other.example", "the audiences trust the issuer"),
         (1, "token publish old", "belongs to the issuer https://typo"),
@@ -164,6 +187,16 @@ async fn mistakes_with_tokens_are_explained_and_change_nothing() {
             2,
             "--identity bot run --token A=crm --token A=crm -- true",
             "would both set A",
+        ),
+        (
+            2,
+            "--identity bot run --token A=crm --hide /dev/shm -- true",
+            "would hide the command's token",
+        ),
+        (
+            0,
+            "--identity bot run --token A=crm --token B=crm --env-file keys.env -- sh -c 'test $A = $B'",
+            "--token sets A, so its value from --env-file",
         ),
         (4, "--identity bot token list", "may not"),
     ] {
@@ -234,6 +267,53 @@ async fn a_running_program_has_a_token_only_while_it_is_permitted() {
         assert!(output.status.success(), "{}", text(&output.stderr));
         world.verify(&text(&output.stdout)).unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_program_gets_a_new_token_after_an_outage_longer_than_its_lifetime() {
+    const OUTAGE_S: u64 = 2 * 3_600;
+    let mut world = World::with_tokens().await;
+    let clock = ClockShim::new(&world.path("clock"));
+    let mut program = world.start_token_holder(|command| command.envs(clock.variables()));
+    let path = program.read_line();
+    let expiry_s = |world: &World| world.verify(&fs::read_to_string(&path).unwrap()).unwrap()["exp"].as_u64();
+    let first_expiry_s = expiry_s(&world).unwrap();
+
+    world.cluster.stop_all().await.unwrap();
+    clock.set_offset_ms(i64::try_from(OUTAGE_S * 1000).unwrap()).unwrap();
+    world.wait_for_log("run.log", "cannot renew the token for crm").await;
+    for node in [1, 2, 3] {
+        world.cluster.start_with(node, clock.variables()).unwrap();
+    }
+    world.wait_for_log("run.log", "renewed the token for crm").await;
+    assert!(expiry_s(&world).unwrap() >= first_expiry_s + OUTAGE_S);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_disk_leaves_a_running_program_its_previous_token() {
+    let world = World::with_tokens().await;
+    let disk = DiskShim::new(Path::new("/dev/shm"), &world.path("journal"));
+    // The disk fills up later each time, until the first token still fits.
+    let start = |at| {
+        let mut program = world.start_token_holder(|command| disk.attach(command, Some(DiskFault::Full { at })));
+        let path = program.read_line();
+        if path.is_empty() {
+            assert_eq!(program.0.wait().unwrap().code(), Some(1));
+            let log = fs::read_to_string(world.path("run.log")).unwrap();
+            assert!(log.contains("No space left"), "{log}");
+        }
+        path.starts_with("/dev/shm/").then_some((program, path))
+    };
+    let (_program, path) = (0..20).find_map(start).unwrap();
+    let first_token = fs::read_to_string(&path).unwrap();
+
+    world.expect_exit(0, "symbolon agent change billing-bot --owner new@acme");
+    world.wait_for_log("run.log", "No space left").await;
+    assert_eq!(fs::read_to_string(&path).unwrap(), first_token);
+    world.verify(&first_token).unwrap();
+
+    world.expect_exit(0, "symbolon agent suspend billing-bot");
+    world.wait_for_log("run.log", "deleted the token for crm").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -328,6 +408,13 @@ async fn a_cluster_signs_nothing_until_its_last_released_node_is_upgraded() {
 
     world.cluster.stop(3).await.unwrap();
     world.cluster.start(3).unwrap();
+    // Log time is as old as the archive. A command that is under way when it jumps to the present expires.
+    let operator = world.cluster.operator().await.unwrap();
+    eventually("log time has caught up", async || {
+        let node_clock_ms = operator.ask_node_clocks().await;
+        node_clock_ms.is_some_and(|node_clock_ms| node_clock_ms < operator.now_ms() + 60_000)
+    })
+    .await;
     eventually(&setup, async || world.line(&setup).output().unwrap().status.success()).await;
     world.expect_exit(0, "symbolon token add crm; symbolon token publish site");
     let old_cli = old_node.with_file_name("symbolon");

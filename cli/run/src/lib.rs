@@ -373,7 +373,7 @@ pub async fn run_with(
         proxy = Some(running_proxy);
     }
 
-    let tokens = Tokens::acquire(&client, &run.given.tokens, (run.waiting, &run.purpose), &mut files).await?;
+    let tokens = Tokens::acquire(&client, run, &mut files).await?;
     let explicit_names = run
         .given
         .env

@@ -1,9 +1,9 @@
 //! `run --token`: keeps a fresh JWT in a private file while the command runs, and points the command to that file.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;
 use std::ffi::OsString;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::str::FromStr;
@@ -13,19 +13,19 @@ use std::time::{Duration, SystemTime};
 use arc_swap::ArcSwap;
 use futures::future::{pending, select_all};
 use parking_lot::Mutex;
-use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
-use symbolon_cli_common::waiting::Waiting;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, IssuedToken, Rights};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_gateway::is_refusal;
 use symbolon_proxy::mask::MaskedValues;
+use symbolon_settings::files::replace_private_file;
 use symbolon_token::platforms::{ClientSettings, Platform};
 use symbolon_wire::rights::RENEWAL_MARK;
 use symbolon_wire::signing::check_audience_name;
-use tempfile::NamedTempFile;
 
+use crate::Run;
 use crate::bindings::check_variable_name;
 use crate::child::masks::ReplaceableValues;
 use crate::child::print_or_defer;
@@ -68,10 +68,17 @@ impl FromStr for TokenRequest {
     }
 }
 
+/// The file that holds the token of one audience.
+struct TokenFile {
+    audience: String,
+    path: PathBuf,
+    /// The time until the first token is renewed.
+    first_pause: Duration,
+}
+
 /// The token files of a run, and the environment that points the command to them.
 pub(super) struct Tokens {
-    /// The path of each audience's token file, and when its first token is due for renewal.
-    files: BTreeMap<String, (PathBuf, Duration)>,
+    files: Vec<TokenFile>,
     variables: BTreeMap<String, OsString>,
     /// The variables that would make a platform's clients ignore the token.
     overriding_variables: Vec<&'static str>,
@@ -80,40 +87,42 @@ pub(super) struct Tokens {
 }
 
 impl Tokens {
-    /// Gets the first token for each request, and writes the files.
-    pub(super) async fn acquire(
-        client: &Client,
-        requests: &[TokenRequest],
-        (waiting, purpose): (Waiting, &str),
-        temp_files: &mut TempFiles,
-    ) -> Result<Self, Error> {
+    /// Gets the first token of each requested audience, and writes the files.
+    pub(super) async fn acquire(client: &Client, run: &Run, temp_files: &mut TempFiles) -> Result<Self, Error> {
         let mut tokens = Self {
-            files: BTreeMap::new(),
+            files: Vec::new(),
             variables: BTreeMap::new(),
             overriding_variables: Vec::new(),
             recent_tokens: Mutex::default(),
             masked: Arc::new(ArcSwap::from_pointee(MaskedValues::new([]).0)),
         };
-        for request in requests {
-            let token = symbolon_token::issue(client, &request.audience, waiting, purpose).await?;
-            let path = temp_files
-                .private_dir()?
-                .join(format!("token-{}.jwt", request.audience));
-            match &request.variable {
-                Some(variable) => tokens.set_variable(variable, path.clone().into())?,
-                None => tokens.add_platform(&token, &path)?,
+        let requests = &run.given.tokens;
+        let audiences: BTreeSet<&String> = requests.iter().map(|request| &request.audience).collect();
+        for audience in audiences {
+            let token = symbolon_token::issue(client, audience, run.waiting, &run.purpose).await?;
+            let token_file = TokenFile {
+                audience: audience.clone(),
+                path: temp_files.private_dir()?.join(format!("token-{audience}.jwt")),
+                first_pause: renewal_pause(token.expires_s, client.now_ms()),
+            };
+            if is_hidden(&token_file.path, &run.hide) {
+                let message = format!("--hide would hide the command's token in {}", token_file.path.display());
+                return Err(usage(message).next("hide only what is inside the directory that you named"));
             }
-            let pause = renewal_pause(token.expires_s, client.now_ms());
-            tokens
-                .store(&request.audience, &path, token)
-                .map_err(|error| file(&path, &error))?;
-            tokens.files.insert(request.audience.clone(), (path, pause));
+            for request in requests.iter().filter(|request| request.audience == *audience) {
+                match &request.variable {
+                    Some(variable) => tokens.set_variable(variable, token_file.path.clone().into())?,
+                    None => tokens.add_platform(&token, &token_file.path, &run.hide)?,
+                }
+            }
+            tokens.store(&token_file, token)?;
+            tokens.files.push(token_file);
         }
         Ok(tokens)
     }
 
     /// Adds the variables and files with which the clients of the token's platform find the token at `path`.
-    fn add_platform(&mut self, token: &IssuedToken, path: &Path) -> Result<(), Error> {
+    fn add_platform(&mut self, token: &IssuedToken, path: &Path, hidden_paths: &[PathBuf]) -> Result<(), Error> {
         let name = &token.audience.name;
         let Some(platform) = Platform::of(&token.audience)? else {
             let message = format!("the audience {name} has no platform, so the command needs a variable for its token");
@@ -121,11 +130,11 @@ impl Tokens {
         };
         let ClientSettings {
             variables,
-            credentials_file,
+            settings_file,
             overriding_variables,
-        } = platform.client_settings(&token.subject, path);
-        if let Some((path, content)) = credentials_file {
-            write_atomically(&path, content.as_bytes()).map_err(|error| file(&path, &error))?;
+        } = platform.client_settings(&token.subject, path, |path| is_hidden(path, hidden_paths))?;
+        if let Some((path, content)) = settings_file {
+            replace_private_file(&path, content.as_bytes())?;
         }
         self.overriding_variables.extend(overriding_variables);
         variables
@@ -154,6 +163,18 @@ impl Tokens {
 
     /// Sets the tokens' variables in the command's environment, and removes those that would take precedence.
     pub(super) fn apply_to(&self, command: &mut Command) {
+        for (name, value) in command.get_envs() {
+            let token_value = name.to_str().and_then(|name| self.variables.get(name));
+            if token_value
+                .zip(value)
+                .is_some_and(|(token_value, value)| token_value != value)
+            {
+                say(&format!(
+                    "note: --token sets {}, so its value from --env-file or --env-from is not used",
+                    name.display()
+                ));
+            }
+        }
         for name in &self.overriding_variables {
             let changed_value = command.get_envs().find(|(changed_name, _)| changed_name == name);
             if changed_value.map_or_else(|| std::env::var_os(name).is_some(), |(_, value)| value.is_some()) {
@@ -171,15 +192,15 @@ impl Tokens {
         (!self.files.is_empty()).then(|| Arc::clone(&self.masked))
     }
 
-    /// Masks `token`, and then makes it the content of the file at `path`.
-    fn store(&self, audience: &str, path: &Path, token: IssuedToken) -> io::Result<()> {
+    /// Masks `token`, and then writes it to `token_file`.
+    fn store(&self, token_file: &TokenFile, token: IssuedToken) -> Result<(), Error> {
         let mut recent_tokens = self.recent_tokens.lock();
         let earlier_tokens = recent_tokens.values().flatten();
         let values = earlier_tokens.chain([&token.jwt]).map(SecretBytes::expose);
         self.masked.store(Arc::new(MaskedValues::new(values).0));
-        write_atomically(path, token.jwt.expose())?;
+        replace_private_file(&token_file.path, token.jwt.expose())?;
 
-        let audience_tokens = recent_tokens.entry(audience.to_owned()).or_default();
+        let audience_tokens = recent_tokens.entry(token_file.audience.clone()).or_default();
         audience_tokens.push_front(token.jwt);
         audience_tokens.truncate(MASKED_TOKENS_MAX);
         Ok(())
@@ -197,17 +218,20 @@ impl Tokens {
         };
         let purpose = marked(purpose, RENEWAL_MARK);
         let files = self.files.iter();
-        let tasks = files.map(|file| Box::pin(self.renew_file((client, permissions.clone()), file, &purpose)));
+        let tasks =
+            files.map(|token_file| Box::pin(self.renew_file(token_file, client, permissions.clone(), &purpose)));
         select_all(tasks).await.0
     }
 
     async fn renew_file(
         &self,
-        (client, mut permissions): (&Client, Rights),
-        (audience, (path, first_pause)): (&String, &(PathBuf, Duration)),
+        token_file: &TokenFile,
+        client: &Client,
+        mut permissions: Rights,
         purpose: &str,
     ) -> Infallible {
-        let mut pause = *first_pause;
+        let TokenFile { audience, path, .. } = token_file;
+        let mut pause = token_file.first_pause;
         let mut last_outcome = Renewal::Renewed;
         loop {
             tokio::select! {
@@ -216,7 +240,7 @@ impl Tokens {
             }
             let result = client.issue_token(audience, purpose).await.and_then(|token| {
                 let next_pause = renewal_pause(token.expires_s, client.now_ms());
-                self.store(audience, path, token).map_err(|error| file(path, &error))?;
+                self.store(token_file, token)?;
                 Ok(next_pause)
             });
             let (outcome, next_pause, message) = match result {
@@ -250,6 +274,16 @@ enum Renewal {
     Failed,
 }
 
+/// Returns whether `path` is one of `hidden_paths` or lies below one, also through symbolic links.
+fn is_hidden(path: &Path, hidden_paths: &[PathBuf]) -> bool {
+    let hidden_targets: Vec<PathBuf> = hidden_paths
+        .iter()
+        .filter_map(|path| path.canonicalize().ok())
+        .collect();
+    let mut targets = path.ancestors().filter_map(|path| path.canonicalize().ok());
+    targets.any(|target| hidden_targets.iter().any(|hidden| target.starts_with(hidden)))
+}
+
 /// Returns the time until a token is renewed. That is earlier than usual if the token expires soon.
 fn renewal_pause(expires_s: u64, now_ms: u64) -> Duration {
     let remaining = Duration::from_secs(expires_s).saturating_sub(Duration::from_millis(now_ms));
@@ -273,13 +307,6 @@ async fn wait_on_wall_clock(pause: Duration, now: impl Fn() -> SystemTime) {
     while now().duration_since(start).is_ok_and(|elapsed| elapsed < pause) {
         tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
     }
-}
-
-/// Replaces the file at `path`, so that a reader sees either the old or the new content. Only its owner can read it.
-fn write_atomically(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut temporary = NamedTempFile::new_in(path.parent().unwrap_or(path))?;
-    temporary.write_all(content)?;
-    temporary.persist(path).map(drop).map_err(|error| error.error)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod audiences;
+mod aws_config;
 mod get;
 pub mod keys;
 pub mod platforms;

@@ -7,6 +7,8 @@ use serde_json::json;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_wire::v1;
 
+use crate::aws_config::AwsConfig;
+
 /// The maximum length of `AWS_ROLE_SESSION_NAME`.
 const AWS_SESSION_NAME_MAX: usize = 64;
 
@@ -55,7 +57,7 @@ pub struct ClientSettings {
     /// The variables to set.
     pub variables: Vec<(&'static str, OsString)>,
     /// The path and the content of a further file that the variables refer to.
-    pub credentials_file: Option<(PathBuf, String)>,
+    pub settings_file: Option<(PathBuf, String)>,
     /// The variables to remove, because clients would prefer them to the token.
     pub overriding_variables: &'static [&'static str],
 }
@@ -141,26 +143,44 @@ impl<'a> Platform<'a> {
     }
 
     /// Returns the environment with which the platform's clients use the token of `subject` in `token_file`.
-    pub fn client_settings(self, subject: &str, token_file: &Path) -> ClientSettings {
+    /// `is_hidden` says whether a file appears empty to those clients.
+    pub fn client_settings(
+        self,
+        subject: &str,
+        token_file: &Path,
+        is_hidden: impl Fn(&Path) -> bool,
+    ) -> Result<ClientSettings, Error> {
         let token_path = OsString::from(token_file);
-        match self {
-            Self::Aws { role, .. } => ClientSettings {
-                variables: vec![
-                    ("AWS_WEB_IDENTITY_TOKEN_FILE", token_path),
-                    ("AWS_ROLE_ARN", role.into()),
-                    ("AWS_ROLE_SESSION_NAME", aws_session_name(subject).into()),
-                    // Some SDKs prefer the keys in ~/.aws/credentials to a token.
-                    ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null".into()),
-                ],
-                credentials_file: None,
-                overriding_variables: &[
-                    "AWS_ACCESS_KEY_ID",
-                    "AWS_SECRET_ACCESS_KEY",
-                    "AWS_SESSION_TOKEN",
-                    "AWS_PROFILE",
-                    "AWS_DEFAULT_PROFILE",
-                ],
-            },
+        Ok(match self {
+            Self::Aws { role, .. } => {
+                let (config_path, filtered_config) = match AwsConfig::read(is_hidden)? {
+                    AwsConfig::Unchanged(path) => (path, None),
+                    AwsConfig::Filtered(text) => (token_file.with_added_extension("config"), Some(text)),
+                };
+                ClientSettings {
+                    variables: vec![
+                        ("AWS_WEB_IDENTITY_TOKEN_FILE", token_path),
+                        ("AWS_ROLE_ARN", role.into()),
+                        ("AWS_ROLE_SESSION_NAME", aws_session_name(subject).into()),
+                        // Some SDKs prefer the keys in ~/.aws/credentials to a token.
+                        ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null".into()),
+                        // This is always set, so that no other option can point to a file that was not checked.
+                        ("AWS_CONFIG_FILE", config_path.clone().into()),
+                    ],
+                    settings_file: filtered_config.map(|text| (config_path, text)),
+                    overriding_variables: &[
+                        "AWS_ACCESS_KEY",
+                        "AWS_ACCESS_KEY_ID",
+                        "AWS_SECRET_KEY",
+                        "AWS_SECRET_ACCESS_KEY",
+                        "AWS_SECURITY_TOKEN",
+                        "AWS_SESSION_TOKEN",
+                        "AWS_BEARER_TOKEN_BEDROCK",
+                        "AWS_PROFILE",
+                        "AWS_DEFAULT_PROFILE",
+                    ],
+                }
+            }
             Self::Google {
                 project,
                 pool,
@@ -179,7 +199,7 @@ impl<'a> Platform<'a> {
                         ("GOOGLE_APPLICATION_CREDENTIALS", path.clone().into()),
                         ("CLOUDSDK_AUTH_CREDENTIAL_FILE_OVERRIDE", path.clone().into()),
                     ],
-                    credentials_file: Some((path, credentials.to_string())),
+                    settings_file: Some((path, credentials.to_string())),
                     overriding_variables: &["CLOUDSDK_AUTH_ACCESS_TOKEN", "GOOGLE_CREDENTIALS"],
                 }
             }
@@ -193,7 +213,7 @@ impl<'a> Platform<'a> {
                         ("AZURE_CLIENT_ID", client.into()),
                         ("AZURE_AUTHORITY_HOST", authority_host),
                     ],
-                    credentials_file: None,
+                    settings_file: None,
                     overriding_variables: &["AZURE_CLIENT_SECRET", "AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_PASSWORD"],
                 }
             }
@@ -208,10 +228,10 @@ impl<'a> Platform<'a> {
                     ("ANTHROPIC_FEDERATION_RULE_ID", rule.into()),
                     ("ANTHROPIC_SERVICE_ACCOUNT_ID", account.into()),
                 ],
-                credentials_file: None,
+                settings_file: None,
                 overriding_variables: &["ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "ANTHROPIC_PROFILE"],
             },
-        }
+        })
     }
 
     /// Returns the steps that make the platform trust the tokens that `issuer` signs for `audience`.
@@ -288,7 +308,7 @@ fn aws_session_name(subject: &str) -> String {
             false => '-',
         },
     );
-    format!("{:-<2}", String::from_iter(letters.take(AWS_SESSION_NAME_MAX)))
+    format!("{:-<2}", letters.take(AWS_SESSION_NAME_MAX).collect::<String>())
 }
 
 #[cfg(test)]

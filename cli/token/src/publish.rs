@@ -55,7 +55,7 @@ pub fn publish(publish: &Publish, settings: &TokenSettings, now_ms: u64) -> Resu
         if !keys.iter().any(|known| is_same_key(known, &key)) {
             let key_id = printable(text(&key, "kid"));
             say(&format!(
-                "warning: whoever holds the key {key_id} can sign tokens too; never add a key that has leaked"
+                "warning: anyone who has the key {key_id} can sign tokens too; never add a key that has leaked"
             ));
             keys.push(key);
         }
@@ -201,7 +201,5 @@ fn read_json(path: &Path) -> Result<Option<Value>, Error> {
 }
 
 fn write_json(path: &Path, document: &Value) -> Result<(), Error> {
-    let directory = path.parent().unwrap_or(path);
-    std::fs::create_dir_all(directory).map_err(|error| file(directory, &error))?;
     replace_file(path, format!("{document:#}\n").as_bytes(), Readers::All)
 }

@@ -21,13 +21,23 @@ pub enum Readers {
 /// users may link to settings that they store elsewhere.
 pub fn replace_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Error> {
     let target = path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
+    create_parent(&target)?;
     let temporary = write_temporary(&target, content, readers)?;
     temporary.persist(&target).map_err(|error| file(path, &error.error))?;
     Ok(())
 }
 
+/// Replaces a file atomically with one that only its owner can read. Unlike [`replace_file`], it follows no symbolic
+/// link at `path` and creates no directory, so it suits directories in which another program can write.
+pub fn replace_private_file(path: &Path, content: &[u8]) -> Result<(), Error> {
+    let temporary = write_temporary(path, content, Readers::Owner)?;
+    temporary.persist(path).map_err(|error| file(path, &error.error))?;
+    Ok(())
+}
+
 /// Creates a file atomically; fails if it exists.
 pub fn new_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Error> {
+    create_parent(path)?;
     let temporary = write_temporary(path, content, readers)?;
     temporary
         .persist_noclobber(path)
@@ -35,28 +45,53 @@ pub fn new_file(path: &Path, content: &[u8], readers: Readers) -> Result<(), Err
     Ok(())
 }
 
+fn parent(path: &Path) -> &Path {
+    path.parent()
+        .filter(|directory| !directory.as_os_str().is_empty())
+        .unwrap_or_else(|| Path::new("."))
+}
+
+fn create_parent(path: &Path) -> Result<(), Error> {
+    std::fs::create_dir_all(parent(path)).map_err(|error| file(path, &error))
+}
+
 /// Writes the content to a temporary file beside `path`.
 fn write_temporary(path: &Path, content: &[u8], readers: Readers) -> Result<tempfile::NamedTempFile, Error> {
     use std::io::Write;
     use std::os::unix::fs::PermissionsExt;
-    let directory = path
-        .parent()
-        .filter(|directory| !directory.as_os_str().is_empty())
-        .unwrap_or_else(|| Path::new("."));
     let mode = match readers {
         Readers::Owner => 0o600,
         Readers::All => 0o644,
         Readers::Same(mode) => mode,
     };
     let to_error = |error: std::io::Error| file(path, &error);
-    std::fs::create_dir_all(directory).map_err(to_error)?;
     let mut temporary = tempfile::Builder::new()
         .permissions(std::fs::Permissions::from_mode(mode))
-        .tempfile_in(directory)
+        .tempfile_in(parent(path))
         .map_err(to_error)?;
     temporary
         .write_all(content)
         .and_then(|()| temporary.as_file().sync_all())
         .map_err(to_error)?;
     Ok(temporary)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    #[test]
+    fn a_private_file_replaces_a_link_instead_of_its_target() {
+        let directory = tempfile::tempdir().unwrap();
+        let [link, target] = ["link", "target"].map(|name| directory.path().join(name));
+        fs::write(&target, "old").unwrap();
+        symlink(&target, &link).unwrap();
+        replace_private_file(&link, b"new").unwrap();
+        assert_eq!(fs::read_to_string(&target).unwrap(), "old");
+        assert_eq!(fs::read_to_string(&link).unwrap(), "new");
+        assert_eq!(fs::metadata(&link).unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(replace_private_file(&directory.path().join("missing/file"), b"new").is_err());
+    }
 }

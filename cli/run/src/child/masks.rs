@@ -25,12 +25,13 @@ impl Masks {
         }
     }
 
-    /// Returns the filter for one output stream.
+    /// Returns a new filter. Each output stream needs its own.
     pub(super) fn filter(&self) -> MaskFilter {
         let token_filter = |tokens: &ReplaceableValues| (Arc::clone(tokens), tokens.load_full().stream(Mask::Short));
         MaskFilter {
             secrets: self.secrets.stream(Mask::Short),
             tokens: self.tokens.as_ref().map(token_filter),
+            without_tokens: Zeroizing::default(),
         }
     }
 }
@@ -40,6 +41,8 @@ impl Masks {
 pub(super) struct MaskFilter {
     secrets: Stream,
     tokens: Option<(ReplaceableValues, Stream)>,
+    /// The output of the first pass, which is the input of the second.
+    without_tokens: Zeroizing<Vec<u8>>,
 }
 
 impl MaskFilter {
@@ -47,26 +50,26 @@ impl MaskFilter {
         let Some((tokens, stream)) = &mut self.tokens else {
             return self.secrets.push(input, out);
         };
-        let mut without_tokens = Zeroizing::new(Vec::new());
-        stream.switch_to(&tokens.load(), &mut without_tokens);
-        stream.push(input, &mut without_tokens);
-        self.secrets.push(&without_tokens, out);
+        self.without_tokens.clear();
+        stream.switch_to(&tokens.load(), &mut self.without_tokens);
+        stream.push(input, &mut self.without_tokens);
+        self.secrets.push(&self.without_tokens, out);
     }
 
     pub(super) fn pause(&mut self, out: &mut Vec<u8>) {
         if let Some((_, stream)) = &mut self.tokens {
-            let mut released = Zeroizing::new(Vec::new());
-            stream.pause(&mut released);
-            self.secrets.push(&released, out);
+            self.without_tokens.clear();
+            stream.pause(&mut self.without_tokens);
+            self.secrets.push(&self.without_tokens, out);
         }
         self.secrets.pause(out);
     }
 
     pub(super) fn finish(mut self, out: &mut Vec<u8>) {
         if let Some((_, stream)) = self.tokens {
-            let mut rest = Zeroizing::new(Vec::new());
-            stream.finish(&mut rest);
-            self.secrets.push(&rest, out);
+            self.without_tokens.clear();
+            stream.finish(&mut self.without_tokens);
+            self.secrets.push(&self.without_tokens, out);
         }
         self.secrets.finish(out);
     }
