@@ -6,7 +6,7 @@ use crate::rows::Bench;
 use crate::table::Table;
 use bytes::Bytes;
 use std::convert::Infallible;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use symbolon_client::v1::{self, command_body::Payload};
 use symbolon_client::{Client, Error, Level, Options};
 use symbolon_devcluster::AgentSpec;
@@ -19,6 +19,8 @@ pub(crate) const AUDIENCE: &str = "bench";
 const AGENTS: usize = 32;
 /// The rate at which tokens are requested beside the reads.
 const TOKENS_PER_SECOND: u32 = 50;
+/// How long to wait until all nodes have confirmed their shares of the key.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Bench<'_> {
     /// Measures the rate of tokens, and the latency of reads with and without them. Prints the results.
@@ -70,7 +72,9 @@ async fn request_steadily(clients: &[Client]) -> Result<Infallible, BenchError> 
 async fn set_up_tokens(operator: &Client) -> Result<(), Error> {
     let key_id = Bytes::copy_from_slice(&operator.deal_token_key().await?);
     let is_confirmed = |tokens: v1::Authority| tokens.key(&key_id).is_some_and(|key| key.confirmed_seats.len() == 3);
-    while !operator.authorities().await?.tokens.is_some_and(is_confirmed) {
+    // After the deadline, the command below reports it if too few nodes have confirmed their shares.
+    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+    while !operator.authorities().await?.tokens.is_some_and(is_confirmed) && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let keys = v1::SetSigningKeys {
