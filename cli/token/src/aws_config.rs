@@ -79,7 +79,7 @@ fn without_default_credentials(config: &str) -> Option<String> {
     let mut is_in_default_profile = false;
     // The indentation of the setting that is being dropped. A line that is indented further continues it.
     let mut dropped_indent = None;
-    for line in config.trim_start_matches('\u{feff}').lines() {
+    for line in config.trim_start_matches('\u{feff}').split(['\r', '\n']) {
         let content = line.trim_start().to_ascii_lowercase();
         let indent = line.len() - content.len();
         if content.is_empty() || content.starts_with(['#', ';']) {
@@ -136,6 +136,7 @@ mod tests {
             "\u{feff}[default]\r\nregion=x\r\nROLE_ARN=admin\r\n",
             "[ profile  default ] ; mine\n  sso_session: admin\n  region=x",
             "[profile \"default\"]\nregion=x\n\taws_access_key_id = admin\n",
+            "[default]\rregion=x\rrole_arn = admin\r",
             "[DEFAULT]\nrole_arn = admin\n[default]\nregion=x\n",
         ] {
             let text = without_default_credentials(config).unwrap();
