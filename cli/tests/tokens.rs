@@ -270,6 +270,20 @@ async fn a_running_program_has_a_token_only_while_it_is_permitted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_running_program_follows_a_change_of_the_key_and_the_removal_of_its_audience() {
+    let world = World::with_tokens().await;
+    let mut program = world.start_token_holder(|command| command);
+    let path = PathBuf::from(program.read_line());
+
+    world.expect_exit(0, "symbolon token rekey --leaked; symbolon token publish site");
+    let is_valid = async || world.verify(&fs::read_to_string(&path).unwrap()).is_ok();
+    eventually("the new key has signed the token", is_valid).await;
+    world.expect_exit(0, "symbolon token remove crm");
+    world.wait_for_log("run.log", "deleted the token for crm").await;
+    assert!(!path.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_running_program_gets_a_new_token_after_an_outage_longer_than_its_lifetime() {
     const OUTAGE_S: u64 = 2 * 3_600;
     let mut world = World::with_tokens().await;

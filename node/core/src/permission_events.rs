@@ -21,7 +21,7 @@ use symbolon_custody::gate::{self, DecisionContext, expiry_time_ms};
 use symbolon_policy::Action;
 use symbolon_state::approvals::{ActiveApproval, grants};
 use symbolon_state::records::PrincipalRecord;
-use symbolon_state::{Fault, Subject, query};
+use symbolon_state::{Fault, Subject, audiences, query, signing_keys};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::limits::{RESPONSE_BYTES_MAX, WATCH_WAIT_MS_MAX};
@@ -135,7 +135,7 @@ impl RequestContext<'_> {
         })?;
         loop {
             let count = request.news.then(|| *event_count.borrow_and_update());
-            let snapshot = self.with_caller(|context, caller| Ok(self.snapshot_permissions(context, caller, count)))?;
+            let snapshot = self.with_caller(|context, caller| self.snapshot_permissions(context, caller, count))?;
             if snapshot.digest != request.known || Instant::now() >= deadline {
                 return Ok(response::Result::Rights(v1::RightsReply { known: snapshot.digest }));
             }
@@ -160,9 +160,13 @@ impl RequestContext<'_> {
         context: &DecisionContext<'_>,
         caller: &Caller,
         event_count: Option<u64>,
-    ) -> PermissionSnapshot {
+    ) -> Result<PermissionSnapshot, Fault> {
         let subject = &caller.subject;
         let mut parts = context.policies.hash().to_vec();
+        // Programs must replace their tokens when another key signs, or when an audience changes.
+        parts.extend(signing_keys::token_authority(context.view)?.signing);
+        let audiences = audiences::all(context.view)?.audiences;
+        parts.extend(audiences.iter().flat_map(|audience| audience.revision.to_be_bytes()));
         let mut expiries = vec![subject.record.expires_ms];
         for principal in std::iter::once(subject).chain(subject.approvals.iter().map(|active| &active.approver)) {
             // A job's expiry is that of its token, which may be another at each node.
@@ -188,11 +192,11 @@ impl RequestContext<'_> {
         });
         parts.extend(event_count.into_iter().flat_map(u64::to_be_bytes));
         let earliest = expiries.into_iter().filter(|end| *end != 0).min();
-        PermissionSnapshot {
+        Ok(PermissionSnapshot {
             digest: Bytes::copy_from_slice(&sha256(&parts)),
             expires_in: earliest.map(|end| Duration::from_millis(end.saturating_sub(expiry_time_ms(context)))),
             receives_events: event_count.is_some(),
-        }
+        })
     }
 
     /// Returns the denied access attempts that the caller may approve and has not approved yet.
