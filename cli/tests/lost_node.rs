@@ -124,10 +124,18 @@ async fn operators_can_make_changes_while_log_time_lags_but_not_with_a_wrong_clo
             == 2
     })
     .await;
-    for line in ["symbolon token add crm", "symbolon agent suspend billing-bot"] {
+    for line in [
+        "symbolon token add crm",
+        "symbolon agent suspend billing-bot prod --for 30m",
+    ] {
         let output = run_with_clock(&world, line);
         assert!(output.status.success(), "{line}: {}", text(&output.stderr));
     }
+
+    world.cluster.start_with(3, clock.variables()).unwrap();
+    world.wait_until_log_time_catches_up().await;
+    let read = run_with_clock(&world, "symbolon --identity bot get prod/key");
+    assert!(text(&read.stderr).contains("suspended"), "{}", text(&read.stderr));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -71,6 +71,16 @@ impl World {
         Self { cluster, home }
     }
 
+    /// Waits until every node's log time is within a minute of its clock.
+    pub(crate) async fn wait_until_log_time_catches_up(&self) {
+        let operator = self.cluster.operator().await.unwrap();
+        crate::live::eventually("log time has caught up", async || {
+            let mut statuses = operator.status().await.into_iter();
+            statuses.all(|(_, status)| status.is_ok_and(|status| status.clock_ms < status.log_time_ms + 60_000))
+        })
+        .await;
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }

@@ -423,12 +423,7 @@ async fn a_cluster_signs_nothing_until_its_last_released_node_is_upgraded() {
     world.cluster.stop(3).await.unwrap();
     world.cluster.start(3).unwrap();
     // Log time is as old as the archive. A command that is under way when it jumps to the present expires.
-    let operator = world.cluster.operator().await.unwrap();
-    eventually("log time has caught up", async || {
-        let node_clock_ms = operator.ask_node_clocks().await;
-        node_clock_ms.is_some_and(|node_clock_ms| node_clock_ms < operator.now_ms() + 60_000)
-    })
-    .await;
+    world.wait_until_log_time_catches_up().await;
     eventually(&setup, async || world.line(&setup).output().unwrap().status.success()).await;
     world.expect_exit(0, "symbolon token add crm; symbolon token publish site");
     let old_cli = old_node.with_file_name("symbolon");

@@ -121,7 +121,9 @@ pub(super) async fn suspend(
                 "warning: there is nothing in {path}, so this has no effect yet; check its spelling"
             ));
         }
-        let now_ms = client.ask_the_time().await;
+        // After an outage, log time lags. A suspension that counted from there would end when log time catches up.
+        let node_clock_ms = client.ask_node_clocks().await;
+        let now_ms = client.now_ms().max(node_clock_ms.unwrap_or_default());
         let new_suspension = v1::Suspension {
             path: path.map(|path| path.to_string()).unwrap_or_default(),
             until_ms: duration.map_or(0, |duration| {
