@@ -3,7 +3,9 @@
 //! The AWS CLI prefers the default profile's `role_arn` to a token in the environment. The JavaScript SDK also prefers
 //! its keys, its `credential_process` and its SSO login. The program would then silently act as someone else.
 
-use std::io::ErrorKind;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use symbolon_cli_common::failure::{Error, file, usage};
@@ -40,8 +42,7 @@ impl AwsConfig {
             use ErrorKind::{IsADirectory, NotADirectory, NotFound, PermissionDenied};
             matches!(kind, NotFound | NotADirectory | IsADirectory | PermissionDenied)
         };
-        let bytes = match std::fs::read(&path) {
-            _ if is_hidden(&path) => return Ok(Self::Unchanged(path)),
+        let bytes = match read_unless_hidden(&path, is_hidden) {
             // The program cannot read the file either.
             Err(error) if is_unreadable(error.kind()) => return Ok(Self::Unchanged(path)),
             result => result.map_err(|error| file(&path, &error))?,
@@ -56,6 +57,18 @@ impl AwsConfig {
         ));
         Ok(Self::Filtered(text))
     }
+}
+
+/// Returns the content of a file as the program would see it.
+fn read_unless_hidden(path: &Path, is_hidden: impl Fn(&Path) -> bool) -> io::Result<Vec<u8>> {
+    let mut opened = File::open(path)?;
+    // The open file is checked too, because a sandboxed program could have pointed `path` elsewhere for a moment.
+    let opened_path = std::fs::read_link(format!("/proc/self/fd/{}", opened.as_raw_fd()));
+    let mut bytes = Vec::new();
+    if !is_hidden(path) && !opened_path.is_ok_and(|opened_path| is_hidden(&opened_path)) {
+        opened.read_to_end(&mut bytes)?;
+    }
+    Ok(bytes)
 }
 
 /// Returns the absolute path of the user's AWS configuration, which need not exist.
