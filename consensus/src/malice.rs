@@ -46,7 +46,7 @@ pub enum Lie {
     },
     /// Sends snapshots whose membership has only one voter.
     SnapshotAlone {
-        /// The only voter in the false membership that the snapshots claim.
+        /// The member that these forged Raft snapshots name as the only voter.
         member: u64,
     },
     /// The misbehaving member sends snapshots with an inflated size and a false, later term for their last entry. It

@@ -43,7 +43,7 @@ pub(crate) enum Leases {
         #[arg(value_name = "DATABASE/ROLE")]
         role: RoleName,
     },
-    /// List leases, and accounts that cannot be dropped
+    /// List leases, and their accounts whose removal has failed
     #[command(after_help = "Example:\n  symbolon lease list\n  symbolon lease list main --all")]
     List {
         /// List only the leases of this database

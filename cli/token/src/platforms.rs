@@ -21,7 +21,7 @@ pub enum Platform<'a> {
         role: &'a str,
         /// The partition in that ARN, usually `aws`.
         partition: &'a str,
-        /// The id of the role's account.
+        /// The 12-digit id of the AWS account that owns the role.
         account: &'a str,
     },
     /// A workload identity provider of Google Cloud.

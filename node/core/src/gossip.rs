@@ -202,8 +202,9 @@ fn answer_contested(member: &Arc<Member>, from: u16, contested: &[u64]) {
     }
 }
 
-/// Compares this node's replicated log with the pending heads, which are signed log hashes from other nodes. A head is
-/// pending if it arrived before this node reached its index, or must be evaluated again because a node was excluded.
+/// Checks whether other nodes have the same log as this one, by comparing the signed log hashes (heads) that they sent
+/// earlier. Heads wait here until this node has applied the log up to their index. They are compared again after a node
+/// is excluded, because its hashes no longer count.
 fn compare_pending_heads(member: &Arc<Member>, applied: u64) {
     // The lock is held throughout, so that a head that arrives meanwhile is not compared before these earlier ones.
     let mut heads = member.heads.lock();

@@ -40,7 +40,7 @@ impl Epoch {
     }
 }
 
-/// All epochs of a cluster.
+/// The history of a cluster's membership: one [`Epoch`] for each list of nodes that it has had.
 #[derive(Debug, Clone)]
 pub struct Epochs {
     rosters: Rosters,
