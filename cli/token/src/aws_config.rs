@@ -114,11 +114,17 @@ fn without_default_credentials(config: &str) -> Option<String> {
 }
 
 /// Returns whether a section is the default profile. `header` is the text after its `[`, in lower case. This includes
-/// `[DEFAULT]`, whose settings Python's parser adds to every profile.
+/// `[DEFAULT]`, whose settings Python's parser adds to every profile. The AWS CLI accepts any first word that begins
+/// with `profile`, and splits the header as a shell would.
 fn is_default_profile(header: &str) -> bool {
-    let name = header.split(']').next().unwrap_or_default().replace(['"', '\''], "");
-    let words: Vec<&str> = name.split_whitespace().collect();
-    matches!(words[..], ["default"] | ["profile", "default"])
+    let header = header.replace(['"', '\'', '\\'], "");
+    // Parsers differ in whether the first or the last bracket ends the name.
+    let mut names = header.match_indices(']').map(|(end, _)| &header[..end]);
+    names.any(|name| match name.split_whitespace().collect::<Vec<_>>()[..] {
+        ["default"] => true,
+        [kind, "default"] => kind.starts_with("profile"),
+        _ => false,
+    })
 }
 
 #[cfg(test)]
@@ -129,6 +135,8 @@ mod tests {
     fn a_file_whose_default_profile_has_no_credentials_is_left_alone() {
         for config in [
             "",
+            "[profile admin] ; not [profile default]\nrole_arn = x\n",
+            "[sso-session default]\nsso_region = x\n",
             "[default]\nmfa_serial = x\n# role_arn = x\n",
             "[default]\nregion = eu-west-1\n[profile admin]\nrole_arn = x\n",
         ] {
@@ -149,6 +157,9 @@ mod tests {
             "\u{feff}[default]\r\nregion=x\r\nROLE_ARN=admin\r\n",
             "[ profile  default ] ; mine\n  sso_session: admin\n  region=x",
             "[profile \"default\"]\nregion=x\n\taws_access_key_id = admin\n",
+            "[profiles default]\nregion=x\nrole_arn = admin\n",
+            "[profile de\\fault]\nregion=x\nrole_arn = admin\n",
+            "[profile] default]\nregion=x\nrole_arn = admin\n",
             "[default]\rregion=x\rrole_arn = admin\r",
             "[DEFAULT]\nrole_arn = admin\n[default]\nregion=x\n",
         ] {
