@@ -28,6 +28,7 @@ pub(crate) async fn work_without_keys(world: &World) {
     fs::write(world.path("api.pem"), api.root_pem()).unwrap();
     let agents = AgentTests { world, api };
     agents.cannot_inspect_their_parent();
+    agents.are_told_when_their_own_files_are_hidden();
     agents.start_only_when_isolated();
     agents.have_limits_and_a_log();
     agents.get_a_guarded_key_in_no_other_way();
@@ -73,6 +74,15 @@ impl AgentTests<'_> {
         fs::write(&secret, "own").unwrap();
         let hidden = self.run_with_key(&["--hide", "secret.txt"], &["wc", "-c", "secret.txt"]);
         assert_eq!(text(&hidden.stdout), "0 secret.txt\n", "{}", text(&hidden.stderr));
+    }
+
+    fn are_told_when_their_own_files_are_hidden(&self) {
+        let refused = self.run_with_key(&["--hide", "/dev/shm", "--file", "F=prod/openai/key"], &["true"]);
+        assert_eq!(refused.status.code(), Some(2), "{}", text(&refused.stderr));
+        assert!(text(&refused.stderr).contains("would hide the command's own secrets"));
+        // The socket that this option needs is in /dev/shm too, but the command itself does not use it.
+        let started = self.run_with_key(&["--hide", "/dev/shm", "--own-network"], &["true"]);
+        assert!(started.status.success(), "{}", text(&started.stderr));
     }
 
     fn start_only_when_isolated(&self) {

@@ -191,7 +191,7 @@ async fn mistakes_with_tokens_are_explained_and_change_nothing() {
         (
             2,
             "--identity bot run --token A=crm --hide /dev/shm -- true",
-            "would hide the command's token",
+            "would hide the command's own secrets",
         ),
         (
             0,

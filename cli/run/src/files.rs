@@ -6,8 +6,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path as FilePath, PathBuf};
 
-use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_cli_common::failure::{Error, file, local, usage};
 use symbolon_cli_common::limits::RUN_LOCK_GRACE_PERIOD;
+use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::home;
 use symbolon_proxy::clients;
 use symbolon_proxy::proxy::Proxy;
@@ -40,16 +41,26 @@ pub(super) struct TempFiles {
     /// The directory for files without secrets. It is in the usual temporary directory instead of `/dev/shm`, because
     /// agents' sandboxes replace `/dev`.
     shared: Option<LockedDir>,
+    /// The paths that appear empty to the command.
+    hidden_paths: Vec<PathBuf>,
 }
 
 /// A temporary directory, and the open file with which this `symbolon run` process holds a lock on it.
 type LockedDir = (TempDir, File);
 
 impl TempFiles {
+    /// Prepares the files of a command from which `hidden_paths` are hidden.
+    pub(super) fn new(hidden_paths: &[PathBuf]) -> Self {
+        Self {
+            hidden_paths: hidden_paths.to_vec(),
+            ..Self::default()
+        }
+    }
+
     /// Writes a secret's value to a private file for `--file`, and returns its path. The file has the secret's name,
     /// because programs look at its extension.
     pub(super) fn write_secret(&mut self, variable: &str, path: &Path, value: &[u8]) -> Result<PathBuf, Error> {
-        let directory = self.private_dir()?.join(variable);
+        let directory = self.secrets_dir()?.join(variable);
         let result = DirBuilder::new().mode(0o700).create(&directory);
         result.map_err(|error| {
             local(format!(
@@ -157,6 +168,17 @@ impl TempFiles {
         folder(&mut self.private, &[MEMORY_DIR.into(), std::env::temp_dir()], 0o700)
     }
 
+    /// Returns the directory for secrets that the command must be able to read. Fails if it is hidden from the command,
+    /// because another directory could be on a disk.
+    pub(super) fn secrets_dir(&mut self) -> Result<PathBuf, Error> {
+        let directory = self.private_dir()?.to_path_buf();
+        if is_hidden(&directory, &self.hidden_paths) {
+            let message = format!("--hide would hide the command's own secrets in {}", directory.display());
+            return Err(usage(message).next("hide only what is inside the directory that you named"));
+        }
+        Ok(directory)
+    }
+
     /// Returns the directory for files without secrets. Other users may read it, because a command that runs as root
     /// may start programs as those users.
     pub(super) fn shared_dir(&mut self) -> Result<&FilePath, Error> {
@@ -166,8 +188,27 @@ impl TempFiles {
             .into_iter()
             .chain(["/tmp".into(), MEMORY_DIR.into()])
             .collect();
-        folder(&mut self.shared, &candidates, 0o755)
+        let is_new = self.shared.is_none();
+        let directory = folder(&mut self.shared, &candidates, 0o755)?;
+        if is_new && is_hidden(directory, &self.hidden_paths) {
+            say(&format!(
+                "warning: --hide also hides the certificates and settings that the command needs, in {}; \
+                 set TMPDIR to another directory",
+                directory.display()
+            ));
+        }
+        Ok(directory)
     }
+}
+
+/// Returns whether `path` is one of `hidden_paths` or lies below one, also through symbolic links.
+pub(super) fn is_hidden(path: &FilePath, hidden_paths: &[PathBuf]) -> bool {
+    let hidden_targets: Vec<PathBuf> = hidden_paths
+        .iter()
+        .filter_map(|path| path.canonicalize().ok())
+        .collect();
+    let mut targets = path.ancestors().filter_map(|path| path.canonicalize().ok());
+    targets.any(|target| hidden_targets.iter().any(|hidden| target.starts_with(hidden)))
 }
 
 fn write(path: PathBuf, content: &[u8], mode: u32) -> Result<PathBuf, Error> {

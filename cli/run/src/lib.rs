@@ -339,7 +339,7 @@ pub async fn run_with(
     }
 
     files::remove_stale_directories();
-    let mut files = TempFiles::default();
+    let mut files = TempFiles::new(&run.hide);
     let mut file_variables = Vec::new();
     for binding @ Binding { name, path, .. } in &run.given.files {
         let value = guard.replace_keys_in_secret(path.as_str(), binding.read(&client, &run.purpose).await?)?;

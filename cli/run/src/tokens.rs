@@ -29,7 +29,7 @@ use crate::Run;
 use crate::bindings::check_variable_name;
 use crate::child::masks::ReplaceableValues;
 use crate::child::print_or_defer;
-use crate::files::TempFiles;
+use crate::files::{TempFiles, is_hidden};
 
 /// How often a token is replaced. Azure's libraries reread the file only every ten minutes, so even a token with the
 /// shortest lifetime must have that long left.
@@ -102,13 +102,9 @@ impl Tokens {
             let token = symbolon_token::issue(client, audience, run.waiting, &run.purpose).await?;
             let token_file = TokenFile {
                 audience: audience.clone(),
-                path: temp_files.private_dir()?.join(format!("token-{audience}.jwt")),
+                path: temp_files.secrets_dir()?.join(format!("token-{audience}.jwt")),
                 first_pause: renewal_pause(token.expires_s, client.now_ms()),
             };
-            if is_hidden(&token_file.path, &run.hide) {
-                let message = format!("--hide would hide the command's token in {}", token_file.path.display());
-                return Err(usage(message).next("hide only what is inside the directory that you named"));
-            }
             for request in requests.iter().filter(|request| request.audience == *audience) {
                 match &request.variable {
                     Some(variable) => tokens.set_variable(variable, token_file.path.clone().into())?,
@@ -272,16 +268,6 @@ enum Renewal {
     Renewed,
     Denied,
     Failed,
-}
-
-/// Returns whether `path` is one of `hidden_paths` or lies below one, also through symbolic links.
-fn is_hidden(path: &Path, hidden_paths: &[PathBuf]) -> bool {
-    let hidden_targets: Vec<PathBuf> = hidden_paths
-        .iter()
-        .filter_map(|path| path.canonicalize().ok())
-        .collect();
-    let mut targets = path.ancestors().filter_map(|path| path.canonicalize().ok());
-    targets.any(|target| hidden_targets.iter().any(|hidden| target.starts_with(hidden)))
 }
 
 /// Returns the time until a token is renewed. That is earlier than usual if the token expires soon.
