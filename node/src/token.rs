@@ -218,10 +218,10 @@ impl Token {
         Ok(())
     }
 
-    /// Generates this node's keys unless they exist. The identity key and the wrapping key W_0 stay in the HSM token.
-    /// The seed of the X-Wing key pair, to which writers encrypt fragments, is stored wrapped in the key file.
+    /// Generates this node's long-lived keys, unless they exist. Its identity key and its wrapping key stay in the HSM.
+    /// Its decryption key (X-Wing), to which writers encrypt fragments, is stored wrapped in the directory `data`.
     ///
-    /// Returns the public identity key (SubjectPublicKeyInfo) and the X-Wing public key.
+    /// Returns the public identity key (SubjectPublicKeyInfo) and the public X-Wing key.
     pub(crate) fn prepare(&self, data: &Path) -> Result<(Vec<u8>, Vec<u8>), TokenError> {
         let file = KeyFile::path(data);
         if file.exists() {

@@ -146,8 +146,8 @@ pub(super) async fn deliver(
 /// Signs a change and submits it.
 ///
 /// After a long outage, log time lags behind the clocks for up to a minute, so the command's expiry is taken from log
-/// time. If this machine's clock is wrong, the times inside the change may be wrong too. The command then keeps an
-/// expiry that the nodes reject.
+/// time. If this machine's clock is wrong, the times inside the change may be wrong too. The command then keeps the
+/// expiry of the clock that the caller used. That is why it is first built before the nodes are asked for the time.
 async fn sign_and_send(client: &Client, payload: Payload) -> Result<Submitted, Error> {
     let build = || client.build_command(payload.clone(), Options::default().command_life);
     let mut message = build();

@@ -522,7 +522,7 @@ impl TestCluster {
         self.submit(&command)
     }
 
-    /// Builds a registration for `author`.
+    /// Builds the payload of a command that registers the key of `author` as the agent `spiffe://test/NAME`.
     pub fn registration(&self, author: &Author, name: &str) -> v1::RegisterPrincipal {
         v1::RegisterPrincipal {
             id: copy(author.id.bytes()),

@@ -88,7 +88,8 @@ pub(crate) fn split_statements(text: &str) -> Result<Vec<Statement<'_>>, ScanErr
     Ok(scanned)
 }
 
-/// The counters that measure the depth of the expression inside one pair of brackets, as far as it has been read.
+/// The scanner's state for one open bracket in a policy's text. It counts how deeply the expression inside is nested,
+/// so that a policy that would overflow Cedar's stack can be rejected.
 #[derive(Clone, Copy, Default)]
 struct BracketLevel {
     /// The number of chainable keywords and operators (`if`, `&&` and the like) since the last comma inside this pair

@@ -53,8 +53,7 @@ pub struct NewLease<'a> {
 pub struct AccountOptions {
     /// Whether the account rejects unencrypted connections, if the server supports this setting for an account.
     pub requires_tls: bool,
-    /// The rule for when a lease's sessions on PostgreSQL switch, with `SET ROLE`, to the account whose privileges the
-    /// lease gets.
+    /// Whether a leased PostgreSQL account runs `SET ROLE` at login, and so acts as the account that `--like` names.
     pub set_role: SetRole,
 }
 
