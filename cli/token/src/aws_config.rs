@@ -92,14 +92,23 @@ fn without_default_credentials(config: &str) -> Option<String> {
     let mut is_in_default_profile = false;
     // The indentation of the setting that is being dropped. A line that is indented further continues it.
     let mut dropped_indent = None;
+    // The indentation of the section's latest setting. Python takes a header that is indented further for a value.
+    let mut setting_indent = None;
     for line in config.trim_start_matches('\u{feff}').split(['\r', '\n']) {
         let content = line.trim_start().to_ascii_lowercase();
         let indent = line.len() - content.len();
         if content.is_empty() || content.starts_with(['#', ';']) {
             continue;
         }
-        if let Some(header) = content.strip_prefix('[') {
-            is_in_default_profile = is_default_profile(header);
+        let header = content.strip_prefix('[');
+        let is_continuation = setting_indent.is_some_and(|setting_indent| indent > setting_indent);
+        let starts_section = !is_continuation && header.is_some_and(|header| header.rfind(']') > Some(0));
+        if !is_continuation {
+            setting_indent = (!starts_section).then_some(indent);
+        }
+        if let Some(header) = header {
+            // The default profile ends only at a line that every parser takes for a header.
+            is_in_default_profile = is_default_profile(header) || (is_in_default_profile && !starts_section);
         } else if dropped_indent.is_some_and(|dropped_indent| indent > dropped_indent) {
             continue;
         } else if is_in_default_profile && CREDENTIAL_SETTINGS.iter().any(|prefix| content.starts_with(prefix)) {
@@ -115,15 +124,15 @@ fn without_default_credentials(config: &str) -> Option<String> {
 
 /// Returns whether a section is the default profile. `header` is the text after its `[`, in lower case. This includes
 /// `[DEFAULT]`, whose settings Python's parser adds to every profile. The AWS CLI accepts any first word that begins
-/// with `profile`, and splits the header as a shell would.
+/// with `profile`, and quotes as in a shell.
 fn is_default_profile(header: &str) -> bool {
-    let header = header.replace(['"', '\'', '\\'], "");
     // Parsers differ in whether the first or the last bracket ends the name.
     let mut names = header.match_indices(']').map(|(end, _)| &header[..end]);
+    let is_default = |word: &str| word.replace(['"', '\'', '\\'], "") == "default";
     names.any(|name| match name.split_whitespace().collect::<Vec<_>>()[..] {
-        ["default"] => true,
-        [kind, "default"] => kind.starts_with("profile"),
-        _ => false,
+        [name] | ["profile", name] => is_default(name),
+        [] | ["profile", ..] => false,
+        [kind, .., name] => kind.starts_with("profile") && is_default(name),
     })
 }
 
@@ -136,6 +145,7 @@ mod tests {
         for config in [
             "",
             "[profile admin] ; not [profile default]\nrole_arn = x\n",
+            "  [default]\n  region = x\n  [profile \"my default\"]\n  role_arn = x\n",
             "[sso-session default]\nsso_region = x\n",
             "[default]\nmfa_serial = x\n# role_arn = x\n",
             "[default]\nregion = eu-west-1\n[profile admin]\nrole_arn = x\n",
@@ -159,6 +169,9 @@ mod tests {
             "[profile \"default\"]\nregion=x\n\taws_access_key_id = admin\n",
             "[profiles default]\nregion=x\nrole_arn = admin\n",
             "[profile de\\fault]\nregion=x\nrole_arn = admin\n",
+            "[profile\"a b\" default]\nregion=x\nrole_arn = admin\n",
+            "[default]\nregion=x\n  [prod]\nrole_arn = admin\n",
+            "[default]\nregion=x\n[y = 1\nrole_arn = admin\n",
             "[profile] default]\nregion=x\nrole_arn = admin\n",
             "[default]\rregion=x\rrole_arn = admin\r",
             "[DEFAULT]\nrole_arn = admin\n[default]\nregion=x\n",
