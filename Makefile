@@ -28,8 +28,8 @@ demo-agent: setup
 	$(BUILD)
 	target/debug/symbolon demo --agent
 
-# The demos in scripts/demos: demo-approvals, demo-leases, demo-logins, demo-mcp, demo-rotation, demo-scan and demo-tokens.
-# The first lines of each script say what it shows.
+# The demos in scripts/demos: demo-approvals, demo-certificates, demo-leases, demo-logins, demo-mcp, demo-rotation,
+# demo-scan and demo-tokens. The first lines of each script say what it shows.
 demo-%: scripts/demos/% setup build
 	PATH=$(CURDIR)/target/debug:$$PATH $<
 
@@ -62,11 +62,12 @@ test: sabotaged
 	$(TEST)
 
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
-# from PyPI and npm. Then cloud libraries and verifiers with our JWTs, .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
+# from PyPI and npm. Then cloud libraries and verifiers with our JWTs and certificates, .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
 test-clients: setup build
 	target/debug/symbolon run --check
 	testing/third-party/run
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/tokens/run
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/certificates/run
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/scan/tools
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/scan/loaders
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/settings

@@ -76,6 +76,8 @@ pub(crate) enum Operation {
     Lease(Client),
     /// Gets a JWT.
     Token(Client),
+    /// Gets a certificate.
+    Certificate(Client),
 }
 
 impl Operation {
@@ -98,6 +100,7 @@ impl Operation {
             Self::Connect(connector) => connector.connect_once().await?,
             Self::Lease(client) => crate::leases::begin(client).await?.revoke().await?,
             Self::Token(client) => client.issue_token(crate::tokens::AUDIENCE, "bench").await.map(drop)?,
+            Self::Certificate(client) => crate::tokens::get_certificate(client).await?,
         }
         Ok(())
     }

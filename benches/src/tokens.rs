@@ -1,4 +1,4 @@
-//! Benchmarks JWTs, and their effect on reads.
+//! Benchmarks JWTs and certificates, and their effect on reads.
 
 use crate::BenchError;
 use crate::load::{Kind, Operation};
@@ -8,7 +8,8 @@ use bytes::Bytes;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use symbolon_client::v1::{self, command_body::Payload};
-use symbolon_client::{Client, Error, Level, Options};
+use symbolon_client::{CertificateRequest, Client, Error, Level, Options};
+use symbolon_crypto::sign::SigningKey;
 use symbolon_devcluster::AgentSpec;
 use symbolon_wire::signing::USAGE_TOKENS;
 use tokio::task::JoinSet;
@@ -19,11 +20,13 @@ pub(crate) const AUDIENCE: &str = "bench";
 const AGENTS: usize = 32;
 /// The rate at which tokens are requested beside the reads.
 const TOKENS_PER_SECOND: u32 = 50;
+/// The rate at which certificates are requested beside the reads.
+const CERTIFICATES_PER_SECOND: u32 = 20;
 /// How long to wait until all nodes have confirmed their shares of the key.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Bench<'_> {
-    /// Measures the rate of tokens, and the latency of reads with and without them. Prints the results.
+    /// Measures the rates of tokens and certificates, and the latency of reads with and without them. Prints the results.
     pub(crate) async fn tokens(&mut self) -> Result<(), BenchError> {
         set_up_tokens(&self.operator).await?;
         let mut clients = Vec::new();
@@ -39,28 +42,53 @@ impl Bench<'_> {
         let mut table = Table::new();
         let operations = clients.iter().cloned().map(Operation::Token).collect();
         self.measure_row(&mut table, "JWT", AGENTS, operations).await?;
+        set_up_ca(&self.operator).await?;
+        let operations = clients.iter().cloned().map(Operation::Certificate).collect();
+        self.measure_row(&mut table, "certificate", 16, operations).await?;
         self.measure_row(&mut table, "read, no JWTs", 16, vec![self.operation(Kind::Read)])
             .await?;
         let name = format!("read, {TOKENS_PER_SECOND} JWTs a second");
         let reads = vec![self.operation(Kind::Read)];
         tokio::select! {
             result = self.measure_row(&mut table, &name, 16, reads) => { result?; }
-            failure = request_steadily(&clients) => match failure? {},
+            failure = request_steadily(&clients, TOKENS_PER_SECOND, get_token) => match failure? {},
+        }
+        let name = format!("read, {CERTIFICATES_PER_SECOND} certificates a second");
+        let reads = vec![self.operation(Kind::Read)];
+        let get_certificate = |client: Client| async move { get_certificate(&client).await };
+        tokio::select! {
+            result = self.measure_row(&mut table, &name, 16, reads) => { result?; }
+            failure = request_steadily(&clients, CERTIFICATES_PER_SECOND, get_certificate) => match failure? {},
         }
         table.print();
         Ok(())
     }
 }
 
-/// Requests [`TOKENS_PER_SECOND`] tokens, with each of `clients` in turn, until a request fails.
-async fn request_steadily(clients: &[Client]) -> Result<Infallible, BenchError> {
-    let mut interval = tokio::time::interval(Duration::from_secs(1) / TOKENS_PER_SECOND);
+async fn get_token(client: Client) -> Result<(), Error> {
+    client.issue_token(AUDIENCE, "bench").await.map(drop)
+}
+
+/// Gets a certificate for a new key.
+pub(crate) async fn get_certificate(client: &Client) -> Result<(), Error> {
+    let key = SigningKey::generate(&mut rand::rng());
+    let request = CertificateRequest::default();
+    let certificate = client.issue_certificate(key.verifying_key(), request, client.now_ms() / 1000);
+    certificate.await.map(drop)
+}
+
+/// Makes `per_second` requests, with each of `clients` in turn, until one fails.
+async fn request_steadily<F: Future<Output = Result<(), Error>> + Send + 'static>(
+    clients: &[Client],
+    per_second: u32,
+    request: impl Fn(Client) -> F,
+) -> Result<Infallible, BenchError> {
+    let mut interval = tokio::time::interval(Duration::from_secs(1) / per_second);
     let mut requests = JoinSet::new();
     loop {
         for client in clients {
             interval.tick().await;
-            let client = client.clone();
-            requests.spawn(async move { client.issue_token(AUDIENCE, "bench").await });
+            requests.spawn(request(client.clone()));
             while let Some(result) = requests.try_join_next() {
                 result??;
             }
@@ -68,15 +96,44 @@ async fn request_steadily(clients: &[Client]) -> Result<Infallible, BenchError> 
     }
 }
 
+/// Creates a CA for the trust domain of the operator and the agents.
+async fn set_up_ca(operator: &Client) -> Result<(), Error> {
+    let trust_domain = operator.identity().name().split('/').nth(2).unwrap_or_default();
+    let key_id = Bytes::copy_from_slice(&operator.deal_ca_key(trust_domain).await?);
+    wait_for_confirmations(&key_id, async || Ok(operator.ca().await?.authority)).await?;
+    let keys = v1::SetCaKeys {
+        previous: 0,
+        published: vec![key_id.clone()],
+        signing: key_id,
+        lifetime_s: 3_600,
+    };
+    submit(operator, Payload::SetCaKeys(keys)).await
+}
+
+/// Waits until all nodes have confirmed their shares of a key. After the deadline, the command that publishes the key
+/// reports it if too few have.
+async fn wait_for_confirmations(
+    key_id: &[u8],
+    fetch: impl AsyncFn() -> Result<Option<v1::Authority>, Error>,
+) -> Result<(), Error> {
+    let is_confirmed = |keys: v1::Authority| keys.key(key_id).is_some_and(|key| key.confirmed_seats.len() == 3);
+    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+    while !fetch().await?.is_some_and(is_confirmed) && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(())
+}
+
+async fn submit(operator: &Client, payload: Payload) -> Result<(), Error> {
+    let mut command = operator.build_command(payload, Options::default().command_life);
+    operator.sign_command(&mut command)?;
+    operator.submit_signed(command, Level::Committed).await.map(drop)
+}
+
 /// Creates a signing key and an audience, and lets every agent get its tokens.
 async fn set_up_tokens(operator: &Client) -> Result<(), Error> {
     let key_id = Bytes::copy_from_slice(&operator.deal_token_key().await?);
-    let is_confirmed = |tokens: v1::Authority| tokens.key(&key_id).is_some_and(|key| key.confirmed_seats.len() == 3);
-    // After the deadline, the command below reports it if too few nodes have confirmed their shares.
-    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
-    while !operator.authorities().await?.tokens.is_some_and(is_confirmed) && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    wait_for_confirmations(&key_id, async || Ok(operator.authorities().await?.tokens)).await?;
     let keys = v1::SetSigningKeys {
         usage: USAGE_TOKENS,
         previous: 0,
@@ -95,9 +152,7 @@ async fn set_up_tokens(operator: &Client) -> Result<(), Error> {
         ..v1::SetAudience::default()
     };
     for payload in [Payload::SetSigningKeys(keys), Payload::SetAudience(audience)] {
-        let mut command = operator.build_command(payload, Options::default().command_life);
-        operator.sign_command(&mut command)?;
-        operator.submit_signed(command, Level::Committed).await?;
+        submit(operator, payload).await?;
     }
     let mut sources = operator.policies().await?.sources;
     sources.push(v1::PolicySource {

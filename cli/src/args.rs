@@ -39,7 +39,7 @@ const HELP_GROUPS: [(&str, &[&str]); 8] = [
         "Dynamic credentials and rotation",
         &["database", "gateway", "lease", "rotation"],
     ),
-    ("Workload identity", &["token"]),
+    ("Workload identity", &["token", "ca", "cert"]),
     (
         "Access control",
         &[
@@ -173,7 +173,15 @@ pub(crate) enum Verb {
                       symbolon run --token reports -- aws s3 ls"
     )]
     Token(verbs::token::Token),
-    /// Let an agent, a CI job or a pod read secrets or get tokens
+    /// Set up the certificate authority, and replace its key
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon ca setup\n  symbolon allow db-1 --host db.acme.example --expires 365d"
+    )]
+    Ca(verbs::ca::Ca),
+    /// Keep a server's certificate renewed; list or revoke certificates
+    Cert(Box<symbolon_cert::Cert>),
+    /// Give an agent, a CI job or a pod secrets, tokens or certificates
     Allow(Box<verbs::allow::Allow>),
     /// List, approve or refuse requests for just-in-time access
     Approve(verbs::approve::Approve),

@@ -12,6 +12,7 @@ mod agents;
 mod allowing;
 mod approvals;
 mod audit_proofs;
+mod certificates;
 mod command_line;
 mod commands;
 mod every_step;

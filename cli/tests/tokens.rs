@@ -62,11 +62,18 @@ impl World {
         ChildGuard(configure(&mut command).spawn().unwrap())
     }
 
-    /// Waits until the two nodes other than `absent` sign a valid token.
+    /// Waits until the two nodes other than `absent` sign a valid token, and a certificate.
     async fn assert_signs_without(&self, absent: u16) {
         let get = || self.line("symbolon --identity bot token get crm").output().unwrap();
         let description = format!("a token without node {absent}");
         eventually(&description, async || self.verify(&text(&get().stdout)).is_ok()).await;
+        let certify = || {
+            self.line("symbolon --identity bot run --cert -- true")
+                .output()
+                .unwrap()
+        };
+        let description = format!("a certificate without node {absent}");
+        eventually(&description, async || certify().status.success()).await;
     }
 }
 
@@ -374,6 +381,7 @@ async fn the_key_survives_a_restore_from_an_older_backup_and_the_replacement_of_
     };
     node_command(&world, "backup --to backup.tar");
     world.set_up_tokens();
+    world.expect_exit(0, "symbolon ca setup; symbolon allow billing-bot --cert --expires 1d");
 
     world.cluster.stop(3).await.unwrap();
     fs::remove_dir_all(world.cluster.paths().data(3)).unwrap();
@@ -418,6 +426,7 @@ async fn a_cluster_signs_nothing_until_its_last_released_node_is_upgraded() {
     world.cluster.wait_ready(READY_TIMEOUT).await.unwrap();
     let setup = format!("symbolon token setup {ISSUER}");
     world.expect_output(0, &format!("! {setup}"), "node 3 runs an earlier build");
+    world.expect_output(0, "! symbolon ca setup", "node 3 runs an earlier build");
     assert!(!world.expect_exit(0, "symbolon status").contains("token"));
 
     world.cluster.stop(3).await.unwrap();

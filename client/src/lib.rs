@@ -79,7 +79,7 @@ pub use read::KeyMaterial;
 pub use read::{Opened, Receipt};
 pub use resolve::Intent;
 pub use rights::Rights;
-pub use signing::IssuedToken;
+pub use signing::{CertificateRequest, IssuedCertificate, IssuedCrl, IssuedToken};
 pub use submit::{Level, Submitted};
 pub use symbolon_wire::change::ChangeKind;
 pub use symbolon_wire::{Code, v1};

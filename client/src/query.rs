@@ -79,6 +79,10 @@ from_answer! {
     v1::IssuersReply = Issuers;
     v1::AuthoritiesReply = Authorities;
     v1::IssueReply = Issue;
+    v1::CaReply = Ca;
+    v1::CertificatesReply = Certificates;
+    v1::CertificateTermsReply = CertificateTerms;
+    v1::X509Reply = X509;
     v1::Reported = Reported;
     v1::Submitted = Submitted;
     v1::RostersReply = Rosters;
@@ -93,6 +97,9 @@ replicated_reply! {
     v1::OperatorsReply;
     v1::IssuersReply;
     v1::AuthoritiesReply;
+    v1::CaReply;
+    v1::CertificatesReply;
+    v1::CertificateTermsReply;
 }
 
 impl ReplicatedReply for v1::ResolveReply {
@@ -442,6 +449,13 @@ impl Inner {
         clocks.get(clocks.len().saturating_sub(1) / 2).copied()
     }
 
+    /// Returns a time on which the clocks of t nodes agree, in ms since 1970, or `None` if there is none.
+    pub(crate) async fn agreed_node_clock_ms(self: &Arc<Self>) -> Option<u64> {
+        let statuses = self.fetch_statuses(Some(OTHERS_WITHIN)).await.into_iter();
+        let clocks = statuses.filter_map(|(_, status)| Some(status.ok()?.clock_ms));
+        agreed_clock_ms(clocks.collect(), self.threshold())
+    }
+
     /// Asks all nodes for their status. If `grace_period` is given, it waits only that long for the remaining nodes
     /// once t nodes agree on the time.
     pub(crate) async fn fetch_statuses(
@@ -741,14 +755,33 @@ fn lagging_result<T>(answers: &[ComparableAnswer<T>], highest_index: u64) -> Rou
     }
 }
 
+/// Returns the earliest of the latest `threshold` clocks that are at most a minute apart. One of them is an honest
+/// node's.
+fn agreed_clock_ms(mut clocks_ms: Vec<u64>, threshold: usize) -> Option<u64> {
+    clocks_ms.sort_unstable();
+    let mut ranges = clocks_ms
+        .windows(threshold)
+        .filter_map(|group| group.first().zip(group.last()));
+    let (earliest_ms, _) = ranges.rfind(|(earliest_ms, latest_ms)| *latest_ms - *earliest_ms <= 60_000)?;
+    Some(*earliest_ms)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::agreed_leader;
+    use super::{agreed_clock_ms, agreed_leader};
 
     #[test]
     fn one_node_that_claims_a_later_term_does_not_say_who_leads() {
         assert_eq!(agreed_leader(2, [(3, 1), (9, 3), (3, 1)].into_iter()), 1);
         assert_eq!(agreed_leader(2, [(3, 1), (4, 2), (4, 2)].into_iter()), 2);
         assert_eq!(agreed_leader(2, [(3, 1), (4, 2)].into_iter()), 0);
+    }
+
+    #[test]
+    fn one_wrong_clock_does_not_set_the_time() {
+        assert_eq!(agreed_clock_ms(vec![900_000, 1_000, 900_500], 2), Some(900_000));
+        assert_eq!(agreed_clock_ms(vec![u64::MAX, 1_000, 1_500], 2), Some(1_000));
+        assert_eq!(agreed_clock_ms(vec![900_000, 1_000], 2), None);
+        assert_eq!(agreed_clock_ms(vec![1_000], 2), None);
     }
 }

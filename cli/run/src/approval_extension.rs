@@ -1,4 +1,4 @@
-//! Asks approvers for an extension before an approval expires, while the command still has its lease, key or token.
+//! Asks approvers for an extension before an approval expires, while the command still has its access.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures::future::pending;
 use symbolon_cli_common::times::format_short_time;
 use symbolon_client::voucher::marked;
-use symbolon_client::{Client, Error, Rights};
+use symbolon_client::{CertificateRequest, Client, Error, Rights};
 use symbolon_wire::Code;
+use symbolon_wire::certificates::OWN_PATH;
 use symbolon_wire::rights::EXTENSION_MARK;
 use symbolon_wire::signing::token_path;
 
@@ -29,6 +30,8 @@ pub(super) enum Renewed {
     Secret(String),
     /// A token for the audience of this name.
     Token(String),
+    /// The certificate of the run.
+    Certificate,
 }
 
 impl Renewed {
@@ -37,6 +40,7 @@ impl Renewed {
         match self {
             Self::Secret(path) => ("read", path.clone()),
             Self::Token(audience) => ("issue", token_path(audience)),
+            Self::Certificate => ("issue", OWN_PATH.to_owned()),
         }
     }
 
@@ -44,6 +48,14 @@ impl Renewed {
         match self {
             Self::Secret(path) => client.get(path, None, purpose).await.map(drop),
             Self::Token(audience) => client.issue_token(audience, purpose).await.map(drop),
+            Self::Certificate => {
+                let request = CertificateRequest {
+                    purpose,
+                    ..CertificateRequest::default()
+                };
+                let now_s = client.certificate_time_s().await?;
+                client.certificate_terms(request, now_s).await.map(drop)
+            }
         }
     }
 }

@@ -8,6 +8,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use futures::future::{join_all, pending};
+use symbolon_accounts::address::Kind;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -17,6 +18,7 @@ use symbolon_gateway::roles::RoleName;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::bindings::Binding;
+use super::certificate::Certificate;
 use super::files::TempFiles;
 use crate::child::print_or_defer;
 use crate::lease_tls::{certificates_for, unverified_warning};
@@ -100,12 +102,14 @@ impl NamedLease {
 pub(super) struct Leases(Vec<NamedLease>);
 
 impl Leases {
-    /// Acquires all requested leases. If one fails, those already acquired are revoked.
+    /// Acquires all requested leases. If one fails, those already acquired are revoked. The run's `certificate`
+    /// may replace the CAs against which PostgreSQL is verified.
     pub(super) async fn acquire(
         client: &Client,
         requests: &[LeaseRequest],
         purpose: &str,
         files: &mut TempFiles,
+        certificate: Option<&Certificate>,
     ) -> Result<Self, Error> {
         if let Some(duplicate) = requests.iter().find(|candidate| {
             requests
@@ -122,7 +126,7 @@ impl Leases {
         }
         let mut leases = Self(Vec::new());
         for request in requests {
-            if let Err(error) = leases.add(client, request, purpose, files).await {
+            if let Err(error) = leases.add(client, request, purpose, files, certificate).await {
                 leases.revoke().await;
                 return Err(error);
             }
@@ -136,17 +140,36 @@ impl Leases {
         request: &LeaseRequest,
         purpose: &str,
         files: &mut TempFiles,
+        certificate: Option<&Certificate>,
     ) -> Result<(), Error> {
         let lease = while_waiting("requesting an account", Lease::acquire(client, &request.role, purpose)).await?;
         let tls_warning = unverified_warning(&request.role, lease.record());
         for warning in lease.warnings().iter().chain(&tls_warning) {
             say(&format!("warning: {}", printable(warning)));
         }
-        let ca_file = lease.record().verification.as_ref().map(|verification| {
-            let pem = certificates_for(verification)?;
-            files.write(&format!("{}-ca.pem", request.name), pem.as_bytes())
-        });
-        let ca_file = ca_file.transpose();
+        let role = lease.record();
+        if certificate.is_some() && !role.address.tls {
+            say(&format!(
+                "warning: {} is reached without TLS, so it gets no certificate",
+                request.role
+            ));
+        }
+        let postgres_roots = certificate.and_then(Certificate::postgres_roots);
+        let ca_file = match (
+            postgres_roots.filter(|_| role.address.kind == Kind::Postgres),
+            &role.verification,
+        ) {
+            (Some(roots), Some(_)) => Ok(Some(roots)),
+            (Some(_), None) => Err(usage(format!(
+                "--cert=mutual needs verified TLS, which {} does not use",
+                request.role
+            ))
+            .next("an operator can add its database with ?sslmode=verify-full, and then add the role again")),
+            (None, Some(verification)) => certificates_for(verification)
+                .and_then(|pem| files.write(&format!("{}-ca.pem", request.name), pem.as_bytes()))
+                .map(Some),
+            (None, None) => Ok(None),
+        };
         // The lease is stored even after an error, so that the caller revokes it.
         self.0.push(NamedLease {
             name: request.name.clone(),

@@ -4,6 +4,7 @@
 
 mod approval_extension;
 pub mod bindings;
+mod certificate;
 mod check;
 pub mod child;
 mod env_files;
@@ -54,6 +55,7 @@ use crate::run_log::RunLog;
 use crate::sandbox::Isolation;
 use approval_extension::Renewed;
 use bindings::{Binding, EnvFileBindings};
+use certificate::{Certificate, CertificateMode};
 use env_files::{EnvFiles, PlainVariables};
 use files::TempFiles;
 use guard::KeyGuard;
@@ -88,6 +90,7 @@ pub struct RunArguments {
   symbolon run --env-from prod/app --restart 5m -- ./server      # picks up rotated passwords
   symbolon run --lease DB=main/orders -- ./report    # dynamic database credentials
   symbolon run --token reports -- aws s3 ls          # a JWT instead of an AWS key
+  symbolon run --cert -- psql -h db.acme.example     # a client certificate instead of a password
   symbolon run --file GOOGLE_APPLICATION_CREDENTIALS=prod/gcp.json -- terraform apply
 
 With --proxy, the command gets a placeholder, and a local proxy adds the real key to requests for
@@ -154,6 +157,11 @@ struct SecretOptions {
     /// (repeatable)
     #[arg(long = "token", value_name = "[NAME=]AUDIENCE")]
     tokens: Vec<tokens::TokenRequest>,
+    /// Keep a fresh client certificate in SYMBOLON_CERT_DIR, and set PostgreSQL's variables; with --cert=mutual, also
+    /// verify PostgreSQL with the cluster's CA
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "client")]
+    #[arg(hide_possible_values = true, value_name = "mutual")]
+    cert: Option<CertificateMode>,
 }
 
 impl Run {
@@ -164,7 +172,7 @@ impl Run {
         !self.proxied.apis.is_empty()
     }
 
-    /// Returns whether the command line names any secret, proxied API, lease or token.
+    /// Returns whether the command line names any secret, proxied API, lease, token or certificate.
     fn needs_cluster(&self) -> bool {
         let SecretOptions {
             env,
@@ -173,13 +181,15 @@ impl Run {
             env_file: _,
             leases,
             tokens,
+            cert,
         } = &self.given;
         !(self.proxied.apis.is_empty()
             && env.is_empty()
             && files.is_empty()
             && env_from.is_empty()
             && leases.is_empty()
-            && tokens.is_empty())
+            && tokens.is_empty()
+            && cert.is_none())
     }
 }
 
@@ -221,7 +231,8 @@ pub async fn run_with(
     let explicit_apis = &run.proxied.apis;
     let uses_proxy = !explicit_apis.is_empty() || env_files.have_apis();
     let mut isolation = isolation_for(run, uses_proxy || line_filter.is_some(), settings)?;
-    let renews_access = uses_proxy || !run.given.leases.is_empty() || !run.given.tokens.is_empty();
+    let renews_access =
+        uses_proxy || !run.given.leases.is_empty() || !run.given.tokens.is_empty() || run.given.cert.is_some();
     let client = if renews_access || run.restart.is_some() || line_filter.is_some() {
         connect_without_deadline(settings).await?
     } else {
@@ -384,7 +395,12 @@ pub async fn run_with(
         .iter()
         .flat_map(|proxy| &proxy.variables)
         .map(|(name, _)| name.as_str());
-    tokens.check_conflicts(explicit_names.chain(proxy_names))?;
+    tokens.check_conflicts(explicit_names.clone().chain(proxy_names))?;
+    let certificate = Certificate::acquire(&client, run, &mut files).await?;
+    if let Some(certificate) = &certificate {
+        certificate.check_conflicts(explicit_names)?;
+    }
+    let certificate_environment = certificate.as_ref().map(Certificate::environment);
 
     let log = match &proxy {
         Some(proxy) => Some(Arc::clone(&proxy.log)),
@@ -395,9 +411,16 @@ pub async fn run_with(
         .clone()
         .and_then(|log| line_filter.map(|line_filter| line_filter(log)));
     // Acquire the leases last, so that nothing can fail before the command starts.
-    let mut leases = Leases::acquire(&client, &run.given.leases, &run.purpose, &mut files).await?;
+    let mut leases = Leases::acquire(
+        &client,
+        &run.given.leases,
+        &run.purpose,
+        &mut files,
+        certificate.as_ref(),
+    )
+    .await?;
     let lease_variables = leases.variables();
-    let lost_roles = watches.as_ref().map(Watches::lost_roles_sender);
+    let restarts = watches.as_ref().map(Watches::restart_sender);
     let masked = (!run.no_mask).then(|| masking::values_to_mask(&values, leases.passwords(), &guard));
     let masked = masked.map(|secrets| Masks::new(secrets, tokens.masked()));
     let variable_count = values.len() - file_variables.len();
@@ -416,6 +439,9 @@ pub async fn run_with(
         }
         plain_variables.apply_to(command, &guard, isolation.is_some());
         tokens.apply_to(command);
+        if let Some(set_variables) = &certificate_environment {
+            set_variables(command);
+        }
     });
 
     let proxied_keys = proxy
@@ -432,12 +458,14 @@ pub async fn run_with(
         .chain(leased_roles)
         .map(Renewed::Secret)
         .chain(audiences)
+        .chain(run.given.cert.map(|_| Renewed::Certificate))
         .collect();
     let command = async {
         let outcome = tokio::select! {
             outcome = restart::run_until_change(command, watches) => outcome,
             never = restart::report_changes(&client, watched_paths) => match never {},
-            never = leases.keep_renewed(permissions.as_ref(), run.proxied.ask_every, lost_roles) => match never {},
+            never = leases.keep_renewed(permissions.as_ref(), run.proxied.ask_every, restarts.clone()) => match never {},
+            never = certificate::keep_renewed(certificate, permissions.as_ref(), &run.purpose, restarts) => match never {},
             never = tokens.keep_renewed(&client, permissions.as_ref(), &run.purpose) => match never {},
             never = approval_extension::request_before_expiry(&client, permissions.as_ref(), &renewed, &run.purpose) => match never {},
         };

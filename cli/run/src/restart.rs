@@ -29,6 +29,9 @@ const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// that use them restart immediately.
 pub const LEAKED_BEFORE_KEY: &str = "leaked_before";
 
+/// What stands for the run's certificate where the path of a changed secret is expected. It is not a valid path.
+pub(super) const CERTIFICATE: &str = "the certificate";
+
 /// How long a command may take to exit before it is killed for a restart.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -47,7 +50,7 @@ pub(super) struct Watches {
     max_delay: Duration,
     /// The `--purpose` of the run, which policies may require for reads.
     purpose: String,
-    lost_roles: (UnboundedSender<String>, UnboundedReceiver<String>),
+    restarts: (UnboundedSender<String>, UnboundedReceiver<String>),
 }
 
 impl Watches {
@@ -70,24 +73,25 @@ impl Watches {
             path_watches,
             max_delay,
             purpose: purpose.to_owned(),
-            lost_roles: unbounded_channel(),
+            restarts: unbounded_channel(),
         })
     }
 
-    /// Returns the channel on which to report that a lease has ended, by sending the path of its database role.
-    pub(super) fn lost_roles_sender(&self) -> UnboundedSender<String> {
-        self.lost_roles.0.clone()
+    /// Returns the channel on which to report that a lease has ended, by sending the path of its database role, or that
+    /// the certificate was renewed, by sending [`CERTIFICATE`].
+    pub(super) fn restart_sender(&self) -> UnboundedSender<String> {
+        self.restarts.0.clone()
     }
 
-    /// Waits until a watched secret changes or a lease is lost. Returns the path of that secret, or of the lease's
-    /// role.
+    /// Waits until a watched secret changes, a lease is lost or the certificate is renewed. Returns the path of that
+    /// secret or of the lease's role, or [`CERTIFICATE`].
     async fn wait_for_change(&mut self) -> String {
         let path_watches = std::mem::take(&mut self.path_watches);
         let wait_for_new_value = |(path, watch)| wait_for_new_value(&self.client, &self.purpose, path, watch);
         let mut path_watches: FuturesUnordered<_> = path_watches.into_iter().map(wait_for_new_value).collect();
         tokio::select! {
             Some(path) = path_watches.next() => path,
-            path = self.lost_roles.1.recv() => path.unwrap_or_default(),
+            path = self.restarts.1.recv() => path.unwrap_or_default(),
         }
     }
 }
@@ -118,7 +122,8 @@ pub(super) async fn report_changes(client: &Client, paths: Vec<String>) -> Infal
 /// Waits until the secret at `path`, which has changed, can be read, so that a restarted command would get its new
 /// value. "Not found" counts as success, because the path may be a folder.
 async fn wait_until_readable(client: &Client, path: &str, purpose: &str) {
-    while let Err(error) = client.get(path, None, purpose).await
+    while path != CERTIFICATE
+        && let Err(error) = client.get(path, None, purpose).await
         && error.code != Code::NotFound
     {
         say(&format!(
@@ -204,7 +209,7 @@ pub(super) async fn run_until_change(
         Ok(path) => tokio::select! {
             code = &mut command => code?,
             () = async {
-                let is_urgent = path.split('/').next() == Some(LEASES) || follows_a_leak(&client, &path).await;
+                let is_urgent = path == CERTIFICATE || path.split('/').next() == Some(LEASES) || follows_a_leak(&client, &path).await;
                 if !is_urgent {
                     tokio::time::sleep(max_delay.mul_f64(rand::random())).await;
                 }

@@ -110,6 +110,7 @@ pub(super) async fn suspend(
                 .is_err_and(|error| error.code == symbolon_wire::Code::NotFound)
             && client.list(path, "", 1).await.is_ok_and(|page| page.entries.is_empty())
             && !symbolon_token::covers_an_audience(&client, path).await
+            && !symbolon_cert::covers_certificates(&client, path).await
         {
             if symbolon_cli_common::times::parse_duration(path).is_ok() {
                 return Err(

@@ -122,7 +122,7 @@ impl Search {
 }
 
 /// The actions that appear in audit logs but are not policy actions.
-const OTHER_ACTIONS: [&str; 20] = [
+const OTHER_ACTIONS: [&str; 24] = [
     "changeNodes",
     "refuse",
     "withdraw",
@@ -140,6 +140,10 @@ const OTHER_ACTIONS: [&str; 20] = [
     "setSigningKeys",
     "setAudience",
     "removeAudience",
+    "dealCaKey",
+    "setCaKeys",
+    "revokeCertificate",
+    "signCrl",
     "setOperators",
     "override",
     "loseNode",

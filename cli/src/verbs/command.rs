@@ -129,6 +129,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             match &parsed.payload {
                 Payload::SetOperators(_) => super::unseal_keys::print_warnings(&client).await?,
                 Payload::SetSigningKeys(_) => say(&format!("  next     {}", symbolon_token::keys::PUBLISH_STEP)),
+                Payload::SetCaKeys(_) => say(&format!("  next     {}", symbolon_cert::ca::PUBLISH_STEP)),
                 Payload::SetAudience(v1::SetAudience {
                     audience: Some(audience),
                     remove: false,
@@ -369,6 +370,8 @@ fn check_may_sign(
         | Payload::DealSigningKey(_)
         | Payload::SetSigningKeys(_)
         | Payload::SetAudience(_)
+        | Payload::DealCaKey(_)
+        | Payload::SetCaKeys(_)
         | Payload::SetIssuer(_)
         | Payload::RemoveIssuer(_)
             if signer_is_operator =>
@@ -389,6 +392,8 @@ fn check_may_sign(
         | Payload::DealSigningKey(_)
         | Payload::SetSigningKeys(_)
         | Payload::SetAudience(_)
+        | Payload::DealCaKey(_)
+        | Payload::SetCaKeys(_)
         | Payload::SetIssuer(_)
         | Payload::RemoveIssuer(_) => {
             let error = rejection(format!(
@@ -404,6 +409,8 @@ fn check_may_sign(
         | Payload::Destroy(_)
         | Payload::Metadata(_)
         | Payload::Join(_)
+        | Payload::Certify(_)
+        | Payload::RevokeCertificate(_)
         | Payload::Session(_) => Err(Error::new(
             Code::BadSignature,
             "this command needs only its author's signature, and already has it",

@@ -135,6 +135,13 @@ pub(super) fn describe_command(command: &ParsedCommand) -> (&'static str, String
                 false => ("token add", format!("{}: {}", audience.name, audience.describe())),
             }
         }
+        Payload::DealCaKey(deal) => ("ca key", deal.describe()),
+        Payload::SetCaKeys(set) => (
+            "ca keys",
+            format!("{}; destroys any other published key", set.describe()),
+        ),
+        Payload::Certify(_) => ("cert", "records a new certificate".to_owned()),
+        Payload::RevokeCertificate(revoke) => ("cert revoke", hex::encode(&revoke.serial)),
         Payload::LoseNode(lose) => (
             "lost",
             format!("node {} is permanently lost and can never rejoin", lose.node),

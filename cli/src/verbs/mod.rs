@@ -9,6 +9,7 @@ pub(crate) mod audit;
 mod audit_requests;
 mod audit_saved_logs;
 mod audit_search;
+pub(crate) mod ca;
 pub(crate) mod ceremony;
 pub(crate) mod command;
 mod command_summary;
@@ -122,6 +123,8 @@ async fn dispatch(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Join(join) => join::join(&join, settings).await,
         Verb::Issuer(issuer) => issuer::issuer(&issuer, settings).await,
         Verb::Token(verb) => token::token(&verb, settings).await,
+        Verb::Ca(verb) => ca::ca(&verb, settings).await,
+        Verb::Cert(cert) => ca::cert(&cert, settings).await,
         Verb::Allow(allow) => allow::allow(&allow, settings).await,
         Verb::Database(verb) => rotation::databases::databases(&verb, settings).await,
         Verb::Rotation(verb) => rotation::rotations(&verb, settings).await,

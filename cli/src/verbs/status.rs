@@ -64,27 +64,29 @@ pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, E
             error.message
         )),
     }
-    warn_about_tokens(&client).await;
+    tokio::join!(
+        warn_operators(&client, "the keys for tokens", symbolon_token::keys::warnings(&client)),
+        warn_operators(&client, "the certificates", symbolon_cert::ca::warnings(&client)),
+    );
     Ok(DONE)
 }
 
-/// Prints the warnings about the keys for tokens, if the caller is an operator.
-async fn warn_about_tokens(client: &Client) {
+/// Prints the warnings that `check` finds about `topic`, if the caller is an operator.
+async fn warn_operators(client: &Client, topic: &str, check: impl Future<Output = Result<Vec<String>, Error>>) {
     let warnings = async {
-        let operators = client.operators().await?;
+        let operators = client.operators().await?.list;
         match operators
-            .list
             .iter()
             .any(|operator| operator.id == client.identity().principal())
         {
-            true => symbolon_token::keys::warnings(client).await,
+            true => check.await,
             false => Ok(Vec::new()),
         }
     };
     let warnings = warnings.await.unwrap_or_else(|error| match error.code {
-        // Nodes of an earlier build issue no tokens.
+        // Nodes of an earlier build issue no tokens or certificates.
         Code::UnknownVersion | Code::Malformed => Vec::new(),
-        _ => vec![format!("cannot check the keys for tokens: {}", error.message)],
+        _ => vec![format!("cannot check {topic}: {}", error.message)],
     });
     for warning in warnings {
         say(&format!(

@@ -121,7 +121,7 @@ async fn run(verb: &Token, client: &Client, settings: &Settings) -> Result<u8, E
 }
 
 /// Prepares a change, and submits or saves it. Preparing may deal a key, so this first checks that it can be signed.
-async fn apply(
+pub(super) async fn apply(
     client: &Client,
     prepare: impl Future<Output = Result<Change, Error>>,
     saving: &SaveOptions,

@@ -293,7 +293,8 @@ fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     }
     if status.lacks_key_share {
         warnings.push(format!(
-            "node {node} cannot sign tokens. If this stays after its fragments are repaired: symbolon token rekey"
+            "node {node} cannot sign tokens or certificates. If this stays after its fragments are repaired: \
+             symbolon token rekey, and symbolon ca rekey"
         ));
     }
     for faulty_node in &status.wrong_parts {

@@ -59,10 +59,6 @@ pub async fn get(get: &Get, client: &Client, settings: &Settings) -> Result<(), 
 pub async fn issue(client: &Client, audience: &str, waiting: Waiting, purpose: &str) -> Result<IssuedToken, Error> {
     let attempt = async || while_waiting("requesting a token", client.issue_token(audience, purpose)).await;
     let token = waiting.until_approved(client, attempt).await?;
-    for node in &token.faulty_nodes {
-        say(&format!(
-            "warning: node {node} sent a wrong partial signature: it is faulty, or it was dealt a wrong share"
-        ));
-    }
+    crate::faulty_node_warnings(&token.faulty_nodes).for_each(|warning| say(&warning));
     Ok(token)
 }

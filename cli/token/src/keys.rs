@@ -1,12 +1,9 @@
 //! `token setup|rekey|keys`: creates and replaces the key that signs tokens.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use clap::Args;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{Record, say};
-use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::times::{format_timestamp, timestamp_json};
 use symbolon_client::Client;
 use symbolon_wire::Code;
@@ -14,16 +11,12 @@ use symbolon_wire::jwt::format_key_id;
 use symbolon_wire::signing::{PUBLISHED_KEYS_MAX, TOKEN_LIFETIMES_S, USAGE_TOKENS, check_issuer, check_trust_domain};
 use symbolon_wire::v1::{self, command_body::Payload};
 
+use crate::key_life::{SWITCH_AFTER_MS, Stage, deal_and_confirm};
 use crate::publish::compare_hosted_keys;
-use crate::{Change, TokenSettings};
+use crate::{Change, TokenSettings, trust_domain_of};
 
-/// How long a new key is published before it signs. Verifiers may cache a key set for that long.
-const SWITCH_AFTER_MS: u64 = 24 * 3_600_000;
 /// How long an old key stays published: the longest lifetime of a token, and five minutes for verifiers' tolerance.
 const RETIRED_FOR_MS: u64 = (*TOKEN_LIFETIMES_S.end() as u64 + 300) * 1000;
-/// How long to wait until all nodes have confirmed their shares of a new key.
-const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
-const CONFIRMATION_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What an operator must do after the published keys have changed.
 pub const PUBLISH_STEP: &str = "symbolon token publish DIR, and upload jwks.json wherever you uploaded it before";
@@ -52,47 +45,15 @@ pub struct Rekey {
     leaked: bool,
 }
 
-/// The stage of a key's life.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// An operator has dealt the key, but operators have not published it.
-    Unpublished,
-    /// The key is published, and waits to replace the signing key.
-    Next,
-    Signing,
-    /// The key no longer signs, but its tokens may still be valid.
-    Retired,
-    /// All tokens of the key have expired.
-    Expired,
-}
-
-impl Stage {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Unpublished => "unpublished",
-            Self::Next => "next",
-            Self::Signing => "signing",
-            Self::Retired => "retired",
-            Self::Expired => "expired",
-        }
-    }
-}
-
 impl TokenSettings {
     fn stage(&self, key: &v1::AuthorityKey, now_ms: u64) -> Stage {
-        match key.retired_ms {
-            _ if key.published_ms == 0 => Stage::Unpublished,
-            _ if key.id == self.authority.signing => Stage::Signing,
-            0 => Stage::Next,
-            retired_ms if now_ms < retired_ms.saturating_add(RETIRED_FOR_MS) => Stage::Retired,
-            _ => Stage::Expired,
-        }
+        Stage::of(&self.authority, key, RETIRED_FOR_MS, now_ms)
     }
 
     /// Returns the keys that verifiers need at `now_ms`.
     pub(crate) fn needed_keys(&self, now_ms: u64) -> impl Iterator<Item = &v1::AuthorityKey> {
         let keys = self.authority.keys.iter();
-        keys.filter(move |key| matches!(self.stage(key, now_ms), Stage::Next | Stage::Signing | Stage::Retired))
+        keys.filter(move |key| self.stage(key, now_ms).is_needed())
     }
 
     fn next_key(&self) -> Option<&v1::AuthorityKey> {
@@ -117,13 +78,7 @@ impl TokenSettings {
 pub async fn setup(setup: &Setup, client: &Client) -> Result<Change, Error> {
     check_issuer(&setup.issuer).map_err(|error| usage(error.to_string()).next("such as https://id.example.org"))?;
     let settings = TokenSettings::fetch(client).await?;
-    let own_domain = client
-        .identity()
-        .name()
-        .split('/')
-        .nth(2)
-        .unwrap_or_default()
-        .to_owned();
+    let own_domain = trust_domain_of(client.identity().name()).to_owned();
     let current_domain = settings.is_set_up().then(|| settings.authority.trust_domain.clone());
     let trust_domain = setup.trust_domain.clone().or(current_domain).unwrap_or(own_domain);
     check_trust_domain(&trust_domain).map_err(|error| usage(error.to_string()).next("--trust-domain NAME"))?;
@@ -240,38 +195,8 @@ pub async fn check_saved_command(client: &Client, command: &v1::SetSigningKeys) 
 
 /// Generates a key, gives the nodes their shares, and waits for their confirmations. Returns the key's id.
 async fn deal_key(client: &Client) -> Result<Bytes, Error> {
-    say("note: this machine holds the whole key while it generates it; afterwards, only the nodes have shares of it");
-    let key_id = while_waiting("generating a key", client.deal_token_key()).await?;
-    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
-    loop {
-        let settings = TokenSettings::fetch(client).await?;
-        let Some(key) = settings.authority.key(&key_id) else {
-            return Err(
-                Error::new(Code::Conflict, "another operator has generated a key at the same time")
-                    .next("symbolon token keys"),
-            );
-        };
-        let unconfirmed = unconfirmed_nodes(client, key);
-        if unconfirmed.is_empty() || Instant::now() >= deadline {
-            for node in unconfirmed {
-                say(&format!(
-                    "warning: node {node} has not confirmed its share; it will when it is back"
-                ));
-            }
-            return Ok(key.id.clone());
-        }
-        tokio::time::sleep(CONFIRMATION_POLL_INTERVAL).await;
-    }
-}
-
-fn unconfirmed_nodes(client: &Client, key: &v1::AuthorityKey) -> Vec<u16> {
-    let has_confirmed = |node: &u16| {
-        client
-            .seat(*node)
-            .is_some_and(|seat| key.confirmed_seats.contains(&seat.into()))
-    };
-    let nodes = client.roster().indices().into_iter();
-    nodes.filter(|node| !has_confirmed(node)).collect()
+    let fetch = async || Ok(TokenSettings::fetch(client).await?.authority);
+    deal_and_confirm(client, client.deal_token_key(), fetch).await
 }
 
 fn change(command: v1::SetSigningKeys, message: String, next: String) -> Change {

@@ -6,6 +6,7 @@
 pub mod audiences;
 mod aws_config;
 mod get;
+pub mod key_life;
 pub mod keys;
 pub mod platforms;
 pub mod publish;
@@ -15,6 +16,7 @@ use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_wire::Code;
+use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::signing::{TOKENS_FOLDER, token_path};
 use symbolon_wire::v1::{self, command_body::Payload};
 
@@ -40,13 +42,30 @@ pub async fn covers_an_audience(client: &Client, path: &str) -> bool {
     path.starts_with(TOKENS_FOLDER) && TokenSettings::fetch(client).await.is_ok_and(covers_any)
 }
 
-/// Prints a hint if a command is about reading at `path`, where the user probably means tokens.
+/// Prints a hint if a command is about reading at `path`, where the user probably means tokens or certificates.
 pub fn hint_at_issue_action(action: &str, path: &str) {
-    if action == "read" && path.split('/').next() == Some(TOKENS_FOLDER) {
+    let issued = match path.split('/').collect::<Vec<_>>()[..] {
+        [TOKENS_FOLDER, ..] => "tokens",
+        [CERTS_FOLDER, "own" | "hosts", ..] => "certificates",
+        _ => return,
+    };
+    if action == "read" {
         say(&format!(
-            "note: this is about reading secrets at {path}; for tokens, add --action issue"
+            "note: this is about reading secrets at {path}; for {issued}, add --action issue"
         ));
     }
+}
+
+/// Returns the trust domain of a SPIFFE ID.
+pub fn trust_domain_of(spiffe_id: &str) -> &str {
+    spiffe_id.split('/').nth(2).unwrap_or_default()
+}
+
+/// Returns a warning about each of `nodes`, which sent a wrong partial signature.
+pub fn faulty_node_warnings(nodes: &[u16]) -> impl Iterator<Item = String> {
+    nodes.iter().map(|node| {
+        format!("warning: node {node} sent a wrong partial signature: it is faulty, or it was dealt a wrong share")
+    })
 }
 
 /// The cluster's token issuer and its audiences.

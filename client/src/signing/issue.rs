@@ -1,26 +1,17 @@
-//! Gets a token: asks t nodes for their partial signatures, combines them, and verifies the result.
+//! Gets a JWT that t nodes sign together.
 
+use super::parts::{Answers, PartReply, RETRY_PAUSES, SignedDocument};
 use crate::client::{Client, Inner};
 use crate::error::Error;
-use crate::failure_summary::{AttemptSummary, as_request_rejection, error_from_failures};
-use crate::limits::OTHERS_WITHIN;
-use crate::node::Failure;
-use crate::query::{ask, encode};
-use crate::round::{Event, Round};
 use std::sync::Arc;
 use std::time::Duration;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_crypto::threshold_rsa::{PartialSignature, PublicKey, combine, find_wrong_parts};
-use symbolon_wire::seats::Seats;
 use symbolon_wire::signing::check_audience_name;
 use symbolon_wire::v1::request::Kind;
 use symbolon_wire::{Code, jwt, v1};
-use tokio::time::Instant;
 
 /// How many seconds a token starts before it is requested. Nodes and verifiers whose clocks are behind accept it then.
 const BACKDATE_S: u64 = 60;
-/// The pauses before the same request is repeated, after too few nodes have signed the same token.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
 
 /// A JWT that the cluster has signed.
 #[derive(Debug)]
@@ -67,54 +58,36 @@ impl Client {
     }
 }
 
-/// The nodes' answers to one request for a token.
-#[derive(Default)]
-struct Answers {
-    replies: Vec<(u16, v1::IssueReply)>,
-    failures: Vec<(u16, Failure)>,
+impl From<SignedDocument<v1::UnsignedToken>> for IssuedToken {
+    fn from(signed: SignedDocument<v1::UnsignedToken>) -> Self {
+        let token = signed.document;
+        Self {
+            jwt: jwt::assemble(&token.signing_input, &signed.signature),
+            subject: token.subject,
+            expires_s: token.end_s,
+            audience: token.audience.unwrap_or_default(),
+            faulty_nodes: signed.faulty_nodes,
+        }
+    }
 }
 
-/// A token that at least t nodes have built identically, and their partial signatures of it.
-struct AgreedToken<'a> {
-    token: &'a v1::UnsignedToken,
-    key: PublicKey,
-    nodes: Vec<u16>,
-    parts: Vec<PartialSignature<'a>>,
+impl PartReply for v1::IssueReply {
+    type Document = v1::UnsignedToken;
+
+    fn document(&self) -> Option<&Self::Document> {
+        self.token.as_ref()
+    }
+
+    fn part(&self) -> &[u8] {
+        &self.part
+    }
+
+    fn key_and_message(token: &Self::Document) -> Option<(&v1::ThresholdKey, &[u8])> {
+        Some((token.key.as_ref()?, token.signing_input.as_bytes()))
+    }
 }
 
-impl Answers {
-    /// Returns the token on which `threshold` nodes agree. One of them is honest, so the token's key can be trusted.
-    fn agreed_token(&self, threshold: usize, seats: &Seats) -> Option<AgreedToken<'_>> {
-        let replies_for = |token| {
-            let replies = self.replies.iter();
-            replies.filter(move |(_, reply)| reply.token.as_ref() == Some(token))
-        };
-        let mut tokens = self.replies.iter().filter_map(|(_, reply)| reply.token.as_ref());
-        let token = tokens.find(|token| replies_for(token).count() >= threshold)?;
-        let key = token.key.as_ref()?;
-        let parts = replies_for(token).filter_map(|(node, reply)| {
-            let position = key.position(seats.seat(*node)?)?;
-            let bytes = &reply.part;
-            Some((*node, PartialSignature { position, bytes }))
-        });
-        let (nodes, parts) = parts.unzip();
-        Some(AgreedToken {
-            token,
-            key: key.parse().ok()?,
-            nodes,
-            parts,
-        })
-    }
-
-    /// Returns whether asking again may give a token: some nodes have signed, and fewer than `threshold` have refused.
-    fn are_inconclusive(&self, threshold: usize) -> bool {
-        let refusals = self
-            .failures
-            .iter()
-            .filter_map(|(_, failure)| as_request_rejection(failure));
-        !self.replies.is_empty() && refusals.count() < threshold
-    }
-
+impl Answers<v1::IssueReply> {
     /// Returns the reported ends that `threshold` of the nodes would allow, in ascending order.
     fn common_ends_s(&self, threshold: usize) -> Vec<u64> {
         let tokens = self.replies.iter().filter_map(|(_, reply)| reply.token.as_ref());
@@ -139,7 +112,7 @@ struct Retries {
 
 impl Retries {
     /// Returns the pause before the next request and its `end_s`, or `None` if the client should give up.
-    fn next(&mut self, answers: &Answers, threshold: usize) -> Option<(Duration, u64)> {
+    fn next(&mut self, answers: &Answers<v1::IssueReply>, threshold: usize) -> Option<(Duration, u64)> {
         if !answers.are_inconclusive(threshold) && self.ends_to_try.is_empty() {
             return None;
         }
@@ -154,123 +127,31 @@ impl Retries {
     }
 }
 
-impl AgreedToken<'_> {
-    /// Returns the finished token, if t of the parts combine into a valid signature.
-    fn finish(&self) -> Option<IssuedToken> {
-        let signature = combine(&self.key, self.token.signing_input.as_bytes(), &self.parts)?;
-        Some(IssuedToken {
-            jwt: jwt::assemble(&self.token.signing_input, &signature),
-            subject: self.token.subject.clone(),
-            expires_s: self.token.end_s,
-            audience: self.token.audience.clone().unwrap_or_default(),
-            faulty_nodes: Vec::new(),
-        })
-    }
-
-    fn faulty_nodes(&self) -> Vec<u16> {
-        let positions = find_wrong_parts(&self.key, self.token.signing_input.as_bytes(), &self.parts);
-        let senders = self.nodes.iter().zip(&self.parts);
-        let faulty_senders = senders.filter(|(_, part)| positions.contains(&part.position));
-        faulty_senders.map(|(node, _)| *node).collect()
-    }
-}
-
 impl Inner {
     /// Asks the nodes until t of them sign the same token.
     async fn issue(self: &Arc<Self>, mut request: v1::IssueRequest) -> Result<IssuedToken, Error> {
         let mut retries = Retries::default();
         loop {
-            let answers = match self.collect_parts(&request).await {
-                Ok(token) => return Ok(token),
+            let answers = match self.collect_parts::<v1::IssueReply>(Kind::Issue(request.clone())).await {
+                Ok(signed) => return Ok(signed.into()),
                 Err(answers) => answers,
             };
             let Some((pause, end_s)) = retries.next(&answers, self.threshold()) else {
-                return Err(self.issue_error(&request.audience, answers));
+                return Err(self.signing_error(&format!("get a token for {}", request.audience), answers));
             };
             request.end_s = end_s;
             tokio::time::sleep(pause).await;
         }
-    }
-
-    /// Asks t nodes for their parts, and more nodes if those are not enough. Returns all answers if no token results.
-    async fn collect_parts(self: &Arc<Self>, request: &v1::IssueRequest) -> Result<IssuedToken, Answers> {
-        let (threshold, seats) = (self.threshold(), self.epochs.seats());
-        let bytes = encode(Kind::Issue(request.clone()));
-        let send = |node| ask::<v1::IssueReply>(node, bytes.clone(), self.net.options.request_timeout);
-        let mut round = Round::new(self.ranked_nodes(&[]), &self.hedge_delays.signatures);
-        for _ in 0..threshold {
-            round.ask(send);
-        }
-        let mut answers = Answers::default();
-        let mut has_wrong_part = false;
-        let mut token = loop {
-            match round.next().await {
-                Event::Response(node, Ok(reply)) => answers.replies.push((node, reply)),
-                Event::Response(node, Err(failure)) => {
-                    answers.failures.push((node, failure));
-                    round.ask(send);
-                    continue;
-                }
-                Event::Slow => {
-                    round.ask(send);
-                    continue;
-                }
-                Event::Idle => return Err(answers),
-            }
-            if let Some(agreed) = answers.agreed_token(threshold, seats) {
-                match agreed.finish() {
-                    Some(token) => break token,
-                    None => has_wrong_part = true,
-                }
-            }
-            if answers.replies.len() >= threshold {
-                while round.ask(send) {}
-            }
-        };
-
-        // A wrong part can be attributed only with the parts of all nodes.
-        if has_wrong_part {
-            let deadline = Instant::now() + OTHERS_WITHIN;
-            while let Ok(Event::Response(node, Ok(reply))) = tokio::time::timeout_at(deadline, round.next()).await {
-                answers.replies.push((node, reply));
-            }
-            let agreed = answers.agreed_token(threshold, seats);
-            token.faulty_nodes = agreed.map(|agreed| agreed.faulty_nodes()).unwrap_or_default();
-        }
-        Ok(token)
-    }
-
-    /// Returns the error for answers from which no token results.
-    fn issue_error(&self, audience: &str, answers: Answers) -> Error {
-        let operation = format!("get a token for {audience}");
-        let threshold = self.threshold();
-        if answers.replies.len() < threshold {
-            let summary = AttemptSummary {
-                operation_name: &operation,
-                required_answers: threshold,
-                answer_count: answers.replies.len(),
-                threshold,
-                refusal_threshold: self.refusal_threshold(),
-            };
-            return error_from_failures(&summary, answers.failures, Vec::new());
-        }
-        let (code, reason) = match answers.agreed_token(threshold, self.epochs.seats()) {
-            Some(_) => (Code::NodeAtFault, "the nodes' parts do not give a valid signature"),
-            None => (Code::NotFresh, "the nodes signed different tokens"),
-        };
-        let nodes: Vec<String> = answers.replies.iter().map(|(node, _)| node.to_string()).collect();
-        Error::new(code, format!("cannot {operation}: {reason}"))
-            .because(format!("nodes {} answered", nodes.join(", ")))
-            .next("symbolon status")
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::Failure;
 
     /// Returns the answers of nodes that signed tokens with these ends, and of `refusals` more that denied the token.
-    fn answers(ends_s: &[u64], refusals: u16) -> Answers {
+    fn answers(ends_s: &[u64], refusals: u16) -> Answers<v1::IssueReply> {
         let reply = |end_s: &u64| v1::IssueReply {
             token: Some(v1::UnsignedToken {
                 end_s: *end_s,
@@ -288,7 +169,7 @@ mod tests {
         }
     }
 
-    fn requested_ends(answers: &Answers) -> Vec<u64> {
+    fn requested_ends(answers: &Answers<v1::IssueReply>) -> Vec<u64> {
         let mut retries = Retries::default();
         std::iter::from_fn(|| retries.next(answers, 2))
             .map(|(_, end_s)| end_s)

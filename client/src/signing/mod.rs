@@ -1,12 +1,15 @@
-//! The cluster's signing keys, and the tokens that t nodes sign with them (docs/specs/signing.md).
+//! The cluster's signing keys, and the tokens and certificates that t nodes sign with them (docs/specs/signing.md).
 
+mod certificates;
 mod deal;
 mod issue;
+mod parts;
 
 use crate::client::Client;
 use crate::error::Error;
 use symbolon_wire::v1::{self, request::Kind};
 
+pub use certificates::{CertificateRequest, IssuedCertificate, IssuedCrl};
 pub use issue::IssuedToken;
 
 impl Client {

@@ -742,6 +742,11 @@ fn describe(kind: &Kind) -> (&'static str, u64) {
         Kind::Rights(_) | Kind::Attempts(_) | Kind::Holders(_) => ("rights", 0),
         Kind::Issuers(issuers) => ("issuers", issuers.min_index),
         Kind::Authorities(_) | Kind::Issue(_) => ("tokens", 0),
+        Kind::Ca(_)
+        | Kind::Certificates(_)
+        | Kind::CertificateTerms(_)
+        | Kind::SignCertificate(_)
+        | Kind::SignCrl(_) => ("certificates", 0),
         Kind::Successor(_) | Kind::SuccessorSigned(_) => ("next roster", 0),
     }
 }

@@ -85,6 +85,13 @@ impl PublicKey {
         &self.modulus
     }
 
+    /// Returns whether `signature` is a valid signature of `message`.
+    #[must_use]
+    pub fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
+        let is_in_range = signature.len() == self.modulus.len() && signature < self.modulus.as_slice();
+        is_in_range && public_power(&self.to_residue(signature), PUBLIC_EXPONENT.into()) == self.encode_message(message)
+    }
+
     /// Returns n!, which Shoup calls Δ. It turns all Lagrange coefficients into integers.
     fn factorial(&self) -> u64 {
         (1..=u64::from(self.share_count)).product()

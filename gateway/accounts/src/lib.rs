@@ -40,6 +40,8 @@ pub struct AccountError {
 pub(crate) enum ErrorCategory {
     /// The server rejected the user or the password.
     Login,
+    /// The server requires a client certificate from this account, and did not check the password.
+    ClientCertificate,
     /// The account is locked.
     Locked,
     /// The server rejected the credentials of the managing account, with which Symbolon changes other accounts.

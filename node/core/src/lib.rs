@@ -13,6 +13,7 @@ mod attempts;
 mod audit;
 mod audit_self_check;
 mod boot_admission;
+mod certificates;
 mod changes;
 mod clock_readings;
 mod cosign;

@@ -10,6 +10,7 @@ use symbolon_crypto::Hash;
 use symbolon_policy::PolicySet;
 use symbolon_state::rosters::Successor;
 use symbolon_state::{Fault, View, issuers, query};
+use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::command::ParsedCommand;
 use symbolon_wire::jwt;
 use symbolon_wire::operators::Operators;
@@ -131,8 +132,8 @@ pub(crate) struct ChangeStamp {
     pub(crate) local_time_ms: u64,
 }
 
-/// Builds the audit entry for a change that `operators` or an approver signed and the cluster accepted. Returns `None`
-/// for commands of other principals.
+/// Builds the audit entry for a change that the cluster accepted: one by `operators`, an approval, or the revocation
+/// of a certificate. Returns `None` for other commands.
 pub(crate) fn change_entry(
     command: &ParsedCommand,
     (operators, policies): (&Operators, &PolicySet),
@@ -222,6 +223,19 @@ pub(crate) fn change_entry(
                 false => ("setAudience", token_path(&audience.name), audience.describe()),
             }
         }
+        Payload::DealCaKey(deal) => ("dealCaKey", CERTS_FOLDER.to_owned(), deal.describe()),
+        Payload::SetCaKeys(set) => ("setCaKeys", CERTS_FOLDER.to_owned(), set.describe()),
+        Payload::RevokeCertificate(revoke) => {
+            let details = format!("serial {} of {}", hex::encode(&revoke.serial), name(&revoke.holder)?);
+            let mut entry = single_signer_entry(command, "revokeCertificate", name(&id(command.principal))?, stamp);
+            entry.resource = CERTS_FOLDER.to_owned();
+            entry.purpose = details;
+            if entry.principal == revoke.holder {
+                // Holders revoke their own certificates routinely, and `notify` reports every signed change.
+                entry.policies.clear();
+            }
+            return Ok(Some(entry));
+        }
         Payload::LoseNode(lose) => ("loseNode", format!("nodes/{}", lose.node), String::new()),
         Payload::Put(_)
         | Payload::Delete(_)
@@ -229,6 +243,7 @@ pub(crate) fn change_entry(
         | Payload::Destroy(_)
         | Payload::Metadata(_)
         | Payload::Join(_)
+        | Payload::Certify(_)
         | Payload::Session(_) => return Ok(None),
     };
     let author = operators.list.iter().find(|operator| operator.id == command.principal);
@@ -268,20 +283,27 @@ fn approval_entry(
         decision.reason.clone(),
     ];
     v1::AuditLeaf {
-        principal: id(command.principal),
-        client_key: command
-            .signatures
-            .first()
-            .map(|signature| hash(&signature.key))
-            .unwrap_or_default(),
-        policies: vec![format!("{SIGNED_BY}{approver}")],
-        principal_name: approver,
         resource: decision.holder_name.clone(),
         purpose: parts
             .into_iter()
             .filter(|part| !part.is_empty())
             .collect::<Vec<_>>()
             .join("; "),
+        ..single_signer_entry(command, action, approver, stamp)
+    }
+}
+
+/// Builds the audit entry for a command that only its author has signed, who need not be an operator.
+fn single_signer_entry(command: &ParsedCommand, action: &str, author: String, stamp: ChangeStamp) -> v1::AuditLeaf {
+    v1::AuditLeaf {
+        principal: id(command.principal),
+        client_key: command
+            .signatures
+            .first()
+            .map(|signature| hash(&signature.key))
+            .unwrap_or_default(),
+        policies: vec![format!("{SIGNED_BY}{author}")],
+        principal_name: author,
         request_hash: hash(&command.body_hash()),
         ..base_entry(None, action, &[], stamp)
     }

@@ -21,7 +21,7 @@ use symbolon_custody::gate::{self, DecisionContext, expiry_time_ms};
 use symbolon_policy::Action;
 use symbolon_state::approvals::{ActiveApproval, grants};
 use symbolon_state::records::PrincipalRecord;
-use symbolon_state::{Fault, Subject, audiences, query, signing_keys};
+use symbolon_state::{Fault, Subject, audiences, ca_keys, certificates, query, signing_keys};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalId;
 use symbolon_wire::limits::{RESPONSE_BYTES_MAX, WATCH_WAIT_MS_MAX};
@@ -105,7 +105,8 @@ struct PermissionSnapshot {
 }
 
 impl RequestContext<'_> {
-    fn with_caller<T>(
+    /// Runs `answer` for the active principal behind the request, and fails if there is none.
+    pub(crate) fn with_caller<T>(
         &self,
         answer: impl FnOnce(&DecisionContext<'_>, &Caller) -> Result<T, Fault>,
     ) -> Result<T, v1::Error> {
@@ -167,6 +168,9 @@ impl RequestContext<'_> {
         parts.extend(signing_keys::token_authority(context.view)?.signing);
         let audiences = audiences::all(context.view)?.audiences;
         parts.extend(audiences.iter().flat_map(|audience| audience.revision.to_be_bytes()));
+        // They must also update their certificate files when the CA changes, or when their certificate is revoked.
+        parts.extend(ca_keys::authority(context.view)?.revision.to_be_bytes());
+        parts.extend(certificates::holder_revision(context.view, subject.id)?.to_be_bytes());
         let mut expiries = vec![subject.record.expires_ms];
         for principal in std::iter::once(subject).chain(subject.approvals.iter().map(|active| &active.approver)) {
             // A job's expiry is that of its token, which may be another at each node.

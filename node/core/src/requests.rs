@@ -89,6 +89,8 @@ pub async fn answer(
     let purpose = match &kind {
         request::Kind::Resolve(resolve) => resolve.purpose.clone(),
         request::Kind::Issue(issue) => issue.purpose.clone(),
+        request::Kind::CertificateTerms(terms) => terms.purpose.clone(),
+        request::Kind::SignCertificate(sign) => sign.purpose.clone(),
         _ => String::new(),
     };
     let context = RequestContext {
@@ -174,9 +176,7 @@ async fn dispatch(context: &RequestContext<'_>, kind: request::Kind) -> Result<r
         return Err(error(code, message, "see: symbolon status"));
     }
     match kind {
-        request::Kind::Submit(command) => submit::submit(member, client, command)
-            .await
-            .map(response::Result::Submitted),
+        request::Kind::Submit(command) => submit::submit(context, command).await.map(response::Result::Submitted),
         request::Kind::Outcomes(request) => outcomes::outcomes(member, client, request).await,
         request::Kind::List(list) => context.list(list).await,
         request::Kind::Metadata(metadata) => context.metadata(metadata).await,
@@ -206,6 +206,11 @@ async fn dispatch(context: &RequestContext<'_>, kind: request::Kind) -> Result<r
         request::Kind::Issuers(request) => context.issuers(request).await,
         request::Kind::Authorities(request) => context.authorities(request).await,
         request::Kind::Issue(request) => context.issue(request).await,
+        request::Kind::Ca(request) => context.ca(request).await,
+        request::Kind::Certificates(request) => context.certificates(request).await,
+        request::Kind::CertificateTerms(request) => context.certificate_terms(request).await,
+        request::Kind::SignCertificate(request) => context.sign_certificate(request).await,
+        request::Kind::SignCrl(request) => context.sign_crl(request).await,
         request::Kind::Report(report) => {
             require_registered(member, client)?;
             gossip::report(member, &report);

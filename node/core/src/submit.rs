@@ -1,5 +1,6 @@
 //! Proposals of log entries, both this node's own and clients' commands. A follower forwards them to the leader.
 
+use crate::answers::RequestContext;
 use crate::machine::ViewAdapter;
 use crate::member::{Member, count, error, unknown_key_error};
 use crate::outcomes;
@@ -186,11 +187,8 @@ fn submit_response(
 
 /// Submits a client's command to the replicated log. Checks the command's form and its sender first, so that invalid
 /// commands take no space in the log.
-pub(crate) async fn submit(
-    member: &Arc<Member>,
-    client: &Client,
-    submit: v1::Submit,
-) -> Result<v1::Submitted, v1::Error> {
+pub(crate) async fn submit(context: &RequestContext<'_>, submit: v1::Submit) -> Result<v1::Submitted, v1::Error> {
+    let RequestContext { member, client, .. } = *context;
     count(&member.counters.commands);
     let command = submit
         .command
@@ -236,6 +234,9 @@ pub(crate) async fn submit(
             "too many clients are joining at the same time",
             "try again after a pause",
         ));
+    }
+    if let Payload::Certify(certify) = &parsed.payload {
+        context.check_may_certify(parsed.principal, certify).await?;
     }
 
     #[cfg(feature = "sabotage")]

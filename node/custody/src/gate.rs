@@ -4,9 +4,13 @@
 //! rule ──► Ruling ──► record (durable) ──► Permit + Receipt ──► ReleaseGrant ──► Holder::release
 //! ```
 
+mod certificates;
 mod signing;
+mod tokens;
 
-pub use signing::{SigningGrant, SigningPermit, decide_issue};
+pub use certificates::{TermsDecision, decide_certificate, decide_crl, decide_terms, may_record_certificate};
+pub use signing::{Document, SigningGrant, SigningPermit};
+pub use tokens::decide_issue;
 
 use crate::caller::Caller;
 use crate::freshness::Deadline;
@@ -22,6 +26,7 @@ use symbolon_state::approvals::APPROVABLE;
 use symbolon_state::query::{self, is_visible};
 use symbolon_state::records::{PrincipalRecord, VersionRecord, VersionState};
 use symbolon_state::{Access, Fault, LocalContext, Subject, View, levels};
+use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::ids::SecretId;
 use symbolon_wire::limits::PATH_BYTES_MAX;
 use symbolon_wire::path::Path;
@@ -136,7 +141,7 @@ pub struct Ruling {
     verdict: Verdict,
 }
 
-/// What an access decision allows: releasing a fragment of a secret version, signing a token, an answer without key
+/// What an access decision allows: releasing a fragment of a secret version, a signature, an answer without key
 /// material, or nothing.
 #[derive(Debug)]
 enum Verdict {
@@ -247,7 +252,7 @@ impl Receipt {
 pub enum Recorded {
     /// The request is allowed, and a fragment may be released.
     Permitted(Permit, Receipt),
-    /// The request is allowed, and this node may sign its part of a token.
+    /// The request is allowed, and this node may compute its part of a signature.
     MaySign(SigningPermit, Receipt),
     /// The request is allowed, and this caller may get an answer without key material.
     Answered(Box<Caller>, Receipt),
@@ -723,6 +728,9 @@ fn denial(context: &DecisionContext<'_>, access: &Access<'_>, decision: &Decisio
         _ if is_suspended => "ask an operator: symbolon agent resume",
         _ if subject.kind == PrincipalKind::Job && action.at_apply() => {
             "a job that logs in with a token can only read; to write, it needs its own key: symbolon agent invite"
+        }
+        Action::Issue if path.split('/').next() == Some(CERTS_FOLDER) => {
+            "an operator can permit it: symbolon allow WHO --cert --expires 90d, with --host NAME for each host"
         }
         Action::Issue => "an operator can permit it: symbolon allow WHO --token AUDIENCE --expires 90d",
         _ if subject.kind == PrincipalKind::Job => "an operator can permit it: symbolon allow --help",

@@ -16,15 +16,15 @@ use symbolon_state::records::VersionRecord;
 pub struct NoValidShare;
 
 impl Holder {
-    /// Returns this node's partial signature of the token in `grant`. `at_rest` is its stored fragment of the key's
+    /// Returns this node's partial signature of the document in `grant`. `at_rest` is its stored fragment of the key's
     /// carrier. This takes several milliseconds.
     pub fn sign(&self, grant: SigningGrant, at_rest: &Bytes) -> Result<Vec<u8>, NoValidShare> {
-        let token = grant.token();
-        let key = token.key.as_ref().and_then(|key| key.parse().ok());
+        let document = grant.document();
+        let key = document.key().and_then(|key| key.parse().ok());
         let key = key.ok_or(NoValidShare)?;
         let secret = self.seat_secret(grant.carrier(), at_rest).ok_or(NoValidShare)?;
         let share = KeyShare::new(&key, secret).map_err(|_| NoValidShare)?;
-        Ok(share.sign(&key, token.signing_input.as_bytes()))
+        Ok(share.sign(&key, document.message()))
     }
 
     /// Returns whether this node may confirm its valid fragment `at_rest` of `record` in the log. For a carrier, it must

@@ -115,6 +115,10 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
             | Payload::DealSigningKey(_)
             | Payload::SetSigningKeys(_)
             | Payload::SetAudience(_)
+            | Payload::DealCaKey(_)
+            | Payload::SetCaKeys(_)
+            | Payload::Certify(_)
+            | Payload::RevokeCertificate(_)
             | Payload::SetIssuer(_)
             | Payload::RemoveIssuer(_) => false,
         }
@@ -162,6 +166,10 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
                     Payload::DealSigningKey(v1::DealSigningKey::default()),
                     Payload::SetSigningKeys(v1::SetSigningKeys::default()),
                     Payload::SetAudience(v1::SetAudience::default()),
+                    Payload::DealCaKey(v1::DealCaKey::default()),
+                    Payload::SetCaKeys(v1::SetCaKeys::default()),
+                    Payload::Certify(v1::Certify::default()),
+                    Payload::RevokeCertificate(v1::RevokeCertificate::default()),
                     Payload::SetIssuer(v1::SetIssuer::default()),
                     Payload::RemoveIssuer(v1::RemoveIssuer::default()),
                 ];

@@ -1,13 +1,11 @@
 //! Tests OIDC login: which tokens let a job log in, and when a login stops being valid.
 
-use crate::common::signing::{assert_applied, claims_of};
+use crate::common::signing::{assert_applied, claims_of, token_of};
 use crate::common::{PATH, RequestParams, SecretFixture, record_ruling};
 use bytes::Bytes;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 use symbolon_crypto::sign::SigningKey;
-use symbolon_custody::freshness::Deadline;
-use symbolon_custody::gate::SigningGrant;
 use symbolon_custody::gate::{self, Recorded, Refusal};
 use symbolon_custody::login::{Login, LoginRefusal, log_in};
 use symbolon_logins::testing::IssuerSigningKey;
@@ -347,8 +345,7 @@ fn a_job_gets_tokens_under_its_id_only_from_a_policy_that_names_it() {
     );
 
     let request = stage.token_request("crm");
-    let grant = SigningGrant::new(stage.issue(&params, &request).unwrap(), Deadline::start(0), 0).unwrap();
-    let token_claims = claims_of(grant.token());
+    let token_claims = claims_of(&token_of(stage.issue(&params, &request).unwrap()));
     let job_id = token_claims["registration"].as_str().unwrap();
     assert_eq!(token_claims["sub"], format!("spiffe://test/job/{job_id}"));
     assert_eq!(
@@ -356,4 +353,26 @@ fn a_job_gets_tokens_under_its_id_only_from_a_policy_that_names_it() {
         request.start_s + 900,
         "it outlives the job's login"
     );
+}
+
+#[test]
+fn a_job_gets_a_certificate_for_an_hour_without_a_record() {
+    let signing_key = issuer_key("k1", 1);
+    let mut stage = SecretFixture::with_ca();
+    let issuer = Payload::SetIssuer(github_issuer(&[&signing_key]));
+    assert_applied(&stage.world.submit_as_operators(issuer));
+    let policy = r#"permit(principal is Job in Group::"github:repository_id=1", action == Action::"issue", resource);"#;
+    assert_applied(&stage.world.set_policies(policy));
+    let params = RequestParams {
+        login: Some(log_in_with(&stage, &signing_key.token(&claims(&stage))).unwrap()),
+        ..job_request(&stage)
+    };
+    let terms = stage.terms(&params, &[]).unwrap();
+    assert!(terms.subject.starts_with("spiffe://test/job/") && !terms.needs_record);
+    assert_eq!(terms.end_s, stage.now_s() + 3_600);
+
+    let mut proposal = stage.proposal(&[]);
+    assert_eq!(stage.certificate(&params, &proposal).unwrap_err(), Code::Conflict);
+    proposal.end_s = terms.end_s;
+    stage.certificate(&params, &proposal).unwrap();
 }

@@ -1,21 +1,16 @@
 //! Tests each check that a node makes before it signs its part of a token.
 
-use crate::common::signing::{ISSUER, TOKEN_POLICY, assert_applied, claims_of};
+use crate::common::signing::{ISSUER, TOKEN_POLICY, assert_applied, claims_of, grant, token_of};
 use crate::common::{Log, RequestParams, SecretFixture, block_on, record_ruling};
-use bytes::Bytes;
 use serde_json::json;
 use symbolon_crypto::enc::sha256;
 use symbolon_crypto::threshold_rsa::{PartialSignature, combine};
 use symbolon_custody::freshness::{Deadline, FRESH_MS_MAX};
-use symbolon_custody::gate::{self, GrantError, SigningGrant, SigningPermit};
+use symbolon_custody::gate::{self, GrantError, SigningGrant};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::rights::EXTENSION_MARK;
 use symbolon_wire::v1::{self, command_body::Payload};
-
-fn grant(permit: SigningPermit) -> SigningGrant {
-    SigningGrant::new(permit, Deadline::start(0), 0).unwrap()
-}
 
 /// Returns the token that a node would sign, or the code of its refusal.
 fn token(
@@ -24,16 +19,12 @@ fn token(
     request: &v1::IssueRequest,
 ) -> Result<v1::UnsignedToken, Code> {
     let permit = fixture.issue(params, request).map_err(|refusal| refusal.code)?;
-    Ok(grant(permit).token().clone())
+    Ok(token_of(permit))
 }
 
 /// Returns the end of the token that the fixture's agent gets for `audience`, or the code of the refusal.
 fn token_end(fixture: &SecretFixture, audience: &str) -> Result<u64, Code> {
     token(fixture, &fixture.request(), &fixture.token_request(audience)).map(|token| token.end_s)
-}
-
-fn agent_id(fixture: &SecretFixture) -> Bytes {
-    Bytes::copy_from_slice(fixture.agent.id.bytes())
 }
 
 #[test]
@@ -72,7 +63,7 @@ fn the_claims_come_from_the_state_of_the_node() {
         "aud": "api://crm",
         "iat": request.start_s,
         "exp": request.start_s + 900,
-        "registration": hex::encode(agent_id(&fixture)),
+        "registration": hex::encode(fixture.agent_id()),
         "owner": "owner@test",
         "groups": ["testers"],
     });
@@ -148,13 +139,13 @@ fn a_forbid_of_every_action_also_forbids_tokens() {
 fn a_suspension_stops_tokens_even_after_they_were_permitted() {
     let fixture = SecretFixture::with_tokens(3);
     let partial = Payload::Limit(v1::LimitPrincipal {
-        id: agent_id(&fixture),
+        id: fixture.agent_id(),
         suspension: Some(v1::Suspension {
             path: "tokens".to_owned(),
             ..v1::Suspension::default()
         }),
     });
-    let whole = Payload::Suspend(v1::SuspendPrincipal { id: agent_id(&fixture) });
+    let whole = Payload::Suspend(v1::SuspendPrincipal { id: fixture.agent_id() });
     for (suspension, code) in [(partial, Code::Denied), (whole, Code::UnknownKey)] {
         let mut fixture = SecretFixture::with_tokens(3);
         let request = fixture.token_request("crm");
@@ -211,7 +202,7 @@ fn a_token_expires_with_the_registration() {
     let mut fixture = SecretFixture::with_tokens(3);
     let expires_ms = fixture.world.log_time_ms() + 120_000;
     assert_applied(&fixture.world.submit_as_operators(Payload::Change(v1::ChangePrincipal {
-        id: agent_id(&fixture),
+        id: fixture.agent_id(),
         previous: 1,
         expires_ms,
         ..v1::ChangePrincipal::default()
@@ -219,8 +210,13 @@ fn a_token_expires_with_the_registration() {
     assert_eq!(token_end(&fixture, "crm"), Ok(expires_ms / 1000));
 }
 
-/// Registers a person, who approves `action` on `tokens/crm` for the fixture's agent until `until_ms`.
-fn approve(fixture: &mut SecretFixture, (name, previous): (&str, u64), action: &str, until_ms: u64) {
+/// Registers a person, who approves `action` on `path` for the fixture's agent until `until_ms`.
+pub(crate) fn approve(
+    fixture: &mut SecretFixture,
+    (name, previous): (&str, u64),
+    (action, path): (&str, &str),
+    until_ms: u64,
+) {
     let person = fixture.world.unregistered_author();
     let registration = v1::RegisterPrincipal {
         kind: PrincipalKind::Person as u32,
@@ -229,11 +225,11 @@ fn approve(fixture: &mut SecretFixture, (name, previous): (&str, u64), action: &
     };
     assert_applied(&fixture.world.submit_as_operators(Payload::Register(registration)));
     let approval = Payload::Approve(v1::ApproveAccess {
-        holder: agent_id(fixture),
+        holder: fixture.agent_id(),
         holder_name: "spiffe://test/agent".to_owned(),
         what: vec![v1::Approved {
             action: action.to_owned(),
-            path: "tokens/crm".to_owned(),
+            path: path.to_owned(),
             folder: false,
         }],
         until_ms,
@@ -251,10 +247,10 @@ fn a_token_expires_with_the_earliest_approval_that_it_needed() {
         permit(principal, action == Action::"issue", resource) when { context.approvals >= 2 };"#;
     assert_applied(&fixture.world.set_policies(policies));
     let now_ms = fixture.world.log_time_ms();
-    approve(&mut fixture, ("first", 0), "issue", now_ms + 300_000);
-    approve(&mut fixture, ("second", 1), "read", now_ms + 60_000);
+    approve(&mut fixture, ("first", 0), ("issue", "tokens/crm"), now_ms + 300_000);
+    approve(&mut fixture, ("second", 1), ("read", "tokens/crm"), now_ms + 60_000);
     assert_eq!(token_end(&fixture, "crm"), Err(Code::ApprovalMissing));
-    approve(&mut fixture, ("third", 2), "issue", now_ms + 120_000);
+    approve(&mut fixture, ("third", 2), ("issue", "tokens/crm"), now_ms + 120_000);
     assert_eq!(token_end(&fixture, "crm"), Ok(now_ms / 1000 + 120));
 
     assert_applied(&fixture.world.set_policies(&format!("{policies} {TOKEN_POLICY}")));
@@ -272,7 +268,7 @@ fn a_request_to_extend_an_approval_does_not_count_one_that_expires_soon() {
         permit(principal, action == Action::"issue", resource) when { context.approvals >= 1 };"#;
     assert_applied(&fixture.world.set_policies(policies));
     let until_ms = fixture.world.log_time_ms() + 120_000;
-    approve(&mut fixture, ("lead", 0), "issue", until_ms);
+    approve(&mut fixture, ("lead", 0), ("issue", "tokens/crm"), until_ms);
     let refusal_code = |purpose: String| {
         let params = RequestParams {
             purpose,

@@ -7,6 +7,8 @@
 use crate::access::Subject;
 use crate::approvals;
 use crate::audiences;
+use crate::ca_keys;
+use crate::certificates;
 use crate::identity;
 use crate::issuers;
 use crate::keys;
@@ -283,8 +285,12 @@ impl Machine {
             Err(outcome) => return Ok((outcome, Vec::new())),
         };
 
+        let affected_holders = certificates::affected_holders(&command.payload, &self.operators);
         let (outcome, mut effects) = match self.dispatch(records, position, &command, &author, &body_hash) {
             Ok(success) => {
+                for holder in affected_holders {
+                    certificates::revoke_unsupported(records, position.now_ms, holder)?;
+                }
                 let outcome = v1::Outcome {
                     version: success.version,
                     record_hash: success.record_hash,
@@ -382,9 +388,13 @@ impl Machine {
                 .map(|()| approval_settled(approval)),
             Payload::SetIssuer(set) => issuers::set_issuer(records, set).map(issuers_changed),
             Payload::RemoveIssuer(remove) => issuers::remove(records, remove).map(issuers_changed),
-            Payload::DealSigningKey(deal) => signing_keys::deal(self, records, position, command, author, deal),
+            Payload::DealSigningKey(deal) => signing_keys::deal(self, records, position, (command, author), deal),
             Payload::SetSigningKeys(set) => signing_keys::set(records, position.now_ms, set),
             Payload::SetAudience(set) => audiences::set(records, position.index, set),
+            Payload::DealCaKey(deal) => ca_keys::deal(self, records, position, (command, author), deal),
+            Payload::SetCaKeys(set) => ca_keys::set(records, position.now_ms, set),
+            Payload::Certify(certify) => certificates::record(records, position.now_ms, (command, author), certify),
+            Payload::RevokeCertificate(revoke) => certificates::revoke(records, position.now_ms, author, revoke),
         }
     }
 }

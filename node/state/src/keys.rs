@@ -64,6 +64,12 @@ pub const AUTHORITY: u8 = 0x2d;
 pub const AUDIENCES: u8 = 0x2e;
 /// Record kind for the ids of all signing keys that were ever dealt. The record is empty.
 pub const DEALT_KEY: u8 = 0x2f;
+/// Record kind for unexpired certificates, keyed by holder ‖ serial number.
+pub const CERTIFICATE: u8 = 0x30;
+/// Record kind for the entries of revocation lists, keyed by CA key id ‖ serial number.
+pub const REVOCATION: u8 = 0x31;
+/// Record kind for the counters of certificates, keyed by holder. The record without a holder has the totals.
+pub const CERTIFICATE_COUNTERS: u8 = 0x32;
 /// The byte that selects the namespace of secrets in the index of names. Each secret's name is stored under its tenant
 /// and folder.
 pub const NAME_SECRET: u8 = 0x40;
@@ -135,6 +141,22 @@ pub fn authority(usage: u32) -> Vec<u8> {
 /// Returns the key of the record that marks the signing key with this id as dealt.
 pub fn dealt_key(key_id: &[u8]) -> Vec<u8> {
     key(DEALT_KEY, &[key_id])
+}
+
+/// Returns the record key of a certificate. Without `serial`, or without both arguments, it returns a prefix.
+pub fn certificate(holder: &[u8], serial: &[u8]) -> Vec<u8> {
+    key(CERTIFICATE, &[holder, serial])
+}
+
+/// Returns the record key of an entry in the revocation list of a CA key. Without `serial`, it returns the list's
+/// prefix.
+pub fn revocation(key_id: &[u8], serial: &[u8]) -> Vec<u8> {
+    key(REVOCATION, &[key_id, serial])
+}
+
+/// Returns the record key of the counters of a holder's certificates. Without `holder`, it returns that of the totals.
+pub fn certificate_counters(holder: &[u8]) -> Vec<u8> {
+    key(CERTIFICATE_COUNTERS, &[holder])
 }
 
 /// Returns the record key of the list of token audiences.

@@ -63,6 +63,9 @@ pub const SAFE_REPLACEMENT: u32 = 10;
 /// approvals can name the action `issue`.
 pub const TOKENS: u32 = 11;
 
+/// The feature level from which the cluster has a certificate authority.
+pub const CERTIFICATES: u32 = 12;
+
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
 /// outside them.
@@ -110,6 +113,9 @@ fn needed_for_kind(payload: &Payload) -> u32 {
         Payload::LoseNode(_) => LOST_NODES,
         Payload::SetIssuer(_) | Payload::RemoveIssuer(_) | Payload::Invite(_) | Payload::Join(_) => LOGINS,
         Payload::DealSigningKey(_) | Payload::SetSigningKeys(_) | Payload::SetAudience(_) => TOKENS,
+        Payload::DealCaKey(_) | Payload::SetCaKeys(_) | Payload::Certify(_) | Payload::RevokeCertificate(_) => {
+            CERTIFICATES
+        }
         Payload::Put(_)
         | Payload::Delete(_)
         | Payload::Undelete(_)

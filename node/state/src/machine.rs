@@ -8,7 +8,7 @@ use crate::records::{Boot, Level, PrincipalUse};
 use crate::rosters::{self, Successor};
 use crate::sealing_sessions;
 use crate::view::{Fault, Records, View, load, store};
-use crate::{identity, levels, lost, operators, policies, query};
+use crate::{certificates, identity, levels, lost, operators, policies, query};
 use bytes::Bytes;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,7 +118,7 @@ pub enum Effect {
     Principals,
     /// Operators added, changed or removed an OIDC issuer.
     Issuers,
-    /// Operators changed the signing keys or the audiences of tokens.
+    /// Operators changed the signing keys or the audiences of tokens, or a command revoked a certificate.
     Authorities,
     /// A node reported the keys of an OIDC issuer.
     IssuerKeys,
@@ -509,6 +509,7 @@ fn drop_record(records: &mut dyn Records, now_ms: u64, record: &[u8]) -> Result<
             let id = Hash::try_from(id).map_err(|_| Fault::Corrupt { kind: keys::EXPIRY })?;
             sealing_sessions::drop_session(records, now_ms, &id)
         }
+        Some((&keys::CERTIFICATE, _)) => certificates::drop_expired(records, record),
         _ => Err(Fault::Corrupt { kind: keys::EXPIRY }),
     }
 }

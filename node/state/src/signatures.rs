@@ -161,9 +161,10 @@ fn signatures_needed(payload: &Payload, operators: &Operators) -> u32 {
         | Payload::SetIssuer(_)
         | Payload::RemoveIssuer(_)
         | Payload::SetSigningKeys(_)
+        | Payload::SetCaKeys(_)
         | Payload::SetAudience(_) => operators.identity_signatures,
-        // A new key signs nothing until `SetSigningKeys` publishes it.
-        Payload::DealSigningKey(_) => 1,
+        // A new key signs nothing until operators publish it.
+        Payload::DealSigningKey(_) | Payload::DealCaKey(_) => 1,
         // Suspending is urgent and can be undone, so one operator is enough.
         Payload::Suspend(_) | Payload::Limit(_) => 1,
         Payload::Put(_)
@@ -173,6 +174,8 @@ fn signatures_needed(payload: &Payload, operators: &Operators) -> u32 {
         | Payload::Metadata(_)
         | Payload::Join(_)
         | Payload::Approve(_)
+        | Payload::Certify(_)
+        | Payload::RevokeCertificate(_)
         | Payload::Session(_) => 0,
     }
 }

@@ -35,28 +35,44 @@ pub fn confirmed_seats(view: &(impl View + ?Sized), key: &v1::AuthorityKey) -> R
     Ok(confirmed_seats.map(|(_, seat)| *seat).collect())
 }
 
-/// Applies the command with which an operator gives the nodes their shares of a new key.
+/// Applies the command with which an operator gives the nodes their shares of a new key for tokens.
 pub(crate) fn deal(
     machine: &Machine,
     records: &mut dyn Records,
     position: LogPosition<'_>,
-    command: &ParsedCommand,
-    dealer: &Subject,
+    signed_by: (&ParsedCommand, &Subject),
     deal: &v1::DealSigningKey,
 ) -> Result<Success, ApplyError> {
     check_usage(deal.usage)?;
+    if deal.modulus.len() != TOKEN_MODULUS_BYTES || threshold_key(machine, deal).parse().is_err() {
+        return Err(Refusal::new(Code::Malformed, "a token key needs an odd modulus of 2048 bits").into());
+    }
+    store_dealt_key(machine, records, position, signed_by, deal, None)
+}
+
+/// Returns the public key of `deal`, whose shares belong to the current nodes.
+pub(crate) fn threshold_key(machine: &Machine, deal: &v1::DealSigningKey) -> v1::ThresholdKey {
     let nodes = machine.roster.indices();
     let seats = nodes.iter().filter_map(|node| machine.epochs.seats().seat(*node));
-    let key = v1::ThresholdKey {
+    v1::ThresholdKey {
         modulus: deal.modulus.clone(),
         threshold: machine.roster.threshold.into(),
         seats: seats.map(u32::from).collect(),
-    };
-    if deal.modulus.len() != TOKEN_MODULUS_BYTES || key.parse().is_err() {
-        return Err(Refusal::new(Code::Malformed, "a token key needs an odd modulus of 2048 bits").into());
     }
+}
+
+/// Checks the shares of a new key whose usage and modulus are valid, and stores it in place of the unpublished one.
+pub(crate) fn store_dealt_key(
+    machine: &Machine,
+    records: &mut dyn Records,
+    position: LogPosition<'_>,
+    (command, dealer): (&ParsedCommand, &Subject),
+    deal: &v1::DealSigningKey,
+    root: Option<v1::RootCertificate>,
+) -> Result<Success, ApplyError> {
     let has_right_length = |share: &Bytes| share.len() == deal.modulus.len() + TAG_BYTES;
-    let has_all_shares = deal.wrapped_shares.len() == nodes.len() && deal.wrapped_shares.iter().all(has_right_length);
+    let shares = &deal.wrapped_shares;
+    let has_all_shares = shares.len() == machine.roster.nodes.len() && shares.iter().all(has_right_length);
     let Some(put) = deal.carrier.as_ref().filter(|_| has_all_shares) else {
         return Err(Refusal::new(
             Code::Malformed,
@@ -76,16 +92,17 @@ pub(crate) fn deal(
     };
     let dealt = carriers::create(machine, records, position, (command, dealer), put, seat_secrets)?;
     records.put(keys::dealt_key(&id), Bytes::new());
-    let mut authority = token_authority(records)?;
+    let mut authority: v1::Authority = load(records, &keys::authority(deal.usage))?.unwrap_or_default();
     let mut effects = vec![dealt, Effect::Authorities];
     for replaced in authority.keys.extract_if(.., |key| key.published_ms == 0) {
         effects.extend(carriers::destroy(records, position.now_ms, &replaced.carrier)?);
     }
     authority.keys.push(v1::AuthorityKey {
         id,
-        key: Some(key),
+        key: Some(threshold_key(machine, deal)),
         carrier: put.secret.clone(),
         dealer: dealer.record.name.clone(),
+        root,
         ..v1::AuthorityKey::default()
     });
     store(records, keys::authority(deal.usage), &authority);
@@ -95,42 +112,100 @@ pub(crate) fn deal(
     })
 }
 
-/// Applies the command with which operators publish keys, choose the one that signs, and destroy the others.
+/// Applies the command with which operators publish keys for tokens, choose the one that signs, and destroy the others.
 pub(crate) fn set(records: &mut dyn Records, now_ms: u64, set: &v1::SetSigningKeys) -> Result<Success, ApplyError> {
     check_usage(set.usage)?;
     let mut authority = token_authority(records)?;
-    if set.previous != authority.revision {
-        let refusal = Refusal::new(Code::Conflict, "the signing keys were changed in the meantime");
-        return Err(refusal.next("symbolon token keys").into());
-    }
+    let choice = KeyChoice {
+        usage: set.usage,
+        previous: set.previous,
+        published: &set.published,
+        signing: &set.signing,
+        list_command: "symbolon token keys",
+    };
+    choice.check_revision(&authority)?;
     check_issuer(records, &authority, set)?;
-    check_published_keys(records, &authority, set)?;
-
-    let mut effects = vec![Effect::Authorities];
-    let is_dropped = |key: &mut v1::AuthorityKey| key.published_ms != 0 && !set.published.contains(&key.id);
-    for dropped in authority.keys.extract_if(.., is_dropped) {
-        effects.extend(carriers::destroy(records, now_ms, &dropped.carrier)?);
-    }
-    for key in authority.keys.iter_mut().filter(|key| set.published.contains(&key.id)) {
-        if key.published_ms == 0 {
-            key.published_ms = now_ms.max(1);
-        }
-        if key.id == set.signing {
-            key.retired_ms = 0;
-        } else if key.id == authority.signing {
-            key.retired_ms = now_ms.max(1);
-        }
-    }
-    authority.revision += 1;
+    choice.check_keys(records, &authority)?;
     authority.issuer.clone_from(&set.issuer);
     authority.trust_domain.clone_from(&set.trust_domain);
-    authority.signing = set.signing.clone();
-    store(records, keys::authority(set.usage), &authority);
-    Ok(Success {
-        version: authority.revision,
-        effects,
-        ..Success::default()
-    })
+    choice.apply(records, now_ms, authority)
+}
+
+/// The operators' choice of the published keys of one usage, and of the key that signs.
+pub(crate) struct KeyChoice<'a> {
+    pub(crate) usage: u32,
+    /// The revision that this choice follows.
+    pub(crate) previous: u64,
+    pub(crate) published: &'a [Bytes],
+    pub(crate) signing: &'a Bytes,
+    /// The command that lists the keys, for the advice in refusals.
+    pub(crate) list_command: &'static str,
+}
+
+impl KeyChoice<'_> {
+    pub(crate) fn check_revision(&self, authority: &v1::Authority) -> Result<(), Refusal> {
+        let conflict = || Refusal::new(Code::Conflict, "the signing keys were changed in the meantime");
+        match self.previous == authority.revision {
+            true => Ok(()),
+            false => Err(conflict().next(self.list_command)),
+        }
+    }
+
+    /// Checks that the chosen keys exist, and that t nodes can sign with each.
+    pub(crate) fn check_keys(&self, records: &dyn Records, authority: &v1::Authority) -> Result<(), ApplyError> {
+        let distinct_ids = BTreeSet::from_iter(self.published);
+        let is_valid_list = distinct_ids.len() == self.published.len() && distinct_ids.len() <= PUBLISHED_KEYS_MAX;
+        if !is_valid_list || !distinct_ids.contains(self.signing) {
+            let message = format!("1 to {PUBLISHED_KEYS_MAX} different keys are published, and one of them signs");
+            return Err(Refusal::new(Code::Malformed, message).into());
+        }
+        for id in self.published {
+            let Some(key) = authority.key(id) else {
+                let refusal = Refusal::new(Code::NotFound, "a key in this command does not exist, or was replaced");
+                return Err(refusal.next(self.list_command).into());
+            };
+            let confirmations = confirmed_seats(records, key)?.len();
+            let needed = key.key.as_ref().map_or(usize::MAX, |key| key.threshold as usize);
+            if confirmations < needed {
+                let message =
+                    format!("{confirmations} of the {needed} nodes needed have confirmed their shares of the key");
+                return Err(Refusal::new(Code::Conflict, message).next("symbolon status").into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores `authority` with the chosen keys, and destroys the other published keys.
+    pub(crate) fn apply(
+        &self,
+        records: &mut dyn Records,
+        now_ms: u64,
+        mut authority: v1::Authority,
+    ) -> Result<Success, ApplyError> {
+        let mut effects = vec![Effect::Authorities];
+        let is_dropped = |key: &mut v1::AuthorityKey| key.published_ms != 0 && !self.published.contains(&key.id);
+        for dropped in authority.keys.extract_if(.., is_dropped) {
+            effects.extend(carriers::destroy(records, now_ms, &dropped.carrier)?);
+        }
+        for key in authority.keys.iter_mut().filter(|key| self.published.contains(&key.id)) {
+            if key.published_ms == 0 {
+                key.published_ms = now_ms.max(1);
+            }
+            if key.id == *self.signing {
+                key.retired_ms = 0;
+            } else if key.id == authority.signing {
+                key.retired_ms = now_ms.max(1);
+            }
+        }
+        authority.revision += 1;
+        authority.signing = self.signing.clone();
+        store(records, keys::authority(self.usage), &authority);
+        Ok(Success {
+            version: authority.revision,
+            effects,
+            ..Success::default()
+        })
+    }
 }
 
 /// Converts an invalid setting into the refusal of its command.
@@ -164,33 +239,6 @@ fn check_issuer(records: &dyn Records, authority: &v1::Authority, set: &v1::SetS
         let message = format!("jobs log in with the tokens of {}", set.issuer);
         let refusal = Refusal::new(Code::Exists, message);
         return Err(refusal.next("choose a URL that only this cluster uses").into());
-    }
-    Ok(())
-}
-
-fn check_published_keys(
-    records: &dyn Records,
-    authority: &v1::Authority,
-    set: &v1::SetSigningKeys,
-) -> Result<(), ApplyError> {
-    let distinct_ids = BTreeSet::from_iter(&set.published);
-    let is_valid_list = distinct_ids.len() == set.published.len() && distinct_ids.len() <= PUBLISHED_KEYS_MAX;
-    if !is_valid_list || !distinct_ids.contains(&set.signing) {
-        let message = format!("1 to {PUBLISHED_KEYS_MAX} different keys are published, and one of them signs");
-        return Err(Refusal::new(Code::Malformed, message).into());
-    }
-    for id in &set.published {
-        let Some(key) = authority.key(id) else {
-            let refusal = Refusal::new(Code::NotFound, "a key in this command does not exist, or was replaced");
-            return Err(refusal.next("symbolon token keys").into());
-        };
-        let confirmations = confirmed_seats(records, key)?.len();
-        let needed = key.key.as_ref().map_or(usize::MAX, |key| key.threshold as usize);
-        if confirmations < needed {
-            let message =
-                format!("{confirmations} of the {needed} nodes needed have confirmed their shares of the key");
-            return Err(Refusal::new(Code::Conflict, message).next("symbolon status").into());
-        }
     }
     Ok(())
 }

@@ -8,6 +8,7 @@
 
 pub mod audience;
 pub mod audit;
+pub mod certificates;
 pub mod change;
 pub mod codes;
 pub mod command;
@@ -30,6 +31,7 @@ pub mod statements;
 #[cfg(feature = "tls")]
 pub mod tls;
 pub mod unseal;
+pub mod x509;
 
 /// The generated messages (`proto/symbolon/v1/`).
 #[expect(missing_docs, reason = "generated; the .proto file documents each field")]
@@ -67,4 +69,4 @@ impl From<v1::request::Kind> for v1::Request {
 /// it, so that honest nodes apply the log identically during a rolling upgrade.
 ///
 /// `docs/operations/upgrade.md` lists what each level adds.
-pub const FEATURE_LEVEL: u32 = 11;
+pub const FEATURE_LEVEL: u32 = 12;

@@ -38,6 +38,9 @@ messages! {
     AuditLeaf
     DealSigningKey ThresholdKey SetSigningKeys Audience SetAudience Authority AuthorityKey Audiences StoredAudience
     AuthoritiesRequest AuthoritiesReply IssueRequest IssueReply UnsignedToken
+    RootCertificate DealCaKey SetCaKeys CertificateProposal Certify RevokeCertificate CertificateRecord CaRequest CaReply
+    CertificatesRequest CertificatesReply CertificateTermsRequest CertificateTermsReply SignCertificateRequest SignCrlRequest
+    X509Reply UnsignedX509
     Approved ApproveAccess LimitPrincipal Suspension Approval Grants RightsRequest RightsReply AttemptsRequest AttemptsReply Attempt HoldersRequest HoldersReply Holder
     UnsealTerms UnsealKeys UnsealDealing SealedShare UnsealRequest UnsealPart UnsealReply UnsealStanding UnsealDrawn
 }

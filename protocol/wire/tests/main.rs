@@ -21,3 +21,4 @@ mod signing;
 mod specs;
 mod statements;
 mod tls;
+mod x509;

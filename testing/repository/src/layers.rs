@@ -23,6 +23,7 @@ const LAYERS: &[&str] = &[
     "cli/mcp",
     "cli/run",
     "cli/scan",
+    "cli/cert",
     "cli/token",
     "cli/common",
     "cli/audit",

@@ -80,7 +80,7 @@ impl ApprovalReview<'_> {
         for path in self.scopes.iter().map(Scope::sample_path) {
             for permit in self.permits_without_approval(self.holder, self.action, &path)? {
                 let access = if self.action == Action::Issue {
-                    "get these tokens"
+                    "get these credentials"
                 } else {
                     "read there"
                 };

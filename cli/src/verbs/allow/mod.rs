@@ -2,6 +2,7 @@
 //! applies it.
 
 mod approvals;
+mod certificates;
 mod scope;
 mod tokens;
 
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::json;
+use symbolon_cert::parse_host;
 use symbolon_cli_common::failure::{DONE, Error, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
@@ -23,6 +25,7 @@ use symbolon_policy::Action;
 use symbolon_settings::text::shell_join;
 use symbolon_token::audiences::parse_name;
 use symbolon_wire::Code;
+use symbolon_wire::certificates::paths_for;
 use symbolon_wire::ids::{PrincipalId, PrincipalKind};
 use symbolon_wire::v1;
 
@@ -44,6 +47,7 @@ const GENERATED_HEADER: &str = "// Made by: symbolon allow ";
     after_help = "Example:\n  symbolon allow billing-bot --read prod/stripe --expires 90d\n  \
                   symbolon allow billing-bot --read prod/db --if-approved-by leads --expires 365d\n  \
                   symbolon allow report-bot --token reports --expires 90d\n  \
+                  symbolon allow db-1 --cert --host db.acme.example --expires 365d\n  \
                   symbolon allow github:acme/shop --branch main --read prod/shop --expires 90d\n  \
                   symbolon allow prod-k8s:shop/web --read prod/shop --expires 2027-06-30\n\n\
                   The policy is saved as a file in --policies; commit it. Run the command again to renew it."
@@ -53,11 +57,17 @@ pub(crate) struct Allow {
     #[arg(value_name = "WHO")]
     whom: String,
     /// Secret or folder to grant read access to; a trailing / means the folder (repeatable)
-    #[arg(long, required_unless_present = "token", value_name = "PATH")]
+    #[arg(long, required_unless_present_any = ["token", "cert", "hosts"], value_name = "PATH")]
     read: Vec<String>,
     /// Audience for which it may get tokens (repeatable)
     #[arg(long, conflicts_with_all = ["read", "secret"], value_parser = parse_name, value_name = "AUDIENCE")]
     token: Vec<String>,
+    /// Let it get certificates in its own name
+    #[arg(long, conflicts_with_all = ["read", "secret", "token"])]
+    cert: bool,
+    /// DNS name or IPv4 address that its certificates may have; implies --cert (repeatable)
+    #[arg(long = "host", conflicts_with_all = ["read", "secret", "token"], value_parser = parse_host, value_name = "NAME")]
+    hosts: Vec<String>,
     /// Treat paths without a trailing / as secrets, even if they do not exist yet
     #[arg(long)]
     secret: bool,
@@ -123,7 +133,10 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     let current = while_waiting("fetching the current policies", client.policies()).await?;
     let previous = current.sources.iter().find(|source| source.name.ends_with(&name));
     let previous = previous.map_or("", |source| source.text.as_str());
-    let (mut scopes, token_notes) = tokens::resolve(allow, &client, &subject).await?;
+    let (mut scopes, notes) = match allow.is_for_certificates() {
+        true => certificates::resolve(allow, &client, &subject).await?,
+        false => tokens::resolve(allow, &client, &subject).await?,
+    };
     for path in &allow.read {
         scopes.push(Scope::resolve(&client, path, allow.secret, previous).await?);
     }
@@ -161,13 +174,9 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     let change = |payload| SignedChange {
         signatures_needed: operators.policy_signatures,
         success_message: format!(
-            "{} may {} {} until {}{token_notes}",
+            "{} may {} {} until {}{notes}",
             subject.display_name,
-            if allow.token.is_empty() {
-                "read"
-            } else {
-                "get tokens for"
-            },
+            allow.verb_forms().0,
             allow.describe_access(),
             format_utc_minute(expires_ms)
         ),
@@ -250,10 +259,23 @@ async fn agent_subject(allow: &Allow, client: &Client) -> Result<Subject, Error>
 impl Allow {
     /// Returns the action that the policy permits, and for which `--if-approved-by` requires an approval.
     fn action(&self) -> Action {
-        if self.token.is_empty() {
-            Action::Read
-        } else {
+        if self.read.is_empty() {
             Action::Issue
+        } else {
+            Action::Read
+        }
+    }
+
+    fn is_for_certificates(&self) -> bool {
+        self.cert || !self.hosts.is_empty()
+    }
+
+    /// Returns the words for what the policy permits, as they follow "may" and as they follow a name.
+    fn verb_forms(&self) -> (&'static str, &'static str) {
+        match self.action() {
+            Action::Read => ("read", "reads"),
+            _ if self.is_for_certificates() => ("get certificates for", "gets certificates for"),
+            _ => ("get tokens for", "gets tokens for"),
         }
     }
 
@@ -262,7 +284,11 @@ impl Allow {
             .if_approved_by
             .iter()
             .map(|group| format!(", if approved by {group},"));
-        [&self.read[..], &self.token].concat().join(", ") + &condition.collect::<String>()
+        let own_name = Vec::from_iter(self.is_for_certificates().then(|| "its own name".to_owned()));
+        [&self.read[..], &self.token, &own_name, &self.hosts]
+            .concat()
+            .join(", ")
+            + &condition.collect::<String>()
     }
 
     /// Returns the arguments with which `symbolon allow` must be run again to renew the policy that this invocation
@@ -281,8 +307,12 @@ impl Allow {
         let claims = self.claims.iter().map(|claim| ("--claim", claim));
         let paths = self.read.iter().map(|path| ("--read", path));
         let audiences = self.token.iter().map(|audience| ("--token", audience));
-        for (option, value) in options.chain(claims).chain(paths).chain(audiences) {
+        let hosts = self.hosts.iter().map(|host| ("--host", host));
+        for (option, value) in options.chain(claims).chain(paths).chain(audiences).chain(hosts) {
             words.extend([option.to_owned(), value.clone()]);
+        }
+        if self.cert {
+            words.push("--cert".to_owned());
         }
         if self.secret {
             words.push("--secret".to_owned());
@@ -307,9 +337,11 @@ impl Allow {
             self.claims,
             self.also_by_outsiders
         ]);
-        let hash = hex::encode(sha256(
-            (identifying_fields.to_string() + &self.token.join(" ")).as_bytes(),
-        ));
+        let issued = match self.is_for_certificates() {
+            true => paths_for(&self.hosts).join(" "),
+            false => self.token.join(" "),
+        };
+        let hash = hex::encode(sha256((identifying_fields.to_string() + &issued).as_bytes()));
         let mut name = slugify(&subject.label);
         name.truncate(100);
         format!("{name}-{}.cedar", &hash[..8])
@@ -406,15 +438,11 @@ fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file,
     let mut text = format!(
         "{GENERATED_HEADER}{}\n// {subject_name} {} {} until {until}.\n",
         allow.renewal_arguments(),
-        if allow.token.is_empty() {
-            "reads"
-        } else {
-            "gets tokens for"
-        },
+        allow.verb_forms().1,
         allow.describe_access()
     );
     let action = allow.action().name();
-    let browsing_actions: &[&str] = if allow.token.is_empty() {
+    let browsing_actions: &[&str] = if allow.action() == Action::Read {
         &["list", "readMetadata"]
     } else {
         &[]

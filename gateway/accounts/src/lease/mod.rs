@@ -347,8 +347,13 @@ impl LeaseSession {
         match login_result {
             // On MySQL, `like` may be tied to the hosts or certificates of its programs.
             Err(error) if error.category == ErrorCategory::Login => warnings.push(format!(
-                "{address} rejects logins of leases from this machine: try a machine from which {} may log in",
+                "{address} rejects logins of leases from this machine: try a machine from which {} may log in. \
+                 If the server requires client certificates, this is expected",
                 lease.like
+            )),
+            Err(error) if error.category == ErrorCategory::ClientCertificate => warnings.push(format!(
+                "{address} requires a client certificate from these leases, so their password was not tested. \
+                 Programs need symbolon run --cert"
             )),
             login_result => login_result?,
         }

@@ -295,6 +295,16 @@ fn to_account_error(address: &Address, user: &str, error: &tokio_postgres::Error
         {
             return AccountError::locked(address, user, &format!("ALTER ROLE {user} LOGIN")).because(db_error.message());
         }
+        code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION
+            && db_error.message().contains("client certificate") =>
+        {
+            let message = format!("{host_and_port} requires a client certificate from {user}");
+            let next = format!("in pg_hba.conf, admit {user} from this machine without clientcert, before other lines");
+            return AccountError {
+                category: ErrorCategory::ClientCertificate,
+                ..AccountError::new(message, next).because(db_error.message())
+            };
+        }
         code if *code == SqlState::INVALID_AUTHORIZATION_SPECIFICATION => (
             format!("{host_and_port} does not allow {user} to connect"),
             "pg_hba.conf on the server controls who may log in from where; `+ACCOUNT` also matches the accounts with its privileges".to_owned(),

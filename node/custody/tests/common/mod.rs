@@ -8,6 +8,7 @@
     reason = "helpers of tests; each file uses a part"
 )]
 
+pub mod certificates;
 pub mod signing;
 
 use bytes::Bytes;

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use serde_json::Value;
 use symbolon_crypto::seat_secret::SeatSecrets;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_crypto::threshold_rsa::{KeyShare, deal_shares};
+use symbolon_crypto::threshold_rsa::{KeyShare, PublicKey, deal_shares};
 use symbolon_custody::fragments::FragmentCheck;
-use symbolon_custody::gate::{self, Recorded, Refusal, Ruling, SigningPermit};
+use symbolon_custody::freshness::Deadline;
+use symbolon_custody::gate::{self, Document, Recorded, Refusal, Ruling, SigningGrant, SigningPermit};
 use symbolon_state::records::VersionRecord;
 use symbolon_state::signing_keys;
 use symbolon_wire::ids::SecretId;
@@ -38,6 +39,25 @@ pub fn audience(name: &str) -> v1::Audience {
     }
 }
 
+pub fn grant(permit: SigningPermit) -> SigningGrant {
+    SigningGrant::new(permit, Deadline::start(0), 0).unwrap()
+}
+
+/// Returns the token that `permit` allows.
+pub fn token_of(permit: SigningPermit) -> v1::UnsignedToken {
+    match grant(permit).document() {
+        Document::Token(token) => token.clone(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the prime `name` of the test key `key`.
+pub fn test_prime(key: usize, name: &str) -> SecretBytes {
+    let vectors = include_str!("../../../../crypto/tests/vectors/threshold_rsa.json");
+    let vectors: Value = serde_json::from_str(vectors).unwrap();
+    SecretBytes::from_vec(hex::decode(vectors["keys"][key][name].as_str().unwrap()).unwrap())
+}
+
 /// Decodes the claims of a token.
 pub fn claims_of(token: &v1::UnsignedToken) -> Value {
     let (_, claims) = token.signing_input.split_once('.').unwrap();
@@ -64,19 +84,16 @@ impl SecretFixture {
 
     /// Prepares the command that deals the test key `number`, from 0 to 3, in a carrier with the id `carrier`.
     pub fn key_deal(&mut self, number: usize, carrier: SecretId) -> KeyDeal {
-        let vectors = include_str!("../../../../crypto/tests/vectors/threshold_rsa.json");
-        let vectors: Value = serde_json::from_str(vectors).unwrap();
-        let prime = |key: usize, name: &str| {
-            SecretBytes::from_vec(hex::decode(vectors["keys"][key][name].as_str().unwrap()).unwrap())
-        };
+        let (key, shares) = self.split_key([test_prime(number % 2, "p"), test_prime(number / 2, "q")]);
+        self.deal_of(USAGE_TOKENS, &key, &shares, carrier)
+    }
+
+    pub fn split_key(&mut self, primes: [SecretBytes; 2]) -> (PublicKey, Vec<KeyShare>) {
         let (n, t) = (self.world.roster.n(), self.world.roster.threshold);
-        let (key, shares) = deal_shares(
-            &mut self.world.rng,
-            [&prime(number % 2, "p"), &prime(number / 2, "q")],
-            n,
-            t,
-        )
-        .unwrap();
+        deal_shares(&mut self.world.rng, primes.each_ref(), n, t).unwrap()
+    }
+
+    pub fn deal_of(&mut self, usage: u32, key: &PublicKey, shares: &[KeyShare], carrier: SecretId) -> KeyDeal {
         let key_id = jwt::key_id(key.modulus());
         let seat_secrets = SeatSecrets {
             key_hash: &key_id,
@@ -87,7 +104,7 @@ impl SecretFixture {
             key_id: Bytes::copy_from_slice(&key_id),
             nonce: put.dealt.write_nonce,
             message: v1::DealSigningKey {
-                usage: USAGE_TOKENS,
+                usage,
                 modulus: Bytes::copy_from_slice(key.modulus()),
                 carrier: Some(put.message),
                 wrapped_shares,
@@ -116,12 +133,17 @@ impl SecretFixture {
     pub fn deal_confirmed_key(&mut self, number: usize) -> Bytes {
         let deal = self.new_key_deal(number);
         assert_applied(&self.submit_deal(&deal));
+        self.confirm_last_dealing();
+        deal.key_id
+    }
+
+    /// Lets t nodes confirm their fragments of the dealing in the last log entry.
+    pub fn confirm_last_dealing(&mut self) {
         let index = self.world.index;
         for position in 0..usize::from(self.world.roster.threshold) {
             self.world.boot(position);
             self.world.confirm(position, &[index]);
         }
-        deal.key_id
     }
 
     pub fn authority(&self) -> v1::Authority {

@@ -1,0 +1,304 @@
+//! A directory whose certificate files are replaced together.
+//!
+//! ```text
+//! tls.key → current/tls.key       and likewise tls.crt, ca.crt and ca.crl
+//! current → .version-1f0c9a3e     renaming this link switches all files
+//! ```
+//!
+//! All writes are relative to open directories. Under `run`, a sandboxed command can write here too, and must not be
+//! able to redirect them with a symbolic link.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, mkdirat, openat, readlinkat, renameat, symlinkat, unlinkat};
+use rustix::io::Errno;
+use symbolon_cli_common::failure::{Error, file, local};
+use symbolon_crypto::secret::SecretBytes;
+use symbolon_wire::Code;
+
+/// The file with the private key.
+pub const KEY_FILE: &str = "tls.key";
+/// The file with the certificate.
+pub const CERTIFICATE_FILE: &str = "tls.crt";
+/// The file with the CA's root certificates.
+pub const ROOTS_FILE: &str = "ca.crt";
+/// The file with one revocation list for each root.
+pub const CRLS_FILE: &str = "ca.crl";
+/// The file that describes the others, so that a later process can continue with them.
+pub(crate) const STATE_FILE: &str = "state.json";
+/// The empty file that says that the server has loaded this version.
+const RELOADED_FILE: &str = "reloaded";
+
+const LINKED_FILES: [&str; 4] = [KEY_FILE, CERTIFICATE_FILE, ROOTS_FILE, CRLS_FILE];
+const CURRENT_LINK: &str = "current";
+const NEXT_LINK: &str = ".next";
+const VERSION_PREFIX: &str = ".version-";
+
+/// The user and group that own the private key.
+#[derive(Debug, Clone, Copy)]
+pub struct KeyOwner {
+    pub(crate) user_id: u32,
+    pub(crate) group_id: u32,
+}
+
+/// A directory of certificate files, which this process has locked.
+pub struct Directory {
+    path: PathBuf,
+    handle: File,
+    key_owner: Option<KeyOwner>,
+}
+
+impl Directory {
+    /// Opens the directory, and creates it if necessary. Fails if another process maintains it, or if it has files of
+    /// the same names from elsewhere.
+    pub fn open(path: &Path, key_owner: Option<KeyOwner>) -> Result<Self, Error> {
+        let handle = create_directories(path).and_then(|()| File::open(path));
+        let directory = Self {
+            path: path.to_owned(),
+            handle: handle.map_err(|error| file(path, &error))?,
+            key_owner,
+        };
+        match directory.handle.try_lock() {
+            Ok(()) => {}
+            Err(fs::TryLockError::WouldBlock) => {
+                let message = format!("another symbolon cert maintains {}", path.display());
+                return Err(local(message).next("stop it, or choose another directory"));
+            }
+            Err(fs::TryLockError::Error(error)) => return Err(file(path, &error)),
+        }
+        for name in LINKED_FILES {
+            directory.check_is_own_link(name, &format!("{CURRENT_LINK}/{name}"))?;
+        }
+        directory.check_is_own_link(CURRENT_LINK, VERSION_PREFIX)?;
+        Ok(directory)
+    }
+
+    /// Returns the directory's path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn check_is_own_link(&self, name: &str, target_prefix: &str) -> Result<(), Error> {
+        match readlinkat(&self.handle, name, Vec::new()) {
+            Err(Errno::NOENT) => Ok(()),
+            Ok(target) if target.as_bytes().starts_with(target_prefix.as_bytes()) => Ok(()),
+            Ok(_) | Err(Errno::INVAL) => {
+                let path = self.path.join(name);
+                let message = format!("{} exists, and symbolon cert did not write it", path.display());
+                Err(Error::new(Code::Exists, message).next("move it away, or choose another directory"))
+            }
+            Err(error) => Err(self.error(error.into())),
+        }
+    }
+
+    /// Reads one file of the current version. Returns `None` if it does not exist.
+    pub(crate) fn read(&self, name: &str) -> Result<Option<SecretBytes>, Error> {
+        let read = || -> io::Result<SecretBytes> {
+            let mut file = self.open_current(name)?;
+            // With this capacity, a key leaves no copy behind.
+            let mut content = Vec::with_capacity(4096);
+            file.read_to_end(&mut content)?;
+            Ok(SecretBytes::from_vec(content))
+        };
+        match read() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            result => result.map(Some).map_err(|error| self.error(error)),
+        }
+    }
+
+    /// Returns whether all files are in place, and the key has the right owner.
+    pub(crate) fn is_intact(&self) -> bool {
+        let has_right_owner = |key: fs::Metadata| self.key_owner.is_none_or(|owner| key.uid() == owner.user_id);
+        LINKED_FILES.iter().all(|name| self.path.join(name).exists())
+            && fs::metadata(self.path.join(KEY_FILE)).is_ok_and(has_right_owner)
+    }
+
+    /// Writes a new version with these files, and switches to it. If that fails, the previous version stays.
+    pub(crate) fn replace(&self, files: &[(&str, &[u8])]) -> Result<(), Error> {
+        let previous_version = self.current_version().ok();
+        let version = format!("{VERSION_PREFIX}{:08x}", rand::random::<u32>());
+        let result = self
+            .write_version(&version, files)
+            .and_then(|()| self.switch_to(&version));
+        // A reader may just have followed the link to the previous version, so that one stays until the next switch.
+        let kept_versions = [previous_version, self.current_version().ok()];
+        let cleanup = self.remove_versions(|name| !kept_versions.iter().flatten().any(|kept| kept == name));
+        result.and(cleanup).map_err(|error| self.error(error))
+    }
+
+    /// Deletes all versions.
+    pub(crate) fn clear(&self) -> Result<(), Error> {
+        self.remove_versions(|_| true).map_err(|error| self.error(error))
+    }
+
+    /// Returns whether the server has loaded the current version.
+    pub(crate) fn is_reloaded(&self) -> bool {
+        self.open_current(RELOADED_FILE).is_ok()
+    }
+
+    /// Notes that the server has loaded the current version.
+    pub(crate) fn mark_reloaded(&self) -> Result<(), Error> {
+        let version = self.current_version().and_then(|version| self.open_version(&version));
+        let result = version.and_then(|version| self.write_file(&version, RELOADED_FILE, &[]));
+        result.map_err(|error| self.error(error))
+    }
+
+    fn write_version(&self, version: &str, files: &[(&str, &[u8])]) -> io::Result<()> {
+        mkdirat(&self.handle, version, Mode::RWXU)?;
+        let directory = self.open_version(version)?;
+        for (name, content) in files {
+            self.write_file(&directory, name, content)?;
+        }
+        directory.set_permissions(Permissions::from_mode(0o755))?;
+        directory.sync_all()
+    }
+
+    /// Creates one file. Its permissions do not depend on the umask, because servers run as other users.
+    fn write_file(&self, directory: &File, name: &str, content: &[u8]) -> io::Result<()> {
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let mut file = File::from(openat(directory, name, flags, Mode::RUSR | Mode::WUSR)?);
+        file.write_all(content)?;
+        match (name, self.key_owner) {
+            (KEY_FILE, Some(owner)) => fchown(&file, Some(owner.user_id), Some(owner.group_id))?,
+            (KEY_FILE, None) => {}
+            _ => file.set_permissions(Permissions::from_mode(0o644))?,
+        }
+        file.sync_all()
+    }
+
+    fn switch_to(&self, version: &str) -> io::Result<()> {
+        for name in LINKED_FILES {
+            let result = symlinkat(format!("{CURRENT_LINK}/{name}"), &self.handle, name);
+            tolerate(Errno::EXIST, result)?;
+        }
+        tolerate(Errno::NOENT, unlinkat(&self.handle, NEXT_LINK, AtFlags::empty()))?;
+        symlinkat(version, &self.handle, NEXT_LINK)?;
+        renameat(&self.handle, NEXT_LINK, &self.handle, CURRENT_LINK)?;
+        self.handle.sync_all()
+    }
+
+    fn remove_versions(&self, is_obsolete: impl Fn(&str) -> bool) -> io::Result<()> {
+        for entry in Dir::read_from(&self.handle)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if !name.starts_with(VERSION_PREFIX) || !is_obsolete(&name) {
+                continue;
+            }
+            let version = match self.open_version(&name) {
+                // Someone else has put a file or a link there.
+                Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOTDIR | Errno::LOOP)) => continue,
+                version => version?,
+            };
+            for file in LINKED_FILES.into_iter().chain([STATE_FILE, RELOADED_FILE]) {
+                tolerate(Errno::NOENT, unlinkat(&version, file, AtFlags::empty()))?;
+            }
+            // Files that someone else has put there stay.
+            tolerate(Errno::NOTEMPTY, unlinkat(&self.handle, &name, AtFlags::REMOVEDIR))?;
+        }
+        Ok(())
+    }
+
+    fn current_version(&self) -> io::Result<String> {
+        let target = readlinkat(&self.handle, CURRENT_LINK, Vec::new())?;
+        let name = target.into_string().ok();
+        let name = name.filter(|name| name.starts_with(VERSION_PREFIX) && !name.contains('/'));
+        name.ok_or_else(|| io::Error::other(format!("the link {CURRENT_LINK} was changed")))
+    }
+
+    fn open_version(&self, version: &str) -> io::Result<File> {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        Ok(openat(&self.handle, version, flags, Mode::empty())?.into())
+    }
+
+    fn open_current(&self, name: &str) -> io::Result<File> {
+        let version = self.open_version(&self.current_version()?)?;
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        Ok(openat(version, name, flags, Mode::empty())?.into())
+    }
+
+    fn error(&self, error: io::Error) -> Error {
+        file(&self.path, &error)
+    }
+}
+
+/// Creates `path` and its missing parents so that every user may enter them, whatever the umask.
+fn create_directories(path: &Path) -> io::Result<()> {
+    if path.as_os_str().is_empty() || path.is_dir() {
+        return Ok(());
+    }
+    path.parent().map_or(Ok(()), create_directories)?;
+    DirBuilder::new().mode(0o755).create(path)?;
+    fs::set_permissions(path, Permissions::from_mode(0o755))
+}
+
+fn tolerate(harmless: Errno, result: Result<(), Errno>) -> Result<(), Errno> {
+    result.or_else(|error| if error == harmless { Ok(()) } else { Err(error) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    fn write_all(directory: &Directory, content: &str) -> Result<(), Error> {
+        directory.replace(&LINKED_FILES.map(|name| (name, content.as_bytes())))
+    }
+
+    #[test]
+    fn a_switch_replaces_all_files_and_keeps_one_earlier_version() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = Directory::open(root.path(), None).unwrap();
+        for content in ["first", "second", "third"] {
+            write_all(&directory, content).unwrap();
+            assert!(!directory.is_reloaded());
+            directory.mark_reloaded().unwrap();
+            assert!(directory.is_reloaded());
+        }
+        for (name, mode) in [(KEY_FILE, 0o600), (CRLS_FILE, 0o644)] {
+            let path = root.path().join(name);
+            assert_eq!(fs::read_to_string(&path).unwrap(), "third");
+            assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, mode);
+        }
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), LINKED_FILES.len() + 3);
+    }
+
+    #[test]
+    fn a_failed_write_leaves_the_previous_version() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = Directory::open(root.path(), None).unwrap();
+        write_all(&directory, "first").unwrap();
+        assert!(directory.replace(&[(KEY_FILE, b"new"), (KEY_FILE, b"twice")]).is_err());
+        assert_eq!(fs::read_to_string(root.path().join(KEY_FILE)).unwrap(), "first");
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), LINKED_FILES.len() + 2);
+    }
+
+    #[test]
+    fn foreign_files_and_a_second_process_are_rejected() {
+        let root = tempfile::tempdir().unwrap();
+        let first = Directory::open(root.path(), None).unwrap();
+        assert!(Directory::open(root.path(), None).is_err_and(|error| error.message.contains("another symbolon cert")));
+        drop(first);
+        let other_root = tempfile::tempdir().unwrap();
+        fs::write(other_root.path().join(KEY_FILE), "theirs").unwrap();
+        assert!(Directory::open(other_root.path(), None).is_err_and(|error| error.code == Code::Exists));
+    }
+
+    #[test]
+    fn links_cannot_redirect_writes_or_deletions() {
+        let root = tempfile::tempdir().unwrap();
+        let [path, moved, victim] = ["certificate", "moved", "victim"].map(|name| root.path().join(name));
+        fs::create_dir(&victim).unwrap();
+        fs::write(victim.join(KEY_FILE), "theirs").unwrap();
+        let directory = Directory::open(&path, None).unwrap();
+        fs::rename(&path, &moved).unwrap();
+        symlink(&victim, &path).unwrap();
+        write_all(&directory, "ours").unwrap();
+        symlink(&victim, moved.join(format!("{VERSION_PREFIX}link"))).unwrap();
+        directory.clear().unwrap();
+        assert!(!moved.join(KEY_FILE).exists());
+        assert_eq!(fs::read_dir(&victim).unwrap().count(), 1);
+        assert_eq!(fs::read_to_string(victim.join(KEY_FILE)).unwrap(), "theirs");
+    }
+}

@@ -1,0 +1,164 @@
+//! The contents of a certificate directory: a key with its certificate, and what is needed to verify others.
+
+use serde::{Deserialize, Serialize};
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_client::IssuedCertificate;
+use symbolon_crypto::secret::SecretBytes;
+use symbolon_crypto::sign::SigningKey;
+use symbolon_wire::certificates::Serial;
+use symbolon_wire::jwt::format_key_id;
+
+use crate::directory::{CERTIFICATE_FILE, CRLS_FILE, Directory, KEY_FILE, ROOTS_FILE, STATE_FILE};
+use crate::to_pem;
+
+/// What is known about a certificate, apart from its bytes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Description {
+    pub(crate) serial: Serial,
+    pub(crate) subject: String,
+    /// The fingerprint of the key that requested it.
+    pub(crate) requester: String,
+    pub(crate) hosts: Vec<String>,
+    pub(crate) start_s: u64,
+    pub(crate) end_s: u64,
+    pub(crate) key_id: String,
+}
+
+impl Description {
+    /// Returns when the certificate is renewed, which is after four fifths of its lifetime.
+    pub(crate) fn renewal_s(&self) -> u64 {
+        self.end_s - self.end_s.saturating_sub(self.start_s) / 5
+    }
+}
+
+/// A certificate and its private key.
+pub(crate) struct Credential {
+    pub(crate) description: Description,
+    pub(crate) key: SigningKey,
+    certificate_pem: String,
+}
+
+impl Credential {
+    pub(crate) fn new(
+        key: SigningKey,
+        certificate: IssuedCertificate,
+        requester: String,
+        hosts: &[String],
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            key,
+            certificate_pem: to_pem("CERTIFICATE", &certificate.der)?,
+            description: Description {
+                serial: certificate.serial,
+                subject: certificate.subject,
+                requester,
+                hosts: hosts.to_vec(),
+                start_s: certificate.start_s,
+                end_s: certificate.end_s,
+                key_id: format_key_id(&certificate.key_id),
+            },
+        })
+    }
+
+    fn key_pem(&self) -> Result<SecretBytes, Error> {
+        let der = self.key.to_pkcs8_der();
+        let der = der.map_err(|error| local(format!("cannot encode the private key: {error}")))?;
+        Ok(SecretBytes::from_vec(to_pem("PRIVATE KEY", der.expose())?.into_bytes()))
+    }
+}
+
+/// The roots and revocation lists with which the holder verifies others.
+#[derive(Default)]
+pub(crate) struct TrustBundle {
+    pub(crate) version: TrustVersion,
+    pub(crate) roots_pem: String,
+    pub(crate) crls_pem: String,
+}
+
+/// The state of the CA that a [`TrustBundle`] reflects.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct TrustVersion {
+    pub(crate) key_ids: Vec<String>,
+    pub(crate) crl_revision: u64,
+    /// When the lists were signed, in seconds since 1970.
+    pub(crate) signed_s: u64,
+}
+
+/// The content of [`STATE_FILE`].
+#[derive(Serialize, Deserialize)]
+struct State {
+    certificate: Description,
+    trust: TrustVersion,
+    replaced: Vec<Description>,
+}
+
+/// Everything in one version of a certificate directory.
+#[derive(Default)]
+pub(crate) struct Files {
+    pub(crate) credential: Option<Credential>,
+    pub(crate) trust: TrustBundle,
+    /// The earlier certificates in this directory that may still be valid.
+    pub(crate) replaced: Vec<Description>,
+}
+
+impl Files {
+    /// Reads what an earlier process has written. Returns `None` if there is nothing, or if it is damaged.
+    pub(crate) fn load(directory: &Directory) -> Result<Option<Self>, Error> {
+        let [state, key, certificate, roots, crls] =
+            [STATE_FILE, KEY_FILE, CERTIFICATE_FILE, ROOTS_FILE, CRLS_FILE].map(|name| directory.read(name));
+        let (state, key, certificate, roots, crls) = (state?, key?, certificate?, roots?, crls?);
+        let text = |bytes: Option<SecretBytes>| String::from_utf8(bytes?.expose().to_vec()).ok();
+        let parse = || {
+            let state: State = serde_json::from_slice(state?.expose()).ok()?;
+            let key_der = SecretBytes::from_vec(pem_rfc7468::decode_vec(key?.expose()).ok()?.1);
+            let key = SigningKey::from_pkcs8_der(key_der.expose()).ok()?;
+            let certificate_pem = text(certificate)?;
+            let (_, certificate_der) = pem_rfc7468::decode_vec(certificate_pem.as_bytes()).ok()?;
+            let public_key = key.verifying_key().spki();
+            let is_own_certificate = certificate_der.windows(public_key.len()).any(|part| part == public_key);
+            let trust = TrustBundle {
+                version: state.trust,
+                roots_pem: text(roots)?,
+                crls_pem: text(crls)?,
+            };
+            let credential = Credential {
+                description: state.certificate,
+                key,
+                certificate_pem,
+            };
+            is_own_certificate.then_some(Self {
+                credential: Some(credential),
+                trust,
+                replaced: state.replaced,
+            })
+        };
+        Ok(parse())
+    }
+
+    /// Writes all files, if there is a certificate.
+    pub(crate) fn store(&self, directory: &Directory) -> Result<(), Error> {
+        let Some(credential) = &self.credential else {
+            return Ok(());
+        };
+        let state = serde_json::to_vec(&State {
+            certificate: credential.description.clone(),
+            trust: self.trust.version.clone(),
+            replaced: self.replaced.clone(),
+        });
+        let state = state.map_err(|error| local(format!("cannot encode {STATE_FILE}: {error}")))?;
+        directory.replace(&[
+            (KEY_FILE, credential.key_pem()?.expose()),
+            (CERTIFICATE_FILE, credential.certificate_pem.as_bytes()),
+            (ROOTS_FILE, self.trust.roots_pem.as_bytes()),
+            (CRLS_FILE, self.trust.crls_pem.as_bytes()),
+            (STATE_FILE, &state),
+        ])
+    }
+
+    /// Returns whether the revocation lists have an entry for this certificate.
+    pub(crate) fn is_revoked(&self, certificate: &Description) -> bool {
+        let lists = self.trust.crls_pem.split_inclusive("-----END X509 CRL-----");
+        let mut lists = lists.filter_map(|pem| pem_rfc7468::decode_vec(pem.trim().as_bytes()).ok());
+        lists.any(|(_, der)| symbolon_wire::x509::is_listed(&der, &certificate.serial))
+    }
+}

@@ -1,0 +1,141 @@
+//! `cert list` and `cert revoke`, and the warning about certificates that nobody renews.
+
+use std::collections::BTreeMap;
+
+use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::times::{format_timestamp, timestamp_json};
+use symbolon_client::Client;
+use symbolon_wire::{Code, v1};
+
+use crate::CaSettings;
+
+/// The number of hexadecimal digits with which a user may abbreviate a serial number.
+const SERIAL_DIGITS_MIN: usize = 8;
+
+/// Parses a serial number or its beginning, also as OpenSSL prints it: in upper case, or with colons.
+pub(crate) fn parse_serial(text: &str) -> Result<String, String> {
+    let digits = text
+        .trim()
+        .trim_start_matches("serial=")
+        .replace(':', "")
+        .to_ascii_lowercase();
+    let is_valid =
+        (SERIAL_DIGITS_MIN..=32).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let problem = format!("a serial number has {SERIAL_DIGITS_MIN} to 32 hexadecimal digits; see symbolon cert list");
+    is_valid.then_some(digits).ok_or(problem)
+}
+
+/// Fetches all certificates, or only the caller's own if it may not see the others.
+async fn fetch(client: &Client) -> Result<Vec<v1::CertificateRecord>, Error> {
+    match while_waiting("fetching certificates", client.certificates(false)).await {
+        Err(error) if error.code == Code::Denied => {
+            say("note: you may see only your own certificates");
+            while_waiting("fetching certificates", client.certificates(true)).await
+        }
+        result => result,
+    }
+}
+
+/// Returns the rows of `symbolon cert list`.
+pub(crate) async fn list(client: &Client) -> Result<Vec<Record>, Error> {
+    let mut certificates = fetch(client).await?;
+    let ca = CaSettings::fetch(client).await?;
+    let now_s = client.certificate_time_s().await?;
+    certificates.retain(|certificate| now_s < certificate.end_s);
+    certificates.sort_by_cached_key(|certificate| (certificate.holder_name.clone(), certificate.start_s));
+    let record = |certificate: &v1::CertificateRecord| {
+        let state = match ca.authority.key(&certificate.key_id) {
+            _ if certificate.revoked_ms != 0 => "revoked",
+            None => "key destroyed",
+            Some(_) => "valid",
+        };
+        describe(certificate).with("state", state)
+    };
+    Ok(certificates.iter().map(record).collect())
+}
+
+/// Revokes the certificate whose serial number begins with `serial`, and returns the command's result.
+pub(crate) async fn revoke(client: &Client, serial: &str) -> Result<Record, Error> {
+    let mut certificates = fetch(client).await?;
+    certificates.retain(|certificate| hex::encode(&certificate.serial).starts_with(serial));
+    let certificate = match certificates.as_slice() {
+        [certificate] => certificate,
+        [] => {
+            return Err(
+                Error::new(Code::NotFound, format!("there is no unexpired certificate {serial}"))
+                    .because("the certificates of CI jobs and pods are not recorded, and expire within an hour")
+                    .next("symbolon cert list"),
+            );
+        }
+        _ => return Err(usage(format!("several serial numbers begin with {serial}")).next("give all digits")),
+    };
+    let revocation = client.revoke_certificate(&certificate.holder, &certificate.serial);
+    while_waiting("revoking", revocation).await?;
+    say("the certificate is revoked; servers reject it once they have loaded the new ca.crl");
+    say("  next     to keep its holder from getting another one: symbolon agent suspend NAME certs");
+    Ok(describe(certificate).with("state", "revoked"))
+}
+
+fn describe(certificate: &v1::CertificateRecord) -> Record {
+    Record::new()
+        .with("serial", hex::encode(&certificate.serial))
+        .with("holder", certificate.holder_name.as_str())
+        .with("hosts", certificate.hosts.clone())
+        .with("expires", timestamp_json(certificate.end_s * 1000))
+}
+
+/// Returns a warning for each server whose newest certificate has less than a tenth of its lifetime left. `symbolon
+/// cert` would have renewed it well before.
+pub(crate) fn overdue_warnings(certificates: &[v1::CertificateRecord], now_s: u64) -> Vec<String> {
+    let mut newest: BTreeMap<(&str, &str), &v1::CertificateRecord> = BTreeMap::new();
+    for certificate in certificates.iter().filter(|certificate| certificate.revoked_ms == 0) {
+        for host in &certificate.hosts {
+            let known = newest.entry((&certificate.holder_name, host)).or_insert(certificate);
+            if known.end_s < certificate.end_s {
+                *known = certificate;
+            }
+        }
+    }
+    newest.retain(|_, certificate| {
+        now_s + certificate.end_s.saturating_sub(certificate.start_s) / 10 > certificate.end_s
+    });
+    let warning = |((holder, host), certificate): ((&str, &str), &v1::CertificateRecord)| {
+        format!(
+            "the certificate of {holder} for {host} expires at {}, and has not been renewed; check that symbolon cert \
+             runs there, and that its registration lasts longer",
+            format_timestamp(certificate.end_s * 1000)
+        )
+    };
+    newest.into_iter().map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_serial_number_can_be_pasted_from_openssl() {
+        for text in ["5c1e07a9", "serial=5C1E07A9\n", "5c:1e:07:a9"] {
+            assert_eq!(parse_serial(text).unwrap(), "5c1e07a9");
+        }
+        assert!(parse_serial("5c1e").is_err() && parse_serial("billing-bot").is_err());
+    }
+
+    #[test]
+    fn a_server_is_overdue_only_if_no_certificate_has_replaced_its_expiring_one() {
+        let certificate = |start_s, revoked_ms| v1::CertificateRecord {
+            hosts: vec!["db".to_owned()],
+            start_s,
+            end_s: start_s + 1_000,
+            revoked_ms,
+            ..v1::CertificateRecord::default()
+        };
+        let count = |certificates: &[_], now_s| overdue_warnings(certificates, now_s).len();
+        assert_eq!(count(&[certificate(0, 0)], 900), 0);
+        assert_eq!(count(&[certificate(0, 0)], 901), 1);
+        assert_eq!(count(&[certificate(800, 0), certificate(0, 0)], 901), 0);
+        assert_eq!(count(&[certificate(800, 1), certificate(0, 0)], 901), 1);
+    }
+}

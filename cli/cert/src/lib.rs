@@ -1,0 +1,113 @@
+//! `symbolon ca` sets up the cluster as a certificate authority, and `symbolon cert` keeps a directory of certificate
+//! files renewed (docs/certificates.md). `run --cert` uses the same [`Renewer`].
+#![forbid(unsafe_code)]
+
+pub mod ca;
+mod command;
+pub mod directory;
+mod files;
+mod inventory;
+mod renewer;
+mod service;
+
+use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::Client;
+use symbolon_token::key_life::Stage;
+use symbolon_wire::certificates::{CERTS_FOLDER, EXPIRY_TOLERANCE_S, OWN_PATH, check_host};
+use symbolon_wire::x509::Issuer;
+use symbolon_wire::{Code, v1};
+
+pub use command::{Cert, cert};
+pub use renewer::{Holder, Renewer, Update, is_denial};
+
+/// The keys and settings of the cluster's CA.
+pub struct CaSettings {
+    authority: v1::Authority,
+    /// A number that changes with the entries of the revocation lists.
+    crl_revision: u64,
+}
+
+impl CaSettings {
+    /// Fetches the settings. They are empty before `ca setup`.
+    pub async fn fetch(client: &Client) -> Result<Self, Error> {
+        let reply = client.ca().await?;
+        Ok(Self {
+            authority: reply.authority.unwrap_or_default(),
+            crl_revision: reply.crl_revision,
+        })
+    }
+
+    /// Fetches the settings, and fails if the cluster has no CA yet.
+    pub async fn fetch_existing(client: &Client) -> Result<Self, Error> {
+        let settings = Self::fetch(client).await?;
+        match settings.is_set_up() {
+            true => Ok(settings),
+            false => Err(Error::new(Code::NotFound, "this cluster has no CA yet")
+                .next("an operator can create it: symbolon ca setup")),
+        }
+    }
+
+    /// Returns the trust domain, whose principals the CA certifies.
+    pub fn trust_domain(&self) -> &str {
+        &self.authority.trust_domain
+    }
+
+    fn is_set_up(&self) -> bool {
+        self.authority.signing_key().is_some()
+    }
+
+    fn stage(&self, key: &v1::AuthorityKey, now_ms: u64) -> Stage {
+        let validity_ms = (u64::from(key.longest_lifetime_s) + EXPIRY_TOLERANCE_S) * 1000;
+        Stage::of(&self.authority, key, validity_ms, now_ms)
+    }
+
+    /// Returns the keys that verifiers need at `now_ms`.
+    fn needed_keys(&self, now_ms: u64) -> impl Iterator<Item = &v1::AuthorityKey> {
+        let keys = self.authority.keys.iter();
+        keys.filter(move |key| self.stage(key, now_ms).is_needed())
+    }
+
+    /// Returns the root certificates that verifiers need at `now_ms`, as PEM.
+    fn roots_pem(&self, now_ms: u64) -> Result<String, Error> {
+        let issuers = self.needed_keys(now_ms).filter_map(Issuer::of);
+        issuers
+            .map(|issuer| to_pem("CERTIFICATE", &issuer.root_certificate()))
+            .collect()
+    }
+}
+
+/// Parses the value of `--host`. Names are not case-sensitive, and may end with a dot.
+pub fn parse_host(text: &str) -> Result<String, String> {
+    let host = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+    check_host(&host).map_err(|error| error.to_string())?;
+    Ok(host)
+}
+
+/// Returns whether `path` is that of a permission for certificates, or a folder of them. No secret needs to exist
+/// there. Also returns `false` if the CA's settings cannot be fetched.
+pub async fn covers_certificates(client: &Client, path: &str) -> bool {
+    let is_certificate_path = match path.split('/').collect::<Vec<_>>()[..] {
+        [CERTS_FOLDER] | [CERTS_FOLDER, "hosts"] => true,
+        [CERTS_FOLDER, "hosts", host] => check_host(host).is_ok(),
+        _ => path == OWN_PATH,
+    };
+    let settings = while_waiting("fetching the CA", CaSettings::fetch_existing(client));
+    is_certificate_path && settings.await.is_ok()
+}
+
+fn to_pem(label: &str, der: &[u8]) -> Result<String, Error> {
+    pem_rfc7468::encode_string(label, pem_rfc7468::LineEnding::LF, der)
+        .map_err(|error| local(format!("cannot encode a {label} as PEM: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_brought_into_its_one_spelling() {
+        assert_eq!(parse_host("DB.Acme.example.").unwrap(), "db.acme.example");
+        assert!(parse_host("db.acme.example..").is_err());
+    }
+}

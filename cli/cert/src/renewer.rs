@@ -1,0 +1,425 @@
+//! Keeps the files in a certificate directory current: renews the certificate, and follows the CA's roots and
+//! revocation lists.
+
+use std::time::{Duration, SystemTime};
+
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::{Record, printable};
+use symbolon_cli_common::times::{format_timestamp, timestamp_json};
+use symbolon_client::{CertificateRequest, Client, Rights};
+use symbolon_crypto::sign::SigningKey;
+use symbolon_token::faulty_node_warnings;
+use symbolon_wire::Code;
+use symbolon_wire::certificates::SHORT_LIFETIME_S;
+use symbolon_wire::jwt::format_key_id;
+
+use crate::directory::Directory;
+use crate::files::{Credential, Description, Files, TrustBundle, TrustVersion};
+use crate::{CaSettings, to_pem};
+
+/// The longest pause between two updates. Each asks the nodes whether the certificate is still permitted.
+const UPDATE_INTERVAL: Duration = Duration::from_secs(600);
+/// The pause before an update that failed is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// How often that pause is doubled while requests for a new certificate fail.
+const RETRY_DOUBLINGS_MAX: u32 = 4;
+/// The pause before the nodes are asked again after they have denied the certificate, unless permissions change earlier.
+const DENIED_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a server asks whether the roots or the revocation lists have changed.
+const SERVER_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the wall clock is read during a pause. Timers stand still while the machine is suspended.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The age in seconds at which revocation lists are replaced, even if their entries are the same.
+const CRL_AGE_S_MAX: u64 = 86_400;
+/// How many seconds a replaced certificate stays valid after the server has loaded its successor.
+const REPLACED_GRACE_S: u64 = 3_600;
+
+/// The kind of program for which the files are maintained.
+#[derive(Debug, Clone)]
+pub enum Holder {
+    /// A program that `symbolon cert` serves, with the hosts for its certificate, in ascending order.
+    Service(Vec<String>),
+    /// The command of `run --cert`. Its certificate lasts an hour, and its files are deleted when it is denied.
+    Command,
+}
+
+/// What an update has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Update {
+    /// The files are as they were.
+    Nothing,
+    /// The roots or the revocation lists are new.
+    TrustBundle,
+    /// The certificate is new.
+    Certificate,
+}
+
+/// Maintains the files of one certificate.
+pub struct Renewer {
+    client: Client,
+    directory: Directory,
+    holder: Holder,
+    files: Files,
+    /// What has changed in `files` since they were last written.
+    unwritten: Update,
+    /// The time on the nodes' clocks at the start of the last update, in seconds since 1970.
+    now_s: u64,
+    /// The pause until the next update.
+    pause: Duration,
+    /// The number of requests for a new certificate that have failed in a row.
+    failed_renewals: u32,
+    /// The failure that the user was last told about.
+    reported_failure: Option<Code>,
+    print: fn(&str),
+}
+
+/// Returns whether the nodes have denied a certificate, as opposed to being unreachable.
+pub fn is_denial(error: &Error) -> bool {
+    matches!(error.code, Code::Denied | Code::ApprovalMissing | Code::UnknownKey)
+}
+
+impl Renewer {
+    /// Prepares to maintain `directory`. A service continues with the files that are there. `print` shows a message.
+    pub fn new(client: Client, directory: Directory, holder: Holder, print: fn(&str)) -> Result<Self, Error> {
+        let files = match holder {
+            Holder::Service(_) => Files::load(&directory)?,
+            Holder::Command => None,
+        };
+        Ok(Self {
+            client,
+            directory,
+            holder,
+            files: files.unwrap_or_default(),
+            unwritten: Update::Nothing,
+            now_s: 0,
+            pause: RETRY_INTERVAL,
+            failed_renewals: 0,
+            reported_failure: None,
+            print,
+        })
+    }
+
+    /// Returns the directory with the files.
+    pub fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    /// Brings the files up to date. If the nodes deny the certificate, this revokes it and returns their denial.
+    pub async fn update(&mut self, purpose: &str) -> Result<Update, Error> {
+        let result = self.fetch_changes(purpose).await;
+        let denial = result.as_ref().err().filter(|error| is_denial(error));
+        self.pause = match (&result, denial) {
+            (Ok(()), _) => self.time_until_renewal(),
+            (Err(_), Some(_)) => DENIED_INTERVAL,
+            (Err(_), None) => RETRY_INTERVAL * 2_u32.pow(self.failed_renewals.min(RETRY_DOUBLINGS_MAX)),
+        };
+        let withdrawal = match denial {
+            Some(denial) => self.withdraw(denial.code).await,
+            None => Ok(()),
+        };
+        // New revocation lists are written even if the certificate could not be renewed.
+        let written = self.write_changes();
+        if withdrawal.is_err() || written.is_err() {
+            self.pause = RETRY_INTERVAL;
+        }
+        withdrawal.and(result).and(written)
+    }
+
+    /// Like [`Self::update`], but tells the user when updates begin to fail, and when they succeed again.
+    pub async fn update_and_report(&mut self, purpose: &str) -> Option<Update> {
+        let result = self.update(purpose).await;
+        self.report(&result);
+        result.ok()
+    }
+
+    /// Tells the user about the `result` of an update, unless the previous one was the same.
+    pub(crate) fn report(&mut self, result: &Result<Update, Error>) {
+        let failure = result.as_ref().err().map(|error| error.code);
+        if std::mem::replace(&mut self.reported_failure, failure) != failure {
+            (self.print)(&printable(&match result {
+                Ok(_) => "symbolon has updated the certificate again".to_owned(),
+                Err(error) if is_denial(error) => {
+                    format!("symbolon was denied the certificate: {}", error.in_one_line())
+                }
+                Err(error) => format!(
+                    "symbolon cannot update the certificate, and keeps trying: {}",
+                    error.in_one_line()
+                ),
+            }));
+        }
+    }
+
+    /// Waits until the next update is due, until the client's `permissions` or a server's revocation lists have
+    /// changed, or for `longest_pause`.
+    pub async fn wait(&self, permissions: &mut Rights, longest_pause: Option<Duration>) {
+        let pause = self.pause.min(longest_pause.unwrap_or(UPDATE_INTERVAL));
+        tokio::select! {
+            () = permissions.changed(pause) => {}
+            () = wait_on_wall_clock(pause) => {}
+            () = self.wait_for_ca_change() => {}
+        }
+    }
+
+    /// Waits until a server's trust bundle is outdated. Others learn of revocations at their next update.
+    async fn wait_for_ca_change(&self) {
+        if self.hosts().is_empty() {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(SERVER_POLL_INTERVAL).await;
+            match CaSettings::fetch(&self.client).await {
+                Ok(ca) if self.has_current_trust_bundle(&ca) => {}
+                // A suspended server has already been told, and learns of its resumption through its permissions.
+                Err(error) if is_denial(&error) && self.reported_failure.is_some() => {}
+                // The update reports an error.
+                _ => return,
+            }
+        }
+    }
+
+    /// Revokes the certificates that were replaced more than an hour before. Call it only once the server has loaded
+    /// the current one, at `reloaded_s`.
+    pub(crate) async fn revoke_replaced(&mut self, reloaded_s: u64) -> Result<(), Error> {
+        if self.now_s < reloaded_s + REPLACED_GRACE_S {
+            return Ok(());
+        }
+        self.revoke(&self.files.replaced).await?;
+        self.files.replaced.clear();
+        Ok(())
+    }
+
+    /// Returns the time on the nodes' clocks at the last update, in seconds since 1970.
+    pub(crate) fn now_s(&self) -> u64 {
+        self.now_s
+    }
+
+    /// Describes the certificate in one line and as a record, or returns `None` if there is none.
+    pub(crate) fn summary(&self) -> Option<(String, Record)> {
+        let certificate = &self.files.credential.as_ref()?.description;
+        let serial = hex::encode(certificate.serial);
+        let names = [std::slice::from_ref(&certificate.subject), &certificate.hosts].concat();
+        let renewal_ms = certificate.renewal_s() * 1000;
+        let line = format!(
+            "certificate {serial} for {}; renewal at {}",
+            names.join(", "),
+            format_timestamp(renewal_ms)
+        );
+        let record = Record::new()
+            .with("serial", serial)
+            .with("subject", certificate.subject.as_str())
+            .with("hosts", certificate.hosts.clone())
+            .with("renewal", timestamp_json(renewal_ms))
+            .with("expires", timestamp_json(certificate.end_s * 1000));
+        Some((line, record))
+    }
+
+    fn hosts(&self) -> &[String] {
+        match &self.holder {
+            Holder::Service(hosts) => hosts,
+            Holder::Command => &[],
+        }
+    }
+
+    /// Returns a name for the key with which this client logs in. Suspending or replacing it revokes its certificates.
+    fn requester(&self) -> String {
+        hex::encode(symbolon_crypto::enc::sha256(self.client.identity().spki()))
+    }
+
+    async fn fetch_changes(&mut self, purpose: &str) -> Result<(), Error> {
+        self.now_s = self.client.certificate_time_s().await?;
+        let trust_result = match self.fetch_trust_bundle().await {
+            Err(no_ca) if no_ca.code == Code::NotFound => return Err(no_ca),
+            result => result,
+        };
+        // A list that cannot be signed must not keep the certificate from being renewed or withdrawn.
+        self.renew_if_due(purpose).await.and(trust_result)
+    }
+
+    async fn renew_if_due(&mut self, purpose: &str) -> Result<(), Error> {
+        let hosts = self.hosts().to_vec();
+        let request = CertificateRequest {
+            hosts: &hosts,
+            lifetime: matches!(self.holder, Holder::Command).then_some(Duration::from_secs(SHORT_LIFETIME_S)),
+            purpose,
+        };
+        let terms = self.client.certificate_terms(request, self.now_s).await?;
+        let usable = self.files.credential.as_ref().filter(|credential| {
+            let certificate = &credential.description;
+            certificate.subject == terms.subject && self.is_usable(certificate)
+        });
+        let is_current = |credential: &Credential| {
+            let certificate = &credential.description;
+            // Renewing is useless if an approval or the registration ends as early as this certificate.
+            self.now_s < certificate.renewal_s() || terms.end_s <= certificate.end_s
+        };
+        if usable.is_some_and(is_current) {
+            return Ok(());
+        }
+        // A command opens the certificate and the key for each connection, one after the other. If it got a new key,
+        // those two could belong to different versions.
+        let key = match (&self.holder, usable) {
+            (Holder::Command, Some(credential)) => SigningKey::from_scalar(&credential.key.to_scalar()).ok(),
+            _ => None,
+        };
+        self.check_key_signs(&terms.key_id).await?;
+        let result = self.renew(key, request).await;
+        self.failed_renewals = if result.is_ok() { 0 } else { self.failed_renewals + 1 };
+        result
+    }
+
+    /// Checks that the nodes can sign with this key, by asking for its revocation list unless this update just did.
+    /// Each attempt to get a certificate counts toward the holder's limit until it would have expired.
+    async fn check_key_signs(&mut self, key_id: &[u8]) -> Result<(), Error> {
+        let version = &self.files.trust.version;
+        if !version.key_ids.contains(&format_key_id(key_id)) {
+            return self.fetch_trust_bundle().await;
+        }
+        if version.signed_s != self.now_s {
+            self.client.issue_crl(key_id, 0, self.now_s).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether `certificate` is for this client's hosts, and verifiers accept it.
+    fn is_usable(&self, certificate: &Description) -> bool {
+        certificate.hosts == self.hosts()
+            && (certificate.requester == self.requester() || self.client.login().is_some())
+            && self.now_s < certificate.end_s
+            && self.files.trust.version.key_ids.contains(&certificate.key_id)
+            && !self.files.is_revoked(certificate)
+    }
+
+    /// Gets a new certificate for `key`, or for a new key.
+    async fn renew(&mut self, key: Option<SigningKey>, request: CertificateRequest<'_>) -> Result<(), Error> {
+        let key = key.unwrap_or_else(|| SigningKey::generate(&mut rand::rng()));
+        let issued = self.client.issue_certificate(key.verifying_key(), request, self.now_s);
+        let certificate = issued.await?;
+        faulty_node_warnings(&certificate.faulty_nodes).for_each(|warning| (self.print)(&warning));
+        let credential = Credential::new(key, certificate, self.requester(), request.hosts)?;
+        // The CA may have got another key since the roots were fetched.
+        if !self
+            .files
+            .trust
+            .version
+            .key_ids
+            .contains(&credential.description.key_id)
+        {
+            self.fetch_trust_bundle().await?;
+        }
+        let previous = self.files.credential.replace(credential);
+        self.files
+            .replaced
+            .extend(previous.map(|previous| previous.description));
+        self.files.replaced.retain(|replaced| self.now_s < replaced.end_s);
+        self.unwritten = Update::Certificate;
+        Ok(())
+    }
+
+    fn has_current_trust_bundle(&self, ca: &CaSettings) -> bool {
+        let version = &self.files.trust.version;
+        let needed_ids = ca.needed_keys(self.now_s * 1000).map(|key| format_key_id(&key.id));
+        needed_ids.eq(version.key_ids.iter().cloned())
+            && version.crl_revision == ca.crl_revision
+            && self.now_s.abs_diff(version.signed_s) < CRL_AGE_S_MAX
+    }
+
+    /// Fetches the roots and a revocation list for each, unless they are current. A root is never stored without its
+    /// list, because servers would reject all of its certificates.
+    async fn fetch_trust_bundle(&mut self) -> Result<(), Error> {
+        let ca = CaSettings::fetch_existing(&self.client).await?;
+        let roots_pem = ca.roots_pem(self.now_s * 1000)?;
+        if self.has_current_trust_bundle(&ca) && roots_pem == self.files.trust.roots_pem {
+            return Ok(());
+        }
+        let mut key_ids = Vec::new();
+        let mut crls_pem = String::new();
+        for key in ca.needed_keys(self.now_s * 1000) {
+            let crl = self.client.issue_crl(&key.id, ca.crl_revision, self.now_s).await?;
+            faulty_node_warnings(&crl.faulty_nodes).for_each(|warning| (self.print)(&warning));
+            crls_pem += &to_pem("X509 CRL", &crl.der)?;
+            key_ids.push(format_key_id(&key.id));
+        }
+        let version = TrustVersion {
+            key_ids,
+            crl_revision: ca.crl_revision,
+            signed_s: self.now_s,
+        };
+        self.files.trust = TrustBundle {
+            version,
+            roots_pem,
+            crls_pem,
+        };
+        if self.unwritten == Update::Nothing {
+            self.unwritten = Update::TrustBundle;
+        }
+        Ok(())
+    }
+
+    fn write_changes(&mut self) -> Result<Update, Error> {
+        if self.unwritten != Update::Nothing || !self.directory.is_intact() {
+            self.files.store(&self.directory)?;
+        }
+        Ok(std::mem::replace(&mut self.unwritten, Update::Nothing))
+    }
+
+    /// Gives up the certificates that the nodes no longer permit. A service keeps its files, because a server that
+    /// cannot start is harder to diagnose than a revoked certificate.
+    async fn withdraw(&mut self, denial: Code) -> Result<(), Error> {
+        // A denial of other hosts than the certificate's, such as a misspelled one, says nothing about it.
+        let current = self.files.credential.iter().map(|credential| &credential.description);
+        let denied = current.chain(&self.files.replaced);
+        let denied: Vec<Description> = denied.filter(|denied| denied.hosts == self.hosts()).cloned().collect();
+        let mut deletion = Ok(());
+        if matches!(self.holder, Holder::Command) {
+            self.files.credential = None;
+            self.files.replaced.clone_from(&denied);
+            deletion = self.directory.clear();
+        }
+        // The nodes have revoked the certificates of a suspended or removed principal themselves.
+        if denial != Code::UnknownKey {
+            self.revoke(&denied).await?;
+        }
+        deletion
+    }
+
+    /// Revokes those of `certificates` that this client has requested, and that are still valid. Those of jobs are not
+    /// recorded, and cannot be revoked.
+    async fn revoke(&self, certificates: &[Description]) -> Result<(), Error> {
+        let is_revocable = |certificate: &&Description| {
+            certificate.requester == self.requester()
+                && certificate.subject == self.client.identity().name()
+                && self.now_s < certificate.end_s
+                && !self.files.is_revoked(certificate)
+        };
+        let holder = self.client.identity().principal();
+        for certificate in certificates.iter().filter(is_revocable) {
+            match self
+                .client
+                .revoke_certificate(holder.bytes(), &certificate.serial)
+                .await
+            {
+                // It has expired, or belongs to an earlier cluster.
+                Err(error) if error.code == Code::NotFound => {}
+                result => result?,
+            }
+        }
+        Ok(())
+    }
+
+    fn time_until_renewal(&self) -> Duration {
+        let certificate = self.files.credential.as_ref().map(|credential| &credential.description);
+        let deadlines_s = certificate
+            .into_iter()
+            .flat_map(|certificate| [certificate.renewal_s(), certificate.end_s]);
+        let next_s = deadlines_s.filter(|deadline_s| *deadline_s > self.now_s).min();
+        next_s.map_or(RETRY_INTERVAL, |next_s| Duration::from_secs(next_s - self.now_s))
+    }
+}
+
+/// Waits until the wall clock has advanced by `pause`, or has been set back.
+async fn wait_on_wall_clock(pause: Duration) {
+    let start = SystemTime::now();
+    while start.elapsed().is_ok_and(|elapsed| elapsed < pause) {
+        tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,206 @@
+//! `symbolon cert --to DIR`: keeps a server's certificate files renewed, and makes the server load them.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use clap::Args;
+use nix::unistd::{Uid, User};
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::session::connect_without_deadline;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::waiting::Waiting;
+use symbolon_client::Client;
+use symbolon_wire::certificates::HOSTS_MAX;
+use symbolon_wire::codes::Exit;
+
+use crate::directory::{Directory, KeyOwner};
+use crate::renewer::{Holder, Renewer, Update};
+
+/// How long the reload command may take.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause before a failed reload is repeated.
+const RELOAD_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The pause between attempts to reach the cluster at the start.
+const CONNECT_RETRY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The options of `symbolon cert` without a subcommand.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(crate) struct Service {
+    /// Directory for tls.key, tls.crt, ca.crt and ca.crl
+    #[arg(long, required = true, value_name = "DIR")]
+    to: Option<PathBuf>,
+    /// DNS name or IPv4 address under which clients reach this server (repeatable)
+    #[arg(long = "host", value_parser = crate::parse_host, value_name = "NAME")]
+    hosts: Vec<String>,
+    /// User who owns the private key
+    #[arg(long, value_parser = parse_owner, value_name = "USER")]
+    owner: Option<KeyOwner>,
+    /// Shell command that makes the server load changed files
+    #[arg(long, value_name = "COMMAND")]
+    reload: Option<String>,
+    /// Update the files if necessary, and exit
+    #[arg(long)]
+    once: bool,
+    /// Reason for the request, recorded in the audit log
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
+    purpose: String,
+    #[command(flatten)]
+    waiting: Waiting,
+}
+
+/// Parses a user's name or number. In containers, a number often has no name.
+fn parse_owner(text: &str) -> Result<KeyOwner, String> {
+    let number = text.parse::<u32>().ok();
+    let user = match number {
+        Some(number) => User::from_uid(Uid::from_raw(number)),
+        None => User::from_name(text),
+    };
+    let user = user.map_err(|error| format!("cannot look up that user: {error}"))?;
+    let ids = user.map(|user| (user.uid.as_raw(), user.gid.as_raw()));
+    let (user_id, group_id) = ids.or(number.zip(number)).ok_or("there is no such user")?;
+    match Uid::effective().is_root() || Uid::effective().as_raw() == user_id {
+        true => Ok(KeyOwner { user_id, group_id }),
+        false => Err("only root can give a file to another user".to_owned()),
+    }
+}
+
+/// Runs `symbolon cert --to DIR`.
+pub(crate) async fn maintain(service: &Service, settings: &Settings) -> Result<(), Error> {
+    let mut hosts = service.hosts.clone();
+    hosts.sort_unstable();
+    hosts.dedup();
+    if hosts.len() > HOSTS_MAX {
+        return Err(usage(format!("a certificate has at most {HOSTS_MAX} hosts")));
+    }
+    let path = service.to.as_deref().ok_or_else(|| usage("--to DIR is missing"))?;
+    let directory = Directory::open(path, service.owner)?;
+    let client = connect(service, settings).await?;
+    // Start watching permissions before the first request, so that no change is missed.
+    let mut permissions = client.rights().await;
+    let renewer = Renewer::new(client.clone(), directory, Holder::Service(hosts), say)?;
+    let mut server = Server {
+        renewer,
+        reload_command: service.reload.as_deref(),
+        loaded_certificate: None,
+    };
+
+    // A server that has a certificate needs its revocation lists, so nothing may hold up the loop below.
+    let has_certificate = server.renewer.summary().is_some();
+    let wait = service.waiting.wait.filter(|_| service.once || !has_certificate);
+    let renewer = tokio::sync::Mutex::new(&mut server.renewer);
+    let first_update = async || renewer.lock().await.update(&service.purpose).await;
+    let first_result = Waiting { wait }.until_approved(&client, first_update).await;
+    if service.once {
+        let reload_result = server.reload_if_needed().await;
+        first_result?;
+        server.print_certificate(settings)?;
+        return reload_result;
+    }
+    match first_result {
+        Ok(_) => server.print_certificate(settings)?,
+        Err(error) if is_temporary(&error) || server.renewer.summary().is_some() => server.renewer.report(&Err(error)),
+        Err(error) => return Err(error),
+    }
+
+    let mut reported_problem = None;
+    loop {
+        let problem = server.reload_if_needed().await.err().map(|error| error.message.clone());
+        if problem != reported_problem {
+            say(&match &problem {
+                Some(problem) => printable(&format!("warning: {problem}; trying again")),
+                None => "the server has loaded its files".to_owned(),
+            });
+        }
+        reported_problem = problem;
+        let longest_pause = reported_problem.is_some().then_some(RELOAD_RETRY_INTERVAL);
+        server.renewer.wait(&mut permissions, longest_pause).await;
+        match server.renewer.update_and_report(&service.purpose).await {
+            Some(Update::Certificate) => server.print_certificate(settings)?,
+            Some(Update::TrustBundle) => say("updated ca.crt and ca.crl"),
+            Some(Update::Nothing) | None => {}
+        }
+    }
+}
+
+/// Connects to the cluster. Without `--once`, this waits for it, because a machine may start during an outage.
+async fn connect(service: &Service, settings: &Settings) -> Result<Client, Error> {
+    let mut is_reported = false;
+    loop {
+        match connect_without_deadline(settings).await {
+            Err(error) if !service.once && is_temporary(&error) => {
+                if !std::mem::replace(&mut is_reported, true) {
+                    say(&printable(&format!("waiting for the cluster: {}", error.in_one_line())));
+                }
+                tokio::time::sleep(CONNECT_RETRY_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn is_temporary(error: &Error) -> bool {
+    matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout)
+}
+
+/// The server that uses the files.
+struct Server<'a> {
+    renewer: Renewer,
+    reload_command: Option<&'a str>,
+    /// The serial number of the certificate that the server has loaded, and when this process learned of that.
+    loaded_certificate: Option<(String, u64)>,
+}
+
+impl Server<'_> {
+    fn print_certificate(&self, settings: &Settings) -> Result<(), Error> {
+        let summary = self.renewer.summary();
+        summary.map_or(Ok(()), |(line, record)| settings.output.stream(&record, &line))
+    }
+
+    /// Runs the reload command unless it has succeeded for the current files, and later revokes the certificates that
+    /// the server no longer uses. Without a command, nobody knows which it uses, so they are left to expire.
+    async fn reload_if_needed(&mut self) -> Result<(), Error> {
+        let Some((command, (_, record))) = self.reload_command.zip(self.renewer.summary()) else {
+            return Ok(());
+        };
+        let directory = self.renewer.directory();
+        if !directory.is_reloaded() {
+            run_reload(command).await?;
+            directory.mark_reloaded()?;
+        }
+        // The time is unknown until the nodes have answered once.
+        if self.renewer.now_s() == 0 {
+            return Ok(());
+        }
+        let serial = record.text("serial");
+        let loaded = self
+            .loaded_certificate
+            .take()
+            .filter(|(loaded_serial, _)| loaded_serial == serial);
+        let (_, reloaded_s) = self
+            .loaded_certificate
+            .insert(loaded.unwrap_or_else(|| (serial.to_owned(), self.renewer.now_s())));
+        self.renewer.revoke_replaced(*reloaded_s).await
+    }
+}
+
+async fn run_reload(command: &str) -> Result<(), Error> {
+    let mut shell = tokio::process::Command::new("sh");
+    // Standard output is reserved for this program's own records.
+    shell
+        .args(["-c", command])
+        .stdin(Stdio::null())
+        .stdout(std::io::stderr());
+    let reason = match tokio::time::timeout(RELOAD_TIMEOUT, shell.kill_on_drop(true).status()).await {
+        Ok(Ok(status)) if status.success() => return Ok(()),
+        Ok(Ok(status)) => status.to_string(),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("it did not finish within {} s", RELOAD_TIMEOUT.as_secs()),
+    };
+    Err(local(format!(
+        "the files are written, but the reload command failed: {reason}"
+    ))
+    .next("check --reload"))
+}

@@ -1,0 +1,244 @@
+//! The X.509 certificates and revocation lists that the cluster signs (docs/specs/certificates.md).
+//!
+//! t nodes must build identical bytes, even if they run different builds. A library could change its output with any
+//! update, so this module writes the DER itself, and test vectors fix every byte.
+
+mod der;
+
+use core::net::Ipv4Addr;
+
+use symbolon_crypto::threshold_rsa::PUBLIC_EXPONENT;
+
+use crate::certificates::{Serial, serial_from_hash};
+use crate::{jwt, v1};
+use der::{BOOLEAN_TRUE, NULL, bit_string, integer, object_id, octet_string, sequence, tagged, time};
+
+/// How many seconds before its start a certificate or list becomes valid, for verifiers whose clocks are behind.
+pub const BACKDATE_S: u64 = 3_600;
+/// How many seconds a revocation list is valid. Servers reject all certificates once their list has expired.
+pub const CRL_LIFETIME_S: u64 = 30 * 86_400;
+
+/// The DNS name in a certificate that has no other. Without one, OpenSSL would take the common name for a host name.
+const NO_HOST: &str = "none.invalid";
+/// The maximum length of a common name (RFC 5280, appendix A).
+const COMMON_NAME_BYTES_MAX: usize = 64;
+
+// Object identifiers.
+const RSA_ENCRYPTION: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
+const SHA256_WITH_RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x0b];
+const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
+const ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
+const SUBJECT_KEY_ID: &[u8] = &[0x55, 0x1d, 0x0e];
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
+const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
+const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
+const CRL_NUMBER: &[u8] = &[0x55, 0x1d, 0x14];
+const AUTHORITY_KEY_ID: &[u8] = &[0x55, 0x1d, 0x23];
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25];
+const SERVER_AUTH: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x01];
+const CLIENT_AUTH: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x02];
+
+// Values of the key usage extension.
+const DIGITAL_SIGNATURE: &[u8] = &[0x03, 0x02, 0x07, 0x80];
+const CERTIFICATE_AND_CRL_SIGNING: &[u8] = &[0x03, 0x02, 0x01, 0x06];
+
+// Tags of the kinds of alternative names.
+const DNS_NAME: u8 = 0x82;
+const URI: u8 = 0x86;
+const IP_ADDRESS: u8 = 0x87;
+
+/// One key of the CA, as the issuer of certificates and revocation lists.
+#[derive(Debug, Clone, Copy)]
+pub struct Issuer<'a> {
+    /// The key's RSA modulus, big-endian.
+    pub modulus: &'a [u8],
+    /// The other contents of the key's root certificate.
+    pub root: &'a v1::RootCertificate,
+}
+
+/// One entry of a revocation list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Revocation {
+    /// The serial number of the revoked certificate.
+    pub serial: Serial,
+    /// When it was revoked, in seconds since 1970.
+    pub time_s: u64,
+}
+
+impl<'a> Issuer<'a> {
+    /// Returns `key` as an issuer, or `None` if it is not a key of the CA.
+    #[must_use]
+    pub fn of(key: &'a v1::AuthorityKey) -> Option<Self> {
+        Some(Self {
+            modulus: &key.key.as_ref()?.modulus,
+            root: key.root.as_ref()?,
+        })
+    }
+
+    /// Returns the finished root certificate.
+    #[must_use]
+    pub fn root_certificate(&self) -> Vec<u8> {
+        assemble(&self.unsigned_root(), &self.root.signature)
+    }
+
+    /// Returns the signed part of the root certificate.
+    #[must_use]
+    pub fn unsigned_root(&self) -> Vec<u8> {
+        let key = sequence(&[&integer(self.modulus), &integer(&PUBLIC_EXPONENT.to_be_bytes())]);
+        let key_info = sequence(&[&algorithm(RSA_ENCRYPTION), &bit_string(&key)]);
+        let uri = format!("spiffe://{}", self.root.trust_domain);
+        // A path length of zero rules out intermediate CAs.
+        let extensions = [
+            critical_extension(BASIC_CONSTRAINTS, &sequence(&[BOOLEAN_TRUE, &integer(&[0])])),
+            critical_extension(KEY_USAGE, CERTIFICATE_AND_CRL_SIGNING),
+            extension(SUBJECT_KEY_ID, &octet_string(&self.key_identifier())),
+            extension(SUBJECT_ALT_NAME, &sequence(&[&tagged(URI, &[uri.as_bytes()])])),
+        ];
+        let serial = serial_from_hash(&jwt::key_id(self.modulus));
+        let period = (self.root.start_s, self.root.end_s());
+        self.certificate_body(&serial, period, &self.name(), &key_info, &extensions)
+    }
+
+    /// Returns the signed part of the certificate that `proposal` describes. `subject_path` is the holder's SPIFFE ID
+    /// after the trust domain and its slash.
+    #[must_use]
+    pub fn unsigned_certificate(
+        &self,
+        serial: &Serial,
+        subject_path: &str,
+        proposal: &v1::CertificateProposal,
+    ) -> Vec<u8> {
+        let trust_domain = &self.root.trust_domain;
+        let uri = format!("spiffe://{trust_domain}/{subject_path}");
+        let extensions = [
+            critical_extension(BASIC_CONSTRAINTS, &sequence(&[])),
+            critical_extension(KEY_USAGE, DIGITAL_SIGNATURE),
+            extension(
+                EXTENDED_KEY_USAGE,
+                &sequence(&[&object_id(SERVER_AUTH), &object_id(CLIENT_AUTH)]),
+            ),
+            self.authority_key_extension(),
+            extension(SUBJECT_ALT_NAME, &alternative_names(&uri, &proposal.hosts)),
+        ];
+        let subject = distinguished_name(trust_domain, common_name(subject_path));
+        let period = (proposal.start_s, proposal.end_s);
+        self.certificate_body(serial, period, &subject, &proposal.public_key, &extensions)
+    }
+
+    /// Returns the signed part of a revocation list. It is the same for all times `now_s` within one hour.
+    #[must_use]
+    pub fn unsigned_crl(&self, revision: u64, now_s: u64, revocations: &[Revocation]) -> Vec<u8> {
+        let hour = now_s / 3_600;
+        let start_s = hour * 3_600;
+        let entries: Vec<Vec<u8>> = revocations
+            .iter()
+            .map(|revocation| sequence(&[&integer(&revocation.serial), &time(revocation.time_s)]))
+            .collect();
+        // RFC 5280 allows no empty list of entries.
+        let entry_list = (!entries.is_empty()).then(|| sequence(&[&entries.concat()]));
+        let number = (u128::from(revision) << 32) + u128::from(hour);
+        let number_extension = extension(CRL_NUMBER, &integer(&number.to_be_bytes()));
+        sequence(&[
+            &integer(&[1]),
+            &algorithm(SHA256_WITH_RSA),
+            &self.name(),
+            &time(start_s.saturating_sub(BACKDATE_S)),
+            &time(start_s.saturating_add(CRL_LIFETIME_S)),
+            &entry_list.unwrap_or_default(),
+            &tagged(
+                0xa0,
+                &[&sequence(&[&self.authority_key_extension(), &number_extension])],
+            ),
+        ])
+    }
+
+    fn certificate_body(
+        &self,
+        serial: &Serial,
+        (start_s, end_s): (u64, u64),
+        subject: &[u8],
+        key_info: &[u8],
+        extensions: &[Vec<u8>],
+    ) -> Vec<u8> {
+        sequence(&[
+            &tagged(0xa0, &[&integer(&[2])]),
+            &integer(serial),
+            &algorithm(SHA256_WITH_RSA),
+            &self.name(),
+            &sequence(&[&time(start_s.saturating_sub(BACKDATE_S)), &time(end_s)]),
+            subject,
+            key_info,
+            &tagged(0xa3, &[&sequence(&[&extensions.concat()])]),
+        ])
+    }
+
+    /// Returns the issuer's name. Each key has its own, because verifiers look up roots and lists by name.
+    fn name(&self) -> Vec<u8> {
+        let mut short_id = jwt::format_key_id(&jwt::key_id(self.modulus));
+        short_id.truncate(12);
+        distinguished_name(&self.root.trust_domain, Some(&format!("Symbolon CA {short_id}")))
+    }
+
+    fn key_identifier(&self) -> Vec<u8> {
+        jwt::key_id(self.modulus).into_iter().take(20).collect()
+    }
+
+    fn authority_key_extension(&self) -> Vec<u8> {
+        extension(AUTHORITY_KEY_ID, &sequence(&[&tagged(0x80, &[&self.key_identifier()])]))
+    }
+}
+
+/// Joins the signed part of a certificate or revocation list with its signature.
+#[must_use]
+pub fn assemble(to_be_signed: &[u8], signature: &[u8]) -> Vec<u8> {
+    sequence(&[to_be_signed, &algorithm(SHA256_WITH_RSA), &bit_string(signature)])
+}
+
+/// Returns whether `crl`, a revocation list of this cluster, has an entry for `serial`. Serial numbers are hashes, so
+/// their bytes occur nowhere else in a list.
+#[must_use]
+pub fn is_listed(crl: &[u8], serial: &Serial) -> bool {
+    let entry = integer(serial);
+    crl.windows(entry.len()).any(|window| window == entry)
+}
+
+/// Returns the common name for a holder, or `None` if its path is too long or could be mistaken for an address. libpq
+/// compares an IP address with the common name, even if the certificate has DNS names.
+fn common_name(subject_path: &str) -> Option<&str> {
+    let could_be_address =
+        subject_path.starts_with(|first: char| first.is_ascii_digit()) && !subject_path.contains('/');
+    (subject_path.len() <= COMMON_NAME_BYTES_MAX && !could_be_address).then_some(subject_path)
+}
+
+fn alternative_names(uri: &str, hosts: &[String]) -> Vec<u8> {
+    let mut names = vec![tagged(URI, &[uri.as_bytes()])];
+    names.extend(hosts.iter().map(|host| match host.parse::<Ipv4Addr>() {
+        Ok(address) => tagged(IP_ADDRESS, &[&address.octets()]),
+        Err(_) => tagged(DNS_NAME, &[host.as_bytes()]),
+    }));
+    if !names.iter().any(|name| name.starts_with(&[DNS_NAME])) {
+        names.push(tagged(DNS_NAME, &[NO_HOST.as_bytes()]));
+    }
+    sequence(&[&names.concat()])
+}
+
+fn distinguished_name(organization: &str, common_name: Option<&str>) -> Vec<u8> {
+    let attribute = |id: &[u8], text: &str| {
+        let utf8_string = tagged(0x0c, &[text.as_bytes()]);
+        tagged(0x31, &[&sequence(&[&object_id(id), &utf8_string])])
+    };
+    let common_name = common_name.map(|name| attribute(COMMON_NAME, name));
+    sequence(&[&attribute(ORGANIZATION, organization), &common_name.unwrap_or_default()])
+}
+
+fn algorithm(id: &[u8]) -> Vec<u8> {
+    sequence(&[&object_id(id), NULL])
+}
+
+fn extension(id: &[u8], value: &[u8]) -> Vec<u8> {
+    sequence(&[&object_id(id), &octet_string(value)])
+}
+
+fn critical_extension(id: &[u8], value: &[u8]) -> Vec<u8> {
+    sequence(&[&object_id(id), BOOLEAN_TRUE, &octet_string(value)])
+}
