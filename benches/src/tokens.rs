@@ -106,6 +106,7 @@ async fn set_up_ca(operator: &Client) -> Result<(), Error> {
         published: vec![key_id.clone()],
         signing: key_id,
         lifetime_s: 3_600,
+        chain: None,
     };
     submit(operator, Payload::SetCaKeys(keys)).await
 }

@@ -22,7 +22,7 @@ fn verification(directory: &str, certificate: &str) -> String {
 
 impl World {
     /// Starts a cluster with a CA, in which the agent in the file `bot` may get certificates for the host `db`.
-    async fn with_ca() -> Self {
+    pub(crate) async fn with_ca() -> Self {
         let world = Self::with_a_bot().await;
         world.expect_exit(0, "symbolon agent change billing-bot --expires 365d");
         world.expect_exit(
@@ -39,7 +39,7 @@ impl World {
     }
 
     /// Waits until the shell command `line` prints `expected`.
-    async fn wait_for_output(&self, line: &str, expected: &str) {
+    pub(crate) async fn wait_for_output(&self, line: &str, expected: &str) {
         let prints_it = async || {
             let output = self.line(line).output().unwrap();
             (text(&output.stdout) + &text(&output.stderr)).contains(expected)
@@ -48,7 +48,7 @@ impl World {
     }
 
     /// Starts `symbolon` with the agent's identity. Its messages go to the file `log`.
-    fn start_as_bot(
+    pub(crate) fn start_as_bot(
         &self,
         arguments: &[&str],
         log: &str,
@@ -210,6 +210,13 @@ async fn a_running_program_has_a_valid_certificate_only_while_it_is_permitted() 
         .await;
     eventually("a new certificate", async || world.serial_in(&directory) != serial).await;
     assert_ne!(fs::read(format!("{directory}/tls.key")).unwrap(), key);
+
+    // After a whole suspension, the nodes do not even tell the time.
+    let has_key = || Path::new(&directory).join("tls.key").exists();
+    world.expect_exit(0, "symbolon agent suspend billing-bot");
+    eventually("the key is deleted", async || !has_key()).await;
+    world.expect_exit(0, "symbolon agent resume billing-bot");
+    eventually("a key after the suspension", async || has_key()).await;
 
     // No node revokes anything when a policy is removed, so `run` does.
     take_copy();

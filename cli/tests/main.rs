@@ -15,6 +15,7 @@ mod audit_proofs;
 mod certificates;
 mod command_line;
 mod commands;
+mod company_ca;
 mod every_step;
 mod followed_messages;
 mod imports;
@@ -32,11 +33,13 @@ mod next_steps;
 mod notifications;
 mod on_a_cluster;
 mod pages;
+mod proxied_identity;
 mod replaced_node;
 mod rotation;
 mod scan;
 #[path = "../../gateway/accounts/tests/server.rs"]
 mod server;
+mod spiffe;
 mod stopped_while_waiting;
 mod tokens;
 

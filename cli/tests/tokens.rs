@@ -18,7 +18,7 @@ const ISSUER: &str = "https://id.acme.example";
 
 impl World {
     /// Starts a cluster in which the agent in the file `bot` may get tokens for the audience `crm`.
-    async fn with_tokens() -> Self {
+    pub(crate) async fn with_tokens() -> Self {
         let world = Self::with_a_bot().await;
         world.set_up_tokens();
         world
@@ -36,7 +36,7 @@ impl World {
     }
 
     /// Verifies `token` for the audience `crm` with the keys in `site/jwks.json`, and returns its claims.
-    fn verify(&self, token: &str) -> Result<Value, String> {
+    pub(crate) fn verify(&self, token: &str) -> Result<Value, String> {
         let keys: JwkSet = serde_json::from_slice(&fs::read(self.path("site/jwks.json")).unwrap()).unwrap();
         let key_id = jsonwebtoken::decode_header(token)
             .map_err(|error| format!("{error}: {token}"))?

@@ -431,7 +431,10 @@ impl Inner {
 
     /// Returns the status of each node. Also updates the known leader and log time.
     pub(crate) async fn status(self: &Arc<Self>) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
-        self.fetch_statuses(None).await
+        let answers = self.fetch_statuses(None).await.into_iter();
+        answers
+            .map(|(node, answer)| (node, answer.map_err(Failure::into_error)))
+            .collect()
     }
 
     /// Asks the nodes for their status, to update this client's estimate of log time. Once t nodes agree, it waits only
@@ -449,19 +452,36 @@ impl Inner {
         clocks.get(clocks.len().saturating_sub(1) / 2).copied()
     }
 
-    /// Returns a time on which the clocks of t nodes agree, in ms since 1970, or `None` if there is none.
-    pub(crate) async fn agreed_node_clock_ms(self: &Arc<Self>) -> Option<u64> {
-        let statuses = self.fetch_statuses(Some(OTHERS_WITHIN)).await.into_iter();
-        let clocks = statuses.filter_map(|(_, status)| Some(status.ok()?.clock_ms));
-        agreed_clock_ms(clocks.collect(), self.threshold())
+    /// Returns a time on which the clocks of t nodes agree, in ms since 1970. If the nodes reject this client, the
+    /// error is their rejection, so that the caller can tell it from an outage.
+    pub(crate) async fn agreed_node_clock_ms(self: &Arc<Self>) -> Result<u64, Error> {
+        let (mut clocks, mut failures) = (Vec::new(), Vec::new());
+        for (node, status) in self.fetch_statuses(Some(OTHERS_WITHIN)).await {
+            match status {
+                Ok(status) => clocks.push(status.clock_ms),
+                Err(failure) => failures.push((node, failure)),
+            }
+        }
+        if clocks.len() < self.threshold() {
+            let summary = AttemptSummary {
+                operation_name: "read the nodes' clocks",
+                required_answers: self.threshold(),
+                answer_count: clocks.len(),
+                threshold: self.threshold(),
+                refusal_threshold: self.refusal_threshold(),
+            };
+            return Err(error_from_failures(&summary, failures, Vec::new()));
+        }
+        let disagreement = || Error::new(Code::NoQuorum, "the nodes' clocks differ too much").next("symbolon status");
+        agreed_clock_ms(clocks, self.threshold()).ok_or_else(disagreement)
     }
 
     /// Asks all nodes for their status. If `grace_period` is given, it waits only that long for the remaining nodes
     /// once t nodes agree on the time.
-    pub(crate) async fn fetch_statuses(
+    async fn fetch_statuses(
         self: &Arc<Self>,
         grace_period: Option<Duration>,
-    ) -> Vec<(u16, Result<v1::StatusReply, Error>)> {
+    ) -> Vec<(u16, Result<v1::StatusReply, Failure>)> {
         let bytes = encode(Kind::Status(v1::StatusRequest {}));
         let timeout = self.net.options.request_timeout;
         let mut tasks = JoinSet::new();
@@ -504,9 +524,6 @@ impl Inner {
             }
         }
         answers
-            .into_iter()
-            .map(|(node, answer)| (node, answer.map_err(Failure::into_error)))
-            .collect()
     }
 
     /// Repeats the status request to nodes that did not answer, this time at the addresses where other nodes reach

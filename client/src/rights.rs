@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use symbolon_wire::path::Path;
+use symbolon_wire::rights::ACT_FOR;
 use symbolon_wire::v1::command_body::Payload;
 use symbolon_wire::v1::request::Kind;
 use symbolon_wire::{Code, v1};
@@ -160,7 +161,8 @@ impl Client {
             match timeout(time_limit, requests.next()).await {
                 Ok(Some(Ok(reply))) => {
                     reply_count += 1;
-                    for attempt in reply.attempts {
+                    // Nobody can request a consent, so only a lying node would report such a request.
+                    for attempt in reply.attempts.into_iter().filter(|attempt| attempt.action != ACT_FOR) {
                         attempts
                             .entry((attempt.holder.clone(), attempt.action.clone(), attempt.path.clone()))
                             .or_insert(attempt);

@@ -20,6 +20,7 @@ use symbolon_wire::signing::PUBLISHED_KEYS_MAX;
 use symbolon_wire::v1::{self, command_body::Payload};
 
 use crate::CaSettings;
+use crate::chain::{self, CHAIN_STEP};
 use crate::directory::ROOTS_FILE;
 
 /// How many days before the root certificate expires `status` asks for a new key.
@@ -71,17 +72,18 @@ fn parse_lifetime_s(text: &str) -> Result<u32, String> {
 }
 
 impl CaSettings {
-    fn next_key(&self) -> Option<&v1::AuthorityKey> {
+    pub(crate) fn next_key(&self) -> Option<&v1::AuthorityKey> {
         self.authority.keys.iter().find(|key| self.stage(key, 0) == Stage::Next)
     }
 
     /// Returns the command that keeps the current settings, and drops only the keys whose certificates have all expired.
-    fn current_command(&self, now_ms: u64) -> v1::SetCaKeys {
+    pub(crate) fn current_command(&self, now_ms: u64) -> v1::SetCaKeys {
         v1::SetCaKeys {
             previous: self.authority.revision,
             published: self.needed_keys(now_ms).map(|key| key.id.clone()).collect(),
             signing: self.authority.signing.clone(),
             lifetime_s: self.authority.lifetime_s,
+            chain: None,
         }
     }
 }
@@ -173,7 +175,16 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
     let settings = while_waiting("fetching the CA", CaSettings::fetch_existing(client)).await?;
     let now_ms = client.certificate_time_s().await? * 1000;
     let mut command = settings.current_command(now_ms);
+    let has_chain = settings
+        .authority
+        .signing_key()
+        .is_some_and(|key| !key.chain.is_empty());
     if rekey.leaked {
+        if has_chain {
+            say(&format!(
+                "warning: ask your company's CA to revoke the old key's certificate. Then {CHAIN_STEP}"
+            ));
+        }
         let trust_domain = rekey.trust_domain.as_deref().unwrap_or(settings.trust_domain());
         if rekey.trust_domain.is_some() {
             check_has_principals(client, trust_domain).await?;
@@ -189,6 +200,11 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
 
     if let Some(next_key) = settings.next_key() {
         let key_id = format_key_id(&next_key.id);
+        if has_chain && next_key.chain.is_empty() {
+            let message = format!("nothing was changed: verifiers that trust your company's CA would reject {key_id}");
+            let next = format!("{CHAIN_STEP}. To do without that CA: symbolon ca chain --remove");
+            return Err(Error::new(Code::Conflict, message).next(next));
+        }
         let switch_ms = next_key.published_ms.saturating_add(SWITCH_AFTER_MS);
         if now_ms < switch_ms && !rekey.now {
             let message = format!("nothing was changed: verifiers may not know the new key {key_id} yet");
@@ -211,11 +227,9 @@ pub async fn rekey(rekey: &Rekey, client: &Client) -> Result<Change, Error> {
         true => "once verifiers have the new ca.crt, symbolon ca rekey --now",
         false => "a day later, symbolon ca rekey",
     };
-    Ok(change(
-        command,
-        message,
-        &format!("{PUBLISH_STEP}\n  then     {switch}"),
-    ))
+    let steps = [Some(PUBLISH_STEP), has_chain.then_some(CHAIN_STEP), Some(switch)];
+    let steps: Vec<&str> = steps.into_iter().flatten().collect();
+    Ok(change(command, message, &steps.join("\n  then     ")))
 }
 
 async fn deal_key(client: &Client, trust_domain: &str) -> Result<Bytes, Error> {
@@ -223,7 +237,7 @@ async fn deal_key(client: &Client, trust_domain: &str) -> Result<Bytes, Error> {
     deal_and_confirm(client, client.deal_ca_key(trust_domain), fetch).await
 }
 
-fn change(command: v1::SetCaKeys, message: String, next: &str) -> Change {
+pub(crate) fn change(command: v1::SetCaKeys, message: String, next: &str) -> Change {
     let published: Vec<String> = command.published.iter().map(|id| format_key_id(id)).collect();
     let record = Record::new()
         .with("signing_key", format_key_id(&command.signing))
@@ -248,6 +262,7 @@ pub async fn list(client: &Client) -> Result<Vec<Record>, Error> {
             .with("state", settings.stage(key, now_ms).name())
             .with("published", timestamp_json(key.published_ms))
             .with("root_expires", timestamp_json(root.end_s() * 1000))
+            .with("chain_expires", timestamp_json(chain::end_ms(key).unwrap_or(0)))
             .with("generated_by", key.dealer.as_str())
             .with("trust_domain", root.trust_domain)
     };
@@ -306,5 +321,10 @@ pub async fn warnings(client: &Client) -> Result<Vec<String>, Error> {
         let end = format_timestamp(root.end_s() * 1000);
         warnings.push(format!("the CA's root certificate expires at {end}: symbolon ca rekey"));
     }
+    warnings.extend(
+        settings
+            .needed_keys(now_ms)
+            .filter_map(|key| chain::expiry_warning(key, now_ms)),
+    );
     Ok(warnings)
 }

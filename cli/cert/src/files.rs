@@ -1,5 +1,7 @@
 //! The contents of a certificate directory: a key with its certificate, and what is needed to verify others.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_client::IssuedCertificate;
@@ -9,7 +11,7 @@ use symbolon_wire::certificates::Serial;
 use symbolon_wire::jwt::format_key_id;
 
 use crate::directory::{CERTIFICATE_FILE, CRLS_FILE, Directory, KEY_FILE, ROOTS_FILE, STATE_FILE};
-use crate::to_pem;
+use crate::{pem_blocks, to_pem};
 
 /// What is known about a certificate, apart from its bytes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -60,9 +62,13 @@ impl Credential {
         })
     }
 
-    fn key_pem(&self) -> Result<SecretBytes, Error> {
+    fn key_der(&self) -> Result<SecretBytes, Error> {
         let der = self.key.to_pkcs8_der();
-        let der = der.map_err(|error| local(format!("cannot encode the private key: {error}")))?;
+        der.map_err(|error| local(format!("cannot encode the private key: {error}")))
+    }
+
+    fn key_pem(&self) -> Result<SecretBytes, Error> {
+        let der = self.key_der()?;
         Ok(SecretBytes::from_vec(to_pem("PRIVATE KEY", der.expose())?.into_bytes()))
     }
 }
@@ -79,9 +85,26 @@ pub(crate) struct TrustBundle {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TrustVersion {
     pub(crate) key_ids: Vec<String>,
+    /// For each key id, the PEM certificates that follow the holder's own in its file.
+    pub(crate) chains: BTreeMap<String, String>,
     pub(crate) crl_revision: u64,
     /// When the lists were signed, in seconds since 1970.
     pub(crate) signed_s: u64,
+}
+
+/// The contents of a certificate directory as DER, for users of a certificate that read no files.
+#[derive(Debug)]
+pub struct Snapshot {
+    /// The SPIFFE ID in the certificate.
+    pub subject: String,
+    /// The private key, as PKCS #8.
+    pub key: SecretBytes,
+    /// The certificate, followed by its chain if the CA has one.
+    pub chain: Vec<Vec<u8>>,
+    /// The CA's root certificates.
+    pub roots: Vec<Vec<u8>>,
+    /// One revocation list for each root.
+    pub crls: Vec<Vec<u8>>,
 }
 
 /// The content of [`STATE_FILE`].
@@ -112,8 +135,8 @@ impl Files {
             let state: State = serde_json::from_slice(state?.expose()).ok()?;
             let key_der = SecretBytes::from_vec(pem_rfc7468::decode_vec(key?.expose()).ok()?.1);
             let key = SigningKey::from_pkcs8_der(key_der.expose()).ok()?;
-            let certificate_pem = text(certificate)?;
-            let (_, certificate_der) = pem_rfc7468::decode_vec(certificate_pem.as_bytes()).ok()?;
+            let certificate_der = pem_blocks(&text(certificate)?).into_iter().next()?;
+            let certificate_pem = to_pem("CERTIFICATE", &certificate_der).ok()?;
             let public_key = key.verifying_key().spki();
             let is_own_certificate = certificate_der.windows(public_key.len()).any(|part| part == public_key);
             let trust = TrustBundle {
@@ -148,17 +171,38 @@ impl Files {
         let state = state.map_err(|error| local(format!("cannot encode {STATE_FILE}: {error}")))?;
         directory.replace(&[
             (KEY_FILE, credential.key_pem()?.expose()),
-            (CERTIFICATE_FILE, credential.certificate_pem.as_bytes()),
+            (CERTIFICATE_FILE, self.chain_pem(credential).as_bytes()),
             (ROOTS_FILE, self.trust.roots_pem.as_bytes()),
             (CRLS_FILE, self.trust.crls_pem.as_bytes()),
             (STATE_FILE, &state),
         ])
     }
 
+    /// Returns the contents of the files, or `None` if there is no certificate.
+    pub(crate) fn snapshot(&self) -> Result<Option<Snapshot>, Error> {
+        let Some(credential) = &self.credential else {
+            return Ok(None);
+        };
+        Ok(Some(Snapshot {
+            subject: credential.description.subject.clone(),
+            key: credential.key_der()?,
+            chain: pem_blocks(&self.chain_pem(credential)),
+            roots: pem_blocks(&self.trust.roots_pem),
+            crls: pem_blocks(&self.trust.crls_pem),
+        }))
+    }
+
+    /// Returns the certificate, followed by those with which a company's CA certifies its issuer.
+    fn chain_pem(&self, credential: &Credential) -> String {
+        let chain = self.trust.version.chains.get(&credential.description.key_id);
+        credential.certificate_pem.clone() + chain.map_or("", String::as_str)
+    }
+
     /// Returns whether the revocation lists have an entry for this certificate.
     pub(crate) fn is_revoked(&self, certificate: &Description) -> bool {
-        let lists = self.trust.crls_pem.split_inclusive("-----END X509 CRL-----");
-        let mut lists = lists.filter_map(|pem| pem_rfc7468::decode_vec(pem.trim().as_bytes()).ok());
-        lists.any(|(_, der)| symbolon_wire::x509::is_listed(&der, &certificate.serial))
+        let lists = pem_blocks(&self.trust.crls_pem);
+        lists
+            .iter()
+            .any(|der| symbolon_wire::x509::is_listed(der, &certificate.serial))
     }
 }

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ca;
+pub mod chain;
 mod command;
 pub mod directory;
 mod files;
@@ -10,15 +11,19 @@ mod inventory;
 mod renewer;
 mod service;
 
+use std::collections::BTreeMap;
+
 use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
 use symbolon_token::key_life::Stage;
 use symbolon_wire::certificates::{CERTS_FOLDER, EXPIRY_TOLERANCE_S, OWN_PATH, check_host};
+use symbolon_wire::jwt::format_key_id;
 use symbolon_wire::x509::Issuer;
 use symbolon_wire::{Code, v1};
 
 pub use command::{Cert, cert};
+pub use files::Snapshot;
 pub use renewer::{Holder, Renewer, Update, is_denial};
 
 /// The keys and settings of the cluster's CA.
@@ -75,6 +80,15 @@ impl CaSettings {
             .map(|issuer| to_pem("CERTIFICATE", &issuer.root_certificate()))
             .collect()
     }
+
+    /// Returns the chains of the keys that are needed at `now_ms`, as PEM, by key id.
+    fn chains_pem(&self, now_ms: u64) -> Result<BTreeMap<String, String>, Error> {
+        let chain_pem = |key: &v1::AuthorityKey| {
+            let blocks = key.chain.iter().map(|der| to_pem("CERTIFICATE", der));
+            Ok((format_key_id(&key.id), blocks.collect::<Result<_, Error>>()?))
+        };
+        self.needed_keys(now_ms).map(chain_pem).collect()
+    }
 }
 
 /// Parses the value of `--host`. Names are not case-sensitive, and may end with a dot.
@@ -99,6 +113,12 @@ pub async fn covers_certificates(client: &Client, path: &str) -> bool {
 fn to_pem(label: &str, der: &[u8]) -> Result<String, Error> {
     pem_rfc7468::encode_string(label, pem_rfc7468::LineEnding::LF, der)
         .map_err(|error| local(format!("cannot encode a {label} as PEM: {error}")))
+}
+
+/// Returns the DER of each block in `pem`, which this crate has written.
+fn pem_blocks(pem: &str) -> Vec<Vec<u8>> {
+    let blocks = x509_parser::pem::Pem::iter_from_buffer(pem.as_bytes());
+    blocks.map_while(Result::ok).map(|block| block.contents).collect()
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use symbolon_wire::certificates::SHORT_LIFETIME_S;
 use symbolon_wire::jwt::format_key_id;
 
 use crate::directory::Directory;
-use crate::files::{Credential, Description, Files, TrustBundle, TrustVersion};
+use crate::files::{Credential, Description, Files, Snapshot, TrustBundle, TrustVersion};
 use crate::{CaSettings, to_pem};
 
 /// The longest pause between two updates. Each asks the nodes whether the certificate is still permitted.
@@ -102,6 +102,11 @@ impl Renewer {
     /// Returns the directory with the files.
     pub fn directory(&self) -> &Directory {
         &self.directory
+    }
+
+    /// Returns the current certificate and trust bundle, or `None` while there is no certificate.
+    pub fn snapshot(&self) -> Result<Option<Snapshot>, Error> {
+        self.files.snapshot()
     }
 
     /// Brings the files up to date. If the nodes deny the certificate, this revokes it and returns their denial.
@@ -319,6 +324,9 @@ impl Renewer {
         let version = &self.files.trust.version;
         let needed_ids = ca.needed_keys(self.now_s * 1000).map(|key| format_key_id(&key.id));
         needed_ids.eq(version.key_ids.iter().cloned())
+            && ca
+                .chains_pem(self.now_s * 1000)
+                .is_ok_and(|chains| chains == version.chains)
             && version.crl_revision == ca.crl_revision
             && self.now_s.abs_diff(version.signed_s) < CRL_AGE_S_MAX
     }
@@ -341,6 +349,7 @@ impl Renewer {
         }
         let version = TrustVersion {
             key_ids,
+            chains: ca.chains_pem(self.now_s * 1000)?,
             crl_revision: ca.crl_revision,
             signed_s: self.now_s,
         };

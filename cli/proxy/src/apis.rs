@@ -33,6 +33,9 @@ pub enum KeyPlacement {
     Basic(String),
     /// An AWS signature, which the proxy adds if the program has signed the request with the placeholder.
     Aws,
+    /// An access token of Anthropic. It is always sent as a bearer token, although the program sends its placeholder
+    /// as an API key, and the API accepts it only with a certain `anthropic-beta` header.
+    AnthropicAccessToken,
     /// The API key is sent only where the program has put the placeholder. This is for hosts that also accept other
     /// credentials.
     Placeholder,

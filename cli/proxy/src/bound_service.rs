@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, header};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use symbolon_crypto::secret::SecretBytes;
 use thiserror::Error;
@@ -21,6 +22,10 @@ use crate::keys::replace_all;
 use crate::mask::{MASKED_BYTES_MIN, Mask, MaskedValues};
 use crate::refusal::Refusal;
 use crate::rules::Rules;
+
+/// How many parts of short-lived keys stay masked. A key has at most two parts, and is usually replaced after half its
+/// lifetime.
+const SHORT_LIVED_SECRETS_MAX: usize = 32;
 
 /// The reason why a stored API key cannot be sent in an HTTP request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -84,7 +89,9 @@ impl ActiveKey {
             Ok(AuthMethod::Field(name.clone(), secret_value(Zeroizing::new(value))?))
         };
         let auth_method = |site: &Site| match &site.placement {
-            KeyPlacement::Bearer => field(&header::AUTHORIZATION, [b"Bearer ", key].concat()),
+            KeyPlacement::Bearer | KeyPlacement::AnthropicAccessToken => {
+                field(&header::AUTHORIZATION, [b"Bearer ", key].concat())
+            }
             KeyPlacement::Header(name) => field(name, key.to_vec()),
             KeyPlacement::Basic(user) => {
                 let pair = Zeroizing::new([user.as_bytes(), b":", key].concat());
@@ -140,6 +147,8 @@ pub struct BoundService {
     active_key: ArcSwapOption<ActiveKey>,
     /// The reason why the proxy rejects requests to this API while its API key is withdrawn.
     block_reason: ArcSwap<BlockReason>,
+    /// The secret parts of the keys from [`Self::renew_short_lived`], newest first. They are kept only for masking.
+    short_lived_secrets: Mutex<Vec<SecretBytes>>,
 }
 
 /// The reason why the proxy rejects a program's requests to an API.
@@ -164,6 +173,7 @@ impl BoundService {
             rules,
             active_key: ArcSwapOption::from_pointee(active_key),
             block_reason: ArcSwap::from_pointee(BlockReason::Denied(String::new())),
+            short_lived_secrets: Mutex::default(),
         })
     }
 
@@ -174,6 +184,22 @@ impl BoundService {
     pub fn renew(&self, key: &SecretBytes) -> Result<(), BadKey> {
         let withdrawn = self.active_key().map(|active_key| active_key.withdrawn.clone());
         let active_key = ActiveKey::new(&self.service, key, withdrawn.unwrap_or_default())?;
+        self.active_key.store(Some(Arc::new(active_key)));
+        Ok(())
+    }
+
+    /// Like [`Self::renew`], for a key that stays valid for a while after it is replaced. It then remains masked in
+    /// responses, even if the API was blocked in between.
+    ///
+    /// # Errors
+    /// As [`Self::renew`].
+    pub fn renew_short_lived(&self, key: &SecretBytes) -> Result<(), BadKey> {
+        let withdrawn = self.active_key().map(|active_key| active_key.withdrawn.clone());
+        let mut active_key = ActiveKey::new(&self.service, key, withdrawn.unwrap_or_default())?;
+        let mut recent = self.short_lived_secrets.lock();
+        recent.splice(..0, secrets(&self.service, active_key.key.expose()));
+        recent.truncate(SHORT_LIVED_SECRETS_MAX);
+        active_key.masked = Arc::new(MaskedValues::new(recent.iter().map(SecretBytes::expose)).0);
         self.active_key.store(Some(Arc::new(active_key)));
         Ok(())
     }
@@ -352,6 +378,22 @@ mod tests {
         assert!(openai.refusal().to_string().contains("bot is suspended"));
         openai.renew(&SecretBytes::from_vec(b"three".to_vec())).unwrap();
         assert!(openai.is_open() && !openai.active_key().unwrap().withdrawn.is_cancelled());
+    }
+
+    #[test]
+    fn a_replaced_short_lived_key_stays_masked() {
+        let crm = bound("crm=a@crm.example", "the-first-token").unwrap();
+        crm.renew_short_lived(&SecretBytes::copy_from(b"the-first-token"))
+            .unwrap();
+        crm.close(BlockReason::Denied(String::new()));
+        crm.renew_short_lived(&SecretBytes::copy_from(b"the-second-token"))
+            .unwrap();
+        assert_eq!(value(&crm, 0), "Bearer the-second-token");
+        let mut masked = Vec::new();
+        let active_key = crm.active_key().unwrap();
+        let mut stream = active_key.masked.stream(Mask::Short);
+        stream.push(b"you sent the-first-token earlier", &mut masked);
+        assert!(stream.has_masked());
     }
 
     #[test]

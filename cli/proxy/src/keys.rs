@@ -9,7 +9,7 @@ use aws_credential_types::Credentials;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use zeroize::Zeroizing;
 
 use crate::apis::KeyPlacement;
@@ -166,7 +166,15 @@ pub(crate) fn insert_keys(
         }
 
         let count_before = new_headers.len();
-        for name in placement.into_iter().flat_map(credential_headers) {
+        let is_access_token = placement == Some(&KeyPlacement::AnthropicAccessToken);
+        if is_access_token {
+            add_anthropic_beta(headers)?;
+        }
+        for name in placement
+            .filter(|_| !is_access_token)
+            .into_iter()
+            .flat_map(credential_headers)
+        {
             for value in headers.get_all(&name) {
                 if let Some(value) =
                     substitute_key(value.as_bytes(), &selected.bound.placeholder, active_key.key.expose())
@@ -190,6 +198,19 @@ pub(crate) fn insert_keys(
         }
     }
     Ok(aws_signing)
+}
+
+/// Adds the beta feature without which Anthropic rejects access tokens to those that the program has asked for.
+fn add_anthropic_beta(headers: &mut HeaderMap) -> Result<(), Refusal> {
+    const NAME: HeaderName = HeaderName::from_static("anthropic-beta");
+    let requested = headers.get_all(NAME).iter().map(HeaderValue::as_bytes);
+    let features: Vec<&[u8]> = requested.chain([&b"oauth-2025-04-20"[..]]).collect();
+    let value = HeaderValue::from_bytes(&features.join(&b','));
+    headers.insert(
+        NAME,
+        value.map_err(|_| Refusal::Ambiguous("its anthropic-beta field is invalid"))?,
+    );
+    Ok(())
 }
 
 /// Returns a header value with the real API key `key` in place of the placeholder, or `None` if it has no placeholder.

@@ -28,6 +28,7 @@ use tower_service::Service;
 
 use crate::host::{HTTPS_PORT, Host, ReachRule, Target};
 use crate::limits::{CONNECT_TIMEOUT, LOCAL_TLS_TIMEOUT, NEXT_ADDRESS_DELAY};
+use crate::mutual_tls::MutualTls;
 use crate::refusal::Refusal;
 use symbolon_http::address::classify_internal;
 
@@ -71,6 +72,8 @@ pub struct Upstream {
     pub allows_loopback: bool,
     /// Addresses that the user has set for hosts. They take precedence over DNS and the company's proxy.
     pub address_overrides: Vec<(Host, SocketAddr)>,
+    /// The run's certificate, and the hosts with which it is used.
+    pub mutual_tls: Arc<MutualTls>,
 }
 
 impl Upstream {
@@ -85,6 +88,7 @@ impl Upstream {
             blocks_other_hosts: false,
             allows_loopback: false,
             address_overrides: Vec::new(),
+            mutual_tls: Arc::default(),
         }
     }
 
@@ -306,8 +310,15 @@ impl Connector {
             return Ok(ApiConnection::without_tls(stream));
         }
 
+        let tls = match self.upstream.mutual_tls.config_for(&target) {
+            Some(mut config) => {
+                config.alpn_protocols.clone_from(&self.tls.config().alpn_protocols);
+                TlsConnector::from(Arc::new(config))
+            }
+            None => self.tls.clone(),
+        };
         let time_limit = if is_local { LOCAL_TLS_TIMEOUT } else { CONNECT_TIMEOUT };
-        let handshake = timeout(time_limit, self.tls.connect(name, stream)).await;
+        let handshake = timeout(time_limit, tls.connect(name, stream)).await;
         let speaks_no_tls = match &handshake {
             Err(_) => true,
             Ok(Err(error)) => {

@@ -157,6 +157,7 @@ impl World {
             allowed_hosts: allowed_hosts.iter().map(|host| host.parse().unwrap()).collect(),
             blocks_other_hosts: closed,
             address_overrides: Vec::new(),
+            mutual_tls: Arc::default(),
         };
 
         let bind_key = |argument: &str, key: &str, rules| {

@@ -5,19 +5,21 @@ use std::convert::Infallible;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
 
 use clap::ValueEnum;
 use futures::future::pending;
 use symbolon_cert::directory::{CERTIFICATE_FILE, CRLS_FILE, Directory, KEY_FILE, ROOTS_FILE};
-use symbolon_cert::{Holder, Renewer, Update};
-use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cert::{Holder, Renewer, Snapshot, Update};
+use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
+use symbolon_proxy::mutual_tls::{ClusterCertificate, MutualTls};
 use symbolon_wire::rights::RENEWAL_MARK;
-use tokio::sync::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{Mutex, watch};
 
 use crate::Run;
 use crate::child::print_or_defer;
@@ -37,11 +39,20 @@ pub(super) enum CertificateMode {
 pub(super) struct Certificate {
     renewer: Renewer,
     mode: CertificateMode,
+    /// The certificate for the Workload API, or `None` while the nodes deny it.
+    current: watch::Sender<Option<Arc<Snapshot>>>,
+    /// The proxy's TLS settings, if the run has a proxy.
+    proxy: Option<Arc<MutualTls>>,
 }
 
 impl Certificate {
     /// Gets the first certificate and writes its files, if the run has `--cert`.
-    pub(super) async fn acquire(client: &Client, run: &Run, files: &mut TempFiles) -> Result<Option<Self>, Error> {
+    pub(super) async fn acquire(
+        client: &Client,
+        run: &Run,
+        files: &mut TempFiles,
+        proxy: Option<Arc<MutualTls>>,
+    ) -> Result<Option<Self>, Error> {
         let Some(mode) = run.given.cert else {
             return Ok(None);
         };
@@ -56,8 +67,39 @@ impl Certificate {
         let attempt =
             async || while_waiting("requesting a certificate", renewer.lock().await.update(&run.purpose)).await;
         run.waiting.until_approved(client, attempt).await?;
-        let renewer = renewer.into_inner();
-        Ok(Some(Self { renewer, mode }))
+        let certificate = Self {
+            renewer: renewer.into_inner(),
+            mode,
+            current: watch::Sender::new(None),
+            proxy,
+        };
+        certificate.publish()?;
+        Ok(Some(certificate))
+    }
+
+    /// Returns a channel that always holds the current certificate.
+    pub(super) fn subscribe(&self) -> watch::Receiver<Option<Arc<Snapshot>>> {
+        self.current.subscribe()
+    }
+
+    /// Passes the certificate to the proxy and the Workload API, unless it is unchanged.
+    fn publish(&self) -> Result<(), Error> {
+        fn public_parts(snapshot: &Snapshot) -> [&Vec<Vec<u8>>; 3] {
+            [&snapshot.chain, &snapshot.roots, &snapshot.crls]
+        }
+        let snapshot = self.renewer.snapshot()?.map(Arc::new);
+        if self.current.borrow().as_deref().map(public_parts) == snapshot.as_deref().map(public_parts) {
+            return Ok(());
+        }
+        self.current.send_replace(snapshot.clone());
+        let certificate = snapshot.as_deref().map(|snapshot| ClusterCertificate {
+            key: snapshot.key.expose(),
+            chain: &snapshot.chain,
+            roots: &snapshot.roots,
+            crls: &snapshot.crls,
+        });
+        let result = self.proxy.as_ref().map_or(Ok(()), |proxy| proxy.set(certificate));
+        result.map_err(|error| local(format!("the proxy cannot use the certificate: {error}")))
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -100,19 +142,19 @@ impl Certificate {
         move |command| {
             variables
                 .iter()
-                .for_each(|(name, value)| set_variable(command, name, value))
+                .for_each(|(name, value)| set_variable(command, "--cert", name, value))
         }
     }
 }
 
-/// Sets a variable, and tells the user if the command would have had another value.
-fn set_variable(command: &mut Command, name: &str, value: &OsString) {
+/// Sets a variable for `option`, and tells the user if the command would have had another value.
+pub(super) fn set_variable(command: &mut Command, option: &str, name: &str, value: &OsString) {
     let earlier_value = match command.get_envs().find(|(changed_name, _)| *changed_name == name) {
         Some((_, changed_value)) => changed_value.map(OsString::from),
         None => std::env::var_os(name),
     };
     if earlier_value.is_some_and(|earlier_value| earlier_value != *value) {
-        say(&format!("note: --cert replaces the value of {name}"));
+        say(&format!("note: {option} replaces the value of {name}"));
     }
     command.env(name, value);
 }
@@ -124,13 +166,17 @@ pub(super) async fn keep_renewed(
     purpose: &str,
     restarts: Option<UnboundedSender<String>>,
 ) -> Infallible {
-    let Some((Certificate { mut renewer, .. }, mut permissions)) = certificate.zip(permissions.cloned()) else {
+    let Some((mut certificate, mut permissions)) = certificate.zip(permissions.cloned()) else {
         return pending().await;
     };
     let purpose = marked(purpose, RENEWAL_MARK);
     loop {
-        renewer.wait(&mut permissions, None).await;
-        if let (Some(Update::Certificate), Some(restarts)) = (renewer.update_and_report(&purpose).await, &restarts) {
+        certificate.renewer.wait(&mut permissions, None).await;
+        let update = certificate.renewer.update_and_report(&purpose).await;
+        if let Err(error) = certificate.publish() {
+            print_or_defer(&format!("symbolon: {}", error.message));
+        }
+        if let (Some(Update::Certificate), Some(restarts)) = (update, &restarts) {
             // Nobody listens once the command restarts for another reason.
             let _ = restarts.send(CERTIFICATE.to_owned());
         }

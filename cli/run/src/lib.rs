@@ -16,6 +16,7 @@ pub mod lease_tls;
 mod lock;
 pub mod masking;
 mod parts;
+mod proxied_tokens;
 mod proxy;
 mod renew;
 pub mod restart;
@@ -23,6 +24,7 @@ pub mod run_log;
 pub mod runs;
 mod sandbox;
 mod serve;
+mod spiffe;
 mod tokens;
 mod unreachable_processes;
 
@@ -34,7 +36,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Args, Parser};
+use clap::{ArgGroup, Args, Parser};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::limits::{RUN_VALUES_MAX, VARIABLE_BYTES_MAX};
@@ -63,7 +65,8 @@ use lease::Leases;
 use proxy::ProxiedKey;
 pub(crate) use restart::RunOutcome;
 use restart::Watches;
-use tokens::Tokens;
+use spiffe::WorkloadApi;
+use tokens::{Delegation, Tokens};
 
 /// The arguments of `symbolon run`, parsed without the other commands. `mcp.toml` stores servers in this form.
 #[derive(Debug, Parser)]
@@ -90,6 +93,7 @@ pub struct RunArguments {
   symbolon run --env-from prod/app --restart 5m -- ./server      # picks up rotated passwords
   symbolon run --lease DB=main/orders -- ./report    # dynamic database credentials
   symbolon run --token reports -- aws s3 ls          # a JWT instead of an AWS key
+  symbolon run --proxy aws=token:reports -- ./agent  # the agent does not even get the JWT
   symbolon run --cert -- psql -h db.acme.example     # a client certificate instead of a password
   symbolon run --file GOOGLE_APPLICATION_CREDENTIALS=prod/gcp.json -- terraform apply
 
@@ -135,7 +139,10 @@ pub struct Run {
 
 /// Values that the command is given.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Secrets for the command")]
+#[command(
+    next_help_heading = "Secrets for the command",
+    group(ArgGroup::new("identity_document").multiple(true).args(["tokens", "cert"]))
+)]
 struct SecretOptions {
     /// Set a variable to a secret's value; PATH#username selects one part of the secret (repeatable)
     #[arg(long = "env", value_name = "NAME=PATH")]
@@ -162,6 +169,12 @@ struct SecretOptions {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "client")]
     #[arg(hide_possible_values = true, value_name = "mutual")]
     cert: Option<CertificateMode>,
+    /// Get the tokens in the name of this person, who must have consented with symbolon approve --as-me
+    #[arg(long, value_name = "NAME")]
+    for_person: Option<String>,
+    /// Also serve --cert and --token through the SPIFFE Workload API, at SPIFFE_ENDPOINT_SOCKET
+    #[arg(long, requires = "identity_document")]
+    spiffe: bool,
 }
 
 impl Run {
@@ -170,6 +183,12 @@ impl Run {
     pub fn isolate_network(&mut self) -> bool {
         self.proxied.own_network = !self.no_hide;
         !self.proxied.apis.is_empty()
+    }
+
+    /// Returns the audiences of `--token` and `--proxy`.
+    fn audiences(&self) -> impl Iterator<Item = &String> {
+        let proxied = self.proxied.apis.iter().filter_map(|api| api.audience.as_ref());
+        self.given.tokens.iter().map(|token| &token.audience).chain(proxied)
     }
 
     /// Returns whether the command line names any secret, proxied API, lease, token or certificate.
@@ -182,6 +201,8 @@ impl Run {
             leases,
             tokens,
             cert,
+            for_person,
+            spiffe: _,
         } = &self.given;
         !(self.proxied.apis.is_empty()
             && env.is_empty()
@@ -189,7 +210,8 @@ impl Run {
             && env_from.is_empty()
             && leases.is_empty()
             && tokens.is_empty()
-            && cert.is_none())
+            && cert.is_none()
+            && for_person.is_none())
     }
 }
 
@@ -251,6 +273,7 @@ pub async fn run_with(
     wait_for_approvals(run, (&file_bindings, &folder_secrets), &client).await?;
 
     let purpose = marked(&run.purpose, "run --proxy");
+    let delegation = Delegation::resolve(&client, run).await?;
     let mut keys = Vec::new();
     for (spec, is_from_file) in explicit_apis
         .iter()
@@ -258,11 +281,24 @@ pub async fn run_with(
         .chain(file_bindings.apis.iter().map(|api| (api, true)))
     {
         let api = spec.resolve_api(&settings.apis)?;
+        if is_from_file && spec.audience.is_some() {
+            let message = format!(
+                "a file cannot send a token anywhere, but one does so for {}",
+                spec.name()
+            );
+            return Err(usage(message).next("remove that line, and pass --proxy yourself"));
+        }
         if is_from_file && api.has_explicit_host {
             host_confirmation::confirm(&client, &api, settings).await?;
         }
-        let key = read_secret(&client, &api.path, &purpose).await?;
-        keys.push(run.proxied.bind(api, &key)?);
+        keys.push(match &spec.audience {
+            Some(audience) => {
+                proxied_tokens::bind(&client, run, api, (audience, delegation.person_at(audience)), &purpose).await?
+            }
+            None => run
+                .proxied
+                .bind(api, &read_secret(&client, &spec.path, &purpose).await?)?,
+        });
     }
     let guard = KeyGuard::new(&keys);
 
@@ -384,7 +420,7 @@ pub async fn run_with(
         proxy = Some(running_proxy);
     }
 
-    let tokens = Tokens::acquire(&client, run, &mut files).await?;
+    let tokens = Tokens::acquire(&client, run, &delegation, &mut files).await?;
     let explicit_names = run
         .given
         .env
@@ -396,11 +432,16 @@ pub async fn run_with(
         .flat_map(|proxy| &proxy.variables)
         .map(|(name, _)| name.as_str());
     tokens.check_conflicts(explicit_names.clone().chain(proxy_names))?;
-    let certificate = Certificate::acquire(&client, run, &mut files).await?;
+    let mutual_tls = proxy.as_ref().map(|proxy| Arc::clone(&proxy.mutual_tls));
+    let certificate = Certificate::acquire(&client, run, &mut files, mutual_tls).await?;
     if let Some(certificate) = &certificate {
         certificate.check_conflicts(explicit_names)?;
     }
     let certificate_environment = certificate.as_ref().map(Certificate::environment);
+    let workload_api = match run.given.spiffe {
+        true => Some(WorkloadApi::bind(&client, &mut files, certificate.as_ref(), &tokens.current).await?),
+        false => None,
+    };
 
     let log = match &proxy {
         Some(proxy) => Some(Arc::clone(&proxy.log)),
@@ -442,18 +483,18 @@ pub async fn run_with(
         if let Some(set_variables) = &certificate_environment {
             set_variables(command);
         }
+        if let Some(api) = &workload_api {
+            certificate::set_variable(command, "--spiffe", spiffe::SOCKET_VARIABLE, &api.address());
+        }
     });
 
     let proxied_keys = proxy
         .iter()
         .flat_map(|proxy| &proxy.keys)
+        .filter(|key| key.token_source.is_none())
         .map(|key| key.path.to_string());
     let leased_roles = run.given.leases.iter().map(|lease| lease.role.path());
-    let audiences = run
-        .given
-        .tokens
-        .iter()
-        .map(|token| Renewed::Token(token.audience.clone()));
+    let audiences = run.audiences().cloned().map(Renewed::Token);
     let renewed: Vec<Renewed> = proxied_keys
         .chain(leased_roles)
         .map(Renewed::Secret)
@@ -467,6 +508,7 @@ pub async fn run_with(
             never = leases.keep_renewed(permissions.as_ref(), run.proxied.ask_every, restarts.clone()) => match never {},
             never = certificate::keep_renewed(certificate, permissions.as_ref(), &run.purpose, restarts) => match never {},
             never = tokens.keep_renewed(&client, permissions.as_ref(), &run.purpose) => match never {},
+            never = spiffe::serve(workload_api.as_ref(), permissions.as_ref()) => match never {},
             never = approval_extension::request_before_expiry(&client, permissions.as_ref(), &renewed, &run.purpose) => match never {},
         };
         leases.revoke().await;
@@ -516,7 +558,8 @@ async fn wait_for_approvals(
         .chain(&run.given.env)
         .chain(&run.given.files)
         .map(|binding| &binding.path);
-    let keys = file_bindings.apis.iter().chain(&run.proxied.apis).map(|api| &api.path);
+    let keys = file_bindings.apis.iter().chain(&run.proxied.apis);
+    let keys = keys.filter(|api| api.audience.is_none()).map(|api| &api.path);
     let mut paths: BTreeSet<String> = values
         .chain(keys)
         .chain(folder_secrets.values())

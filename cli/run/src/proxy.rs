@@ -19,24 +19,31 @@ use symbolon_proxy::bound_service::BoundService;
 use symbolon_proxy::clients::variables;
 use symbolon_proxy::host::{Host, ReachRule, Target};
 use symbolon_proxy::journal::Journal;
+use symbolon_proxy::mutual_tls::MutualTls;
 use symbolon_proxy::proxy::Proxy;
 use symbolon_proxy::roots::Roots;
 use symbolon_proxy::rules::{AllowRule, Rules};
 use symbolon_proxy::upstream::Upstream;
+use symbolon_token::audiences::parse_name;
 use symbolon_wire::path::Path;
+use symbolon_wire::signing::token_path;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 use crate::files::TempFiles;
 use crate::guard::KeyGuard;
+use crate::proxied_tokens::TokenSource;
 use crate::run_log as runs;
 use crate::run_log::RunLog;
 
-/// An argument of `--proxy`, written as `API=path/of/secret` or `NAME=path/of/secret@host`.
+/// An argument of `--proxy`, written as `API=KEY` or `NAME=KEY@host`. `KEY` is a secret's path, or `token:AUDIENCE`.
 #[derive(Debug, Clone)]
 pub(super) struct ProxySpec {
     api_spec: ApiSpec,
+    /// The path of the secret, or that under which policies know the audience.
     pub(super) path: Path,
+    /// The audience whose tokens take the place of a stored key.
+    pub(super) audience: Option<String>,
 }
 
 impl FromStr for ProxySpec {
@@ -44,8 +51,14 @@ impl FromStr for ProxySpec {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let api_spec: ApiSpec = text.parse().map_err(|error: BadService| error.to_string())?;
-        let path = Path::parse(&api_spec.path).map_err(|error| error.to_string())?;
-        Ok(Self { api_spec, path })
+        let audience = api_spec.path.strip_prefix("token:").map(parse_name).transpose()?;
+        let path = audience.as_deref().map_or_else(|| api_spec.path.clone(), token_path);
+        let path = Path::parse(&path).map_err(|error| error.to_string())?;
+        Ok(Self {
+            api_spec,
+            path,
+            audience,
+        })
     }
 }
 
@@ -81,6 +94,13 @@ pub(super) struct Api {
     pub(super) has_explicit_host: bool,
     /// Whether the user has defined the API in a configuration file.
     is_user_defined: bool,
+}
+
+impl Api {
+    /// Returns whether the user has named the API's hosts.
+    pub(super) fn has_user_hosts(&self) -> bool {
+        self.has_explicit_host || self.is_user_defined
+    }
 }
 
 /// An option that applies to one API, written as `API=VALUE`.
@@ -166,7 +186,8 @@ impl FromStr for HostOverride {
     group(ArgGroup::new("network").multiple(true).args(["own_network", "lock"]))
 )]
 pub(super) struct Options {
-    /// Proxy an API with the key at this path, such as openai=prod/openai/key; for an unknown API, use NAME=PATH@HOST
+    /// Proxy an API with the key at this path, such as openai=prod/openai/key, or with JWTs, as in aws=token:reports; for an
+    /// unknown API, use NAME=PATH@HOST
     #[arg(long = "proxy", value_name = "API=PATH")]
     pub(super) apis: Vec<ProxySpec>,
     /// Allow only matching requests, such as github='GET /repos/**' (repeatable)
@@ -210,8 +231,10 @@ pub(super) struct Options {
 pub(super) struct ProxiedKey {
     pub(super) path: Path,
     /// Whether the user named the API's hosts, which may then be in a private network.
-    has_user_hosts: bool,
+    pub(super) has_user_hosts: bool,
     pub(super) bound: Arc<BoundService>,
+    /// The source of the key, if it is a token or was exchanged for one.
+    pub(super) token_source: Option<TokenSource>,
 }
 
 /// The proxy's own runtime, with one thread for each processor. Dropping it does not wait for the threads, because
@@ -250,6 +273,7 @@ pub(super) struct RunningProxy {
     pub(super) runtime: ProxyRuntime,
     pub(super) keys: Vec<ProxiedKey>,
     pub(super) log: Arc<RunLog>,
+    pub(super) mutual_tls: Arc<MutualTls>,
     /// The environment variables to set for the command that runs behind the proxy.
     pub(super) variables: Vec<(String, OsString)>,
 }
@@ -310,23 +334,13 @@ impl Options {
         let apis = keys.iter().map(to_log_entry).collect();
         let log = Arc::new(RunLog::create(&settings.user_file, command_line, apis)?);
 
-        let variable = |name: &str| std::env::var_os(name);
-        let roots = Roots::from_system(variable).map_err(|error| local(error.to_string()))?;
+        let roots = system_roots()?;
         let user_hosts = keys.iter().filter(|key| key.has_user_hosts);
-        let user_hosts = user_hosts.flat_map(|key| &key.bound.service.sites).filter_map(|site| {
-            let host = site.host.parse().ok()?;
-            Some(ReachRule::only(&Target { host, port: site.port }))
-        });
+        let user_hosts: Vec<ReachRule> = user_hosts.flat_map(|key| host_rules(&key.bound.service)).collect();
+        let mutual_tls = Arc::new(MutualTls::new(user_hosts.clone(), roots.store()));
         let upstream = Upstream {
-            allowed_hosts: self.reach.iter().cloned().chain(user_hosts).collect(),
-            blocks_other_hosts: self.lock,
-            allows_loopback: !self.has_own_network(),
-            address_overrides: self
-                .resolve
-                .iter()
-                .map(|HostOverride(host, address)| (host.clone(), *address))
-                .collect(),
-            ..Upstream::from_system(roots.store())
+            mutual_tls: Arc::clone(&mutual_tls),
+            ..self.upstream(&roots, user_hosts)
         };
 
         let runtime = ProxyRuntime::start()?;
@@ -347,7 +361,23 @@ impl Options {
             runtime,
             keys,
             log,
+            mutual_tls,
         })
+    }
+
+    /// Returns the settings with which hosts are reached. `user_hosts` may be in a private network.
+    pub(super) fn upstream(&self, roots: &Roots, user_hosts: Vec<ReachRule>) -> Upstream {
+        Upstream {
+            allowed_hosts: self.reach.iter().cloned().chain(user_hosts).collect(),
+            blocks_other_hosts: self.lock,
+            allows_loopback: !self.has_own_network(),
+            address_overrides: self
+                .resolve
+                .iter()
+                .map(|HostOverride(host, address)| (host.clone(), *address))
+                .collect(),
+            ..Upstream::from_system(roots.store())
+        }
     }
 
     /// Pairs an API with its key, and with the `--allow`, `--requests` and `--bytes` restrictions for that API.
@@ -372,12 +402,14 @@ impl Options {
             .find(|option_value| option_value.api == *name)
             .map(|option_value| option_value.value.0);
         let rules = Rules::new(allowed, requests, bytes);
+        let has_user_hosts = api.has_user_hosts();
         let bound = BoundService::new(api.service, key, rules);
         let bound = bound.map_err(|error| local(format!("{} cannot be sent as a key: {error}", api.path)))?;
         Ok(ProxiedKey {
             path: api.path,
-            has_user_hosts: api.has_explicit_host || api.is_user_defined,
+            has_user_hosts,
             bound: Arc::new(bound),
+            token_source: None,
         })
     }
 
@@ -401,6 +433,8 @@ impl Options {
         }
         for HostOverride(host, _) in &self.resolve {
             let is_allowed = self.reach.iter().any(|reach| reach.covers_host(host));
+            let mut token_sources = keys.iter().filter_map(|key| key.token_source.as_ref());
+            let is_allowed = is_allowed || token_sources.any(|source| source.exchanges_at(host));
             if !is_allowed && !apis().flat_map(|api| &api.sites).any(|site| host.matches(&site.host)) {
                 let text = format!("--resolve names {}, which no --proxy or --reach uses", host.as_str());
                 return Err(usage(text).next("check its spelling"));
@@ -408,6 +442,19 @@ impl Options {
         }
         Ok(())
     }
+}
+
+/// Returns the certificate authorities that this machine trusts.
+pub(super) fn system_roots() -> Result<Roots, Error> {
+    Roots::from_system(|name: &str| std::env::var_os(name)).map_err(|error| local(error.to_string()))
+}
+
+/// Returns a rule for each host of `service` that is not a wildcard.
+pub(super) fn host_rules(service: &Service) -> impl Iterator<Item = ReachRule> {
+    service.sites.iter().filter_map(|site| {
+        let host = site.host.parse().ok()?;
+        Some(ReachRule::only(&Target { host, port: site.port }))
+    })
 }
 
 #[cfg(test)]

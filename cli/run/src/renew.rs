@@ -8,7 +8,7 @@ use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_client::{Client, Rights};
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_gateway::is_refusal;
-use symbolon_proxy::bound_service::BlockReason;
+use symbolon_proxy::bound_service::{BlockReason, BoundService};
 use tokio::time::timeout;
 
 use crate::child::print_or_defer;
@@ -23,16 +23,18 @@ pub(super) async fn keep_keys_renewed(
     interval: Duration,
     offline_limit: Duration,
 ) -> Infallible {
-    let tasks = keys.iter().map(|key| {
-        Box::pin(renew_key(
-            (client, permissions.clone()),
-            key,
-            purpose,
-            interval,
-            offline_limit,
-        ))
-    });
-    select_all(tasks).await.0
+    let renew = async |key: &ProxiedKey| {
+        let cluster = (client, permissions.clone());
+        match &key.token_source {
+            Some(source) => {
+                source
+                    .keep_renewed(cluster, &key.bound, purpose, interval, offline_limit)
+                    .await
+            }
+            None => renew_key(cluster, key, purpose, interval, offline_limit).await,
+        }
+    };
+    select_all(keys.iter().map(|key| Box::pin(renew(key)))).await.0
 }
 
 async fn renew_key(
@@ -64,15 +66,20 @@ async fn renew_key(
             _ if last_confirmed.instant.elapsed() < offline_limit => continue,
             _ => BlockReason::Offline(format!("no node has answered since {last_confirmed}")),
         };
-        if !key.bound.is_closed_for_same_reason(&block_reason) {
-            let (BlockReason::Denied(reason) | BlockReason::Offline(reason)) = &block_reason;
-            print_or_defer(&format!(
-                "symbolon blocked access to {}: {reason}. Retrying every {} s",
-                key.bound.service.name,
-                interval.as_secs().max(1)
-            ));
-            key.bound.close(block_reason);
-        }
+        block(&key.bound, block_reason, interval);
+    }
+}
+
+/// Blocks an API and tells the user, unless it is already blocked for the same kind of reason.
+pub(super) fn block(bound: &BoundService, block_reason: BlockReason, retry_interval: Duration) {
+    if !bound.is_closed_for_same_reason(&block_reason) {
+        let (BlockReason::Denied(reason) | BlockReason::Offline(reason)) = &block_reason;
+        print_or_defer(&format!(
+            "symbolon blocked access to {}: {reason}. Retrying every {} s",
+            bound.service.name,
+            retry_interval.as_secs().max(1)
+        ));
+        bound.close(block_reason);
     }
 }
 
@@ -94,13 +101,13 @@ fn apply_new_value(key: &ProxiedKey, value: &SecretBytes) -> Option<BlockReason>
 }
 
 /// A point in time, on both the monotonic clock and the wall clock.
-struct Timestamp {
-    instant: Instant,
+pub(super) struct Timestamp {
+    pub(super) instant: Instant,
     unix_ms: u64,
 }
 
 impl Timestamp {
-    fn now() -> Self {
+    pub(super) fn now() -> Self {
         Self {
             instant: Instant::now(),
             unix_ms: now_ms().unwrap_or(0),

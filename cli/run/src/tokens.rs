@@ -17,10 +17,10 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, IssuedToken, Rights};
-use symbolon_crypto::secret::SecretBytes;
 use symbolon_gateway::is_refusal;
 use symbolon_proxy::mask::MaskedValues;
 use symbolon_settings::files::replace_private_file;
+use symbolon_token::TokenSettings;
 use symbolon_token::platforms::{ClientSettings, Platform};
 use symbolon_wire::rights::RENEWAL_MARK;
 use symbolon_wire::signing::check_audience_name;
@@ -70,10 +70,52 @@ impl FromStr for TokenRequest {
 
 /// The file that holds the token of one audience.
 struct TokenFile {
-    audience: String,
     path: PathBuf,
-    /// The time until the first token is renewed.
-    first_pause: Duration,
+    first_token: Arc<IssuedToken>,
+}
+
+/// The newest token of each audience, by its name. An audience has none while the nodes deny it.
+pub(super) type CurrentTokens = Arc<Mutex<BTreeMap<String, Arc<IssuedToken>>>>;
+
+/// The person for whom a run acts, and the audiences at which it does so.
+#[derive(Default)]
+pub(super) struct Delegation {
+    person: Option<String>,
+    audiences: BTreeSet<String>,
+}
+
+impl Delegation {
+    /// Finds the run's audiences that accept tokens for people. At the others, the agent acts as itself.
+    pub(super) async fn resolve(client: &Client, run: &Run) -> Result<Self, Error> {
+        let Some(person) = &run.given.for_person else {
+            return Ok(Self::default());
+        };
+        let names: BTreeSet<&String> = run.audiences().collect();
+        let Some(first_name) = names.first() else {
+            return Err(usage("--for-person applies only to tokens").next("add --token, or --proxy API=token:AUDIENCE"));
+        };
+        let settings = TokenSettings::fetch_public(client).await?;
+        let (delegated, others): (Vec<&String>, Vec<&String>) = names
+            .iter()
+            .partition(|name| settings.audience_for_people(name).is_ok());
+        if delegated.is_empty() {
+            settings.audience_for_people(first_name)?;
+        }
+        for name in others {
+            say(&format!(
+                "note: {name} accepts no tokens for people, so the agent acts as itself there"
+            ));
+        }
+        Ok(Self {
+            person: Some(person.clone()),
+            audiences: delegated.into_iter().cloned().collect(),
+        })
+    }
+
+    /// Returns the person whom the tokens for `audience` describe, if any.
+    pub(super) fn person_at(&self, audience: &str) -> Option<&str> {
+        self.person.as_deref().filter(|_| self.audiences.contains(audience))
+    }
 }
 
 /// The token files of a run, and the environment that points the command to them.
@@ -82,32 +124,40 @@ pub(super) struct Tokens {
     variables: BTreeMap<String, OsString>,
     /// The variables that would make a platform's clients ignore the token.
     overriding_variables: Vec<&'static str>,
-    recent_tokens: Mutex<BTreeMap<String, VecDeque<SecretBytes>>>,
+    pub(super) current: CurrentTokens,
+    recent_tokens: Mutex<BTreeMap<String, VecDeque<Arc<IssuedToken>>>>,
     masked: ReplaceableValues,
 }
 
 impl Tokens {
     /// Gets the first token of each requested audience, and writes the files.
-    pub(super) async fn acquire(client: &Client, run: &Run, temp_files: &mut TempFiles) -> Result<Self, Error> {
+    pub(super) async fn acquire(
+        client: &Client,
+        run: &Run,
+        delegation: &Delegation,
+        temp_files: &mut TempFiles,
+    ) -> Result<Self, Error> {
         let mut tokens = Self {
             files: Vec::new(),
             variables: BTreeMap::new(),
             overriding_variables: Vec::new(),
+            current: Arc::default(),
             recent_tokens: Mutex::default(),
             masked: Arc::new(ArcSwap::from_pointee(MaskedValues::new([]).0)),
         };
         let requests = &run.given.tokens;
         let audiences: BTreeSet<&String> = requests.iter().map(|request| &request.audience).collect();
         for audience in audiences {
-            let token = symbolon_token::issue(client, audience, run.waiting, &run.purpose).await?;
+            let person = delegation.person_at(audience);
+            let token = Arc::new(symbolon_token::issue(client, audience, person, run.waiting, &run.purpose).await?);
             let token_file = TokenFile {
-                audience: audience.clone(),
                 path: temp_files.secrets_dir()?.join(format!("token-{audience}.jwt")),
-                first_pause: renewal_pause(token.expires_s, client.now_ms()),
+                first_token: Arc::clone(&token),
             };
             for request in requests.iter().filter(|request| request.audience == *audience) {
                 match &request.variable {
                     Some(variable) => tokens.set_variable(variable, token_file.path.clone().into())?,
+                    None if run.given.spiffe && token.audience.platform.is_empty() => {}
                     None => tokens.add_platform(&token, &token_file.path, &run.hide)?,
                 }
             }
@@ -189,15 +239,17 @@ impl Tokens {
     }
 
     /// Masks `token`, and then writes it to `token_file`.
-    fn store(&self, token_file: &TokenFile, token: IssuedToken) -> Result<(), Error> {
+    fn store(&self, token_file: &TokenFile, token: Arc<IssuedToken>) -> Result<(), Error> {
         let mut recent_tokens = self.recent_tokens.lock();
         let earlier_tokens = recent_tokens.values().flatten();
-        let values = earlier_tokens.chain([&token.jwt]).map(SecretBytes::expose);
+        let values = earlier_tokens.chain([&token]).map(|token| token.jwt.expose());
         self.masked.store(Arc::new(MaskedValues::new(values).0));
         replace_private_file(&token_file.path, token.jwt.expose())?;
 
-        let audience_tokens = recent_tokens.entry(token_file.audience.clone()).or_default();
-        audience_tokens.push_front(token.jwt);
+        let audience = &token_file.first_token.audience.name;
+        self.current.lock().insert(audience.clone(), Arc::clone(&token));
+        let audience_tokens = recent_tokens.entry(audience.clone()).or_default();
+        audience_tokens.push_front(token);
         audience_tokens.truncate(MASKED_TOKENS_MAX);
         Ok(())
     }
@@ -226,19 +278,22 @@ impl Tokens {
         mut permissions: Rights,
         purpose: &str,
     ) -> Infallible {
-        let TokenFile { audience, path, .. } = token_file;
-        let mut pause = token_file.first_pause;
+        let TokenFile { path, first_token } = token_file;
+        let audience = &first_token.audience.name;
+        let mut pause = renewal_pause(first_token.expires_s, client.now_ms());
         let mut last_outcome = Renewal::Renewed;
         loop {
             tokio::select! {
                 () = permissions.changed(pause) => {}
                 () = wait_on_wall_clock(pause, SystemTime::now) => {}
             }
-            let result = client.issue_token(audience, purpose).await.and_then(|token| {
-                let next_pause = renewal_pause(token.expires_s, client.now_ms());
-                self.store(token_file, token)?;
-                Ok(next_pause)
-            });
+            let result = symbolon_token::reissue(client, first_token, purpose)
+                .await
+                .and_then(|token| {
+                    let next_pause = renewal_pause(token.expires_s, client.now_ms());
+                    self.store(token_file, Arc::new(token))?;
+                    Ok(next_pause)
+                });
             let (outcome, next_pause, message) = match result {
                 Ok(next_pause) => (
                     Renewal::Renewed,
@@ -246,6 +301,7 @@ impl Tokens {
                     format!("symbolon renewed the token for {audience}"),
                 ),
                 Err(error) if is_refusal(&error) => {
+                    self.current.lock().remove(audience);
                     (Renewal::Denied, DENIED_INTERVAL, withdraw(audience, path, &error))
                 }
                 Err(error) => {
@@ -288,7 +344,7 @@ fn withdraw(audience: &str, path: &Path, denial: &Error) -> String {
 }
 
 /// Waits until the wall clock `now` has advanced by `pause`, or has been set back.
-async fn wait_on_wall_clock(pause: Duration, now: impl Fn() -> SystemTime) {
+pub(super) async fn wait_on_wall_clock(pause: Duration, now: impl Fn() -> SystemTime) {
     let start = now();
     while now().duration_since(start).is_ok_and(|elapsed| elapsed < pause) {
         tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;

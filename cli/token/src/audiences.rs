@@ -39,6 +39,12 @@ pub struct Add {
     /// Exchange them for this Anthropic service account
     #[arg(long, group = "platform", value_name = "ORG/RULE/ACCOUNT")]
     anthropic: Option<String>,
+    /// Exchange them for this OpenAI service account
+    #[arg(long, group = "platform", value_name = "PROVIDER/ACCOUNT")]
+    openai: Option<String>,
+    /// Let agents act for people who consent; the verifier must check the act claim
+    #[arg(long, conflicts_with = "platform")]
+    for_people: bool,
     /// Change an existing audience; everyone who may get its tokens gets the new ones
     #[arg(long)]
     replace: bool,
@@ -58,6 +64,7 @@ pub fn add(add: &Add, settings: &TokenSettings) -> Result<Change, Error> {
         ("google", &add.google),
         ("azure", &add.azure),
         ("anthropic", &add.anthropic),
+        ("openai", &add.openai),
     ];
     let mut chosen = platforms
         .into_iter()
@@ -69,6 +76,7 @@ pub fn add(add: &Add, settings: &TokenSettings) -> Result<Change, Error> {
         lifetime_s: u32::try_from(add.lifetime.as_secs()).unwrap_or(u32::MAX),
         platform: platform.to_owned(),
         target,
+        for_people: add.for_people,
     };
     let platform = Platform::of(&audience)?;
     audience.check().map_err(|error| usage(error.to_string()))?;
@@ -85,7 +93,10 @@ pub fn add(add: &Add, settings: &TokenSettings) -> Result<Change, Error> {
             audience.lifetime_s / 60
         ),
         record: record(&audience),
-        next: format!("symbolon allow WHO --token {name} --expires 90d"),
+        next: format!(
+            "symbolon allow WHO --token {name}{} --expires 90d",
+            if add.for_people { " --for-people GROUP" } else { "" }
+        ),
         payload: Payload::SetAudience(v1::SetAudience {
             previous: settings.revision_of(name),
             audience: Some(audience),
@@ -125,10 +136,14 @@ fn setup_instructions(audience: &v1::Audience, issuer: &str) -> Result<String, E
             "Make the platform trust it. SUBJECT is the name that symbolon allow prints:\n{}",
             platform.setup_steps(issuer, audience)
         ),
-        None => format!(
-            "Its verifier must check that iss is {issuer}, and that aud is {}",
-            audience.aud
-        ),
+        None => {
+            let actor_check = match audience.for_people {
+                true => ". A token with the claim act is held by that agent, on behalf of the person in sub",
+                false => "",
+            };
+            let aud = &audience.aud;
+            format!("Its verifier must check that iss is {issuer}, and that aud is {aud}{actor_check}")
+        }
     })
 }
 
@@ -193,4 +208,5 @@ fn record(audience: &v1::Audience) -> Record {
         .with("lifetime_s", audience.lifetime_s)
         .with("platform", unless_empty(&audience.platform))
         .with("target", unless_empty(&audience.target))
+        .with("for_people", audience.for_people)
 }

@@ -19,6 +19,9 @@ pub struct Get {
     /// Name of the audience
     #[arg(value_parser = parse_name)]
     audience: String,
+    /// Act for this person, who must have consented with symbolon approve --as-me
+    #[arg(long, value_name = "NAME")]
+    for_person: Option<String>,
     /// Print the token even if the output is a terminal
     #[arg(long)]
     reveal: bool,
@@ -37,11 +40,19 @@ pub async fn get(get: &Get, client: &Client, settings: &Settings) -> Result<(), 
         let next = format!("symbolon token get {} --reveal, or a pipe", get.audience);
         return Err(usage("stdout is a terminal, and a token is shown there only if you ask for it").next(next));
     }
-    let token = issue(client, &get.audience, get.waiting, &get.purpose).await?;
+    let token = issue(
+        client,
+        &get.audience,
+        get.for_person.as_deref(),
+        get.waiting,
+        &get.purpose,
+    )
+    .await?;
     if !settings.output.is_human_readable() {
         let record = Record::new()
             .with("token", String::from_utf8_lossy(token.jwt.expose()))
             .with("subject", token.subject)
+            .with("actor", token.actor)
             .with("aud", token.audience.aud)
             .with("expires", timestamp_json(token.expires_s.saturating_mul(1000)));
         return settings.output.one(&record);
@@ -54,11 +65,24 @@ pub async fn get(get: &Get, client: &Client, settings: &Settings) -> Result<(), 
     Ok(())
 }
 
-/// Gets a token for `audience`, and waits for an approval if the user has asked for that. Warns about each node that
-/// sent a wrong partial signature.
-pub async fn issue(client: &Client, audience: &str, waiting: Waiting, purpose: &str) -> Result<IssuedToken, Error> {
-    let attempt = async || while_waiting("requesting a token", client.issue_token(audience, purpose)).await;
+/// Gets a token for `audience`, with which the client acts for `person` if there is one. Waits for an approval if the
+/// user has asked for that, and warns about each node that sent a wrong partial signature.
+pub async fn issue(
+    client: &Client,
+    audience: &str,
+    person: Option<&str>,
+    waiting: Waiting,
+    purpose: &str,
+) -> Result<IssuedToken, Error> {
+    let attempt = async || while_waiting("requesting a token", client.issue_token_for(person, audience, purpose)).await;
     let token = waiting.until_approved(client, attempt).await?;
     crate::faulty_node_warnings(&token.faulty_nodes).for_each(|warning| say(&warning));
     Ok(token)
+}
+
+/// Gets the successor of `token`. If that was for a person, it names them by their whole SPIFFE ID, so that nobody with
+/// a similar name can take their place.
+pub async fn reissue(client: &Client, token: &IssuedToken, purpose: &str) -> Result<IssuedToken, Error> {
+    let person = token.actor.as_ref().map(|_| token.subject.as_str());
+    client.issue_token_for(person, &token.audience.name, purpose).await
 }

@@ -5,6 +5,7 @@
 
 pub mod audiences;
 mod aws_config;
+pub mod exchange;
 mod get;
 pub mod key_life;
 pub mod keys;
@@ -20,7 +21,7 @@ use symbolon_wire::certificates::CERTS_FOLDER;
 use symbolon_wire::signing::{TOKENS_FOLDER, token_path};
 use symbolon_wire::v1::{self, command_body::Payload};
 
-pub use get::{Get, get, issue};
+pub use get::{Get, get, issue, reissue};
 
 /// A change that as many operators must sign as a change of identities, and what to print once it is applied.
 pub struct Change {
@@ -80,15 +81,24 @@ impl TokenSettings {
     /// Fetches the settings. They are empty before `token setup`.
     pub async fn fetch(client: &Client) -> Result<Self, Error> {
         let reply = while_waiting("fetching the token settings", client.authorities()).await?;
+        Ok(Self::from_reply(reply))
+    }
+
+    /// Fetches the settings that need no permission: the published keys, and the names of the audiences for people.
+    pub async fn fetch_public(client: &Client) -> Result<Self, Error> {
+        client.public_authorities().await.map(Self::from_reply)
+    }
+
+    fn from_reply(reply: v1::AuthoritiesReply) -> Self {
         let v1::Audiences {
             audiences,
             last_removal,
         } = reply.audiences.unwrap_or_default();
-        Ok(Self {
+        Self {
             authority: reply.tokens.unwrap_or_default(),
             audiences,
             last_removal,
-        })
+        }
     }
 
     /// Fetches the settings, and fails if the cluster issues no tokens yet.
@@ -119,6 +129,21 @@ impl TokenSettings {
                 }
                 .next("symbolon token add --help")
             })
+    }
+
+    /// Returns the audience `name`, or an error unless agents may act for people there.
+    pub fn audience_for_people(&self, name: &str) -> Result<&v1::Audience, Error> {
+        let audience = self.audience(name).ok().filter(|audience| audience.for_people);
+        audience.ok_or_else(|| {
+            let next =
+                format!("if its verifier checks the act claim: symbolon token add {name} --for-people --replace");
+            Error::new(Code::NotFound, format!("agents may not act for people at {name}")).next(next)
+        })
+    }
+
+    /// Returns the issuer URL, which is empty before `token setup`.
+    pub fn issuer(&self) -> &str {
+        &self.authority.issuer
     }
 
     fn is_set_up(&self) -> bool {

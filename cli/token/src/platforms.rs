@@ -49,6 +49,13 @@ pub enum Platform<'a> {
         /// The id of the service account.
         account: &'a str,
     },
+    /// A service account of OpenAI.
+    OpenAi {
+        /// The id of the workload identity provider.
+        provider: &'a str,
+        /// The id of the service account.
+        account: &'a str,
+    },
 }
 
 /// The environment with which a platform's clients use a token file.
@@ -124,6 +131,13 @@ impl<'a> Platform<'a> {
                     _ => None,
                 },
                 "ORGANIZATION_ID/RULE_ID/SERVICE_ACCOUNT_ID",
+            ),
+            "openai" => (
+                match fields[..] {
+                    [provider, account] => Some(Self::OpenAi { provider, account }),
+                    _ => None,
+                },
+                "IDENTITY_PROVIDER_ID/SERVICE_ACCOUNT_ID",
             ),
             unknown => {
                 let message = format!("this build does not know the platform '{unknown}'");
@@ -231,6 +245,10 @@ impl<'a> Platform<'a> {
                 settings_file: None,
                 overriding_variables: &["ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN", "ANTHROPIC_PROFILE"],
             },
+            Self::OpenAi { .. } => {
+                let next = "--proxy openai=token:AUDIENCE, or --token VARIABLE=AUDIENCE for your own code";
+                return Err(usage("OpenAI's libraries read no variable for a token file").next(next));
+            }
         })
     }
 
@@ -291,6 +309,11 @@ impl<'a> Platform<'a> {
                 "  in Anthropic's console, register the issuer {issuer} with the keys in jwks.json\n  \
                  let the rule {rule} match the audience {aud} and the subject SUBJECT, for the service account {account}"
             ),
+            Self::OpenAi { provider, account } => format!(
+                "  in OpenAI's console, give the provider {provider} the issuer {issuer}, the audience {aud}, and the keys \
+                 in jwks.json\n  \
+                 map the subject SUBJECT to the service account {account}"
+            ),
         }
     }
 }
@@ -300,7 +323,7 @@ fn google_pool(project: &str, pool: &str) -> String {
 }
 
 /// Returns the name under which CloudTrail shows `subject`. AWS allows 2 to 64 characters from a small set.
-fn aws_session_name(subject: &str) -> String {
+pub(crate) fn aws_session_name(subject: &str) -> String {
     let name = subject.rsplit('/').next().unwrap_or(subject);
     let letters = name.chars().map(
         |letter| match letter.is_ascii_alphanumeric() || "+=,.@_".contains(letter) {

@@ -32,6 +32,13 @@ pub struct Publish {
     also: Option<PathBuf>,
 }
 
+impl TokenSettings {
+    /// Returns the keys that verifiers need at `now_ms`, as JSON Web Keys.
+    pub fn web_keys(&self, now_ms: u64) -> Vec<Value> {
+        self.needed_keys(now_ms).map(web_key).collect()
+    }
+}
+
 /// Writes the discovery document and the key set, and returns the command's result.
 pub fn publish(publish: &Publish, settings: &TokenSettings, now_ms: u64) -> Result<Record, Error> {
     let issuer = &settings.authority.issuer;
@@ -50,7 +57,7 @@ pub fn publish(publish: &Publish, settings: &TokenSettings, now_ms: u64) -> Resu
     }
     let old_keys = read_json(&key_set_path)?.as_ref().and_then(keys_of).unwrap_or_default();
 
-    let mut keys: Vec<Value> = settings.needed_keys(now_ms).map(web_key).collect();
+    let mut keys = settings.web_keys(now_ms);
     for key in publish.also.as_deref().map_or(Ok(Vec::new()), read_public_keys)? {
         if !keys.iter().any(|known| is_same_key(known, &key)) {
             let key_id = printable(text(&key, "kid"));
@@ -66,7 +73,7 @@ pub fn publish(publish: &Publish, settings: &TokenSettings, now_ms: u64) -> Resu
         "response_types_supported": ["id_token"],
         "subject_types_supported": ["public"],
         "id_token_signing_alg_values_supported": ["RS256"],
-        "claims_supported": ["iss", "sub", "aud", "iat", "exp", "registration", "owner", "groups"],
+        "claims_supported": ["iss", "sub", "aud", "iat", "exp", "registration", "owner", "groups", "act"],
     });
     write_json(&key_set_path, &json!({ "keys": keys }))?;
     write_json(&discovery_path, &discovery)?;

@@ -60,13 +60,9 @@ impl Client {
     /// time, those cannot stay ahead, and one lying node cannot make the others reject the time.
     ///
     /// # Errors
-    /// [`Code::NoQuorum`].
+    /// [`Code::NoQuorum`] if the clocks differ; node errors as for [`Client::get`].
     pub async fn certificate_time_s(&self) -> Result<u64, Error> {
-        let attempt = |inner: Arc<Inner>| async move {
-            let no_quorum =
-                || Error::new(Code::NoQuorum, "too few nodes answer with the same time").next("symbolon status");
-            inner.agreed_node_clock_ms().await.ok_or_else(no_quorum)
-        };
+        let attempt = |inner: Arc<Inner>| async move { inner.agreed_node_clock_ms().await };
         Ok(self.inner().with_retries(attempt).await? / 1000)
     }
 

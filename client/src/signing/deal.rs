@@ -76,28 +76,36 @@ impl Client {
     }
 }
 
-/// Returns the root certificate of a new CA key, signed with its `shares`.
+/// Returns the root certificate and the certificate signing request of a new CA key, signed with its `shares`.
 fn signed_root(
     key: &PublicKey,
     shares: &[KeyShare],
     trust_domain: &str,
     start_s: u64,
 ) -> Result<v1::RootCertificate, Error> {
-    let mut root = v1::RootCertificate {
+    let sign = |message: Vec<u8>| {
+        let part_bytes: Vec<Vec<u8>> = shares.iter().map(|share| share.sign(key, &message)).collect();
+        let parts = (1..).zip(&part_bytes);
+        let parts: Vec<_> = parts
+            .map(|(position, bytes)| PartialSignature { position, bytes })
+            .collect();
+        let signature = combine(key, &message, &parts).ok_or_else(|| generation_error("its shares do not sign"))?;
+        Ok::<_, Error>(Bytes::copy_from_slice(signature.expose()))
+    };
+    let root = v1::RootCertificate {
         trust_domain: trust_domain.to_owned(),
         start_s,
-        signature: Bytes::new(),
+        ..v1::RootCertificate::default()
     };
-    let modulus = key.modulus();
-    let message = Issuer { modulus, root: &root }.unsigned_root();
-    let part_bytes: Vec<Vec<u8>> = shares.iter().map(|share| share.sign(key, &message)).collect();
-    let parts = (1..).zip(&part_bytes);
-    let parts: Vec<_> = parts
-        .map(|(position, bytes)| PartialSignature { position, bytes })
-        .collect();
-    let signature = combine(key, &message, &parts).ok_or_else(|| generation_error("its shares do not sign"))?;
-    root.signature = Bytes::copy_from_slice(signature.expose());
-    Ok(root)
+    let issuer = Issuer {
+        modulus: key.modulus(),
+        root: &root,
+    };
+    Ok(v1::RootCertificate {
+        signature: sign(issuer.unsigned_root())?,
+        request_signature: sign(issuer.unsigned_request())?,
+        ..root
+    })
 }
 
 impl Inner {

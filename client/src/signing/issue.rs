@@ -21,6 +21,8 @@ pub struct IssuedToken {
     pub jwt: SecretBytes,
     /// The SPIFFE ID in the token's `sub`.
     pub subject: String,
+    /// The SPIFFE ID in the token's `act.sub`, if this client acts for a person.
+    pub actor: Option<String>,
     /// The token's `exp`, in seconds since 1970.
     pub expires_s: u64,
     /// The settings of the token's audience.
@@ -37,10 +39,28 @@ impl Client {
     /// [`Code::Denied`] or [`Code::ApprovalMissing`] if the policies do not allow it, [`Code::NotFound`] if there is no
     /// such audience, or an error that says why too few nodes signed.
     pub async fn issue_token(&self, audience: &str, purpose: &str) -> Result<IssuedToken, Error> {
+        self.issue_token_for(None, audience, purpose).await
+    }
+
+    /// Like [`Client::issue_token`], but with a `person`, the token describes that person and names this client as the
+    /// actor. `person` is a SPIFFE ID or its last segment.
+    ///
+    /// # Errors
+    /// As [`Client::issue_token`], and [`Code::Denied`] if the person has not consented.
+    pub async fn issue_token_for(
+        &self,
+        person: Option<&str>,
+        audience: &str,
+        purpose: &str,
+    ) -> Result<IssuedToken, Error> {
+        if person == Some("") {
+            return Err(Error::new(Code::BadPath, "the person's name is empty"));
+        }
         check_audience_name(audience).map_err(|error| Error::new(Code::BadPath, error.to_string()))?;
         let request_at = |now_ms: u64| v1::IssueRequest {
             audience: audience.to_owned(),
             purpose: purpose.to_owned(),
+            person: person.unwrap_or_default().to_owned(),
             start_s: (now_ms / 1000).saturating_sub(BACKDATE_S),
             ..v1::IssueRequest::default()
         };
@@ -54,7 +74,12 @@ impl Client {
                 result => result,
             }
         };
-        self.inner().with_retries(attempt).await
+        let token = self.inner().with_retries(attempt).await?;
+        if token.actor.is_some() != person.is_some() {
+            let message = "these nodes cannot issue tokens for a person";
+            return Err(Error::new(Code::UnknownVersion, message).next("upgrade the nodes"));
+        }
+        Ok(token)
     }
 }
 
@@ -64,6 +89,7 @@ impl From<SignedDocument<v1::UnsignedToken>> for IssuedToken {
         Self {
             jwt: jwt::assemble(&token.signing_input, &signed.signature),
             subject: token.subject,
+            actor: Some(token.actor).filter(|actor| !actor.is_empty()),
             expires_s: token.end_s,
             audience: token.audience.unwrap_or_default(),
             faulty_nodes: signed.faulty_nodes,

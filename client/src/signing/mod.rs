@@ -25,7 +25,20 @@ impl Client {
     /// # Errors
     /// [`Code::Denied`](crate::Code::Denied), or an error that says why too few nodes answered.
     pub async fn authorities(&self) -> Result<v1::AuthoritiesReply, Error> {
-        let build_request = |_, min_index| Kind::Authorities(v1::AuthoritiesRequest { min_index });
+        self.query_authorities(false).await
+    }
+
+    /// Returns the part of [`Client::authorities`] that needs no permission: the published keys, and the names of the
+    /// audiences at which agents may act for people.
+    ///
+    /// # Errors
+    /// An error that says why too few nodes answered.
+    pub async fn public_authorities(&self) -> Result<v1::AuthoritiesReply, Error> {
+        self.query_authorities(true).await
+    }
+
+    async fn query_authorities(&self, public: bool) -> Result<v1::AuthoritiesReply, Error> {
+        let build_request = |_, min_index| Kind::Authorities(v1::AuthoritiesRequest { min_index, public });
         self.inner().ask_quorum("show the signing keys", build_request).await
     }
 }

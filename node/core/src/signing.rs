@@ -29,6 +29,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const SIGNATURE_BURST: u32 = 100;
 /// The time after which a principal may request one more signature.
 const SIGNATURE_INTERVAL: Duration = Duration::from_millis(100);
+/// How much lower the priority of signing is. On a busy core, signing still gets a third as much time as another thread.
+const SIGNING_NICENESS: i32 = 5;
 
 /// The limits on the processor time that a node spends on signatures, each of which takes several milliseconds.
 pub(crate) struct SigningLimits {
@@ -89,10 +91,42 @@ fn overloaded_error() -> v1::Error {
     )
 }
 
+/// Returns the part of the token settings that programs need: the keys with which they verify tokens, and the names of
+/// the audiences at which they may act for people.
+fn public_authorities(context: &DecisionContext<'_>) -> Result<v1::AuthoritiesReply, Fault> {
+    let mut tokens = signing_keys::token_authority(context.view)?;
+    tokens.keys.retain(|key| key.published_ms != 0);
+    tokens.keys.iter_mut().for_each(|key| key.dealer.clear());
+    let audiences = audiences::all(context.view)?.audiences.into_iter();
+    let audiences = audiences
+        .filter_map(|stored| stored.audience)
+        .filter(|audience| audience.for_people);
+    let name_only = |audience: v1::Audience| v1::StoredAudience {
+        audience: Some(v1::Audience {
+            name: audience.name,
+            for_people: true,
+            ..v1::Audience::default()
+        }),
+        revision: 0,
+    };
+    Ok(v1::AuthoritiesReply {
+        tokens: Some(tokens),
+        audiences: Some(v1::Audiences {
+            audiences: audiences.map(name_only).collect(),
+            last_removal: 0,
+        }),
+        state_index: context.state_index,
+    })
+}
+
 impl RequestContext<'_> {
     /// Returns the signing keys and the audiences.
     pub(crate) async fn authorities(&self, request: v1::AuthoritiesRequest) -> Answer {
         self.wait_until_current(request.min_index).await?;
+        if request.public {
+            let reply = self.with_caller(|context, _| public_authorities(context))?;
+            return Ok(response::Result::Authorities(reply));
+        }
         let reply = self.as_operator_or(Action::ReadPolicy, |context| {
             let mut tokens = signing_keys::token_authority(context.view)?;
             for key in &mut tokens.keys {
@@ -243,19 +277,41 @@ async fn sign(member: &Member, grant: SigningGrant, turn: OwnedSemaphorePermit) 
 
     let signing = tokio::task::spawn_blocking(move || {
         let _turn = turn;
-        holder.sign(grant, &at_rest)
+        with_low_priority(move || holder.sign(grant, &at_rest))
     });
-    let result = signing.await;
-    let result = result.map_err(|_| error(Code::Internal, "the node cannot sign", "ask another node"))?;
+    let result = signing.await.ok().flatten();
+    let result = result.ok_or_else(|| error(Code::Internal, "the node cannot sign", "ask another node"))?;
     let part = result.map_err(|_| no_share_error())?;
     #[cfg(feature = "sabotage")]
     let part = crate::sabotage::signature_part(part);
     Ok(part.into())
 }
 
+/// Runs `work` on a new thread that yields the processor to reads and consensus. It cannot use a pool's thread, because
+/// only root can raise a priority again. Returns `None` if the thread fails.
+fn with_low_priority<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let thread = std::thread::Builder::new().name("signing".to_owned()).spawn(|| {
+        // On Linux, this affects only the calling thread.
+        if let Err(error) = rustix::process::nice(SIGNING_NICENESS) {
+            tracing::debug!(%error, "signing at normal priority");
+        }
+        work()
+    });
+    let thread = thread.inspect_err(|error| tracing::error!(%error, "failed to start a thread for signing"));
+    thread.ok()?.join().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_signing_thread_has_a_lower_priority() {
+        let niceness = || rustix::process::getpriority_process(None).unwrap();
+        let before = niceness();
+        assert_eq!(with_low_priority(niceness), Some((before + SIGNING_NICENESS).min(19)));
+        assert_eq!(niceness(), before);
+    }
 
     #[test]
     fn a_principal_that_exceeds_its_rate_does_not_limit_another() {

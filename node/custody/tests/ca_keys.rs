@@ -20,6 +20,13 @@ fn below_their_feature_level_the_commands_leave_no_record() {
         Payload::SetCaKeys(v1::SetCaKeys::default()),
         Payload::Certify(v1::Certify::default()),
         Payload::RevokeCertificate(v1::RevokeCertificate::default()),
+        Payload::SetAudience(v1::SetAudience {
+            audience: Some(v1::Audience {
+                for_people: true,
+                ..v1::Audience::default()
+            }),
+            ..v1::SetAudience::default()
+        }),
     ] {
         assert_eq!(world.submit_as_operators(payload).code, Code::UnknownVersion as u32);
     }
@@ -36,7 +43,10 @@ fn a_root_certificate_must_be_the_one_that_the_key_signed() {
     for_tokens.message.key.as_mut().unwrap().usage = 1;
     let future = fixture.ca_key_deal(0, "test", now_s + 86_401);
     let invalid_domain = fixture.ca_key_deal(0, "test/more", now_s);
-    for deal in [other_domain, for_tokens, future, invalid_domain] {
+    let mut other_request = fixture.ca_key_deal(0, "test", now_s);
+    let root = other_request.message.root.as_mut().unwrap();
+    root.request_signature = root.signature.clone();
+    for deal in [other_domain, other_request, for_tokens, future, invalid_domain] {
         assert_eq!(fixture.submit_ca_deal(&deal).code, Code::Malformed as u32);
     }
     assert_eq!(fixture.ca(), v1::Authority::default());
@@ -87,4 +97,25 @@ fn published_keys_share_a_trust_domain_and_have_a_valid_lifetime() {
         Err(Code::Denied),
         "the agent has another domain"
     );
+}
+
+#[test]
+fn a_chain_is_limited_and_stays_with_its_key() {
+    let mut fixture = SecretFixture::with_ca();
+    let key_id = fixture.ca().signing;
+    let mut set_chain = |chain_key: &[u8], bytes: usize| {
+        let command = v1::SetCaKeys {
+            chain: Some(v1::CaChain {
+                key_id: chain_key.to_vec().into(),
+                certificates: vec![vec![1; bytes].into()],
+            }),
+            ..fixture.ca_keys_command(&[&key_id], &key_id)
+        };
+        fixture.world.submit_as_operators(Payload::SetCaKeys(command)).code
+    };
+    assert_eq!(set_chain(&key_id, v1::CaChain::BYTES_MAX + 1), Code::TooLarge as u32);
+    assert_eq!(set_chain(&[0; 32], 1), Code::NotFound as u32);
+    assert_eq!(set_chain(&key_id, 1), 0);
+    assert_applied(&fixture.set_ca_keys(&[&key_id], &key_id));
+    assert_eq!(fixture.ca().signing_key().unwrap().chain, [vec![1]]);
 }

@@ -13,6 +13,7 @@ mod approvals;
 mod boot;
 mod ca_keys;
 mod certificates;
+mod delegation;
 mod divergence;
 mod fragments;
 mod freshness;

@@ -6,7 +6,7 @@ use crate::clock::Clock;
 use crate::commands::{ApplyError, Refusal};
 use crate::records::PrincipalRecord;
 use crate::view::{Fault, Records, View, load, store};
-use crate::{keys, levels, query};
+use crate::{consents, keys, levels, query};
 use prost::Message;
 use symbolon_policy::{Action, Approving, Decision, PolicySet, PrincipalKind, Rights};
 use symbolon_wire::ids::{self, PrincipalId};
@@ -59,7 +59,8 @@ impl ActiveApproval {
         if ignores_suspension {
             return may_approve_at(since_ms);
         }
-        !self.approver.is_related_to(holder, self.level)
+        // A person may let their own agent act for them.
+        (access.is_consent() || !self.approver.is_related_to(holder, self.level))
             && self.approver.suspension(&access.path, now_ms).is_none()
             && may_approve_at(since_ms)
             && (!is_strict || may_approve_at(now_ms))
@@ -297,6 +298,9 @@ pub(crate) fn apply(
     let mut grants = grants(&holder)?;
     grants.approvals.retain(|approval| approval.until_ms > now_ms);
     check_form(command, level)?;
+    if command.until_ms != 0 && command.what.iter().any(v1::Approved::is_consent) {
+        consents::check(records, &holder, command, now_ms)?;
+    }
     match command.until_ms {
         0 => withdraw(&mut grants, author, command)?,
         _ => add_approval(&mut grants, policies, (author, &holder), command, now_ms, level)?,
@@ -321,7 +325,9 @@ fn check_form(command: &v1::ApproveAccess, level: u32) -> Result<(), Refusal> {
     for item in &command.what {
         Path::parse(&item.path).map_err(|error| Refusal::new(Code::BadPath, error.to_string()))?;
         let is_too_new = item.action == Action::Issue.name() && level < levels::TOKENS;
-        if is_too_new || APPROVABLE.iter().all(|action| action.name() != item.action) {
+        let is_known = APPROVABLE.iter().any(|action| action.name() == item.action)
+            || item.is_consent() && level >= levels::DELEGATION;
+        if is_too_new || !is_known {
             return Err(Refusal::new(
                 Code::Malformed,
                 "only reads and changes of secrets can be approved",
@@ -382,7 +388,8 @@ fn add_approval(
         return Err(Refusal::new(Code::Denied, message)
             .next("an operator registers a person: symbolon agent register --kind person"));
     }
-    if author.is_related_to(holder, level) {
+    let is_consent = command.what.iter().all(v1::Approved::is_consent);
+    if !is_consent && author.is_related_to(holder, level) {
         return Err(
             Refusal::new(Code::Denied, format!("{name} may not approve for {}", holder.name))
                 .because(vec![format!(
@@ -417,14 +424,14 @@ fn add_approval(
             } else {
                 decision.explain()
             };
-            return Err(Refusal::new(
-                Code::Denied,
-                format!("{name} may not let {} {description}", holder.name),
-            )
-            .because(reasons)
-            .next(
-                "a folder is written with a / at its end; an operator can permit more: symbolon allow --if-approved-by",
-            ));
+            let next = match is_consent {
+                true => "an operator can permit it: symbolon allow AGENT --token AUDIENCE --for-people GROUP",
+                false => {
+                    "a folder is written with a / at its end; an operator can permit more: symbolon allow --if-approved-by"
+                }
+            };
+            let message = format!("{name} may not let {} {description}", holder.name);
+            return Err(Refusal::new(Code::Denied, message).because(reasons).next(next));
         }
     }
     // Without this check, a node could delay an approval and log it after its withdrawal.

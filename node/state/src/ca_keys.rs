@@ -54,8 +54,12 @@ pub(crate) fn deal(
         root,
     };
     let public_key = threshold_key(machine, key).parse();
-    if !public_key.is_ok_and(|public_key| public_key.verify(&issuer.unsigned_root(), &root.signature)) {
+    let is_signed = |message: &[u8], signature| public_key.as_ref().is_ok_and(|key| key.verify(message, signature));
+    if !is_signed(&issuer.unsigned_root(), &root.signature) {
         return Err(malformed("the root certificate's signature is wrong"));
+    }
+    if !is_signed(&issuer.unsigned_request(), &root.request_signature) {
+        return Err(malformed("the signature of the certificate signing request is wrong"));
     }
     store_dealt_key(machine, records, position, signed_by, key, Some(root.clone()))
 }
@@ -87,7 +91,26 @@ pub(crate) fn set(records: &mut dyn Records, now_ms: u64, set: &v1::SetCaKeys) -
     if let Some(key) = authority.keys.iter_mut().find(|key| key.id == set.signing) {
         key.longest_lifetime_s = key.longest_lifetime_s.max(set.lifetime_s);
     }
+    if let Some(chain) = &set.chain {
+        set_chain(&mut authority, chain)?;
+    }
     choice.apply(records, now_ms, authority)
+}
+
+/// Stores the certificates that holders send after their own. Nodes do not parse them: a wrong chain cannot make a
+/// verifier trust anything, and clients check it before operators sign.
+fn set_chain(authority: &mut v1::Authority, chain: &v1::CaChain) -> Result<(), Refusal> {
+    if chain.size() > v1::CaChain::BYTES_MAX || chain.certificates.iter().any(|der| der.is_empty()) {
+        let message = format!(
+            "a chain has at most {} bytes, and no empty entry",
+            v1::CaChain::BYTES_MAX
+        );
+        return Err(Refusal::new(Code::TooLarge, message));
+    }
+    let key = authority.keys.iter_mut().find(|key| key.id == chain.key_id);
+    let key = key.ok_or_else(|| Refusal::new(Code::NotFound, "the chain is for an unknown key"))?;
+    key.chain.clone_from(&chain.certificates);
+    Ok(())
 }
 
 /// Converts an invalid certificate or setting into the refusal of its command.

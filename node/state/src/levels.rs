@@ -66,6 +66,9 @@ pub const TOKENS: u32 = 11;
 /// The feature level from which the cluster has a certificate authority.
 pub const CERTIFICATES: u32 = 12;
 
+/// The feature level from which people can consent to an agent acting for them.
+pub const DELEGATION: u32 = 12;
+
 /// The feature level of a simulated future build, for tests of rolling upgrades. From this level on, a secret without
 /// its own limit keeps only its newest [`NEXT_VERSIONS_KEPT`] versions, and each write destroys the version that falls
 /// outside them.
@@ -112,6 +115,7 @@ fn needed_for_kind(payload: &Payload) -> u32 {
         Payload::Approve(_) | Payload::Limit(_) => APPROVALS,
         Payload::LoseNode(_) => LOST_NODES,
         Payload::SetIssuer(_) | Payload::RemoveIssuer(_) | Payload::Invite(_) | Payload::Join(_) => LOGINS,
+        Payload::SetAudience(set) if set.audience.as_ref().is_some_and(|audience| audience.for_people) => DELEGATION,
         Payload::DealSigningKey(_) | Payload::SetSigningKeys(_) | Payload::SetAudience(_) => TOKENS,
         Payload::DealCaKey(_) | Payload::SetCaKeys(_) | Payload::Certify(_) | Payload::RevokeCertificate(_) => {
             CERTIFICATES

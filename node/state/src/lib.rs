@@ -16,6 +16,7 @@ mod carriers;
 pub mod certificates;
 mod clock;
 mod commands;
+pub mod consents;
 mod dealings;
 pub mod entry;
 mod identity;

@@ -6,7 +6,7 @@
 use core::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
-use symbolon_crypto::enc::hash_enc;
+use symbolon_crypto::enc::{hash_enc, sha256};
 use symbolon_crypto::sign::VerifyingKey;
 
 use crate::ids::PrincipalId;
@@ -164,12 +164,36 @@ impl v1::SetCaKeys {
     #[must_use]
     pub fn describe(&self) -> String {
         let published: Vec<String> = self.published.iter().map(|id| jwt::format_key_id(id)).collect();
+        let chain = self.chain.as_ref().map(|chain| format!("; {}", chain.describe()));
         format!(
-            "signs with {}; publishes {}; lifetime {} s",
+            "signs with {}; publishes {}; lifetime {} s{}",
             jwt::format_key_id(&self.signing),
             published.join(", "),
-            self.lifetime_s
+            self.lifetime_s,
+            chain.unwrap_or_default()
         )
+    }
+}
+
+impl v1::CaChain {
+    /// The maximum total size in bytes of the certificates in a chain.
+    pub const BYTES_MAX: usize = 8 * 1024;
+
+    /// Returns the total size of the certificates in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.certificates.iter().map(|certificate| certificate.len()).sum()
+    }
+
+    fn describe(&self) -> String {
+        let key_id = jwt::format_key_id(&self.key_id);
+        match self.certificates.is_empty() {
+            true => format!("removes the chain of {key_id}"),
+            false => {
+                let hash = hex::encode(sha256(&self.certificates.concat()));
+                format!("gives {key_id} the chain with SHA-256 {hash}")
+            }
+        }
     }
 }
 

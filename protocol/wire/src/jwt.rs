@@ -33,6 +33,17 @@ pub struct Claims<'a> {
     pub owner: &'a str,
     /// The principal's groups (`groups`).
     pub groups: &'a [String],
+    /// The agent that acts for the subject (`act`, RFC 8693), or `None` if the subject acts itself.
+    pub actor: Option<Actor<'a>>,
+}
+
+/// The agent that holds a token whose subject is a person.
+#[derive(Debug, Clone, Copy)]
+pub struct Actor<'a> {
+    /// The agent's SPIFFE ID (`act.sub`).
+    pub subject: &'a str,
+    /// The agent's id (`act.registration`).
+    pub registration: &'a [u8; 16],
 }
 
 impl Claims<'_> {
@@ -41,8 +52,15 @@ impl Claims<'_> {
     pub fn signing_input(&self, key_id: &[u8]) -> String {
         let header = format!(r#"{{"alg":"RS256","kid":"{}","typ":"JWT"}}"#, format_key_id(key_id));
         let groups: Vec<String> = self.groups.iter().map(|group| json_string(group)).collect();
+        let actor = self.actor.map(|actor| {
+            format!(
+                r#","act":{{"sub":{},"registration":"{}"}}"#,
+                json_string(actor.subject),
+                hex::encode(actor.registration)
+            )
+        });
         let claims = format!(
-            r#"{{"iss":{},"sub":{},"aud":{},"iat":{},"exp":{},"registration":"{}","owner":{},"groups":[{}]}}"#,
+            r#"{{"iss":{},"sub":{},"aud":{},"iat":{},"exp":{},"registration":"{}","owner":{},"groups":[{}]{}}}"#,
             json_string(self.issuer),
             json_string(self.subject),
             json_string(self.audience),
@@ -50,7 +68,8 @@ impl Claims<'_> {
             self.end_s,
             hex::encode(self.registration),
             json_string(self.owner),
-            groups.join(",")
+            groups.join(","),
+            actor.unwrap_or_default()
         );
         format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(claims))
     }

@@ -7,6 +7,11 @@ use crate::v1::{Approval, Approved, Suspension};
 pub const APPROVED_MAX: usize = 64;
 /// Maximum duration of an approval of temporary access, in minutes.
 pub const MINUTES_MAX: u64 = 24 * 60;
+/// The action in an approval with which a person consents to an agent acting for them. Policies cannot permit it, so
+/// a consent never counts as an approval of anything else.
+pub const ACT_FOR: &str = "actFor";
+/// Maximum duration of a consent, in minutes.
+pub const CONSENT_MINUTES_MAX: u64 = 60;
 /// Maximum total size of the approvals that one principal holds, in bytes. Nodes read them for each of its requests.
 pub const APPROVALS_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of suspensions of one principal. With a suspension, an operator blocks the principal's access to a
@@ -43,6 +48,12 @@ fn is_below(path: &str, folder: &str) -> bool {
 }
 
 impl Approved {
+    /// Returns whether this item lets the holder act for the person who approved it.
+    #[must_use]
+    pub fn is_consent(&self) -> bool {
+        self.action == ACT_FOR
+    }
+
     /// Returns whether this item of an approval covers `action` on `path`. `folder` tells whether the path is a folder
     /// or a secret.
     #[must_use]

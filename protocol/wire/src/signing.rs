@@ -56,6 +56,9 @@ pub enum BadSetting {
     /// The lifetime is not one of [`TOKEN_LIFETIMES_S`].
     #[error("a token's lifetime must be from 15 to 60 minutes")]
     Lifetime,
+    /// The audience is for people, and belongs to a platform.
+    #[error("a platform ignores the act claim, so it would mistake an agent for the person")]
+    PlatformForPeople,
 }
 
 /// Returns the path under which policies, approvals and suspensions know the audience `name`.
@@ -127,7 +130,12 @@ impl v1::Audience {
     /// Describes the audience's settings in one line, for signers and auditors.
     #[must_use]
     pub fn describe(&self) -> String {
-        let settings = format!("aud {}; lifetime {} s", self.aud, self.lifetime_s);
+        let delegation = if self.for_people {
+            "; agents may act for people"
+        } else {
+            ""
+        };
+        let settings = format!("aud {}; lifetime {} s{delegation}", self.aud, self.lifetime_s);
         match self.platform.is_empty() {
             true => settings,
             false => format!("{settings}; {} {}", self.platform, self.target),
@@ -150,6 +158,9 @@ impl v1::Audience {
         if !(self.platform.is_empty() && self.target.is_empty()) {
             check_text("platform", &self.platform)?;
             check_text("platform's target", &self.target)?;
+            if self.for_people {
+                return Err(BadSetting::PlatformForPeople);
+            }
         }
         Ok(())
     }

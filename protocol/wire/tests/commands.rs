@@ -163,7 +163,7 @@ fn a_body_without_payload_is_refused() {
 #[test]
 fn a_kind_from_a_later_version_is_called_unknown() {
     let without_payload = changed_body(|body| body.payload = None);
-    for number in [40, 41, 100] {
+    for number in [100, 101, 1_000] {
         let later = [without_payload.to_vec(), bytes_field(number, b"what")].concat();
         assert_eq!(refusal_of_body(later), CommandError::UnknownKind, "field {number}");
     }

@@ -38,7 +38,7 @@ messages! {
     AuditLeaf
     DealSigningKey ThresholdKey SetSigningKeys Audience SetAudience Authority AuthorityKey Audiences StoredAudience
     AuthoritiesRequest AuthoritiesReply IssueRequest IssueReply UnsignedToken
-    RootCertificate DealCaKey SetCaKeys CertificateProposal Certify RevokeCertificate CertificateRecord CaRequest CaReply
+    RootCertificate DealCaKey SetCaKeys CaChain CertificateProposal Certify RevokeCertificate CertificateRecord CaRequest CaReply
     CertificatesRequest CertificatesReply CertificateTermsRequest CertificateTermsReply SignCertificateRequest SignCrlRequest
     X509Reply UnsignedX509
     Approved ApproveAccess LimitPrincipal Suspension Approval Grants RightsRequest RightsReply AttemptsRequest AttemptsReply Attempt HoldersRequest HoldersReply Holder

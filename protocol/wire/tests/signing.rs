@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use symbolon_wire::jwt::{Claims, format_key_id, key_id};
+use symbolon_wire::jwt::{Actor, Claims, format_key_id, key_id};
 use symbolon_wire::signing::{BadSetting, check_issuer};
 use symbolon_wire::v1;
 
@@ -18,6 +18,7 @@ fn the_bytes_of_a_token_are_frozen() {
         registration: &[0xab; 16],
         owner: "Zoë \"Z\" \\ \u{1}",
         groups: &["bots".to_owned(), "model/x-2".to_owned()],
+        actor: None,
     };
     let expected = "eyJhbGciOiJSUzI1NiIsImtpZCI6IkJ3Y0hCd2NIQndjSEJ3Y0hCd2NIQndjSEJ3Y0hCd2NIQndjSEJ3Y0hCd2MiLCJ0eXAiOiJK\
         V1QifQ.eyJpc3MiOiJodHRwczovL2lkLmFjbWUuZXhhbXBsZSIsInN1YiI6InNwaWZmZTovL2FjbWUvcmVwb3J0LWJvdCIsImF1Z\
@@ -25,6 +26,17 @@ fn the_bytes_of_a_token_are_frozen() {
         XN0cmF0aW9uIjoiYWJhYmFiYWJhYmFiYWJhYmFiYWJhYmFiYWJhYmFiYWIiLCJvd25lciI6Ilpvw6sgXCJaXCIgXFwgXHUwMDAxI\
         iwiZ3JvdXBzIjpbImJvdHMiLCJtb2RlbC94LTIiXX0";
     assert_eq!(claims.signing_input(&[7; 32]), expected);
+
+    let decode = |input: &str| URL_SAFE_NO_PAD.decode(input.split_once('.').unwrap().1).unwrap();
+    let actor = Some(Actor {
+        subject: "spiffe://acme/bot",
+        registration: &[1; 16],
+    });
+    let added = br#","act":{"sub":"spiffe://acme/bot","registration":"01010101010101010101010101010101"}}"#;
+    assert_eq!(
+        decode(&Claims { actor, ..claims }.signing_input(&[7; 32])),
+        [decode(expected).strip_suffix(b"}").unwrap(), added].concat()
+    );
 }
 
 /// The key and its thumbprint are the example in RFC 7638, section 3.1.

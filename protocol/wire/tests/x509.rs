@@ -18,7 +18,7 @@ fn root() -> v1::RootCertificate {
     v1::RootCertificate {
         trust_domain: "acme".to_owned(),
         start_s: START_S,
-        signature: Bytes::new(),
+        ..v1::RootCertificate::default()
     }
 }
 
@@ -54,6 +54,7 @@ fn the_bytes_of_certificates_and_lists_are_frozen() {
     }];
     let documents = [
         ("root", issuer(&root).unsigned_root()),
+        ("request", issuer(&root).unsigned_request()),
         (
             "server",
             unsigned_certificate("agent/db-1", &["10.0.0.5", "db.acme.example"]),

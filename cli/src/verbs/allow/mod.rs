@@ -27,6 +27,7 @@ use symbolon_token::audiences::parse_name;
 use symbolon_wire::Code;
 use symbolon_wire::certificates::paths_for;
 use symbolon_wire::ids::{PrincipalId, PrincipalKind};
+use symbolon_wire::rights::ACT_FOR;
 use symbolon_wire::v1;
 
 use super::agent::find_principal;
@@ -62,6 +63,9 @@ pub(crate) struct Allow {
     /// Audience for which it may get tokens (repeatable)
     #[arg(long, conflicts_with_all = ["read", "secret"], value_parser = parse_name, value_name = "AUDIENCE")]
     token: Vec<String>,
+    /// With --token, let the people in this group consent to the agent acting for them
+    #[arg(long, requires = "token", value_name = "GROUP")]
+    for_people: Option<String>,
     /// Let it get certificates in its own name
     #[arg(long, conflicts_with_all = ["read", "secret", "token"])]
     cert: bool,
@@ -140,7 +144,7 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
     for path in &allow.read {
         scopes.push(Scope::resolve(&client, path, allow.secret, previous).await?);
     }
-    if let Some(group) = &allow.if_approved_by {
+    for group in allow.if_approved_by.iter().chain(&allow.for_people) {
         secret_path(group)?;
     }
     let text = generate_policy(allow, &subject, &scopes, (&name, expires_ms));
@@ -151,6 +155,9 @@ pub(crate) async fn allow(allow: &Allow, settings: &Settings) -> Result<u8, Erro
             "this previously required an approval and no longer does; add --if-approved-by to keep the requirement"
                 .to_owned(),
         );
+    }
+    if allow.for_people.is_none() && previous.contains(ACT_FOR) {
+        warnings.insert("people can no longer let it act for them; add --for-people to keep that".to_owned());
     }
     let policy_change = PolicyChange::new(&allow.policies, current, vec![(name, text)])?;
     say(&policy_change.differences());
@@ -299,6 +306,7 @@ impl Allow {
             ("--branch", &self.branch),
             ("--tag", &self.tag),
             ("--if-approved-by", &self.if_approved_by),
+            ("--for-people", &self.for_people),
             ("--environment", &self.environment),
         ];
         let options = options
@@ -361,7 +369,7 @@ fn cedar_string(text: &str) -> Result<String, Error> {
 
 /// Returns the policy subject for the jobs that `job_name` identifies at the OIDC issuer named `platform`.
 async fn job_subject(allow: &Allow, client: &Client, platform: &str, job_name: &str) -> Result<Subject, Error> {
-    if allow.if_approved_by.is_some() {
+    if allow.if_approved_by.is_some() || allow.for_people.is_some() {
         return Err(
             usage("approvals are not available for jobs: use their provider's reviewers for environments")
                 .next("--environment NAME"),
@@ -447,6 +455,11 @@ fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file,
     } else {
         &[]
     };
+    let members_of = |group: &str| format!("principal in Group::\"{group}\"");
+    let approving = |action: &str| {
+        let holder = format!("context.holder == \"{subject_name}\"");
+        [format!("context.approvedAction == \"{action}\""), holder]
+    };
     for (number, resource) in resources.iter().enumerate() {
         let id = match number {
             0 => id.to_owned(),
@@ -462,6 +475,14 @@ fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file,
             text.push_str(&format!("@id(\"{id}\")\npermit(\n  {scope},\n  action in [{actions}],\n  {resource}\n) when {{\n  {conditions}\n}};\n"));
         };
         let (scope, subject_conditions) = (&subject.scope, &subject.conditions);
+        if let Some(group) = &allow.for_people {
+            permit(
+                &format!("{id}-consent"),
+                &members_of(group),
+                &["approve"],
+                &[&approving(ACT_FOR), &expiry],
+            );
+        }
         let Some(group) = &allow.if_approved_by else {
             permit(
                 &id,
@@ -486,15 +507,11 @@ fn generate_policy(allow: &Allow, subject: &Subject, resources: &[Scope], (file,
                 &[subject_conditions, &expiry],
             );
         }
-        let approval_conditions = [
-            format!("context.approvedAction == \"{action}\""),
-            format!("context.holder == \"{subject_name}\""),
-        ];
         permit(
             &format!("{id}-approve"),
-            &format!("principal in Group::\"{group}\""),
+            &members_of(group),
             &["approve"],
-            &[&approval_conditions, &expiry],
+            &[&approving(action), &expiry],
         );
         // Permits add up, so only a forbid keeps a wider policy from lifting the requirement. It does not expire, because
         // the wider policy would apply from that day on.

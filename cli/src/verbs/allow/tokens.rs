@@ -23,6 +23,9 @@ pub(super) async fn resolve(allow: &Allow, client: &Client, subject: &Subject) -
     let mut scopes = Vec::new();
     for name in &allow.token {
         settings.audience(name)?;
+        if allow.for_people.is_some() {
+            settings.audience_for_people(name)?;
+        }
         scopes.push(Scope::Secret(secret_path(&token_path(name))?));
     }
     let trusted_subject = match subject.job_id {

@@ -13,7 +13,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time, ms, parse_duration, timestamp_json};
 use symbolon_cli_common::{confirmation, passphrase};
 use symbolon_client::Client;
-use symbolon_wire::rights::MINUTES_MAX;
+use symbolon_wire::rights::{ACT_FOR, MINUTES_MAX};
 use symbolon_wire::{Code, v1};
 
 use crate::upgrade;
@@ -30,6 +30,7 @@ const ATTEMPTS_MAX: usize = 5;
                         symbolon approve 7f3a09c1                          # reviews and approves one request\n  \
                         symbolon approve 7f3a09c1 --refuse \"use the replica\"\n  \
                         symbolon approve billing-bot prod/db/ --for 12h    # approves a folder in advance\n  \
+                        symbolon approve billing-bot tokens/crm --as-me    # lets it act for you\n  \
                         symbolon approve billing-bot --withdraw\n\n\
                         To require approval, run: symbolon allow --if-approved-by GROUP"
 )]
@@ -45,6 +46,9 @@ pub(crate) struct Approve {
     /// Action to approve for these paths
     #[arg(long, requires = "paths", default_value = "read", value_delimiter = ',', value_parser = ["read", "write", "writeMetadata", "delete", "undelete", "destroy", "issue"])]
     action: Vec<String>,
+    /// Let the agent act for you at these audiences, written as tokens/NAME, for at most 1h
+    #[arg(long, requires = "paths", conflicts_with_all = ["action", "refuse"])]
+    as_me: bool,
     /// Reason for the access, recorded in the audit log
     #[arg(long, requires = "who", value_name = "TEXT")]
     reason: Option<String>,
@@ -78,9 +82,10 @@ pub(crate) async fn approve(args: &Approve, settings: &Settings) -> Result<u8, E
     {
         let is_folder = path.ends_with('/');
         let path = secret_path(path.trim_end_matches('/'))?.to_string();
+        let action = if args.as_me { ACT_FOR } else { action };
         symbolon_token::hint_at_issue_action(action, &path);
         permissions.push(v1::Approved {
-            action: action.clone(),
+            action: action.to_owned(),
             path,
             folder: is_folder,
         });
@@ -121,7 +126,8 @@ async fn decide(
                 permissions.extend(
                     approvals
                         .filter(|approval| !approval.refused)
-                        .flat_map(|approval| approval.what),
+                        .flat_map(|approval| approval.what)
+                        .filter(|permission| !permission.is_consent()),
                 );
                 if permissions.is_empty() {
                     return Err(error);
@@ -152,6 +158,12 @@ async fn decide(
         .next("symbolon approve --given; --refuse stops what others have approved"));
     }
 
+    if args.withdraw {
+        // A consent at these paths ends too, even without --as-me.
+        let held = holder.approvals.iter().flat_map(|approval| &approval.what);
+        let consents = held.filter(|item| item.is_consent() && permissions.iter().any(|named| named.path == item.path));
+        permissions.extend(consents.cloned().collect::<Vec<_>>());
+    }
     if !attempts.is_empty() {
         say(&requests::describe_request(&holder, &attempts, client.now_ms()));
         permissions.extend(attempts.into_iter().map(|attempt| v1::Approved {
@@ -222,6 +234,11 @@ async fn decide(
             "; others are still active: symbolon approve --given"
         };
         say(&format!("{summary}{remaining_note}"));
+    } else if args.as_me {
+        let audiences = args.paths.join(", ");
+        say(&printable(&format!(
+            "{name} may act for you at {audiences} until {until} UTC"
+        )));
     } else {
         let (verdict, may) = if is_approval {
             ("approved", "may")

@@ -1,14 +1,16 @@
 //! The gate for tokens (docs/specs/signing.md).
 //!
-//! A request names only the audience and the period. The node takes every other claim, and the key, from its own state.
+//! A request names only the audience, the period, and optionally a person. The node takes every other claim, and the
+//! key, from its own state.
 
 use super::signing::{Document, SigningTask, authorize_issue, registration_end_ms, spiffe_id};
 use super::{DecisionContext, Refusal, Requester, Ruling, RulingStart, begin_ruling, refuse};
 use crate::caller::Caller;
 use symbolon_policy::Action;
+use symbolon_state::approvals::ActiveApproval;
 use symbolon_state::records::VersionRecord;
-use symbolon_state::{Fault, Subject, audiences, signing_keys};
-use symbolon_wire::jwt::Claims;
+use symbolon_state::{Fault, Subject, audiences, consents, signing_keys};
+use symbolon_wire::jwt::{Actor, Claims};
 use symbolon_wire::signing::{START_AGE_S_MAX, check_audience_name, token_path};
 use symbolon_wire::{Code, v1};
 
@@ -32,7 +34,10 @@ pub fn decide_issue(
     };
     Ok(match build_token(context, &subject, request, approvals_end_ms)? {
         Ok((token, carrier)) => {
-            let details = format!("exp {}", token.end_s);
+            let details = match token.actor.is_empty() {
+                true => format!("exp {}", token.end_s),
+                false => format!("exp {}, acting for {}", token.end_s, token.subject),
+            };
             let task = SigningTask {
                 principal: subject.id,
                 document: Document::Token(token),
@@ -59,33 +64,80 @@ fn build_token(
         let next = "an operator can add it: symbolon token add --help";
         return Ok(Err(Refusal::new(Code::NotFound, message, next)));
     };
-    let limits_ms = [registration_end_ms(subject), approvals_end_ms];
-    let checked = spiffe_id(subject, &authority.trust_domain)
-        .and_then(|name| Ok((name, token_end_s(context, request, &audience, limits_ms)?)));
-    let (name, end_s) = match checked {
-        Ok(checked) => checked,
-        Err(refusal) => return Ok(Err(refusal)),
+    let domain = &authority.trust_domain;
+    let build = || {
+        let consent = find_consent(context, subject, &audience, &request.person)?;
+        let described = consent.map_or(subject, |consent| &consent.approver);
+        let limits_ms = [
+            registration_end_ms(subject),
+            registration_end_ms(described),
+            approvals_end_ms,
+            consent.map(|consent| consent.approval.until_ms),
+        ];
+        let name = spiffe_id(described, domain)?;
+        let actor_name = consent.map(|_| spiffe_id(subject, domain)).transpose()?;
+        let claims = Claims {
+            issuer: &authority.issuer,
+            subject: &name,
+            audience: &audience.aud,
+            start_s: request.start_s,
+            end_s: token_end_s(context, request, &audience, limits_ms)?,
+            registration: described.id.bytes(),
+            owner: &described.record.owner,
+            groups: &described.record.groups,
+            actor: actor_name.as_deref().map(|name| Actor {
+                subject: name,
+                registration: subject.id.bytes(),
+            }),
+        };
+        Ok(v1::UnsignedToken {
+            signing_input: claims.signing_input(&key.id),
+            end_s: claims.end_s,
+            key: key.key.clone(),
+            audience: Some(audience.clone()),
+            subject: name,
+            actor: actor_name.unwrap_or_default(),
+        })
     };
+    let carrier = signing_keys::carrier(context.view, key)?;
+    Ok(build().map(|token| (token, carrier)))
+}
 
-    let claims = Claims {
-        issuer: &authority.issuer,
-        subject: &name,
-        audience: &audience.aud,
-        start_s: request.start_s,
-        end_s,
-        registration: subject.id.bytes(),
-        owner: &subject.record.owner,
-        groups: &subject.record.groups,
-    };
-    let signing_input = claims.signing_input(&key.id);
-    let token = v1::UnsignedToken {
-        signing_input,
-        key: key.key.clone(),
-        audience: Some(audience),
-        subject: name,
-        end_s,
-    };
-    Ok(Ok((token, signing_keys::carrier(context.view, key)?)))
+/// Returns the consent with which `agent` may act for `person`, or `None` if the request names no person.
+fn find_consent<'a>(
+    context: &DecisionContext<'_>,
+    agent: &'a Subject,
+    audience: &v1::Audience,
+    person: &str,
+) -> Result<Option<&'a ActiveApproval>, Refusal> {
+    if person.is_empty() {
+        return Ok(None);
+    }
+    let (agent_name, audience_name) = (&agent.record.name, &audience.name);
+    if !audience.for_people {
+        let message = format!("agents may not act for people at the audience {audience_name}");
+        let next = "if its verifier checks the act claim, an operator can allow it: symbolon token add --for-people";
+        return Err(Refusal::new(Code::Denied, message, next));
+    }
+    let mut consents = consents::active(agent, context.policies, audience_name, context.log_time_ms);
+    consents.retain(|consent| {
+        let name = &consent.approver.record.name;
+        name == person || name.rsplit('/').next() == Some(person)
+    });
+    // The messages do not repeat `person`, which is unchecked text that would reach the audit log.
+    match consents[..] {
+        [consent] => Ok(Some(consent)),
+        [] => Err(Refusal::new(
+            Code::Denied,
+            format!("{agent_name} has no consent from that person for the audience {audience_name}"),
+            format!("the person gives it with: symbolon approve {agent_name} tokens/{audience_name} --as-me"),
+        )),
+        _ => Err(Refusal::new(
+            Code::Denied,
+            "several people of that name have consented",
+            "name the person by their whole SPIFFE ID",
+        )),
+    }
 }
 
 /// Checks the token's start against this node's clock, and returns its end. The token ends no later than the client
@@ -96,7 +148,7 @@ fn token_end_s(
     context: &DecisionContext<'_>,
     request: &v1::IssueRequest,
     audience: &v1::Audience,
-    limits_ms: [Option<u64>; 2],
+    limits_ms: [Option<u64>; 4],
 ) -> Result<u64, Refusal> {
     let (now_s, start_s) = (context.local_time_ms / 1000, request.start_s);
     if start_s > now_s || now_s - start_s > START_AGE_S_MAX {

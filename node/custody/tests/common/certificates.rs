@@ -100,16 +100,19 @@ impl SecretFixture {
         let mut root = v1::RootCertificate {
             trust_domain: trust_domain.to_owned(),
             start_s,
-            signature: Bytes::new(),
+            ..v1::RootCertificate::default()
+        };
+        let sign = |message: Vec<u8>| {
+            let parts = [&shares[0], &shares[1]].map(|share| share.sign(&key, &message));
+            let parts = [1, 2].map(|position| PartialSignature {
+                position,
+                bytes: &parts[usize::from(position) - 1],
+            });
+            Bytes::copy_from_slice(combine(&key, &message, &parts).unwrap().expose())
         };
         let modulus = key.modulus();
-        let message = Issuer { modulus, root: &root }.unsigned_root();
-        let parts = [&shares[0], &shares[1]].map(|share| share.sign(&key, &message));
-        let parts = [1, 2].map(|position| PartialSignature {
-            position,
-            bytes: &parts[usize::from(position) - 1],
-        });
-        root.signature = Bytes::copy_from_slice(combine(&key, &message, &parts).unwrap().expose());
+        root.signature = sign(Issuer { modulus, root: &root }.unsigned_root());
+        root.request_signature = sign(Issuer { modulus, root: &root }.unsigned_request());
         let carrier = self.world.secret_id();
         let deal = self.deal_of(USAGE_CERTIFICATES, &key, &shares, carrier);
         CaKeyDeal {
@@ -143,6 +146,7 @@ impl SecretFixture {
 
     pub fn ca_keys_command(&self, published: &[&Bytes], signing: &Bytes) -> v1::SetCaKeys {
         v1::SetCaKeys {
+            chain: None,
             previous: self.ca().revision,
             published: published.iter().map(|id| (*id).clone()).collect(),
             signing: signing.clone(),

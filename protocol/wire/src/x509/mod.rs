@@ -19,13 +19,14 @@ pub const BACKDATE_S: u64 = 3_600;
 pub const CRL_LIFETIME_S: u64 = 30 * 86_400;
 
 /// The DNS name in a certificate that has no other. Without one, OpenSSL would take the common name for a host name.
-const NO_HOST: &str = "none.invalid";
+pub const NO_HOST: &str = "none.invalid";
 /// The maximum length of a common name (RFC 5280, appendix A).
 const COMMON_NAME_BYTES_MAX: usize = 64;
 
 // Object identifiers.
 const RSA_ENCRYPTION: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
 const SHA256_WITH_RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x0b];
+const EXTENSION_REQUEST: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x09, 0x0e];
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 const ORGANIZATION: &[u8] = &[0x55, 0x04, 0x0a];
 const SUBJECT_KEY_ID: &[u8] = &[0x55, 0x1d, 0x0e];
@@ -84,19 +85,41 @@ impl<'a> Issuer<'a> {
     /// Returns the signed part of the root certificate.
     #[must_use]
     pub fn unsigned_root(&self) -> Vec<u8> {
+        let serial = serial_from_hash(&jwt::key_id(self.modulus));
+        let period = (self.root.start_s, self.root.end_s());
+        self.certificate_body(&serial, period, &self.name(), &self.key_info(), &self.ca_extensions())
+    }
+
+    /// Returns the finished certificate signing request (PKCS #10), with which another CA can certify this key.
+    #[must_use]
+    pub fn request(&self) -> Vec<u8> {
+        assemble(&self.unsigned_request(), &self.root.request_signature)
+    }
+
+    /// Returns the signed part of the certificate signing request.
+    #[must_use]
+    pub fn unsigned_request(&self) -> Vec<u8> {
+        let extensions = tagged(0x31, &[&sequence(&[&self.ca_extensions().concat()])]);
+        let attributes = tagged(0xa0, &[&sequence(&[&object_id(EXTENSION_REQUEST), &extensions])]);
+        sequence(&[&integer(&[0]), &self.name(), &self.key_info(), &attributes])
+    }
+
+    /// Returns the key as a DER SubjectPublicKeyInfo.
+    #[must_use]
+    pub fn key_info(&self) -> Vec<u8> {
         let key = sequence(&[&integer(self.modulus), &integer(&PUBLIC_EXPONENT.to_be_bytes())]);
-        let key_info = sequence(&[&algorithm(RSA_ENCRYPTION), &bit_string(&key)]);
+        sequence(&[&algorithm(RSA_ENCRYPTION), &bit_string(&key)])
+    }
+
+    fn ca_extensions(&self) -> [Vec<u8>; 4] {
         let uri = format!("spiffe://{}", self.root.trust_domain);
         // A path length of zero rules out intermediate CAs.
-        let extensions = [
+        [
             critical_extension(BASIC_CONSTRAINTS, &sequence(&[BOOLEAN_TRUE, &integer(&[0])])),
             critical_extension(KEY_USAGE, CERTIFICATE_AND_CRL_SIGNING),
             extension(SUBJECT_KEY_ID, &octet_string(&self.key_identifier())),
             extension(SUBJECT_ALT_NAME, &sequence(&[&tagged(URI, &[uri.as_bytes()])])),
-        ];
-        let serial = serial_from_hash(&jwt::key_id(self.modulus));
-        let period = (self.root.start_s, self.root.end_s());
-        self.certificate_body(&serial, period, &self.name(), &key_info, &extensions)
+        ]
     }
 
     /// Returns the signed part of the certificate that `proposal` describes. `subject_path` is the holder's SPIFFE ID
@@ -173,13 +196,16 @@ impl<'a> Issuer<'a> {
     }
 
     /// Returns the issuer's name. Each key has its own, because verifiers look up roots and lists by name.
-    fn name(&self) -> Vec<u8> {
+    #[must_use]
+    pub fn name(&self) -> Vec<u8> {
         let mut short_id = jwt::format_key_id(&jwt::key_id(self.modulus));
         short_id.truncate(12);
         distinguished_name(&self.root.trust_domain, Some(&format!("Symbolon CA {short_id}")))
     }
 
-    fn key_identifier(&self) -> Vec<u8> {
+    /// Returns the identifier by which certificates and lists name this key as their issuer's.
+    #[must_use]
+    pub fn key_identifier(&self) -> Vec<u8> {
         jwt::key_id(self.modulus).into_iter().take(20).collect()
     }
 

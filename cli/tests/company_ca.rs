@@ -1,0 +1,86 @@
+//! Tests `symbolon ca csr` and `ca chain` against real nodes. OpenSSL plays the company's CA, and the verifier.
+
+use crate::on_a_cluster::World;
+
+/// Returns the commands in the manual with which the company's CA signs `symbolon.csr`.
+fn documented_signing_command() -> String {
+    let page = include_str!("../../docs/certificates.md");
+    let constraints = page.lines().find(|line| line.starts_with("nameConstraints=")).unwrap();
+    let constraints = constraints.replace("URI:acme", "URI:local");
+    let (_, rest) = page.split_once("$ openssl x509 -req").unwrap();
+    let options = rest.split("\n$ ").next().unwrap();
+    format!("echo '{constraints}' > company.ext; openssl x509 -req{options}")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across_a_change_of_key() {
+    let world = World::with_a_bot().await;
+    world.expect_exit(
+        0,
+        "symbolon ca setup
+        symbolon allow billing-bot --host db.acme.example --expires 1d
+        symbolon allow billing-bot --host bank.example --expires 1d
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=Acme -days 400 \\
+            -addext keyUsage=keyCertSign,cRLSign -keyout company.key -out company.crt
+        symbolon ca csr > symbolon.csr; openssl req -verify -noout -in symbolon.csr",
+    );
+    let sign = documented_signing_command();
+    let variant = |old: &str, new: &str| {
+        assert!(sign.contains(old), "{sign}");
+        format!("{}; symbolon ca chain symbolon.crt", sign.replace(old, new))
+    };
+    world.expect_exit(0, "symbolon ca publish own; : > empty");
+    for (line, expected) in [
+        (variant("-days 365", "-days 365 -subj /CN=Other"), "another subject"),
+        (variant("-copy_extensions copy", ""), "key identifier"),
+        (
+            variant(",permitted;DNS:none.invalid", ""),
+            "must permit the DNS name none.invalid",
+        ),
+        (
+            format!("{sign}; cat symbolon.crt own/ca.crt > two; symbolon ca chain two"),
+            "not signed by the next",
+        ),
+        (
+            "cat symbolon.crt company.key > two; symbolon ca chain two".to_owned(),
+            "PRIVATE KEY block",
+        ),
+        ("symbolon ca chain company.crt".to_owned(), "not for a current key"),
+        ("symbolon ca chain own/ca.crt".to_owned(), "the cluster's own root"),
+        ("symbolon ca chain empty".to_owned(), "no certificate"),
+    ] {
+        world.expect_output(2, &line, expected);
+    }
+
+    let get = |host: &str| format!("symbolon --identity bot cert --once --to {host} --host {host}");
+    let verify = |roots: &str, directory: &str| {
+        format!("openssl verify -x509_strict -CAfile {roots} -untrusted {directory}/tls.crt {directory}/tls.crt")
+    };
+    let check_server = |roots: &str| format!("{}; {}", get("db.acme.example"), verify(roots, "db.acme.example"));
+    world.expect_output(2, &check_server("company.crt"), "unable to get local issuer");
+    world.expect_output(
+        0,
+        "cat symbolon.crt company.crt > full; symbolon ca chain full",
+        "is left out",
+    );
+    world.expect_exit(0, &check_server("company.crt"));
+    world.expect_exit(0, &check_server("own/ca.crt"));
+    let check_program = format!(
+        "symbolon --identity bot run --cert -- sh -c '{}'",
+        verify("company.crt", "$SYMBOLON_CERT_DIR")
+    );
+    world.expect_exit(0, &check_program);
+    let outside = format!("{}; {}", get("bank.example"), verify("company.crt", "bank.example"));
+    world.expect_output(2, &outside, "permitted subtree violation");
+
+    world.expect_output(0, "symbolon ca rekey", "symbolon ca csr");
+    world.expect_output(8, "symbolon ca rekey --now", "would reject");
+    let short_lived = sign.replace("-days 365", "-days 30 -outform DER");
+    world.expect_exit(
+        0,
+        &format!("symbolon ca csr > symbolon.csr; {short_lived}; symbolon ca chain symbolon.crt"),
+    );
+    world.expect_exit(0, &format!("symbolon ca rekey --now; {check_program}"));
+    world.expect_output(0, "symbolon status || true", "the chain of the CA's key");
+    world.expect_exit(2, &format!("symbolon ca chain --remove; {check_program}"));
+}
