@@ -48,6 +48,10 @@ fn usage_error(error: &clap::Error, words: &[OsString]) -> Error {
                 .next(next);
         }
     }
+    let has_detached_mode = words.windows(2).any(|pair| pair == ["--cert", "mutual"]);
+    if error.kind() == ErrorKind::UnknownArgument && verbs == ["run"] && has_detached_mode {
+        return usage("unexpected argument 'mutual'").next("write --cert=mutual");
+    }
     if let Some(verb @ ("put" | "run")) = verbs.first().map(String::as_str)
         && quotes_input(error.kind())
     {

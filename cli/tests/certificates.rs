@@ -125,6 +125,7 @@ async fn mistakes_with_certificates_are_explained_and_change_nothing() {
     ] {
         world.expect_output(7, &line, "symbolon ca setup");
     }
+    world.expect_output(2, "symbolon run --cert mutual -- true", "write --cert=mutual");
     world.expect_output(2, "symbolon ca setup akme", "the trust domains in use are");
     world.expect_output(2, "symbolon ca setup spiffe://acme", "a trust domain has");
     world.expect_output(2, "symbolon ca setup --for 90d", "from 1 minute to 30 days");

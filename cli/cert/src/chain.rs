@@ -119,7 +119,10 @@ fn check(settings: &CaSettings, mut encoded: Vec<Bytes>, now_ms: u64) -> Result<
         .needed_keys(now_ms)
         .filter_map(|key| Some((key, Issuer::of(key)?)));
     let Some((key, issuer)) = issuers.find(|(_, issuer)| issuer.key_info() == first.public_key().raw) else {
-        return Err(usage("the first certificate is not for a current key of this cluster's CA").next(CHAIN_STEP));
+        let error = usage("the first certificate is not for a current key of this cluster's CA");
+        return Err(error
+            .because("the file must begin with that one, followed by its issuers")
+            .next(CHAIN_STEP));
     };
     let next = "ask for a certificate with the subject and the extensions of symbolon ca csr";
     check_names_issuer(first, issuer).map_err(|reason| usage(format!("the first certificate {reason}")).next(next))?;

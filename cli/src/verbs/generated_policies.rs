@@ -163,7 +163,10 @@ fn create_if_missing(folder: &Path, active_sources: &[v1::PolicySource]) -> Resu
             new_file(&target, source.text.as_bytes(), Readers::All)?;
         }
         std::fs::rename(temporary.path(), folder).map_err(|error| file(folder, &error))?;
-        say(&format!("created {} with all active policies", folder.display()));
+        say(&format!(
+            "created the directory {} with all active policies",
+            folder.display()
+        ));
     }
     Ok(())
 }

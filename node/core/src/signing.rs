@@ -29,8 +29,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 const SIGNATURE_BURST: u32 = 100;
 /// The time after which a principal may request one more signature.
 const SIGNATURE_INTERVAL: Duration = Duration::from_millis(100);
-/// How much lower the priority of signing is. On a busy core, signing still gets a third as much time as another thread.
-const SIGNING_NICENESS: i32 = 5;
+/// How much lower the priority of signing is. On a busy core, signing still gets a sixth as much time as another thread.
+const SIGNING_NICENESS: i32 = 8;
 
 /// The limits on the processor time that a node spends on signatures, each of which takes several milliseconds.
 pub(crate) struct SigningLimits {

@@ -19,7 +19,8 @@ pub(super) async fn resolve(allow: &Allow, client: &Client, subject: &Subject) -
     if name.starts_with("spiffe://") && trust_domain_of(name) != trust_domain {
         let message =
             format!("{name} gets no certificates: the CA certifies only names below spiffe://{trust_domain}/");
-        return Err(usage(message).next("register it under such a name"));
+        let next = format!("register a new identity from symbolon identity new spiffe://{trust_domain}/…");
+        return Err(usage(message).next(next));
     }
     let notes = subject.job_id.map(|id| {
         format!(
