@@ -188,6 +188,23 @@ fn a_certificate_expires_with_the_registration() {
 }
 
 #[test]
+fn a_certificate_expires_with_the_root_certificate() {
+    let mut fixture = SecretFixture::with_ca();
+    let authority = symbolon_state::ca_keys::authority(&fixture.world.records).unwrap();
+    let root_end_s = authority.signing_key().unwrap().root.as_ref().unwrap().end_s();
+    let last_start_s = root_end_s - 120;
+    // The registration is extended along the way, so that it does not expire first.
+    while fixture.now_s() < last_start_s {
+        fixture.advance_to(last_start_s.min(fixture.now_s() + 360 * 86_400));
+        fixture.change_agent(v1::ChangePrincipal {
+            expires_ms: fixture.world.log_time_ms() + 365 * 86_400_000,
+            ..v1::ChangePrincipal::default()
+        });
+    }
+    assert_eq!(fixture.terms(&fixture.request(), &[]).unwrap().end_s, root_end_s);
+}
+
+#[test]
 fn a_certificate_expires_with_the_approval_that_it_needed_and_within_an_hour() {
     for (approval_s, lifetime_s) in [(300, 300), (7_000, 3_600)] {
         let mut fixture = SecretFixture::with_ca();
