@@ -44,6 +44,7 @@ mod link;
 mod list_recursive;
 mod metadata;
 mod node;
+mod node_clocks;
 mod passphrase;
 mod query;
 mod random;
