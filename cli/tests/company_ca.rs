@@ -38,6 +38,18 @@ async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across
             "must permit the DNS name none.invalid",
         ),
         (
+            variant(
+                "permitted;DNS:none.invalid",
+                "permitted;DNS:invalid,excluded;DNS:None.Invalid",
+            ),
+            "must permit the DNS name none.invalid",
+        ),
+        (variant("URI:local", "URI:.local"), "must permit the URI host local"),
+        (
+            variant("0.0.0.0'", "0.0.0.0,permitted;dirName:subject\n[subject]\nO=Acme'"),
+            "must permit the directory name O=local",
+        ),
+        (
             format!("{sign}; cat symbolon.crt own/ca.crt > two; symbolon ca chain two"),
             "not signed by the next",
         ),
@@ -72,6 +84,19 @@ async fn a_verifier_that_trusts_only_the_companys_ca_accepts_certificates_across
     world.expect_exit(0, &check_program);
     let outside = format!("{}; {}", get("bank.example"), verify("company.crt", "bank.example"));
     world.expect_output(2, &outside, "permitted subtree violation");
+
+    // The company's CA has a new key, and verifiers still have the root of its old one.
+    world.expect_exit(
+        0,
+        &format!(
+            "mv company.crt old.crt; mv company.key old.key
+            openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=Acme -days 400 \\
+                -addext keyUsage=keyCertSign,cRLSign -CA old.crt -CAkey old.key -keyout company.key -out company.crt
+            {sign}; cat symbolon.crt company.crt > full; symbolon ca chain full; mv company.crt new.crt
+            {}; mv old.crt company.crt; mv old.key company.key",
+            check_server("old.crt")
+        ),
+    );
 
     world.expect_output(0, "symbolon ca rekey", "symbolon ca csr");
     world.expect_output(8, "symbolon ca rekey --now", "would reject");

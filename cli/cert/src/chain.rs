@@ -12,15 +12,15 @@ use symbolon_cli_common::times::format_timestamp;
 use symbolon_client::Client;
 use symbolon_token::Change;
 use symbolon_wire::jwt::format_key_id;
-use symbolon_wire::x509::{Issuer, NO_HOST};
+use symbolon_wire::x509::Issuer;
 use symbolon_wire::{Code, v1};
 use x509_parser::certificate::X509Certificate;
-use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::extensions::ParsedExtension;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer as _;
 
 use crate::ca::change;
-use crate::{CaSettings, to_pem};
+use crate::{CaSettings, name_constraints, to_pem};
 
 /// How many days before a chain expires `status` asks for a new one.
 const WARNING_DAYS: u64 = 60;
@@ -128,7 +128,9 @@ fn check(settings: &CaSettings, mut encoded: Vec<Bytes>, now_ms: u64) -> Result<
     check_names_issuer(first, issuer).map_err(|reason| usage(format!("the first certificate {reason}")).next(next))?;
 
     for (position, certificate) in certificates.iter().enumerate() {
-        check_link(certificate, certificates.get(position + 1), position, now_ms).map_err(|reason| {
+        let checked = check_link(certificate, certificates.get(position + 1), position, now_ms)
+            .and_then(|()| name_constraints::check(certificate, &issuer.root.trust_domain));
+        checked.map_err(|reason| {
             usage(printable(&format!(
                 "the certificate of {} {reason}",
                 certificate.subject()
@@ -136,8 +138,9 @@ fn check(settings: &CaSettings, mut encoded: Vec<Bytes>, now_ms: u64) -> Result<
             .next("docs/certificates.md shows what the chain needs")
         })?;
     }
-    // Verifiers have the root already.
-    let ends_with_root = certificates.last().is_some_and(is_self_issued);
+    // Verifiers have the root already. A certificate in which a CA's old key certifies its new one is not a root.
+    let is_root = |last: &X509Certificate<'_>| is_self_issued(last) && last.verify_signature(None).is_ok();
+    let ends_with_root = certificates.last().is_some_and(is_root);
     drop(certificates);
     if ends_with_root {
         encoded.pop();
@@ -204,11 +207,6 @@ fn check_link(
             format_timestamp(end_ms)
         ));
     }
-    if !permits_placeholder_host(certificate) {
-        return Err(format!(
-            "must permit the DNS name {NO_HOST}, which certificates without a host have"
-        ));
-    }
     let is_signed_by = |parent: &X509Certificate<'_>| {
         parent.subject().as_raw() == certificate.issuer().as_raw()
             && certificate.verify_signature(Some(parent.public_key())).is_ok()
@@ -217,23 +215,6 @@ fn check_link(
         true => Ok(()),
         false => Err("is not signed by the next certificate in the file".to_owned()),
     }
-}
-
-/// Returns whether the name constraints of `certificate`, if it has any, permit [`NO_HOST`].
-fn permits_placeholder_host(certificate: &X509Certificate<'_>) -> bool {
-    let constraints = certificate.name_constraints().ok().flatten();
-    let subtrees = constraints
-        .iter()
-        .flat_map(|constraints| &constraints.value.permitted_subtrees);
-    let domains = subtrees.flatten().filter_map(|subtree| match subtree.base {
-        GeneralName::DNSName(domain) => Some(domain),
-        _ => None,
-    });
-    let domains: Vec<&str> = domains.collect();
-    domains.is_empty()
-        || domains
-            .iter()
-            .any(|domain| ["", "invalid", ".invalid", NO_HOST].contains(domain))
 }
 
 fn to_ms(time: x509_parser::time::ASN1Time) -> u64 {

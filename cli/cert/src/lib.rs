@@ -8,6 +8,7 @@ mod command;
 pub mod directory;
 mod files;
 mod inventory;
+mod name_constraints;
 mod renewer;
 mod service;
 
