@@ -48,9 +48,10 @@ fn usage_error(error: &clap::Error, words: &[OsString]) -> Error {
                 .next(next);
         }
     }
-    let has_detached_mode = words.windows(2).any(|pair| pair == ["--cert", "mutual"]);
-    if error.kind() == ErrorKind::UnknownArgument && verbs == ["run"] && has_detached_mode {
-        return usage("unexpected argument 'mutual'").next("write --cert=mutual");
+    if error.kind() == ErrorKind::UnknownArgument
+        && let Some((option, value)) = find_detached_value(&verbs, words)
+    {
+        return usage(format!("unexpected argument '{value}'")).next(format!("write --{option}={value}"));
     }
     if let Some(verb @ ("put" | "run")) = verbs.first().map(String::as_str)
         && quotes_input(error.kind())
@@ -63,6 +64,20 @@ fn usage_error(error: &clap::Error, words: &[OsString]) -> Error {
     let message: Vec<&str> = message.lines().map(str::trim).collect();
     let tips = rest.lines().filter_map(|line| line.trim().strip_prefix("tip: "));
     tips.fold(usage(message.join(" ")), Error::because).next(help)
+}
+
+/// Finds an option that needs `=` before its value, but is followed by one of its possible values as a separate word.
+fn find_detached_value(verbs: &[String], words: &[OsString]) -> Option<(String, String)> {
+    let root = Arguments::command();
+    let command = verbs.iter().try_fold(&root, clap::Command::find_subcommand)?;
+    let mut options = command.get_arguments().filter(|option| option.is_require_equals_set());
+    options.find_map(|option| {
+        let name = option.get_long()?;
+        let values = option.get_possible_values();
+        let mut values = values.iter().map(clap::builder::PossibleValue::get_name);
+        let value = values.find(|value| words.windows(2).any(|pair| pair == [&format!("--{name}"), *value]))?;
+        Some((name.to_owned(), value.to_owned()))
+    })
 }
 
 /// Splits the command line into the leading subcommand names and the remaining words.
