@@ -1,11 +1,12 @@
 //! Keeps the files in a certificate directory current: renews the certificate, and follows the CA's roots and
 //! revocation lists.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use symbolon_cli_common::failure::Error;
 use symbolon_cli_common::output::{Record, printable};
 use symbolon_cli_common::times::{format_timestamp, timestamp_json};
+use symbolon_cli_common::wall_clock::wait_on_wall_clock;
 use symbolon_client::{CertificateRequest, Client, Rights};
 use symbolon_crypto::sign::SigningKey;
 use symbolon_token::faulty_node_warnings;
@@ -27,8 +28,6 @@ const RETRY_DOUBLINGS_MAX: u32 = 4;
 const DENIED_INTERVAL: Duration = Duration::from_secs(30);
 /// How often a server asks whether the roots or the revocation lists have changed.
 const SERVER_POLL_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the wall clock is read during a pause. Timers stand still while the machine is suspended.
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The age in seconds at which revocation lists are replaced, even if their entries are the same.
 const CRL_AGE_S_MAX: u64 = 86_400;
 /// How many seconds a replaced certificate stays valid after the server has loaded its successor.
@@ -422,13 +421,5 @@ impl Renewer {
             .flat_map(|certificate| [certificate.renewal_s(), certificate.end_s]);
         let next_s = deadlines_s.filter(|deadline_s| *deadline_s > self.now_s).min();
         next_s.map_or(RETRY_INTERVAL, |next_s| Duration::from_secs(next_s - self.now_s))
-    }
-}
-
-/// Waits until the wall clock has advanced by `pause`, or has been set back.
-async fn wait_on_wall_clock(pause: Duration) {
-    let start = SystemTime::now();
-    while start.elapsed().is_ok_and(|elapsed| elapsed < pause) {
-        tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
     }
 }

@@ -21,3 +21,4 @@ pub mod systemd;
 pub mod times;
 pub mod values;
 pub mod waiting;
+pub mod wall_clock;

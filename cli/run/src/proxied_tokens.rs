@@ -1,5 +1,5 @@
-//! `run --proxy API=token:AUDIENCE`: the proxy sends a JWT, or the credentials that a platform gives for one. The
-//! command gets neither.
+//! `run --proxy API=token:AUDIENCE`: the proxy sends a JWT, or exchanges it for a platform's credentials and sends
+//! those. The command gets neither.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -11,6 +11,7 @@ use futures::future::{Fuse, FusedFuture as _};
 use symbolon_cli_common::failure::{Error, local, usage};
 use symbolon_cli_common::output::printable;
 use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::wall_clock::wait_on_wall_clock;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, IssuedToken, Rights};
 use symbolon_crypto::secret::SecretBytes;
@@ -30,7 +31,6 @@ use crate::Run;
 use crate::child::print_or_defer;
 use crate::proxy::{Api, ProxiedKey, host_rules, system_roots};
 use crate::renew::{Timestamp, block};
-use crate::tokens::wait_on_wall_clock;
 
 /// The pause before a renewal that has failed is repeated, and the shortest time between two renewals.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -252,22 +252,22 @@ impl TokenSource {
                 true => interval,
                 false => key.period.time_until_renewal().max(RETRY_INTERVAL).min(interval),
             };
+            let confirmed_at = last_confirmed.instant;
             let mut next_check = pin!(async {
                 tokio::select! {
                     () = permissions.changed(pause) => {}
-                    () = wait_on_wall_clock(pause, SystemTime::now) => {}
+                    () = wait_on_wall_clock(pause) => {}
                 }
+                // A node that hangs must not keep the API open for longer.
+                let remaining = offline_limit.saturating_sub(confirmed_at.elapsed());
+                timeout(remaining.max(interval), self.next_token(client, &purpose)).await
             });
-            loop {
+            let response = loop {
                 tokio::select! {
-                    () = &mut next_check => break,
+                    response = &mut next_check => break response,
                     (token, credentials) = &mut renewal, if !renewal.is_terminated() => key.replace(bound, &token, credentials),
                 }
-            }
-
-            // A node that hangs must not keep the API open for longer.
-            let remaining = offline_limit.saturating_sub(last_confirmed.instant.elapsed());
-            let response = timeout(remaining.max(interval), self.next_token(client, &purpose)).await;
+            };
             is_denied = matches!(&response, Ok(Err(error)) if is_refusal(error));
             let block_reason = match response {
                 Ok(Ok(token)) => {

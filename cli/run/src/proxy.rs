@@ -233,7 +233,7 @@ pub(super) struct ProxiedKey {
     /// Whether the user named the API's hosts, which may then be in a private network.
     pub(super) has_user_hosts: bool,
     pub(super) bound: Arc<BoundService>,
-    /// The source of the key, if it is a token or was exchanged for one.
+    /// The source of the key, if the key is a token or came from exchanging a token.
     pub(super) token_source: Option<TokenSource>,
 }
 

@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures::future::{pending, select_all};
 use parking_lot::Mutex;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
+use symbolon_cli_common::wall_clock::wait_on_wall_clock;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, IssuedToken, Rights};
 use symbolon_gateway::is_refusal;
@@ -38,8 +39,6 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(180);
 const DENIED_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause before a renewal that failed for another reason is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// How often the wall clock is read during a pause. Timers stand still while the machine is suspended.
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of earlier tokens of each audience that stay masked. They cover more than the longest lifetime.
 const MASKED_TOKENS_MAX: usize = 32;
 
@@ -285,7 +284,7 @@ impl Tokens {
         loop {
             tokio::select! {
                 () = permissions.changed(pause) => {}
-                () = wait_on_wall_clock(pause, SystemTime::now) => {}
+                () = wait_on_wall_clock(pause) => {}
             }
             let result = symbolon_token::reissue(client, first_token, purpose)
                 .await
@@ -343,19 +342,9 @@ fn withdraw(audience: &str, path: &Path, denial: &Error) -> String {
     }
 }
 
-/// Waits until the wall clock `now` has advanced by `pause`, or has been set back.
-pub(super) async fn wait_on_wall_clock(pause: Duration, now: impl Fn() -> SystemTime) {
-    let start = now();
-    while now().duration_since(start).is_ok_and(|elapsed| elapsed < pause) {
-        tokio::time::sleep(CLOCK_CHECK_INTERVAL).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt as _;
-    use std::cell::Cell;
 
     #[test]
     fn an_option_names_an_audience_and_optionally_a_variable() {
@@ -374,20 +363,5 @@ mod tests {
     fn a_short_token_is_renewed_before_it_expires() {
         let pause_s = |remaining_s: u64| renewal_pause(1_000 + remaining_s, 1_000_000).as_secs();
         assert_eq!([840, 60, 0].map(pause_s), [180, 30, 3]);
-    }
-
-    #[tokio::test]
-    async fn a_renewal_is_due_as_soon_as_the_wall_clock_has_jumped() {
-        let hour = Duration::from_secs(3_600);
-        let start = SystemTime::UNIX_EPOCH + 2 * hour;
-        for (later, is_due) in [
-            (start + hour, true),
-            (start - hour, true),
-            (start + RETRY_INTERVAL, false),
-        ] {
-            let clock = Cell::new(start);
-            let waiting = wait_on_wall_clock(RENEWAL_INTERVAL, || clock.replace(later));
-            assert_eq!(waiting.now_or_never().is_some(), is_due);
-        }
     }
 }

@@ -1,9 +1,9 @@
 //! The requests with which `run --proxy` exchanges a token for a platform's own credentials, and their responses.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde_json::json;
 use symbolon_cli_common::output::printable;
 use symbolon_client::IssuedToken;
 use symbolon_crypto::secret::SecretBytes;
@@ -14,6 +14,8 @@ use crate::platforms::{Platform, aws_session_name};
 const AWS_SESSION: Duration = Duration::from_secs(900);
 /// The longest time for which other credentials are used, whatever their platform allows.
 const LIFETIME_MAX: Duration = Duration::from_secs(3_600);
+/// The room in a request for everything but the token.
+const OTHER_FIELDS_BYTES_MAX: usize = 8 * 1024;
 /// How many characters of a platform's error response are shown.
 const ERROR_CHARS_MAX: usize = 400;
 
@@ -60,9 +62,16 @@ impl Platform<'_> {
     pub fn exchange_request(self, token: &IssuedToken) -> Option<ExchangeRequest> {
         const JSON: (&str, &str) = ("content-type", "application/json");
         let jwt = String::from_utf8_lossy(token.jwt.expose());
+        // A buffer that grows would leave copies of the token in freed memory.
+        let capacity = jwt.len() + OTHER_FIELDS_BYTES_MAX;
+        let to_json = |fields: [(&str, &str); 5]| {
+            let mut body = Vec::with_capacity(capacity);
+            serde_json::to_writer(&mut body, &BTreeMap::from(fields)).ok()?;
+            Some(body)
+        };
         let (host, path, headers, body): (_, _, &[_], _) = match self {
             Self::Aws { role, partition, .. } => {
-                let mut form = form_urlencoded::Serializer::new(String::new());
+                let mut form = form_urlencoded::Serializer::new(String::with_capacity(capacity));
                 form.extend_pairs([
                     ("Action", "AssumeRoleWithWebIdentity"),
                     ("Version", "2011-06-15"),
@@ -77,7 +86,7 @@ impl Platform<'_> {
                     host,
                     "/",
                     &[("content-type", "application/x-www-form-urlencoded")],
-                    form.finish(),
+                    form.finish().into_bytes(),
                 )
             }
             Self::Anthropic {
@@ -85,30 +94,25 @@ impl Platform<'_> {
                 rule,
                 account,
             } => {
-                let body = json!({
-                    "grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer",
-                    "assertion": jwt,
-                    "organization_id": organization,
-                    "federation_rule_id": rule,
-                    "service_account_id": account,
-                });
+                let body = to_json([
+                    ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
+                    ("assertion", &jwt),
+                    ("organization_id", organization),
+                    ("federation_rule_id", rule),
+                    ("service_account_id", account),
+                ])?;
                 let headers = &[JSON, ("anthropic-beta", "oauth-2025-04-20,oidc-federation-2026-04-01")];
-                (
-                    "api.anthropic.com".to_owned(),
-                    "/v1/oauth/token",
-                    headers,
-                    body.to_string(),
-                )
+                ("api.anthropic.com".to_owned(), "/v1/oauth/token", headers, body)
             }
             Self::OpenAi { provider, account } => {
-                let body = json!({
-                    "grant_type": "urn:ietf:params:oauth:grant-type:token-exchange",
-                    "subject_token": jwt,
-                    "subject_token_type": "urn:ietf:params:oauth:token-type:jwt",
-                    "identity_provider_id": provider,
-                    "service_account_id": account,
-                });
-                ("auth.openai.com".to_owned(), "/oauth/token", &[JSON], body.to_string())
+                let body = to_json([
+                    ("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange"),
+                    ("subject_token", &jwt),
+                    ("subject_token_type", "urn:ietf:params:oauth:token-type:jwt"),
+                    ("identity_provider_id", provider),
+                    ("service_account_id", account),
+                ])?;
+                ("auth.openai.com".to_owned(), "/oauth/token", &[JSON], body)
             }
             Self::Google { .. } | Self::Azure { .. } => return None,
         };
@@ -116,7 +120,7 @@ impl Platform<'_> {
             host,
             path,
             headers,
-            body: SecretBytes::from_vec(body.into_bytes()),
+            body: SecretBytes::from_vec(body),
         })
     }
 
