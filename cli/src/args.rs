@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
 }
 
 /// The groups in which `--help` lists the commands, with the most frequently used ones first.
-const HELP_GROUPS: [(&str, &[&str]); 8] = [
+const HELP_GROUPS: [(&str, &[&str]); 9] = [
     (
         "Secrets",
         &[
@@ -40,6 +40,7 @@ const HELP_GROUPS: [(&str, &[&str]); 8] = [
         &["database", "gateway", "lease", "rotation"],
     ),
     ("Workload identity", &["token", "ca", "cert"]),
+    ("Tokenization", &["data"]),
     (
         "Access control",
         &[
@@ -181,6 +182,12 @@ pub(crate) enum Verb {
     Ca(verbs::ca::Ca),
     /// Keep a server's certificate renewed; list or revoke certificates
     Cert(Box<symbolon_cert::Cert>),
+    /// Replace personal data with stand-ins; reveal or erase people
+    #[command(
+        subcommand,
+        after_help = "Example:\n  symbolon data add research patients.csv\n  symbolon data hide research patients.csv"
+    )]
+    Data(verbs::data::Data),
     /// Give an agent, a CI job or a pod secrets, tokens or certificates
     Allow(Box<verbs::allow::Allow>),
     /// List, approve or refuse requests for just-in-time access

@@ -41,6 +41,8 @@ mod scan;
 mod server;
 mod spiffe;
 mod stopped_while_waiting;
+mod tokenization;
+mod tokenized_apis;
 mod tokens;
 
 use live::on_each_server;

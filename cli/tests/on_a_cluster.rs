@@ -104,6 +104,7 @@ impl World {
         command
             .env("SYMBOLON_ENDPOINT", self.cluster.endpoint())
             .env("SYMBOLON_IDENTITY", identity);
+        command.envs(std::env::var_os(symbolon_sabotage::VARIABLE).map(|bug| (symbolon_sabotage::VARIABLE, bug)));
         command.stdin(Stdio::null());
         command
     }

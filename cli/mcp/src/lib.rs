@@ -5,6 +5,7 @@ mod add;
 mod allow;
 pub(crate) mod client;
 mod connect;
+mod data;
 mod import;
 mod import_plan;
 mod json;

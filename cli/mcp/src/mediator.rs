@@ -6,11 +6,12 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use symbolon_cli_common::limits::{LOGGED_ARGUMENTS_BYTES_MAX, MESSAGE_BYTES_MAX};
 use symbolon_cli_common::output::printable;
-use symbolon_run::child::lines::LineFilter;
+use symbolon_run::child::lines::{InputAction, LineFilter};
 use symbolon_run::child::print_or_defer;
 use symbolon_run::run_log::RunLog;
 
-use super::message::{Invalid, encode_line, read};
+use super::data::ToolDataFilter;
+use super::message::{Call, Invalid, encode_line, read};
 use super::pins::PinnedTools;
 use super::reviewed_tools::INSTRUCTIONS;
 use super::rules::Rules;
@@ -23,47 +24,34 @@ pub(super) struct Mediator {
     pub(super) rules: Option<Rules>,
     pub(super) pins: PinnedTools,
     pub(super) log: Arc<RunLog>,
+    /// The rule set for personal data in the tools' results, if there is one.
+    pub(super) data: Option<ToolDataFilter>,
 }
 
 impl LineFilter for Mediator {
-    fn filter_input(&self, line: Option<&[u8]>) -> Option<Vec<u8>> {
+    fn filter_input(&self, line: Option<&[u8]>) -> InputAction {
         let Some(line) = line else {
-            return Some(Invalid::too_long(MESSAGE_BYTES_MAX).error_response());
+            return InputAction::Reply(Invalid::too_long(MESSAGE_BYTES_MAX).error_response());
         };
         // Some clients send empty lines, which not every server ignores.
         if line.trim_ascii().is_empty() {
-            return Some(Vec::new());
+            return InputAction::Reply(Vec::new());
         }
-        let call = match read(line) {
-            Ok(call) => call?,
-            Err(invalid) => {
-                // The message is rejected even if that cannot be recorded.
-                let _ = self
-                    .log
-                    .log_tool_call("(message)", String::new(), Some(invalid.reason.clone()));
-                return Some(invalid.error_response());
-            }
+        let action = match read(line) {
+            Ok(Some(call)) => self.filter_call(&call, line),
+            Ok(None) => InputAction::Forward(line.to_vec()),
+            Err(invalid) => return self.reject(&invalid),
         };
-        let decision = self
-            .rules
-            .as_ref()
-            .map_or(Ok(()), |rules| rules.check(&call.tool, &call.arguments))
-            .and_then(|()| self.pins.check(&call.tool));
-        let arguments = truncated(
-            Value::Object(call.arguments.clone()).to_string(),
-            LOGGED_ARGUMENTS_BYTES_MAX,
-        );
-        let denial = decision.err();
-        match self.log.log_tool_call(&call.tool, arguments, denial.clone()) {
-            Err(error) => {
-                print_or_defer(&format!(
-                    "the tool {} was not called, because its call cannot be recorded: {error}",
-                    call.tool
-                ));
-                Some(call.denial_response(&format!("its call cannot be recorded: {error}")))
-            }
-            Ok(()) => denial.map(|reason| call.denial_response(&reason)),
+        match (&action, &self.data) {
+            (InputAction::Forward(_), Some(data)) => data
+                .expect_response(line)
+                .map_or_else(|invalid| self.reject(&invalid), |()| action),
+            _ => action,
         }
+    }
+
+    fn withholds_stderr(&self) -> bool {
+        self.data.is_some()
     }
 
     fn filter_output(&self, mut output: Vec<u8>) -> Vec<u8> {
@@ -75,11 +63,17 @@ impl LineFilter for Mediator {
             output = repair_json(&output);
             parsed = parse_tools_or_instructions(&output);
         }
-        match parsed {
+        let output = match parsed {
             Ok(None) => output,
             Ok(Some(message)) => self
                 .filter_tools_and_instructions(message)
                 .map_or(output, |message| encode_line(&message)),
+            // The line, and the parser's message about it, could quote personal data.
+            Err(_) if self.data.is_some() => {
+                print_or_defer("the server wrote a line that is not a valid message, so the client did not get it");
+                let error = serde::de::Error::custom("the server's response is not valid");
+                Invalid::for_server_response(&output, &error).map_or_else(Vec::new, |invalid| invalid.error_response())
+            }
             Err(error) => {
                 let start = truncated(
                     String::from_utf8_lossy(&output).trim_end().to_owned(),
@@ -89,8 +83,13 @@ impl LineFilter for Mediator {
                     "the server wrote a line that is not a valid message, so the client did not get it ({error}): {}",
                     printable(&start)
                 ));
-                Invalid::for_server_response(&output, &error).map_or_else(Vec::new, |invalid| invalid.error_response())
+                return Invalid::for_server_response(&output, &error)
+                    .map_or_else(Vec::new, |invalid| invalid.error_response());
             }
+        };
+        match &self.data {
+            Some(data) => data.filter_message(output),
+            None => output,
         }
     }
 }
@@ -107,6 +106,57 @@ fn truncated(mut text: String, max_bytes: usize) -> String {
 }
 
 impl Mediator {
+    fn reject(&self, invalid: &Invalid) -> InputAction {
+        // The message is rejected even if that cannot be recorded.
+        let _ = self
+            .log
+            .log_tool_call("(message)", String::new(), Some(invalid.reason.clone()));
+        InputAction::Reply(invalid.error_response())
+    }
+
+    /// Decides on a tool call, and records it with the arguments that the client has sent.
+    fn filter_call(&self, call: &Call, line: &[u8]) -> InputAction {
+        let decision = self.authorize(call, line);
+        let arguments = truncated(
+            Value::Object(call.arguments.clone()).to_string(),
+            LOGGED_ARGUMENTS_BYTES_MAX,
+        );
+        if let Err(error) = self
+            .log
+            .log_tool_call(&call.tool, arguments, decision.as_ref().err().cloned())
+        {
+            print_or_defer(&format!(
+                "the tool {} was not called, because its call cannot be recorded: {error}",
+                call.tool
+            ));
+            return InputAction::Reply(call.denial_response(&format!("its call cannot be recorded: {error}")));
+        }
+        decision.map_or_else(
+            |reason| InputAction::Reply(call.denial_response(&reason)),
+            InputAction::Forward,
+        )
+    }
+
+    /// Returns the line that the server gets for `call`, or the reason why the call is denied.
+    fn authorize(&self, call: &Call, line: &[u8]) -> Result<Vec<u8>, String> {
+        let check_rules = |call: &Call| {
+            self.rules
+                .as_ref()
+                .map_or(Ok(()), |rules| rules.check(&call.tool, &call.arguments))
+        };
+        check_rules(call)?;
+        self.pins.check(&call.tool)?;
+        let Some(data) = &self.data else {
+            return Ok(line.to_vec());
+        };
+        let line = data.restore_arguments(&call.tool, line)?;
+        // The rules' own reason could quote a value.
+        match read(&line) {
+            Ok(Some(restored)) if check_rules(&restored).is_ok() => Ok(line),
+            _ => Err("its arguments are not allowed once their data tokens are turned back".to_owned()),
+        }
+    }
+
     /// Filters an MCP server's message: removes blocked tools, and instructions for the agent that the user has not
     /// reviewed. Returns `None` if nothing has changed.
     fn filter_tools_and_instructions(&self, mut message: Value) -> Option<Value> {

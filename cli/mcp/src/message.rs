@@ -87,11 +87,7 @@ impl<'de> Deserialize<'de> for StrictValue {
 
 /// Parses a client's message, and returns the tool call in it, or `None` for any other valid message.
 pub fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
-    let invalid = |id: &Value, code, reason: &str| Invalid {
-        id: id.clone(),
-        code,
-        reason: reason.to_owned(),
-    };
+    let invalid = Invalid::new;
     let StrictValue(message) = serde_json::from_slice(line).map_err(|error| {
         // The client waits for an answer to this id.
         match serde_json::from_slice::<Value>(line) {
@@ -136,6 +132,14 @@ pub fn read(line: &[u8]) -> Result<Option<Call>, Invalid> {
 }
 
 impl Invalid {
+    pub(super) fn new(id: &Value, code: i32, reason: &str) -> Self {
+        Self {
+            id: id.clone(),
+            code,
+            reason: reason.to_owned(),
+        }
+    }
+
     /// Returns the error for a message that exceeds the size limit.
     pub(super) fn too_long(max_bytes: usize) -> Self {
         let reason = format!("a message must not exceed {} MiB", max_bytes >> 20);

@@ -6,11 +6,14 @@ use std::sync::Arc;
 
 use clap::{Args, Parser as _};
 use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::Settings;
+use symbolon_data::Session;
 use symbolon_run::child::SELF_EXE;
 use symbolon_run::child::lines::LineFilter;
 use symbolon_run::{Run, RunArguments, run_with};
 
+use super::data::ToolDataFilter;
 use super::mediator::Mediator;
 use super::package::program;
 use super::pins::PinnedTools;
@@ -43,7 +46,16 @@ pub(crate) async fn serve(serve: &Serve, settings: &Settings) -> Result<u8, Erro
         parse_run_arguments(&server).map_err(|error| error.because(format!("see symbolon mcp list {}", serve.name)))?;
     let rules = server.tools.filter(|_| !serve.open);
     let pins = PinnedTools::load(config_file.clone(), &serve.name, server.review && !serve.open)?;
-    let line_filter = Some(|log| Arc::new(Mediator { rules, pins, log }) as Arc<dyn LineFilter>);
+    let line_filter = Some(|log, session: Option<Arc<Session>>| {
+        if let Some(session) = &session {
+            let rule_set = session.rule_set();
+            say(&format!(
+                "note: the rule set {rule_set} applies, so the server's own messages are not shown"
+            ));
+        }
+        let data = session.map(ToolDataFilter::new);
+        Arc::new(Mediator { rules, pins, log, data }) as Arc<dyn LineFilter>
+    });
     let outcome = match &server.context {
         Some(context) if settings.context.as_ref() != Some(context) => {
             run_with(&run, line_filter, &settings.for_context(context)?).await

@@ -124,6 +124,9 @@ pub struct Entry {
     pub key_forms: Vec<(String, usize)>,
     /// The URL of the provider's web page on which users replace their API key.
     pub renew: Option<String>,
+    /// Whether the API is a language model. Rules for personal data then apply to its requests, not its responses.
+    #[serde(default)]
+    pub model: bool,
 }
 
 /// An API that the credential proxy can serve, with its hosts and the environment variables that configure its clients.
@@ -148,6 +151,8 @@ pub struct Service {
     /// The formats of this API's keys, each as a prefix and the number of characters after it. The usual format comes
     /// first.
     pub key_forms: Vec<(String, usize)>,
+    /// Whether the API is a language model.
+    pub is_model: bool,
 }
 
 /// The reason why a `--proxy` argument, or the description of an API in `apis.toml` or a configuration file, is
@@ -298,6 +303,7 @@ fn service(name: &str, entry: &Entry) -> Result<Service, BadService> {
             false => entry.key_forms.clone(),
         },
         name: defaults.name,
+        is_model: entry.model,
         url_variable: None,
     })
 }
@@ -359,6 +365,7 @@ impl Service {
             variables_to_unset: Vec::new(),
             url_variable: None,
             git_user: None,
+            is_model: false,
             key_forms: vec![(String::new(), PLACEHOLDER_CHARS)],
         }
     }

@@ -17,6 +17,7 @@ use zeroize::Zeroizing;
 
 use crate::apis::{KeyPlacement, Service, Site};
 use crate::aws;
+use crate::data_filter::DataFilter;
 use crate::host::Target;
 use crate::keys::replace_all;
 use crate::mask::{MASKED_BYTES_MIN, Mask, MaskedValues};
@@ -142,6 +143,8 @@ pub struct BoundService {
     pub service: Service,
     /// The rules for which requests to the API are allowed.
     pub rules: Rules,
+    /// The filter for the API's personal data, if it has rules for that.
+    pub data_filter: Option<Arc<dyn DataFilter>>,
     /// The program's placeholder for the key.
     pub placeholder: String,
     active_key: ArcSwapOption<ActiveKey>,
@@ -171,6 +174,7 @@ impl BoundService {
             placeholder: placeholder(&service, key),
             service,
             rules,
+            data_filter: None,
             active_key: ArcSwapOption::from_pointee(active_key),
             block_reason: ArcSwap::from_pointee(BlockReason::Denied(String::new())),
             short_lived_secrets: Mutex::default(),

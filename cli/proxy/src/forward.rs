@@ -14,6 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::aws::{self, Scope};
 use crate::bound_service::{ActiveKey, BoundService, abort_refusal};
+use crate::data_filter::{self, FilteredBody};
 use crate::exchange::{Exchange, OutgoingBody};
 use crate::host::Target;
 use crate::keys::{self, Candidates, SelectedKey};
@@ -113,21 +114,40 @@ pub(crate) async fn forward(
     let wants_websocket = request::wants_websocket(&parts.headers);
     let upgrade = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
 
+    // The filter also applies to a request without a key, which the host may accept because of a client certificate.
+    let host_filter = candidates.iter().find_map(|(bound, _)| bound.data_filter.clone());
     let selected = keys::select(candidates, &parts);
     let services: Vec<Arc<BoundService>> = selected.iter().map(|key| Arc::clone(&key.bound)).collect();
-    let prepared = prepare(shared, &selected, &target, &mut parts);
+    let filter = services
+        .iter()
+        .find_map(|bound| bound.data_filter.clone())
+        .or(host_filter);
+    let body = match &filter {
+        Some(filter) => {
+            let filtered = data_filter::filter_request(&**filter, &selected, &target, &mut parts, body).await;
+            filtered.map(|body| Either::Right(Full::new(body)))
+        }
+        None => Ok(Either::Left(body)),
+    };
+    let prepared = body.and_then(|body| Ok((prepare(shared, &selected, &target, &mut parts)?, body)));
+    // The filter may have put personal data into the path.
+    let prepared = prepared.map_err(|refusal| refusal.with_path(&path));
     let service = services.first().map(AsRef::as_ref);
     let number = shared.log_request(service, method.as_str(), &target, &path, prepared.as_ref().err())?;
-    let PreparedKeys {
-        active_keys,
-        aws_signing: aws,
-    } = prepared?;
+    let (
+        PreparedKeys {
+            active_keys,
+            aws_signing,
+        },
+        body,
+    ) = prepared?;
 
     let exchange = Exchange::new(number, services.clone(), &shared.journal);
-    let is_signed = aws.is_some();
-    let body = match aws {
-        Some((credentials, scope)) => aws::sign(&mut parts, body, &credentials, &scope).await?,
-        None => Either::Left(body),
+    let is_signed = aws_signing.is_some();
+    let body = match (aws_signing, body) {
+        (Some((credentials, scope)), Either::Left(body)) => aws::sign(&mut parts, body, &credentials, &scope).await?,
+        (Some(_), Either::Right(_)) => return Err(Refusal::NotSigned("its host has rules for personal data")),
+        (None, body) => body,
     };
     let outgoing = OutgoingBody {
         body,
@@ -154,11 +174,27 @@ pub(crate) async fn forward(
     let (mut head, body) = response.into_parts();
     request::strip_hop_by_hop_headers(&mut head.headers);
     // AWS gets a signature instead of the key, and returns files as they were stored.
-    let decoder = match is_signed || active_keys.is_empty() {
+    let decoder = match filter.is_none() && (is_signed || active_keys.is_empty()) {
         true => None,
         false => Decoder::for_response(&head.headers)?,
     };
     mask_headers(&mut head.headers, &active_keys);
+    if let Some(filter) = filter
+        .map(|filter| filter.filter_response(&mut head))
+        .transpose()?
+        .flatten()
+    {
+        let body = FilteredBody {
+            body,
+            decoder,
+            filter,
+            services,
+            active_keys,
+            exchange,
+            target,
+        };
+        return body.into_response(head).await;
+    }
     let body = MaskedBody::new(body, decoder, services, active_keys, exchange);
     Ok(Response::from_parts(head, body.boxed_unsync()))
 }
@@ -211,14 +247,19 @@ pub(crate) fn empty_body() -> ResponseBody {
     Full::default().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// Builds the response to a refused request, in the format that clients of most APIs display.
-pub(crate) fn refusal_response(refusal: &Refusal) -> Response<ResponseBody> {
+/// Describes a refusal in the format that clients of most APIs display.
+pub(crate) fn refusal_body(refusal: &Refusal) -> String {
     let text = format!("symbolon: {refusal}")
         .replace(['"', '\\'], "'")
         .replace(char::is_control, " ");
     let code = refusal.code();
-    let body = format!("{{\"error\":{{\"message\":\"{text}\",\"type\":\"symbolon_refusal\",\"code\":\"{code}\"}}}}\n");
-    let mut response = Response::new(Full::from(body).map_err(|never| match never {}).boxed_unsync());
+    format!("{{\"error\":{{\"message\":\"{text}\",\"type\":\"symbolon_refusal\",\"code\":\"{code}\"}}}}\n")
+}
+
+/// Builds the response to a refused request.
+pub(crate) fn refusal_response(refusal: &Refusal) -> Response<ResponseBody> {
+    let body = Full::from(refusal_body(refusal));
+    let mut response = Response::new(body.map_err(|never| match never {}).boxed_unsync());
     *response.status_mut() = refusal.status();
     let json = http::HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);

@@ -17,6 +17,7 @@ pub mod authority;
 mod aws;
 pub mod bound_service;
 pub mod clients;
+pub mod data_filter;
 mod dns;
 mod exchange;
 pub mod forms;

@@ -44,3 +44,12 @@ pub(crate) const DNS_NAMES_MAX: usize = 100_000;
 
 /// Maximum size of a DNS query with extensions (RFC 6891 suggests 4,096 bytes).
 pub(crate) const DNS_QUERY_BYTES_MAX: usize = 4096;
+
+/// Maximum size of a request body that is buffered to filter its personal data.
+pub(crate) const FILTERED_REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// How much of a filtered response is held back, so that a refusal can still replace it.
+pub(crate) const BUFFERED_OUTPUT_BYTES: usize = 1024 * 1024;
+
+/// How many bytes of a filtered response are decompressed at once. They can grow a thousandfold.
+pub(crate) const DECOMPRESSED_AT_ONCE_BYTES: usize = 4096;

@@ -136,6 +136,14 @@ pub enum Refusal {
     /// A compressed response contains the real API key, and the proxy cannot mask it in compressed data.
     #[error("the response is compressed and contains the key")]
     KeyInCompressedResponse,
+    /// The rules for personal data do not let the request or its response pass.
+    #[error("{reason}")]
+    Data {
+        /// The HTTP status for the program.
+        status: StatusCode,
+        /// The explanation, which holds no personal data.
+        reason: String,
+    },
     /// The request cannot be logged, so it is not sent.
     #[error("the request cannot be recorded: {0}")]
     LogFailed(Arc<io::Error>),
@@ -155,6 +163,7 @@ impl Refusal {
             }
             Self::Offline { .. } => StatusCode::SERVICE_UNAVAILABLE,
             Self::LogFailed(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::Data { status, .. } => *status,
             _ => StatusCode::FORBIDDEN,
         }
     }
@@ -183,6 +192,7 @@ impl Refusal {
             Self::NotTrusted { .. } => "not_trusted",
             Self::UnsupportedCompression(_) => "compressed",
             Self::KeyInCompressedResponse => "key_inside",
+            Self::Data { .. } => "personal_data",
             Self::LogFailed(_) => "unrecorded",
         }
     }
@@ -201,6 +211,7 @@ impl Refusal {
             | Self::Unreachable { target, .. }
             | Self::NoResponse { target, .. }
             | Self::NotTrusted { target, .. } => target.to_string(),
+            Self::Data { status, .. } => status.to_string(),
             _ => String::new(),
         };
         format!("{} {host_or_service}", self.code())
@@ -215,6 +226,14 @@ impl Refusal {
             Self::HostNotAllowed(target) => Some(format!("--reach {target}")),
             _ => None,
         }
+    }
+
+    /// Makes the refusal quote `own_path`, the path that the program sent, if it quotes a path.
+    pub(crate) fn with_path(mut self, own_path: &str) -> Self {
+        if let Self::NotAllowed { path, .. } = &mut self {
+            own_path.clone_into(path);
+        }
+        self
     }
 
     /// Returns the refusal in the source chain of another library's error, if there is one.

@@ -46,7 +46,15 @@ impl Decoder {
         }
     }
 
-    fn push(&mut self, data: &[u8]) -> std::io::Result<Vec<u8>> {
+    /// Fails if the compressed data is incomplete, or its checksum is wrong.
+    pub(crate) fn finish(&mut self) -> std::io::Result<()> {
+        match self {
+            Self::Gzip(decoder) => decoder.try_finish(),
+            Self::Deflate(decoder) => decoder.try_finish(),
+        }
+    }
+
+    pub(crate) fn push(&mut self, data: &[u8]) -> std::io::Result<Vec<u8>> {
         let out = match self {
             Self::Gzip(decoder) => {
                 decoder.write_all(data)?;

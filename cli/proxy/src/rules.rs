@@ -18,6 +18,14 @@ pub struct AllowRule {
     pub path: String,
 }
 
+impl AllowRule {
+    /// Returns whether the rule allows a request. No rule allows a path that servers could interpret differently.
+    #[must_use]
+    pub fn covers(&self, method: &Method, path: &str) -> bool {
+        self.method.as_ref().is_none_or(|allowed| allowed == method) && matches(&self.path, path) && !is_ambiguous(path)
+    }
+}
+
 /// The error for an `--allow` rule that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("write a rule as '/path' or 'METHOD /path', such as 'POST /v1/chat/completions' or 'GET /repos/**'")]
@@ -78,20 +86,21 @@ impl Rules {
         }
     }
 
+    /// Checks a request against the `--allow` rules.
+    pub(crate) fn check_allowed(&self, service: &str, method: &Method, path: &str) -> Result<(), Refusal> {
+        if self.allowed.is_empty() || self.allowed.iter().any(|rule| rule.covers(method, path)) {
+            return Ok(());
+        }
+        Err(Refusal::NotAllowed {
+            service: service.to_owned(),
+            method: method.clone(),
+            path: path.to_owned(),
+        })
+    }
+
     /// Checks a request against the `--allow` rules and the limits, and counts it if it may be sent.
     pub(crate) fn admit_request(&self, service: &str, method: &Method, uri: &Uri) -> Result<(), Refusal> {
-        let path = uri.path();
-        let covers = |rule: &AllowRule| {
-            rule.method.as_ref().is_none_or(|allowed| allowed == method) && matches(&rule.path, path)
-        };
-        if !self.allowed.is_empty() && (is_ambiguous(path) || !self.allowed.iter().any(covers)) {
-            return Err(Refusal::NotAllowed {
-                service: service.to_owned(),
-                method: method.clone(),
-                path: path.to_owned(),
-            });
-        }
-
+        self.check_allowed(service, method, uri.path())?;
         self.count_bytes(service, 0)?;
         let Some(limit) = self.requests_max else { return Ok(()) };
         let increment = |count: u64| (count < limit).then_some(count + 1);

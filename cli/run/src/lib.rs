@@ -7,6 +7,7 @@ pub mod bindings;
 mod certificate;
 mod check;
 pub mod child;
+mod data;
 mod env_files;
 mod files;
 mod guard;
@@ -46,8 +47,8 @@ use symbolon_cli_common::session::{connect_without_deadline, list_folder_hint};
 use symbolon_cli_common::settings::{Global, Settings};
 use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
-use symbolon_client::voucher::marked;
 use symbolon_crypto::secret::SecretBytes;
+use symbolon_data::Session;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
@@ -58,11 +59,12 @@ use crate::sandbox::Isolation;
 use approval_extension::Renewed;
 use bindings::{Binding, EnvFileBindings};
 use certificate::{Certificate, CertificateMode};
+use data::Assignments;
 use env_files::{EnvFiles, PlainVariables};
 use files::TempFiles;
 use guard::KeyGuard;
 use lease::Leases;
-use proxy::ProxiedKey;
+use proxy::{ProxiedKey, ProxySpec};
 pub(crate) use restart::RunOutcome;
 use restart::Watches;
 use spiffe::WorkloadApi;
@@ -135,6 +137,8 @@ pub struct Run {
     proxied: proxy::Options,
     #[command(flatten)]
     given: SecretOptions,
+    #[command(flatten)]
+    data: data::Options,
 }
 
 /// Values that the command is given.
@@ -211,7 +215,9 @@ impl Run {
             && leases.is_empty()
             && tokens.is_empty()
             && cert.is_none()
-            && for_person.is_none())
+            && for_person.is_none()
+            && self.data.requests.is_empty()
+            && self.data.finder.is_none())
     }
 }
 
@@ -221,7 +227,12 @@ pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
         let message = "no secrets specified: pass a key with --proxy <API=PATH>, or a value with --env <NAME=PATH>";
         return Err(usage(message).next("symbolon run --help"));
     }
-    let outcome = run_with(run, None::<fn(Arc<RunLog>) -> Arc<dyn LineFilter>>, settings).await?;
+    let outcome = run_with(
+        run,
+        None::<fn(Arc<RunLog>, Option<Arc<Session>>) -> Arc<dyn LineFilter>>,
+        settings,
+    )
+    .await?;
     if outcome.should_restart {
         match restart::exec_self()? {}
     }
@@ -229,10 +240,10 @@ pub async fn run(run: &Run, settings: &Settings) -> Result<u8, Error> {
 }
 
 /// Runs the command with an optional line filter on its standard input and output. The filter is built from the run's
-/// log, so that it can record tool calls there.
+/// log, so that it can record tool calls there, and from the rule set for their results.
 pub async fn run_with(
     run: &Run,
-    line_filter: Option<impl FnOnce(Arc<RunLog>) -> Arc<dyn LineFilter>>,
+    line_filter: Option<impl FnOnce(Arc<RunLog>, Option<Arc<Session>>) -> Arc<dyn LineFilter>>,
     settings: &Settings,
 ) -> Result<RunOutcome, Error> {
     let final_outcome = |code| RunOutcome {
@@ -261,18 +272,25 @@ pub async fn run_with(
         run.waiting.connect(settings).await?
     };
     // Start watching permissions before the first read, so that no change is missed.
-    let permissions = match renews_access {
+    let mut permissions = match renews_access {
         true => Some(client.rights().await),
         false => None,
     };
     let mut folder_secrets = BTreeMap::new();
-    if run.waiting.wait.is_some() || !run.given.env_file.is_empty() {
+    if run.waiting.wait.is_some() || !run.given.env_file.is_empty() || line_filter.is_some() {
         folder_secrets = list_folder_secrets(run, &client).await?;
     }
     let (file_bindings, plain_variables) = env_files.confirm(run, &folder_secrets)?;
-    wait_for_approvals(run, (&file_bindings, &folder_secrets), &client).await?;
-
-    let purpose = marked(&run.purpose, "run --proxy");
+    let apis: Vec<&ProxySpec> = explicit_apis.iter().chain(&file_bindings.apis).collect();
+    let value_paths = value_paths(run, &file_bindings, &folder_secrets);
+    let server_secrets = line_filter.is_some().then(|| value_paths.clone());
+    let rule_sets = Assignments::resolve(&client, &run.data, &apis, server_secrets).await?;
+    if permissions.is_none() && !rule_sets.rule_sets().is_empty() {
+        permissions = Some(client.rights().await);
+    }
+    wait_for_approvals(run, value_paths, &apis, &rule_sets, &client).await?;
+    let sessions = rule_sets.open(&client, run).await?;
+    let value_purpose = rule_sets.value_purpose(&run.purpose);
     let delegation = Delegation::resolve(&client, run).await?;
     let mut keys = Vec::new();
     for (spec, is_from_file) in explicit_apis
@@ -280,7 +298,9 @@ pub async fn run_with(
         .map(|api| (api, false))
         .chain(file_bindings.apis.iter().map(|api| (api, true)))
     {
-        let api = spec.resolve_api(&settings.apis)?;
+        let mut api = spec.resolve_api(&settings.apis)?;
+        api.data_filter = sessions.filter_for(&api.service)?;
+        api.purpose = rule_sets.key_purpose(&run.purpose, spec.name());
         if is_from_file && spec.audience.is_some() {
             let message = format!(
                 "a file cannot send a token anywhere, but one does so for {}",
@@ -293,11 +313,12 @@ pub async fn run_with(
         }
         keys.push(match &spec.audience {
             Some(audience) => {
-                proxied_tokens::bind(&client, run, api, (audience, delegation.person_at(audience)), &purpose).await?
+                proxied_tokens::bind(&client, run, api, (audience, delegation.person_at(audience))).await?
             }
-            None => run
-                .proxied
-                .bind(api, &read_secret(&client, &spec.path, &purpose).await?)?,
+            None => {
+                let key = read_secret(&client, &spec.path, &api.purpose).await?;
+                run.proxied.bind(api, &key)?
+            }
         });
     }
     let guard = KeyGuard::new(&keys);
@@ -358,13 +379,13 @@ pub async fn run_with(
             (Some(part), whole) => {
                 let whole = match whole {
                     Some(whole) => whole,
-                    None => read_secret(&client, path, &run.purpose).await?,
+                    None => read_secret(&client, path, &value_purpose).await?,
                 };
                 let value = parts::extract_part(path, whole.expose(), part)?;
                 split_secrets.insert(path, whole);
                 value
             }
-            (None, _) => match read_secret(&client, path, &run.purpose).await {
+            (None, _) => match read_secret(&client, path, &value_purpose).await {
                 // Its latest version is hidden or has expired.
                 Err(error) if error.code == Code::NotFound && is_from_folder(name) => {
                     say(&format!("warning: the command does not get {name}: {}", error.message));
@@ -389,7 +410,7 @@ pub async fn run_with(
     let mut files = TempFiles::new(&run.hide);
     let mut file_variables = Vec::new();
     for binding @ Binding { name, path, .. } in &run.given.files {
-        let value = guard.replace_keys_in_secret(path.as_str(), binding.read(&client, &run.purpose).await?)?;
+        let value = guard.replace_keys_in_secret(path.as_str(), binding.read(&client, &value_purpose).await?)?;
         file_variables.push((name, files.write_secret(name, path, value.expose())?));
         values.push((name, path, value));
     }
@@ -450,12 +471,12 @@ pub async fn run_with(
     };
     let line_filter = log
         .clone()
-        .and_then(|log| line_filter.map(|line_filter| line_filter(log)));
+        .and_then(|log| line_filter.map(|line_filter| line_filter(log, sessions.for_tools())));
     // Acquire the leases last, so that nothing can fail before the command starts.
     let mut leases = Leases::acquire(
         &client,
         &run.given.leases,
-        &run.purpose,
+        &value_purpose,
         &mut files,
         certificate.as_ref(),
     )
@@ -497,10 +518,12 @@ pub async fn run_with(
     let audiences = run.audiences().cloned().map(Renewed::Token);
     let renewed: Vec<Renewed> = proxied_keys
         .chain(leased_roles)
+        .chain(rule_sets.secret_paths())
         .map(Renewed::Secret)
         .chain(audiences)
         .chain(run.given.cert.map(|_| Renewed::Certificate))
         .collect();
+    let approval_purpose = rule_sets.approval_purpose(&run.purpose);
     let command = async {
         let outcome = tokio::select! {
             outcome = restart::run_until_change(command, watches) => outcome,
@@ -508,8 +531,9 @@ pub async fn run_with(
             never = leases.keep_renewed(permissions.as_ref(), run.proxied.ask_every, restarts.clone()) => match never {},
             never = certificate::keep_renewed(certificate, permissions.as_ref(), &run.purpose, restarts) => match never {},
             never = tokens.keep_renewed(&client, permissions.as_ref(), &run.purpose) => match never {},
+            never = sessions.keep_current(permissions.as_ref(), run) => match never {},
             never = spiffe::serve(workload_api.as_ref(), permissions.as_ref()) => match never {},
-            never = approval_extension::request_before_expiry(&client, permissions.as_ref(), &renewed, &run.purpose) => match never {},
+            never = approval_extension::request_before_expiry(&client, permissions.as_ref(), &renewed, &approval_purpose) => match never {},
         };
         leases.revoke().await;
         outcome
@@ -521,7 +545,7 @@ pub async fn run_with(
     };
     let outcome = tokio::select! {
         outcome = command => outcome?,
-        never = renew::keep_keys_renewed((&client, permissions), &proxy.keys, &purpose, run.proxied.ask_every, run.proxied.offline) => match never {},
+        never = renew::keep_keys_renewed((&client, permissions), &proxy.keys, run.proxied.ask_every, run.proxied.offline) => match never {},
     };
     // Shells use 126 and 127 for commands that do not start, and higher codes for those that a signal terminates.
     if (1..126).contains(&outcome.code) {
@@ -542,52 +566,59 @@ async fn list_folder_secrets(run: &Run, client: &Client) -> Result<BTreeMap<Stri
     Ok(secrets)
 }
 
+/// Returns the paths of the secrets and the leases whose values the command gets.
+fn value_paths(
+    run: &Run,
+    file_bindings: &EnvFileBindings,
+    folder_secrets: &BTreeMap<String, Path>,
+) -> BTreeSet<String> {
+    let bindings = file_bindings
+        .variables
+        .iter()
+        .chain(&run.given.env)
+        .chain(&run.given.files);
+    let paths = bindings.map(|binding| &binding.path).chain(folder_secrets.values());
+    let leases = run.given.leases.iter().map(|lease| lease.role.path());
+    paths.map(Path::to_string).chain(leases).collect()
+}
+
 /// Requests access to all secrets that the child command needs at once, so that one approval covers them all. Then
 /// waits for that approval.
 async fn wait_for_approvals(
     run: &Run,
-    (file_bindings, folder_secrets): (&EnvFileBindings, &BTreeMap<String, Path>),
+    mut paths: BTreeSet<String>,
+    apis: &[&ProxySpec],
+    rule_sets: &Assignments,
     client: &Client,
 ) -> Result<(), Error> {
     if run.waiting.wait.is_none() {
         return Ok(());
     }
-    let values = file_bindings
-        .variables
-        .iter()
-        .chain(&run.given.env)
-        .chain(&run.given.files)
-        .map(|binding| &binding.path);
-    let keys = file_bindings.apis.iter().chain(&run.proxied.apis);
-    let keys = keys.filter(|api| api.audience.is_none()).map(|api| &api.path);
-    let mut paths: BTreeSet<String> = values
-        .chain(keys)
-        .chain(folder_secrets.values())
-        .map(Path::to_string)
-        .collect();
-    paths.extend(run.given.leases.iter().map(|lease| lease.role.path()));
-
-    run.waiting
-        .await_read_approval(
-            client,
-            &paths.iter().map(String::as_str).collect::<Vec<_>>(),
-            &run.purpose,
-        )
-        .await
+    paths.extend(
+        apis.iter()
+            .filter(|api| api.audience.is_none())
+            .map(|api| api.path.to_string()),
+    );
+    paths.extend(rule_sets.secret_paths());
+    let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+    let purpose = rule_sets.approval_purpose(&run.purpose);
+    run.waiting.await_read_approval(client, &paths, &purpose).await
 }
 
 /// Runs a command that needs no secrets, without connecting to a cluster.
 async fn run_without_cluster(
     run: &Run,
     plain_variables: &PlainVariables,
-    line_filter: Option<impl FnOnce(Arc<RunLog>) -> Arc<dyn LineFilter>>,
+    line_filter: Option<impl FnOnce(Arc<RunLog>, Option<Arc<Session>>) -> Arc<dyn LineFilter>>,
     settings: &Settings,
 ) -> Result<u8, Error> {
     let log = line_filter
         .as_ref()
         .map(|_| RunLog::create(&settings.user_file, &run.command, Vec::new()).map(Arc::new))
         .transpose()?;
-    let line_filter = line_filter.zip(log.clone()).map(|(line_filter, log)| line_filter(log));
+    let line_filter = line_filter
+        .zip(log.clone())
+        .map(|(line_filter, log)| line_filter(log, None));
     let isolation = isolation_for(run, line_filter.is_some(), settings)?;
     let prepare = |command: &mut Command| {
         remove_oidc_tokens(command);

@@ -80,13 +80,12 @@ pub(super) async fn bind(
     run: &Run,
     mut api: Api,
     (audience, person): (&str, Option<&str>),
-    purpose: &str,
 ) -> Result<ProxiedKey, Error> {
     if run.given.tokens.iter().any(|request| request.audience == audience) {
         let message = format!("--token would give the command the token for {audience} that --proxy keeps from it");
         return Err(usage(message).next("remove one of the two options"));
     }
-    let token = symbolon_token::issue(client, audience, person, run.waiting, purpose).await?;
+    let token = symbolon_token::issue(client, audience, person, run.waiting, &api.purpose).await?;
     let platform = Platform::of(&token.audience)?;
     check_suits(&api, &token.audience, platform)?;
     let mut token_service = None;

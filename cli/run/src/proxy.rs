@@ -17,6 +17,7 @@ use symbolon_crypto::secret::SecretBytes;
 use symbolon_proxy::apis::{ApiSpec, Apis, BadService, Service, Site};
 use symbolon_proxy::bound_service::BoundService;
 use symbolon_proxy::clients::variables;
+use symbolon_proxy::data_filter::DataFilter;
 use symbolon_proxy::host::{Host, ReachRule, Target};
 use symbolon_proxy::journal::Journal;
 use symbolon_proxy::mutual_tls::MutualTls;
@@ -81,12 +82,14 @@ impl ProxySpec {
             path: self.path.clone(),
             has_explicit_host: self.api_spec.site.is_some(),
             is_user_defined: apis.is_user_defined(self.name()),
+            data_filter: None,
+            purpose: String::new(),
         })
     }
 }
 
 /// An API to proxy, and the path of the secret that holds its API key.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) struct Api {
     pub(super) service: Service,
     pub(super) path: Path,
@@ -94,6 +97,9 @@ pub(super) struct Api {
     pub(super) has_explicit_host: bool,
     /// Whether the user has defined the API in a configuration file.
     is_user_defined: bool,
+    pub(super) data_filter: Option<Arc<dyn DataFilter>>,
+    /// The purpose with which the API's key or token is requested.
+    pub(super) purpose: String,
 }
 
 impl Api {
@@ -233,6 +239,8 @@ pub(super) struct ProxiedKey {
     /// Whether the user named the API's hosts, which may then be in a private network.
     pub(super) has_user_hosts: bool,
     pub(super) bound: Arc<BoundService>,
+    /// The purpose with which the key is requested again.
+    pub(super) purpose: String,
     /// The source of the key, if the key is a token or came from exchanging a token.
     pub(super) token_source: Option<TokenSource>,
 }
@@ -404,9 +412,11 @@ impl Options {
         let rules = Rules::new(allowed, requests, bytes);
         let has_user_hosts = api.has_user_hosts();
         let bound = BoundService::new(api.service, key, rules);
-        let bound = bound.map_err(|error| local(format!("{} cannot be sent as a key: {error}", api.path)))?;
+        let mut bound = bound.map_err(|error| local(format!("{} cannot be sent as a key: {error}", api.path)))?;
+        bound.data_filter = api.data_filter;
         Ok(ProxiedKey {
             path: api.path,
+            purpose: api.purpose,
             has_user_hosts,
             bound: Arc::new(bound),
             token_source: None,

@@ -19,7 +19,6 @@ use crate::proxy::ProxiedKey;
 pub(super) async fn keep_keys_renewed(
     (client, permissions): (&Client, &Rights),
     keys: &[ProxiedKey],
-    purpose: &str,
     interval: Duration,
     offline_limit: Duration,
 ) -> Infallible {
@@ -28,10 +27,10 @@ pub(super) async fn keep_keys_renewed(
         match &key.token_source {
             Some(source) => {
                 source
-                    .keep_renewed(cluster, &key.bound, purpose, interval, offline_limit)
+                    .keep_renewed(cluster, &key.bound, &key.purpose, interval, offline_limit)
                     .await
             }
-            None => renew_key(cluster, key, purpose, interval, offline_limit).await,
+            None => renew_key(cluster, key, interval, offline_limit).await,
         }
     };
     select_all(keys.iter().map(|key| Box::pin(renew(key)))).await.0
@@ -40,7 +39,6 @@ pub(super) async fn keep_keys_renewed(
 async fn renew_key(
     (client, mut permissions): (&Client, Rights),
     key: &ProxiedKey,
-    purpose: &str,
     interval: Duration,
     offline_limit: Duration,
 ) -> Infallible {
@@ -51,7 +49,7 @@ async fn renew_key(
         let remaining = offline_limit
             .saturating_sub(last_confirmed.instant.elapsed())
             .max(interval);
-        let response = timeout(remaining, client.get(key.path.as_str(), None, purpose)).await;
+        let response = timeout(remaining, client.get(key.path.as_str(), None, &key.purpose)).await;
         let block_reason = match response {
             Ok(Ok(secret)) => match apply_new_value(key, &secret.value) {
                 None => {

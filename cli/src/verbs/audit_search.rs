@@ -1,10 +1,11 @@
 //! `audit search`: finds decisions in the nodes' logs, and combines the entries of each request into one result.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use clap::Args;
+use futures::future::join_all;
 use symbolon_audit::labels::{decision, resource};
 use symbolon_audit::scan::{Archives, ScanCounts, ScanRange, scan};
 use symbolon_cli_common::failure::{DONE, Error, usage};
@@ -13,9 +14,9 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time as brief_time, now_ms, parse_past, timestamp_json};
+use symbolon_client::Client;
 use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
-use tokio::task::JoinSet;
 
 use super::audit::current_and_replaced_nodes;
 use super::audit_requests::{Request, group_by_request, grouping_key, is_lookup};
@@ -164,7 +165,7 @@ struct NewestMatches {
 
 impl NewestMatches {
     /// Adds an entry if it matches the search, and drops the oldest entry beyond the limit.
-    fn add_if_matching(&mut self, search: &Search, entry: Entry) -> Result<(), Error> {
+    fn add_if_matching(&mut self, search: &Search, entry: Entry) {
         let queue = match is_lookup(&entry.leaf) {
             true => &mut self.lookups,
             false => &mut self.decisions,
@@ -175,7 +176,6 @@ impl NewestMatches {
         if queue.len() > search.limit() + 1 {
             queue.pop_front();
         }
-        Ok(())
     }
 }
 
@@ -191,59 +191,20 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         return Err(usage(format!("unknown action {}", printable(unknown))).because(format!("valid actions: {names}")));
     }
 
-    let archives = Arc::new(search.when.archives()?);
-    let search = Arc::new(search.clone());
     let client = connect_without_deadline(settings).await?;
-    let mut tasks = JoinSet::new();
-    let (nodes, replaced) = current_and_replaced_nodes(&client, search.node).await?;
-    for node in nodes {
-        let client = client.clone();
-        let search = Arc::clone(&search);
-        let archives = Arc::clone(&archives);
-        tasks.spawn(async move {
-            let mut newest = NewestMatches::default();
-            let keep = |entry| newest.add_if_matching(&search, entry);
-            let scanned = scan(&client, node, search.when.span(), &archives, keep).await;
-            (node, scanned.map(|scanned| (scanned, newest)))
-        });
-    }
-    let mut results = while_waiting("searching the logs", tasks.join_all()).await;
-    for node in replaced {
-        let mut newest = NewestMatches::default();
-        let keep = |entry| newest.add_if_matching(&search, entry);
-        let saved = audit_saved_logs::scan(&client, node, search.when.span(), settings, keep).transpose();
-        results.extend(saved.map(|saved| (node, saved.map(|saved| (saved, newest)))));
-    }
-    results.sort_by_key(|(node, _)| *node);
-
-    let mut matches = Vec::new();
-    let mut last_error = None;
-    let mut searched_count = 0;
-    for (node, result) in results {
-        match result {
-            Ok((scanned, entries)) => {
-                searched_count += 1;
-                note_archived_entries(node, scanned);
-                matches.extend(entries.decisions.into_iter().chain(entries.lookups));
-            }
-            Err(error) => {
-                say(&format!(
-                    "warning: the log of node {node} was not searched: {}",
-                    error.message
-                ));
-                last_error = Some(error);
-            }
-        }
-    }
-    if let Some(error) = last_error {
-        if searched_count == 0 {
-            return Err(error);
-        }
-        say("warning: entries recorded by only one node, such as a denied write, may be missing");
-    }
-
+    let mut newest_by_node: BTreeMap<u16, NewestMatches> = BTreeMap::new();
+    let keep = |entry: Entry| {
+        newest_by_node
+            .entry(entry.node)
+            .or_default()
+            .add_if_matching(search, entry)
+    };
+    scan_all_nodes(&client, search.node, &search.when, settings, keep).await?;
+    let matches = newest_by_node
+        .into_values()
+        .flat_map(|newest| newest.decisions.into_iter().chain(newest.lookups));
     let roster = client.roster();
-    let mut requests = group_by_request(matches, roster.nodes.len(), roster.threshold.into());
+    let mut requests = group_by_request(matches.collect(), roster.nodes.len(), roster.threshold.into());
     let omitted_count = requests.len().saturating_sub(search.limit());
     requests.drain(..omitted_count);
     if omitted_count > 0 {
@@ -276,6 +237,49 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         settings.output.list(&records, NO_MATCH_MESSAGE)?;
     }
     Ok(DONE)
+}
+
+/// Passes the entries of `only_node`, or of all current and replaced nodes, to `keep`. Warns about each log that cannot
+/// be read, and fails if none can.
+pub(super) async fn scan_all_nodes(
+    client: &Client,
+    only_node: Option<u16>,
+    when: &TimeRange,
+    settings: &Settings,
+    keep: impl FnMut(Entry),
+) -> Result<(), Error> {
+    let archives = when.archives()?;
+    let (nodes, replaced) = current_and_replaced_nodes(client, only_node).await?;
+    let keep = RefCell::new(keep);
+    let keep = |entry| {
+        keep.borrow_mut()(entry);
+        Ok(())
+    };
+    let scans = nodes
+        .into_iter()
+        .map(async |node| (node, scan(client, node, when.span(), &archives, keep).await));
+    let mut results = while_waiting("searching the logs", join_all(scans)).await;
+    for node in replaced {
+        let saved = audit_saved_logs::scan(client, node, when.span(), settings, keep).transpose();
+        results.extend(saved.map(|saved| (node, saved)));
+    }
+    results.sort_by_key(|(node, _)| *node);
+    for (node, result) in &results {
+        match result {
+            Ok(scanned) => note_archived_entries(*node, *scanned),
+            Err(error) => say(&format!(
+                "warning: the log of node {node} was not searched completely: {}",
+                error.message
+            )),
+        }
+    }
+    let has_searched = results.iter().any(|(_, result)| result.is_ok());
+    match results.into_iter().filter_map(|(_, result)| result.err()).next_back() {
+        Some(error) if !has_searched => return Err(error),
+        Some(_) => say("warning: entries recorded by only one node, such as a denied write, may be missing"),
+        None => {}
+    }
+    Ok(())
 }
 
 /// Prints a note if older entries of a node's audit log could not be read, because the node has archived them

@@ -13,6 +13,7 @@ pub(crate) mod ca;
 pub(crate) mod ceremony;
 pub(crate) mod command;
 mod command_summary;
+pub(crate) mod data;
 pub(crate) mod dev;
 pub(crate) mod docs;
 pub(crate) mod doctor;
@@ -125,6 +126,7 @@ async fn dispatch(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Token(verb) => token::token(&verb, settings).await,
         Verb::Ca(verb) => ca::ca(&verb, settings).await,
         Verb::Cert(cert) => ca::cert(&cert, settings).await,
+        Verb::Data(verb) => data::data(&verb, settings).await,
         Verb::Allow(allow) => allow::allow(&allow, settings).await,
         Verb::Database(verb) => rotation::databases::databases(&verb, settings).await,
         Verb::Rotation(verb) => rotation::rotations(&verb, settings).await,

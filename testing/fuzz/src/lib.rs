@@ -20,6 +20,7 @@ mod keys;
 mod messages;
 mod notes;
 mod peers;
+mod personal_data;
 pub mod release;
 mod rosters;
 mod services;
@@ -42,6 +43,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("command", messages::command),
     #[cfg(feature = "node")]
     ("config", texts::config),
+    ("data_records", personal_data::records),
+    ("data_texts", personal_data::texts),
     ("dealing", dealings::dealing),
     ("dotenv", symbolon_cli::fuzzing::dotenv),
     ("export", files::export),

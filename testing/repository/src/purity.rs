@@ -4,7 +4,8 @@
 use crate::{Finding, source};
 
 /// The directories of the crates that must be pure.
-pub const PURE_CRATES: [&str; 5] = [
+pub const PURE_CRATES: [&str; 6] = [
+    "cli/tokenizer",
     "crypto",
     "protocol/wire",
     "protocol/policy",

@@ -67,6 +67,27 @@ bugs! {
     "A voucher of fewer than t nodes is accepted."
     VoucherOfFewNodes "voucher-of-few-nodes" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
         Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";
+    "A value without a rule is kept."
+    UnruledValuePasses "unruled-value-passes" at "cli/tokenizer/src/document.rs" breaks "claim D1"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::only_kept_values_and_free_text_pass_unchanged";
+    "The last digit of a long number is ignored."
+    NumbersCollide "numbers-collide" at "cli/tokenizer/src/numbers.rs" breaks "tokenized tables still join"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::different_numbers_stay_different";
+    "The shift of a date depends on the date."
+    IntervalsChange "intervals-change" at "cli/tokenizer/src/dates.rs" breaks "a person's dates keep their intervals"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::the_dates_of_a_person_keep_their_intervals";
+    "An unknown data token is turned into some value."
+    ForeignTokenRestored "foreign-token-restored" at "cli/tokenizer/src/restore.rs" breaks "claim D3"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::only_stand_ins_that_were_given_out_are_turned_back";
+    "Any value is put into a longer argument."
+    ValueInjected "value-injected" at "cli/tokenizer/src/restore.rs" breaks "claim D3"
+        Fails "cli/tokenizer/tests/properties.rs" "properties::no_value_changes_the_statement_around_it";
+    "A record is shown without its person's stored key."
+    RecordWithoutKey "record-without-key" at "cli/tokenizer/src/tokenizer.rs" breaks "claim D4"
+        Fails "cli/tests/tokenization.rs" "tokenization::no_record_is_shown_before_t_nodes_have_logged_its_person";
+    "An erased person gets a new key."
+    ErasedPersonReturns "erased-person-returns" at "cli/data/src/people.rs" breaks "claim D5"
+        Fails "cli/tests/tokenization.rs" "tokenization::an_erased_person_never_returns_and_a_namesake_is_unaffected";
     "The entries of a voucher are not compared with its receipts."
     VoucherChanged "voucher-changed" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"
         Fails "testing/cluster/tests/vouchers.rs" "vouchers::a_voucher_proves_only_what_t_nodes_have_signed";

@@ -13,14 +13,26 @@ use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use symbolon_cli_common::limits::MESSAGE_BYTES_MAX;
 
+/// What becomes of a line of input for the command.
+pub enum InputAction {
+    /// The command gets this line.
+    Forward(Vec<u8>),
+    /// The command gets nothing, and the sender gets this reply.
+    Reply(Vec<u8>),
+}
+
 /// A filter for the lines on a child command's standard input and output, such as MCP messages.
 pub trait LineFilter: Send + Sync {
-    /// Checks one line of input for the command. Returns `None` to pass it on, or a reply for the sender to block it.
-    /// `line` is `None` if the line is too long.
-    fn filter_input(&self, line: Option<&[u8]>) -> Option<Vec<u8>>;
+    /// Checks one line of input for the command. `line` is `None` if the line is too long.
+    fn filter_input(&self, line: Option<&[u8]>) -> InputAction;
 
     /// Returns the bytes to write to our standard output for one line of the command's output.
     fn filter_output(&self, line: Vec<u8>) -> Vec<u8>;
+
+    /// Returns whether the command's standard error must be discarded.
+    fn withholds_stderr(&self) -> bool {
+        false
+    }
 }
 
 /// A writer that passes the output of the command under `symbolon run` through a line filter. It forwards only whole
@@ -158,12 +170,11 @@ fn forward_lines(
         }
         let is_complete = line.len() < MESSAGE_BYTES_MAX || line.ends_with(b"\n");
         match filter.filter_input(is_complete.then_some(&line)) {
-            Some(reply) => replies.write_all(&reply).and_then(|()| replies.flush())?,
-            None if is_complete => {
+            InputAction::Reply(reply) => replies.write_all(&reply).and_then(|()| replies.flush())?,
+            InputAction::Forward(line) => {
                 command.write_all(&escape_line_breaks(&line))?;
                 command.flush()?;
             }
-            None => {}
         }
         if !is_complete {
             from.skip_until(b'\n')?;
@@ -178,10 +189,11 @@ mod tests {
     struct RejectingFilter;
 
     impl LineFilter for RejectingFilter {
-        fn filter_input(&self, line: Option<&[u8]>) -> Option<Vec<u8>> {
+        fn filter_input(&self, line: Option<&[u8]>) -> InputAction {
             match line {
-                Some(line) => line.starts_with(b"no").then(|| b"refused\n".to_vec()),
-                None => Some(b"too long\n".to_vec()),
+                Some(line) if line.starts_with(b"no") => InputAction::Reply(b"refused\n".to_vec()),
+                Some(line) => InputAction::Forward(line.to_vec()),
+                None => InputAction::Reply(b"too long\n".to_vec()),
             }
         }
 

@@ -173,6 +173,9 @@ impl Streams {
         if filter.is_some() {
             command.stdin(Stdio::piped());
         }
+        if filter.as_ref().is_some_and(|filter| filter.withholds_stderr()) {
+            command.stderr(Stdio::null());
+        }
         Self {
             masked: Some(masked),
             filter,

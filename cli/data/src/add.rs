@@ -1,0 +1,337 @@
+//! `data add`: proposes rules from samples, and stores them with new keys.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use symbolon_cli_common::confirmation::{confirm, read_answer};
+use symbolon_cli_common::failure::{Error, file, usage};
+use symbolon_cli_common::output::{Record, printable, say, say_next};
+use symbolon_cli_common::session::secret_path;
+use symbolon_cli_common::settings::Settings;
+use symbolon_client::{Client, MetadataChange, PutOptions};
+use symbolon_tokenizer::proposal::{Guess, Sample, header_score};
+use symbolon_tokenizer::{FHIR_RULES, Lookups, RecordReader, Rule, Rules, Tokenizer};
+use symbolon_wire::Code;
+
+use crate::input::Input;
+use crate::rule_set::{METADATA_KEY, StoredKeys, parse_rules};
+use crate::session::refused;
+use crate::{RuleSet, rule_set_of_secret};
+
+/// The number of records after which the rest of a sample is not read.
+const SAMPLE_RECORDS: usize = 1_000;
+/// The number of characters of an example that are shown.
+const EXAMPLE_CHARS: usize = 48;
+
+/// The options of `symbolon data add`.
+#[derive(Debug, Args)]
+pub struct Add {
+    /// Name of the rule set
+    name: RuleSet,
+    /// JSON, NDJSON or CSV files from which to propose rules
+    #[arg(value_name = "SAMPLE", required_unless_present_any = ["like", "rules", "replace"])]
+    samples: Vec<PathBuf>,
+    /// Start with built-in rules
+    #[arg(long, value_enum, value_name = "STANDARD")]
+    like: Option<Standard>,
+    /// Start with the rules in this TOML file
+    #[arg(long, conflicts_with = "like", value_name = "FILE")]
+    rules: Option<PathBuf>,
+    /// Set the kind of one field, such as ward=keep or 'dob=birthday MM/DD/YYYY' (repeatable)
+    #[arg(long, value_parser = parse_rule, value_name = "FIELD=KIND")]
+    rule: Vec<Rule>,
+    /// Store a key for each person, so that the nodes authorize and log each one, and names can be revealed and erased
+    #[arg(long)]
+    store: bool,
+    /// Apply the rules wherever run --proxy or mcp serve uses this secret (repeatable)
+    #[arg(long, value_name = "PATH")]
+    key: Vec<String>,
+    /// Change an existing rule set; its keys stay, and its rules too unless you pass others
+    #[arg(long)]
+    replace: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Standard {
+    /// HL7 FHIR R4
+    Fhir,
+}
+
+fn parse_rule(text: &str) -> Result<Rule, String> {
+    let (field, kind) = text
+        .rsplit_once('=')
+        .ok_or("write it as FIELD=KIND, such as ward=keep")?;
+    Rule::new(field, kind)
+}
+
+/// Runs `symbolon data add`.
+pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), Error> {
+    let rule_set = &add.name;
+    let purpose = rule_set.purpose("add");
+    let rules_path = rule_set.path("rules");
+    let existing = match client.get(&rules_path, None, &purpose).await {
+        Err(error) if error.code == Code::NotFound => None,
+        Ok(_) if !add.replace => {
+            let next = format!("symbolon edit {rules_path}, or add --replace");
+            return Err(Error::new(Code::Exists, format!("the rule set {rule_set} exists already")).next(next));
+        }
+        secret => Some(secret?),
+    };
+    check_api_keys(add, client).await?;
+    let mut sample = Sample::default();
+    let mut sample_files = Vec::new();
+    for path in &add.samples {
+        sample_files.push(read_sample(path, &mut sample).await?);
+    }
+    let rules = choose_rules(add, &sample, existing.as_ref().map(|secret| secret.value.expose()))?;
+    let (mut keys, is_new) = match rule_set.read_keys(client, &purpose).await {
+        Err(error) if error.code == Code::NotFound => (StoredKeys::generate(), true),
+        keys => (keys?, false),
+    };
+    let starts_storing = add.store && !keys.stores_people;
+    keys.stores_people |= add.store;
+
+    show_rules(&rules, &sample, &sample_files, settings)?;
+    warn_about_rules(&rules, keys.stores_people)?;
+    if starts_storing && !is_new {
+        say("warning: with --store, every person's names and dates get new stand-ins");
+    }
+    if !add.yes {
+        confirm("Store these rules? To change one, answer no and add --rule FIELD=KIND.")?;
+    }
+
+    if is_new || starts_storing {
+        rule_set
+            .write_keys(client, &keys)
+            .await
+            .map_err(|error| match error.code {
+                // With new keys, erased people would get new tokens, and so return.
+                Code::Conflict if is_new => Error::new(Code::Conflict, format!("the keys of {rule_set} were deleted"))
+                    .next(format!(
+                        "symbolon undelete {} --all, or choose another name",
+                        rule_set.path("keys")
+                    )),
+                _ => error,
+            })?;
+    }
+    let options = PutOptions {
+        cas: existing.map(|secret| secret.version),
+        ..PutOptions::default()
+    };
+    client.put(&rules_path, rules.to_toml().as_bytes(), options).await?;
+    let change = MetadataChange {
+        set: [(METADATA_KEY.to_owned(), rule_set.to_string())].into(),
+        ..MetadataChange::default()
+    };
+    for path in &add.key {
+        client.set_metadata(path, &change).await?;
+    }
+    say(&format!("stored the rule set {rule_set}"));
+    if !add.key.is_empty() {
+        say("warning: a run that may not read the key's metadata applies no rules, until you apply the policies below");
+    }
+    let key_options: String = add.key.iter().map(|path| format!(" --key {path}")).collect();
+    say_next(&[
+        format!("symbolon data hide {rule_set} FILE"),
+        format!("symbolon data policies {rule_set}{key_options}   (prints the policies that let agents use it)"),
+        format!("symbolon edit {rules_path}   (changes the rules)"),
+    ]);
+    Ok(())
+}
+
+/// Checks that each secret of `--key` exists, and does not lose other rules by accident.
+async fn check_api_keys(add: &Add, client: &Client) -> Result<(), Error> {
+    for path in &add.key {
+        if client.metadata(secret_path(path)?.as_str()).await?.latest == 0 {
+            return Err(Error::new(Code::NotFound, format!("there is no secret at {path}"))
+                .next(format!("symbolon put {path}")));
+        }
+        if let Some(other) = rule_set_of_secret(client, path)
+            .await?
+            .filter(|other| *other != add.name && !add.replace)
+        {
+            return Err(
+                Error::new(Code::Conflict, format!("{path} already has the rule set {other}")).next("add --replace"),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Adds the first records of a file to `sample`, and returns the bytes that were read.
+async fn read_sample(path: &Path, sample: &mut Sample) -> Result<SampleFile, Error> {
+    let mut input = Input::open(path)?;
+    let mut reader = RecordReader::new(None);
+    let (mut file, mut record_count) = (SampleFile::default(), 0);
+    while !file.is_complete && record_count < SAMPLE_RECORDS {
+        let chunk = input.next_chunk().await?;
+        file.is_complete = chunk.is_empty();
+        let mut read_records = || {
+            reader.push(&chunk, file.is_complete)?;
+            while let Some(record) = reader.next_record(&header_score)? {
+                sample.add(&record);
+                record_count += 1;
+            }
+            Ok(())
+        };
+        read_records().map_err(|error| refused(&input.name, &error))?;
+        file.bytes.extend(chunk);
+    }
+    Ok(file)
+}
+
+/// The beginning of a sample file.
+#[derive(Default)]
+struct SampleFile {
+    bytes: Vec<u8>,
+    is_complete: bool,
+}
+
+fn choose_rules(add: &Add, sample: &Sample, existing: Option<&[u8]>) -> Result<Rules, Error> {
+    let parse = |bytes: &[u8]| parse_rules(bytes).map_err(|reason| usage(format!("the rules are not valid: {reason}")));
+    let mut rules = match (&add.rules, existing) {
+        (Some(path), _) => parse(&std::fs::read(path).map_err(|error| file(path, &error))?)?,
+        (None, _) if add.like.is_some() || sample.is_fhir => parse(FHIR_RULES.as_bytes())?,
+        (None, Some(existing)) if add.samples.is_empty() => parse(existing)?,
+        (None, _) => propose(sample, &add.rule)?,
+    };
+    // A sample says nothing about these settings, and losing `finder` would weaken the rules.
+    if let Some(existing) = existing
+        .filter(|_| add.rules.is_none())
+        .and_then(|bytes| parse(bytes).ok())
+    {
+        (rules.allow, rules.plain, rules.needs_finder) = (existing.allow, existing.plain, existing.needs_finder);
+    }
+    add.rule.iter().cloned().for_each(|rule| drop(rules.set(rule)));
+    if rules.iter().next().is_none() {
+        return Err(usage("no field has a rule").next("pass a sample with a header and records, or --rule FIELD=KIND"));
+    }
+    Ok(rules)
+}
+
+/// Proposes rules for the fields that none of the user's `own_rules` covers.
+fn propose(sample: &Sample, own_rules: &[Rule]) -> Result<Rules, Error> {
+    let mut rules = Rules::default();
+    own_rules.iter().cloned().for_each(|rule| drop(rules.set(rule)));
+    let mut guesses = sample.guesses();
+    guesses.retain(|(_, field, _)| field.rule(&rules).is_none());
+    // Of two guesses for one name, the later one stays.
+    guesses.sort_by_key(|(_, field, guess)| (*guess == Guess::Kind("person".to_owned()), field.has_values()));
+    for (name, _, guess) in guesses {
+        let kind = match guess {
+            Guess::Unknown => continue,
+            Guess::Kind(kind) => kind,
+            Guess::Ambiguous(kinds) => choose_date_format(&name, kinds)?,
+        };
+        rules.set(Rule::new(&name, &kind).map_err(usage)?);
+    }
+    Ok(rules)
+}
+
+fn choose_date_format(field: &str, [first, second]: [String; 2]) -> Result<String, Error> {
+    let field = printable(field);
+    if std::io::stdin().is_terminal() {
+        match read_answer(&format!("Is {field} a {first} (1), or a {second} (2)?"))?.as_str() {
+            "1" => return Ok(first),
+            "2" => return Ok(second),
+            _ => {}
+        }
+    }
+    Err(usage(format!("the dates in {field} fit two formats"))
+        .next(format!("add --rule '{field}={first}' or --rule '{field}={second}'")))
+}
+
+/// Lists the sample's fields with their rules, and with examples that are made with throwaway keys.
+fn show_rules(rules: &Rules, sample: &Sample, files: &[SampleFile], settings: &Settings) -> Result<(), Error> {
+    let mut tokenizer = Tokenizer::new(rules.clone(), StoredKeys::generate().into_keys(), false);
+    let mut examples = Sample::default();
+    for file in files {
+        add_examples(&mut tokenizer, file, &mut examples).map_err(|error| refused("the sample", &error))?;
+    }
+    let row = |field: &str, kind: &str, example: &str| {
+        let cut = if example.chars().count() > EXAMPLE_CHARS {
+            "…"
+        } else {
+            ""
+        };
+        let example = example
+            .chars()
+            .take(EXAMPLE_CHARS)
+            .collect::<String>()
+            .replace(char::is_whitespace, " ");
+        Record::new()
+            .with("field", field)
+            .with("kind", kind)
+            .with("example", example + cut)
+    };
+    let mut listed = BTreeSet::new();
+    let mut rows = Vec::new();
+    for field in sample.fields().iter().filter(|field| field.has_values()) {
+        let rule = field.rule(rules);
+        let name = rule.map_or(&field.name, |rule| &rule.field);
+        if listed.insert(name) {
+            let example = rule.and_then(|_| field.value_in(&examples)).unwrap_or("(removed)");
+            rows.push(row(name, rule.map_or("(no rule)", |rule| &rule.spelling), example));
+        }
+    }
+    let mut other_rules: Vec<&Rule> = rules
+        .iter()
+        .filter(|rule| !sample.is_fhir && !listed.contains(&rule.field))
+        .collect();
+    other_rules.sort_by_key(|rule| (&rule.spelling, &rule.field));
+    rows.extend(other_rules.into_iter().map(|rule| row(&rule.field, &rule.spelling, "")));
+    settings.output.list(&rows, "")
+}
+
+fn add_examples(
+    tokenizer: &mut Tokenizer,
+    file: &SampleFile,
+    examples: &mut Sample,
+) -> Result<(), symbolon_tokenizer::Error> {
+    let mut reader = RecordReader::new(None);
+    reader.push(&file.bytes, file.is_complete)?;
+    let mut output = String::new();
+    while let Some(record) = reader.next_record(&header_score)? {
+        let document = tokenizer.plan(record);
+        reader.write(
+            &document,
+            &tokenizer.tokenize(&document, &Lookups::default(), &mut Vec::new()),
+            &mut output,
+        );
+    }
+    let mut reader = RecordReader::new(None);
+    reader.push(output.as_bytes(), true)?;
+    while let Some(record) = reader.next_record(&header_score)? {
+        examples.add(&record);
+    }
+    Ok(())
+}
+
+fn warn_about_rules(rules: &Rules, stores_people: bool) -> Result<(), Error> {
+    let texts: BTreeSet<&str> = rules
+        .iter()
+        .filter(|rule| rule.is_free_text())
+        .map(|rule| &*rule.field)
+        .collect();
+    if !texts.is_empty() {
+        let fields = printable(&Vec::from_iter(texts).join(", "));
+        say(&format!(
+            "note: in free text ({fields}), names that no field holds stay"
+        ));
+    }
+    if !rules.iter().any(Rule::names_person) {
+        let (problem, next) = ("no field says whose record it is", "add --rule FIELD=person");
+        if stores_people {
+            return Err(usage(format!("{problem}, so --store would log nobody")).next(next));
+        }
+        say(&format!(
+            "warning: {problem}, so dates and free text are removed. To keep them, {next}"
+        ));
+    }
+    Ok(())
+}

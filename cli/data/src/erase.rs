@@ -1,0 +1,149 @@
+//! `data erase`: destroys a person's key, so that their names cannot be revealed and their records are left out.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use symbolon_audit::scan::{Archives, ScanRange, scan};
+use symbolon_cli_common::confirmation::confirm;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::limits::PROOF_TIMEOUT;
+use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_cli_common::settings::{Readers, Settings, new_file};
+use symbolon_client::audit::{PROOF_FORMAT, ProofFile, Wanted, prove};
+use symbolon_client::{AuditRange, Client};
+use symbolon_wire::Code;
+
+use crate::RuleSet;
+use crate::people::People;
+
+/// How far before the last read the audit logs are searched for it. It allows for the nodes' clocks.
+const SEARCHED_MS: u64 = 120_000;
+
+/// The options of `symbolon data erase`.
+#[derive(Debug, Args)]
+pub struct Erase {
+    /// Name of the rule set
+    name: RuleSet,
+    /// The person's id, or one of their data tokens
+    person: String,
+    /// Write a proof that the nodes no longer release the person's key to this new file
+    #[arg(long, value_name = "FILE")]
+    proof: Option<PathBuf>,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Runs `symbolon data erase`. It can be repeated if it is interrupted.
+pub async fn erase(erase: &Erase, client: &Client, settings: &Settings) -> Result<(), Error> {
+    let rule_set = &erase.name;
+    let purpose = rule_set.purpose(&format!("erase {}", hex::encode(rand::random::<[u8; 8]>())));
+    if let Some(path) = &erase.proof {
+        check_can_prove(client, path).await?;
+    }
+    rule_set.read_stored_keys(client, &purpose).await?;
+    let person = rule_set.find_person(client, &erase.person, &purpose).await?;
+    let (key_path, values_folder) = (rule_set.person_path(person), rule_set.values_folder(person));
+    if client.secrets_below(&values_folder).await?.is_empty() {
+        say("warning: no name is stored for this person. Check the id: it can never be shown again afterwards");
+    }
+    if !erase.yes {
+        confirm(&format!("Erase {person} from {rule_set} permanently?"))?;
+    }
+
+    // The destroyed secret remains, and keeps a key from being created for this person again.
+    let people = People::new(client.clone(), rule_set.clone(), purpose.clone());
+    people.create(person).await?;
+    client.destroy(&key_path, &[]).await?;
+    for path in client.secrets_below(&values_folder).await? {
+        client.destroy(path.as_str(), &[]).await?;
+    }
+    match people.read(person).await {
+        Err(error) if error.code == Code::NotFound => {}
+        Err(error) => return Err(error.because("the key was destroyed, but that could not be checked")),
+        Ok(_) => {
+            return Err(Error::new(
+                Code::NodeAtFault,
+                format!("the nodes still release {key_path}"),
+            ));
+        }
+    }
+    say(&format!(
+        "erased {person}. Running programs leave the person out within five minutes; tokenize existing copies again"
+    ));
+    if let Some(path) = &erase.proof {
+        let proofs = while_waiting("waiting for the proof", prove_refusals(client, &key_path, &purpose)).await?;
+        let json = serde_json::to_vec_pretty(&proofs).map_err(|error| local(error.to_string()))?;
+        new_file(path, &json, Readers::Owner)?;
+        say(&format!(
+            "symbolon audit verify --proof {} checks the proof, offline",
+            path.display()
+        ));
+    }
+    match settings.output.is_human_readable() {
+        true => Ok(()),
+        false => settings
+            .output
+            .one(&Record::new().with("person", person.to_string()).with("path", key_path)),
+    }
+}
+
+async fn check_can_prove(client: &Client, path: &Path) -> Result<(), Error> {
+    if path.exists() {
+        return Err(usage(format!("{} already exists", path.display())).next("pass a new file name to --proof"));
+    }
+    for node in &client.roster().nodes {
+        match client.audit(node.index, AuditRange::Tail { limit: 1 }).await {
+            Ok(_) => break,
+            Err(error) if error.code == Code::Denied => {
+                return Err(error.because("--proof needs the audit log; nothing was erased"));
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// Proves the audit entries in which the nodes found nothing at `path`. So many must have done that, that the others
+/// cannot reconstruct a key.
+async fn prove_refusals(client: &Client, path: &str, purpose: &str) -> Result<ProofFile, Error> {
+    let span = ScanRange {
+        since_ms: client.now_ms().saturating_sub(SEARCHED_MS),
+        until_ms: u64::MAX,
+    };
+    let roster = client.roster();
+    let mut proofs = Vec::new();
+    let mut failure = Error::new(Code::NoQuorum, "the person was erased, but too few nodes prove that");
+    for node in roster.nodes.iter().map(|node| node.index) {
+        let mut refusal = None;
+        let proof = async {
+            scan(client, node, span, &Archives::default(), |entry| {
+                let leaf = &entry.leaf;
+                if leaf.resource == path && leaf.purpose == purpose && leaf.code == Code::NotFound as u32 {
+                    refusal = Some(entry.index);
+                }
+                Ok(())
+            })
+            .await?;
+            match refusal {
+                Some(entry) => Ok(Some(
+                    prove(client, &Wanted::Entry { node, entry }, PROOF_TIMEOUT).await?.0,
+                )),
+                None => Ok::<_, Error>(None),
+            }
+        };
+        match proof.await {
+            Ok(proof) => proofs.extend(proof),
+            Err(error) => failure = failure.because(format!("node {node}: {}", error.message)),
+        }
+    }
+    if roster.nodes.len() - proofs.len() >= usize::from(roster.threshold) {
+        return Err(failure.next("run the command again"));
+    }
+    Ok(ProofFile {
+        format: PROOF_FORMAT.to_owned(),
+        roster: hex::encode(client.rosters()),
+        proofs,
+    })
+}

@@ -1,0 +1,150 @@
+//! `data hide`: tokenizes files.
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{format_count, say};
+use symbolon_cli_common::progress::while_waiting;
+use symbolon_client::Client;
+use symbolon_tokenizer::{Format, RecordReader};
+use symbolon_wire::Code;
+
+use crate::input::Input;
+use crate::session::refused;
+use crate::{Finder, RuleSet, Session, SessionOptions};
+
+/// The options of `symbolon data hide`.
+#[derive(Debug, Args)]
+pub struct Hide {
+    /// Name of the rule set
+    name: RuleSet,
+    /// JSON, NDJSON or CSV file, or - for standard input; several files must all be JSON
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Program that finds further names in free text
+    #[arg(long, value_name = "PROGRAM")]
+    finder: Option<String>,
+    /// Reason for the access, recorded in the audit log
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
+    purpose: String,
+}
+
+/// What has become of the people in the files.
+#[derive(Default)]
+struct Tally {
+    shown_count: usize,
+    has_erased_people: bool,
+    first_denial: Option<Error>,
+}
+
+/// Runs `symbolon data hide`.
+pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
+    let finder = match &hide.finder {
+        Some(command) => Some(Arc::new(
+            while_waiting("starting the finder", Finder::start(command)).await?,
+        )),
+        None => None,
+    };
+    let options = SessionOptions {
+        purpose: hide.purpose.clone(),
+        finder,
+        serves_prompts: false,
+        print: say,
+    };
+    let session = while_waiting("reading the rules", Session::open(&hide.name, client, options)).await?;
+    let mut tally = Tally::default();
+    for path in &hide.files {
+        let mut reader = RecordReader::new(None);
+        let mut input = Input::open(path)?;
+        let is_complete = copy(&session, &mut input, &mut reader, hide.files.len() > 1, &mut tally).await?;
+        if !is_complete {
+            return Ok(());
+        }
+        reader
+            .notes()
+            .for_each(|note| say(&format!("note: {}: {note}", input.name)));
+        // A failed export must not pass for an empty table.
+        if reader.format().is_none() {
+            return Err(usage(format!("{} is empty", input.name)));
+        }
+    }
+    session.report_removals();
+    if tally.has_erased_people {
+        say("note: the records of erased people were left out");
+    }
+    match tally.first_denial {
+        Some(denial) if tally.shown_count == 0 => return Err(denial),
+        denial => session.report_denials(denial.as_slice()),
+    }
+    let unusable = session.unusable_fields();
+    if !unusable.is_empty() {
+        let fields = format_count(unusable.len(), "field is", "fields are");
+        let path = hide.name.path("rules");
+        return Err(usage(format!(
+            "{fields} missing from the output, because no value fits the rule: {}",
+            unusable.join(", ")
+        ))
+        .next(format!(
+            "symbolon edit {path}, and state the format, as in \"date MM/DD/YYYY\", or another kind"
+        )));
+    }
+    Ok(())
+}
+
+/// Writes the tokenized `input` to standard output. Returns false if that is closed before the end.
+async fn copy(
+    session: &Session,
+    input: &mut Input<'_>,
+    reader: &mut RecordReader,
+    has_other_files: bool,
+    tally: &mut Tally,
+) -> Result<bool, Error> {
+    let progress = progress_bar(input.size);
+    loop {
+        let chunk = input.next_chunk().await?;
+        reader
+            .push(&chunk, chunk.is_empty())
+            .map_err(|error| refused(&input.name, &error))?;
+        if has_other_files && reader.format() == Some(Format::Csv) {
+            return Err(
+                usage(format!("{} is a table, which needs its own output", input.name)).next("pass one file at a time")
+            );
+        }
+        let batch = session.tokenize_records(reader, &input.name, None).await?;
+        tally.shown_count += batch.shown_count;
+        for refusal in batch.refusals {
+            match refusal.code {
+                Code::NotFound => tally.has_erased_people = true,
+                _ => drop(tally.first_denial.get_or_insert(refusal)),
+            }
+        }
+        match io::stdout().write_all(&batch.bytes).and_then(|()| io::stdout().flush()) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(false),
+            result => result.map_err(|error| local(format!("cannot write the output: {error}")))?,
+        }
+        progress.inc(chunk.len() as u64);
+        if chunk.is_empty() {
+            return Ok(true);
+        }
+    }
+}
+
+/// Returns a progress bar that is drawn only on a terminal that does not also show the output.
+fn progress_bar(size: Option<u64>) -> ProgressBar {
+    if io::stdout().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let (bar, template) = match size {
+        Some(size) => (
+            ProgressBar::new(size),
+            "{wide_bar} {bytes} of {total_bytes}, {eta} left",
+        ),
+        None => (ProgressBar::new_spinner(), "{spinner} {bytes}"),
+    };
+    // If the library rejects the template, only the style is lost.
+    bar.with_style(ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()))
+}

@@ -1,0 +1,63 @@
+//! Reads a file or standard input in chunks, without blocking the connections to the cluster.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use symbolon_cli_common::failure::{Error, file};
+use tokio::sync::mpsc;
+
+const CHUNK_BYTES: usize = 64 * 1024;
+
+/// A file that is being read.
+pub(crate) struct Input<'a> {
+    path: &'a Path,
+    /// The file's name for messages.
+    pub(crate) name: String,
+    /// The file's size in bytes, if it is known.
+    pub(crate) size: Option<u64>,
+    chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
+}
+
+impl<'a> Input<'a> {
+    /// Opens the file at `path`, or standard input for `-`.
+    pub(crate) fn open(path: &'a Path) -> Result<Self, Error> {
+        let (mut source, name, size): (Box<dyn Read + Send>, _, _) = if path == Path::new("-") {
+            (Box::new(io::stdin()), "standard input".to_owned(), None)
+        } else {
+            let source = File::open(path).map_err(|error| file(path, &error))?;
+            let size = source
+                .metadata()
+                .ok()
+                .filter(|metadata| metadata.is_file())
+                .map(|metadata| metadata.len());
+            (Box::new(source), path.display().to_string(), size)
+        };
+        let (sender, chunks) = mpsc::channel(4);
+        std::thread::spawn(move || {
+            loop {
+                let mut chunk = vec![0; CHUNK_BYTES];
+                let result = match source.read(&mut chunk) {
+                    Ok(0) => break,
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                    result => result.map(|length| chunk.truncate(length)).map(|()| chunk),
+                };
+                if sender.blocking_send(result).is_err() {
+                    break;
+                }
+            }
+        });
+        Ok(Self {
+            path,
+            name,
+            size,
+            chunks,
+        })
+    }
+
+    /// Returns the next bytes. They are empty at the end of the file.
+    pub(crate) async fn next_chunk(&mut self) -> Result<Vec<u8>, Error> {
+        let chunk = self.chunks.recv().await.unwrap_or_else(|| Ok(Vec::new()));
+        chunk.map_err(|error| file(self.path, &error))
+    }
+}

@@ -1,0 +1,25 @@
+//! `symbolon data`, and the tokenization in `run` and `mcp serve` (docs/tokenization.md).
+//!
+//! The crate `symbolon-tokenizer` computes the stand-ins. This one keeps rules and keys in the cluster, where they are
+//! ordinary secrets, so nodes know nothing of tokenization.
+#![forbid(unsafe_code)]
+
+pub mod add;
+mod api;
+pub mod erase;
+mod finder;
+pub mod hide;
+mod input;
+mod people;
+pub mod policies;
+mod prompts;
+pub mod reveal;
+mod rule_set;
+pub mod seen;
+mod session;
+
+pub use api::ApiFilter;
+pub use finder::Finder;
+pub use prompts::PromptFilter;
+pub use rule_set::{RuleSet, rekey, rule_set_of_secret};
+pub use session::{Session, SessionOptions};

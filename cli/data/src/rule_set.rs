@@ -1,0 +1,246 @@
+//! A rule set's secrets: its rules, its keys, and the folders for its people.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::Deserialize;
+use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::output::{printable, say};
+use symbolon_client::voucher::marked;
+use symbolon_client::{Client, PutOptions};
+use symbolon_crypto::secret::Secret;
+use symbolon_proxy::rules::AllowRule;
+use symbolon_tokenizer::{Keys, PersonToken, Rules};
+use symbolon_wire::Code;
+use symbolon_wire::path::Path;
+use zeroize::Zeroizing;
+
+/// The metadata key with which a secret names the rule set for the data that it gives access to.
+pub(crate) const METADATA_KEY: &str = "data";
+
+/// The name of a rule set.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RuleSet(String);
+
+impl FromStr for RuleSet {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        match Path::parse(name) {
+            Ok(_) if name.contains('/') => Err("write only the rule set's name, such as research".to_owned()),
+            Ok(_) => Ok(Self(name.to_owned())),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for RuleSet {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+impl RuleSet {
+    /// Returns the path of the rule set's secret or folder with this name.
+    pub(crate) fn path(&self, name: &str) -> String {
+        format!("data/{self}/{name}")
+    }
+
+    /// Returns the path of a person's key.
+    pub(crate) fn person_path(&self, person: PersonToken) -> String {
+        format!("{}/{}", self.path("people"), person.letters())
+    }
+
+    /// Returns the folder with the values for which a person's tokens stand.
+    pub(crate) fn values_folder(&self, person: PersonToken) -> String {
+        format!("{}/{}", self.path("values"), person.letters())
+    }
+
+    /// Returns the mark with which a purpose says that this rule set applies.
+    pub fn mark(&self) -> String {
+        format!("data {self}")
+    }
+
+    pub(crate) fn purpose(&self, words: &str) -> String {
+        marked(words, &self.mark())
+    }
+
+    /// Returns the paths that must be readable in order to use the rule set.
+    pub fn secret_paths(&self) -> [String; 2] {
+        [self.path("rules"), self.path("keys")]
+    }
+
+    fn explain(&self, error: Error) -> Error {
+        match error.code {
+            Code::NotFound => Error::new(Code::NotFound, format!("there is no rule set {self}"))
+                .because(error.message.clone())
+                .next(format!(
+                    "symbolon list data shows all; symbolon data add {self} SAMPLE creates it"
+                )),
+            Code::Denied => error.next(format!(
+                "symbolon data policies {self} prints the policies that permit it"
+            )),
+            _ => error,
+        }
+    }
+
+    pub(crate) async fn read_rules(&self, client: &Client, purpose: &str) -> Result<Rules, Error> {
+        let path = self.path("rules");
+        let secret = client
+            .get(&path, None, purpose)
+            .await
+            .map_err(|error| self.explain(error))?;
+        parse_rules(secret.value.expose()).map_err(|reason| {
+            local(format!("the rules in {path} are not valid: {reason}")).next(format!("symbolon edit {path}"))
+        })
+    }
+
+    pub(crate) async fn read_keys(&self, client: &Client, purpose: &str) -> Result<StoredKeys, Error> {
+        let path = self.path("keys");
+        let secret = client
+            .get(&path, None, purpose)
+            .await
+            .map_err(|error| self.explain(error))?;
+        StoredKeys::parse(secret.value.expose(), secret.version).ok_or_else(|| {
+            local(format!("{path} does not hold the keys of a rule set"))
+                .next(format!("restore an earlier version: symbolon history {path}"))
+        })
+    }
+
+    /// Writes `keys` as the version after the one from which they were read.
+    pub(crate) async fn write_keys(&self, client: &Client, keys: &StoredKeys) -> Result<(), Error> {
+        let [people, identifiers] =
+            [&keys.people, &keys.identifiers].map(|key| Zeroizing::new(hex::encode(key.expose())));
+        let store = if keys.stores_people { "true" } else { "false" };
+        let parts = [
+            r#"{"people":""#,
+            &people,
+            r#"","identifiers":""#,
+            &identifiers,
+            r#"","store":"#,
+            store,
+            "}",
+        ];
+        let json = Zeroizing::new(parts.concat());
+        let options = PutOptions {
+            cas: Some(keys.version),
+            ..PutOptions::default()
+        };
+        client.put(&self.path("keys"), json.as_bytes(), options).await.map(drop)
+    }
+
+    /// Returns the person whom the user has named, by id or by a data token.
+    pub(crate) async fn find_person(&self, client: &Client, name: &str, purpose: &str) -> Result<PersonToken, Error> {
+        if name.starts_with("TKN-") {
+            return name
+                .parse()
+                .map_err(|()| usage(format!("{} is not a person's token", printable(name))));
+        }
+        let keys = self.read_stored_keys(client, purpose).await?;
+        Ok(keys.into_keys().person_token(name.trim()))
+    }
+
+    /// Reads the keys, and fails unless the rule set stores its people.
+    pub(crate) async fn read_stored_keys(&self, client: &Client, purpose: &str) -> Result<StoredKeys, Error> {
+        let keys = self.read_keys(client, purpose).await?;
+        match keys.stores_people {
+            true => Ok(keys),
+            false => Err(usage(format!("the rule set {self} neither stores nor logs its people"))
+                .next(format!("for the future: symbolon data add {self} --store --replace"))),
+        }
+    }
+}
+
+/// Parses rules, including their `allow` patterns, or says what is wrong with them.
+pub(crate) fn parse_rules(bytes: &[u8]) -> Result<Rules, String> {
+    let text = std::str::from_utf8(bytes).map_err(|_| "they are not UTF-8")?;
+    let rules = Rules::parse(text).map_err(|reason| printable(&reason))?;
+    for pattern in &rules.allow {
+        pattern
+            .parse::<AllowRule>()
+            .map_err(|error| format!("allow: {error}"))?;
+    }
+    Ok(rules)
+}
+
+/// The content of a rule set's secret `keys`. It also says whether people are stored, because an edit of the rules must
+/// not bring erased people back.
+pub(crate) struct StoredKeys {
+    people: Secret<32>,
+    identifiers: Secret<32>,
+    pub(crate) stores_people: bool,
+    /// The version of the secret, or 0 if the keys are new.
+    version: u64,
+}
+
+impl StoredKeys {
+    pub(crate) fn generate() -> Self {
+        Self {
+            people: Secret::random(&mut rand::rng()),
+            identifiers: Secret::random(&mut rand::rng()),
+            stores_people: false,
+            version: 0,
+        }
+    }
+
+    fn parse(json: &[u8], version: u64) -> Option<Self> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Fields<'a> {
+            people: &'a str,
+            identifiers: &'a str,
+            store: bool,
+        }
+        let fields: Fields<'_> = serde_json::from_slice(json).ok()?;
+        let decode = |digits: &str| Secret::try_fill(|bytes| hex::decode_to_slice(digits, bytes)).ok();
+        Some(Self {
+            people: decode(fields.people)?,
+            identifiers: decode(fields.identifiers)?,
+            stores_people: fields.store,
+            version,
+        })
+    }
+
+    pub(crate) fn into_keys(self) -> Keys {
+        Keys::new(self.people, self.identifiers, self.stores_people)
+    }
+}
+
+/// Runs `symbolon data rekey`.
+pub async fn rekey(rule_set: &RuleSet, client: &Client) -> Result<(), Error> {
+    let mut keys = rule_set.read_keys(client, &rule_set.purpose("rekey")).await?;
+    keys.identifiers = Secret::random(&mut rand::rng());
+    rule_set.write_keys(client, &keys).await?;
+    say(&format!(
+        "{rule_set} has a new key for the kinds id, number, link and reference. People's tokens, names and dates stay"
+    ));
+    say(&format!(
+        "  next     tokenize existing copies again, so that they join with new ones\n           \
+         symbolon destroy {} --version {}   (afterwards, nobody can undo the numbers in old copies)",
+        rule_set.path("keys"),
+        keys.version
+    ));
+    Ok(())
+}
+
+/// Returns the rule set that the metadata of the secret at `path` names. Hidden metadata names none, because existing
+/// policies may permit a value without its metadata.
+pub async fn rule_set_of_secret(client: &Client, path: &str) -> Result<Option<RuleSet>, Error> {
+    let metadata = match client.metadata(path).await {
+        Ok(metadata) => metadata,
+        Err(error) if matches!(error.code, Code::Denied | Code::ApprovalMissing | Code::NotFound) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let Some(entry) = metadata.custom.iter().find(|entry| entry.key == METADATA_KEY) else {
+        return Ok(None);
+    };
+    entry.text.parse().map(Some).map_err(|reason| {
+        usage(format!(
+            "the metadata '{METADATA_KEY}' of {path} must name a rule set for personal data"
+        ))
+        .because(reason)
+        .next(format!(
+            "symbolon metadata set {path} {METADATA_KEY}=NAME, or remove that entry"
+        ))
+    })
+}

@@ -1,0 +1,244 @@
+//! `data seen`: shows from the audit log who saw a person, who allowed it, and when that ended.
+
+use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
+
+use clap::Args;
+use symbolon_cli_common::failure::Error;
+use symbolon_cli_common::output::Record;
+use symbolon_cli_common::settings::Settings;
+use symbolon_cli_common::times::{format_short_time, now_ms, timestamp_json};
+use symbolon_client::Client;
+use symbolon_wire::Code;
+use symbolon_wire::v1::AuditLeaf;
+
+use crate::RuleSet;
+
+/// The actions that can begin or end a permission.
+const PERMISSION_CHANGES: [&str; 5] = ["applyPolicies", "approve", "withdraw", "suspendAgent", "removeAgent"];
+
+/// The options of `symbolon data seen`.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub struct Seen {
+    /// Name of the rule set
+    name: RuleSet,
+    /// The person's id, or one of their data tokens
+    person: String,
+}
+
+/// The audit entries that concern one person.
+pub struct PersonHistory {
+    key_path: String,
+    values_folder: String,
+    /// The active policies as one text, if the user may read them.
+    active_policies: Option<String>,
+    releases: Vec<AuditLeaf>,
+    changes: Vec<AuditLeaf>,
+}
+
+/// The releases to one principal for the same reasons.
+struct Access<'a> {
+    first: &'a AuditLeaf,
+    last: &'a AuditLeaf,
+    saw_names: bool,
+}
+
+impl PersonHistory {
+    /// Prepares to collect the history of the person whom `seen` names.
+    pub async fn new(seen: &Seen, client: &Client) -> Result<Self, Error> {
+        let person = seen
+            .name
+            .find_person(client, &seen.person, &seen.name.purpose("seen"))
+            .await?;
+        let active_policies = match client.policies().await {
+            Ok(policies) => Some(policies.sources.into_iter().map(|source| source.text).collect()),
+            Err(error) if error.code == Code::Denied => None,
+            Err(error) => return Err(error),
+        };
+        Ok(Self {
+            key_path: seen.name.person_path(person),
+            values_folder: seen.name.values_folder(person) + "/",
+            active_policies,
+            releases: Vec::new(),
+            changes: Vec::new(),
+        })
+    }
+
+    /// Keeps an audit entry of any node if it is relevant.
+    pub fn add(&mut self, leaf: AuditLeaf) {
+        let is_key = leaf.resource == self.key_path;
+        // A lookup that precedes a change has a source, and the change itself has none.
+        let is_erasure = is_key && leaf.action == "destroy" && leaf.source.is_empty();
+        if leaf.allowed && leaf.action == "read" && (is_key || leaf.resource.starts_with(&self.values_folder)) {
+            self.releases.push(leaf);
+        } else if leaf.allowed && (is_erasure || PERMISSION_CHANGES.contains(&leaf.action.as_str())) {
+            self.changes.push(leaf);
+        }
+    }
+
+    /// Prints one row for each principal and set of reasons.
+    pub fn print(mut self, settings: &Settings) -> Result<(), Error> {
+        self.releases.sort_by_key(|leaf| (leaf.state_index, leaf.local_time_ms));
+        self.changes.sort_by_key(|leaf| (leaf.state_index, leaf.local_time_ms));
+        let mut accesses: Vec<Access<'_>> = Vec::new();
+        let mut latest_by_principal: BTreeMap<&[u8], usize> = BTreeMap::new();
+        for leaf in &self.releases {
+            let saw_names = leaf.resource != self.key_path;
+            let latest = latest_by_principal
+                .get(&leaf.principal[..])
+                .and_then(|position| accesses.get_mut(*position));
+            match latest.filter(|access| saw_names || reasons(access.first).eq(reasons(leaf))) {
+                Some(access) => (access.last, access.saw_names) = (leaf, access.saw_names || saw_names),
+                None => {
+                    latest_by_principal.insert(&leaf.principal, accesses.len());
+                    accesses.push(Access {
+                        first: leaf,
+                        last: leaf,
+                        saw_names,
+                    });
+                }
+            }
+        }
+        let now_ms = now_ms()?;
+        let records: Vec<Record> = accesses
+            .iter()
+            .map(|access| self.record(access, now_ms, settings))
+            .collect();
+        settings
+            .output
+            .list(&records, "the audit log shows nobody who saw this person")
+    }
+
+    fn record(&self, access: &Access<'_>, now_ms: u64, settings: &Settings) -> Record {
+        let is_table = settings.output.is_human_readable();
+        let time = |time_ms| {
+            if is_table {
+                format_short_time(time_ms, now_ms).into()
+            } else {
+                timestamp_json(time_ms)
+            }
+        };
+        let name = |name: &str| name.rsplit('/').next().filter(|_| is_table).unwrap_or(name).to_owned();
+        let applied_by: Vec<String> = self
+            .policy_change_before(access.first)
+            .into_iter()
+            .flat_map(signers)
+            .map(name)
+            .collect();
+        let describe = |reason| match reason {
+            Reason::Policy(id) if applied_by.is_empty() => format!("policy {id}"),
+            Reason::Policy(id) => format!("policy {id} (applied by {})", applied_by.join(", ")),
+            Reason::Approver(approver) => format!("approval by {}", name(approver)),
+        };
+        let allowed_by: Vec<String> = reasons(access.first).map(describe).collect();
+        let record = Record::new()
+            .with("who", name(&access.first.principal_name))
+            .with("saw", if access.saw_names { "names" } else { "stand-ins" })
+            .with("first", time(access.first.local_time_ms))
+            .with("last", time(access.last.local_time_ms))
+            .with("allowed_by", allowed_by.join("; "));
+        let end = self.end_of(access, now_ms);
+        match (is_table, end) {
+            (true, Some((end_ms, cause))) => {
+                record.with("ended", format!("{}, {cause}", format_short_time(end_ms, now_ms)))
+            }
+            (true, None) => record.with("ended", "no end is logged"),
+            (false, end) => record
+                .with("ended", end.map(|(end_ms, _)| timestamp_json(end_ms)))
+                .with("ended_because", end.map(|(_, cause)| cause)),
+        }
+    }
+
+    fn policy_change_before(&self, release: &AuditLeaf) -> Option<&AuditLeaf> {
+        let mut earlier = self
+            .changes
+            .iter()
+            .filter(|change| change.state_index <= release.state_index);
+        earlier.rfind(|change| change.action == "applyPolicies")
+    }
+
+    /// Returns the first event after the last release that ended the access, as its time and its cause.
+    fn end_of(&self, access: &Access<'_>, now_ms: u64) -> Option<(u64, &'static str)> {
+        let release = access.last;
+        let concerns_reader = |change: &AuditLeaf| change.resource == release.principal_name;
+        let is_by_approver = |change: &AuditLeaf| {
+            concerns_reader(change)
+                && signers(change).any(|signer| reasons(release).any(|reason| reason == Reason::Approver(signer)))
+        };
+        let (earlier, later) = self.changes.split_at(
+            self.changes
+                .partition_point(|change| change.state_index <= release.state_index),
+        );
+        let mut ends: Vec<(u64, &str)> = Vec::new();
+        for change in later {
+            let cause = match change.action.as_str() {
+                "destroy" => "person erased",
+                "removeAgent" if concerns_reader(change) => "removed",
+                "suspendAgent" if concerns_reader(change) && self.is_covered_by_suspension(&change.purpose) => {
+                    "suspended"
+                }
+                "withdraw" if is_by_approver(change) => "approval withdrawn",
+                _ => continue,
+            };
+            ends.push((change.local_time_ms, cause));
+        }
+        let approval = earlier
+            .iter()
+            .rfind(|change| change.action == "approve" && is_by_approver(change));
+        let expiry_ms = approval
+            .and_then(|approval| parse_until_ms(&approval.purpose))
+            .filter(|until_ms| *until_ms <= now_ms);
+        ends.extend(expiry_ms.map(|until_ms| (until_ms, "approval expired")));
+        let is_active = |reason| match (reason, &self.active_policies) {
+            (Reason::Policy(id), Some(policies)) => policies.contains(&format!("\"{id}\"")),
+            (Reason::Policy(_), None) => true,
+            (Reason::Approver(_), _) => false,
+        };
+        if !reasons(access.first).any(is_active) {
+            let last_change = later.iter().rfind(|change| change.action == "applyPolicies");
+            ends.extend(last_change.map(|change| (change.local_time_ms, "policy removed by then")));
+        }
+        ends.into_iter().min()
+    }
+
+    /// Returns whether the suspension with this `description`, such as `from data, until …`, covers the person.
+    fn is_covered_by_suspension(&self, description: &str) -> bool {
+        let Some(rest) = description.strip_prefix("from ") else {
+            return true;
+        };
+        let path = rest.split([',', ' ', ';']).next().unwrap_or_default();
+        path == "everything" || format!("{}/", self.key_path).starts_with(&format!("{path}/"))
+    }
+}
+
+/// What allowed a release.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reason<'a> {
+    Policy(&'a str),
+    Approver(&'a str),
+}
+
+fn reasons(leaf: &AuditLeaf) -> impl Iterator<Item = Reason<'_>> {
+    leaf.policies
+        .iter()
+        .filter_map(|line| match line.strip_prefix("approved by ") {
+            Some(approver) => Some(Reason::Approver(approver)),
+            None => line.strip_prefix("permit \"")?.split('"').next().map(Reason::Policy),
+        })
+}
+
+fn signers(change: &AuditLeaf) -> impl Iterator<Item = &str> {
+    change
+        .policies
+        .iter()
+        .filter_map(|line| line.strip_prefix("signed by "))
+        .flat_map(|names| names.split(", "))
+}
+
+/// Returns the time at the end of an approval's description, such as `read data; until 2027-01-15T10:00:00Z`.
+fn parse_until_ms(description: &str) -> Option<u64> {
+    let time = description.rsplit_once("until ")?.1.split([' ', ';', ',']).next()?;
+    let since_epoch = humantime::parse_rfc3339(time).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    since_epoch.as_millis().try_into().ok()
+}

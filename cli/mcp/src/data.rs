@@ -1,0 +1,252 @@
+//! Applies a rule set for personal data to an MCP server: tokenizes the results of its tools, and turns the stand-ins in
+//! their arguments back. Whatever else the server could say about a person is withheld.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use symbolon_cli_common::json::Members;
+use symbolon_data::Session;
+use symbolon_tokenizer::{IssuedStandIns, python};
+use tokio::runtime::Handle;
+
+use super::message::{Invalid, encode_line};
+use super::rules::matches_pattern;
+
+/// The client's requests whose responses describe the server, and hold no records.
+const PROTOCOL_REQUESTS: [&str; 6] = [
+    "initialize",
+    "server/discover",
+    "ping",
+    "tools/list",
+    "logging/setLevel",
+    "subscriptions/listen",
+];
+/// The maximum number of requests that may wait for a response.
+const PENDING_MAX: usize = 10_000;
+/// The largest integer that every server echoes exactly.
+const ID_MAX: u64 = 1 << 53;
+/// The maximum number of characters of an error that the client gets.
+const ERROR_CHARS_MAX: usize = 300;
+
+/// What happens to the response to a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Treatment {
+    Pass,
+    ListTools,
+    Tokenize,
+}
+
+/// The rule set of one server.
+pub(super) struct ToolDataFilter {
+    session: Arc<Session>,
+    runtime: Handle,
+    issued: Mutex<IssuedStandIns>,
+    /// The requests that wait for a response, by their ids.
+    pending: Mutex<HashMap<String, Treatment>>,
+}
+
+/// Returns the form of an id under which no other can be mistaken for it, even if a server changes its type.
+fn id_key(id: &Value) -> Option<String> {
+    match id {
+        Value::String(text) => Some(text.clone()),
+        id => id
+            .as_i64()
+            .filter(|number| number.unsigned_abs() <= ID_MAX)
+            .map(|number| number.to_string()),
+    }
+}
+
+fn member<'a>(members: &Members<'a>, wanted_name: &str) -> Option<&'a RawValue> {
+    members
+        .0
+        .iter()
+        .find(|(name, _)| name == wanted_name)
+        .map(|(_, value)| *value)
+}
+
+impl ToolDataFilter {
+    pub(super) fn new(session: Arc<Session>) -> Self {
+        Self {
+            session,
+            runtime: Handle::current(),
+            issued: Mutex::default(),
+            pending: Mutex::default(),
+        }
+    }
+
+    fn is_plain(&self, name: &str) -> bool {
+        self.session
+            .with_rules(|rules| rules.plain.iter().any(|pattern| matches_pattern(pattern, name)))
+    }
+
+    /// Returns a valid call of `tool` with values in place of the stand-ins in its arguments, or the reason why it is
+    /// denied. A plain tool gets no values, because it could echo them.
+    pub(super) fn restore_arguments(&self, tool: &str, line: &[u8]) -> Result<Vec<u8>, String> {
+        self.session.check_open().map_err(|error| error.message.clone())?;
+        let text = std::str::from_utf8(line).map_err(|error| error.to_string())?;
+        let message: Members<'_> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let arguments = message.object("params").and_then(|params| member(&params, "arguments"));
+        let Some(arguments) = arguments.map(RawValue::get).filter(|_| !self.is_plain(tool)) else {
+            return Ok(line.to_vec());
+        };
+        let restored = self
+            .issued
+            .lock()
+            .restore_json(arguments)
+            .map_err(|error| error.to_string())?;
+        let start = arguments.as_ptr().addr() - text.as_ptr().addr();
+        Ok([&text[..start], &restored, &text[start + arguments.len()..]]
+            .concat()
+            .into_bytes())
+    }
+
+    /// Notes how the response to a client's valid message must be treated. Fails if the server must not get it.
+    pub(super) fn expect_response(&self, line: &[u8]) -> Result<(), Invalid> {
+        let message: Value = serde_json::from_slice(line).unwrap_or_default();
+        let (Some(id), Some(method)) = (message.get("id"), message.get("method")) else {
+            return Ok(());
+        };
+        let tool = message
+            .pointer("/params/name")
+            .and_then(Value::as_str)
+            .unwrap_or_default();
+        let treatment = match method.as_str().unwrap_or_default() {
+            "tools/call" if self.is_plain(tool) => Treatment::Pass,
+            "tools/call" => Treatment::Tokenize,
+            "tools/list" => Treatment::ListTools,
+            method if PROTOCOL_REQUESTS.contains(&method) || method.contains('/') && self.is_plain(method) => {
+                Treatment::Pass
+            }
+            method => {
+                let reason = format!("{method} could return personal data, and is not under 'plain' in the rules");
+                return Err(Invalid::new(id, -32601, &reason));
+            }
+        };
+        let mut pending = self.pending.lock();
+        // With a reused id, a tool's result could pass for the response to a harmless request.
+        match id_key(id).filter(|key| !pending.contains_key(key) && pending.len() < PENDING_MAX) {
+            Some(key) => drop(pending.insert(key, treatment)),
+            None => {
+                return Err(Invalid::new(
+                    id,
+                    -32600,
+                    "a request needs an unused string or integer as its id",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what the client gets for a server's valid message.
+    pub(super) fn filter_message(&self, line: Vec<u8>) -> Vec<u8> {
+        let mut message: Value = serde_json::from_slice(&line).unwrap_or_default();
+        if let Some(method) = message.get("method") {
+            // Log messages, progress reports and requests for sampling can quote rows.
+            let is_harmless = method.as_str().is_some_and(|method| {
+                matches!(
+                    method,
+                    "ping"
+                        | "roots/list"
+                        | "notifications/tools/list_changed"
+                        | "notifications/subscriptions/acknowledged"
+                )
+            });
+            return if is_harmless { line } else { Vec::new() };
+        }
+        let id = message.get("id").cloned().unwrap_or_default();
+        match id_key(&id).and_then(|key| self.pending.lock().remove(&key)) {
+            None => Vec::new(),
+            Some(Treatment::Pass) => line,
+            Some(Treatment::ListTools) => {
+                self.remove_output_schemas(&mut message);
+                encode_line(&message)
+            }
+            Some(Treatment::Tokenize) => {
+                let (texts, is_error) = match self.runtime.block_on(self.tokenize_response(&message, &line)) {
+                    Ok(texts) => (texts, false),
+                    Err(reason) => (vec![reason], true),
+                };
+                let content: Vec<Value> = texts.iter().map(|text| json!({"type": "text", "text": text})).collect();
+                let result = json!({"resultType": "complete", "isError": is_error, "content": content});
+                encode_line(&json!({"jsonrpc": "2.0", "id": id, "result": result}))
+            }
+        }
+    }
+
+    /// Removes the schemas of tokenized results, because clients would reject a result with removed fields.
+    fn remove_output_schemas(&self, message: &mut Value) {
+        let tools = message.pointer_mut("/result/tools").and_then(Value::as_array_mut);
+        for tool in tools.into_iter().flatten().filter_map(Value::as_object_mut) {
+            if !tool
+                .get("name")
+                .and_then(Value::as_str)
+                .is_some_and(|name| self.is_plain(name))
+            {
+                tool.remove("outputSchema");
+            }
+        }
+    }
+
+    /// Returns the tokenized texts of a tool's response, or the text of an error.
+    async fn tokenize_response(&self, message: &Value, line: &[u8]) -> Result<Vec<String>, String> {
+        let withheld =
+            |reason: &dyn std::fmt::Display| format!("the tool was called, but symbolon withheld its result: {reason}");
+        let Some(result) = message.get("result") else {
+            return Err(self
+                .shorten_error(message.pointer("/error/message").and_then(Value::as_str))
+                .await);
+        };
+        let content = result.get("content").and_then(Value::as_array).into_iter().flatten();
+        let mut texts: Vec<Option<&str>> = content.map(|part| part.get("text").and_then(Value::as_str)).collect();
+        let first_text = texts.first().copied().flatten();
+        if result.get("isError") == Some(&Value::Bool(true)) || first_text.is_some_and(|text| text.starts_with("Error"))
+        {
+            return Err(self.shorten_error(first_text).await);
+        }
+        if texts.is_empty() {
+            // The raw text keeps the digits of long numbers.
+            let result = serde_json::from_slice::<Members<'_>>(line)
+                .ok()
+                .and_then(|message| message.object("result"));
+            texts.extend(
+                result
+                    .and_then(|result| member(&result, "structuredContent"))
+                    .map(|raw| Some(raw.get())),
+            );
+        }
+        let mut values = Vec::new();
+        for text in texts {
+            let text = text.ok_or_else(|| withheld(&"it is not text"))?;
+            let is_container = text.trim_start().starts_with(['{', '[']);
+            let json = symbolon_tokenizer::json::Value::parse(text)
+                .ok()
+                .filter(|_| is_container);
+            let value = json
+                .map_or_else(|| python::parse(text), Ok)
+                .map_err(|error| withheld(&error))?;
+            values.push(value);
+        }
+        let result = self.session.tokenize_values(values, &self.issued).await;
+        result.map_err(|error| withheld(&error.message))
+    }
+
+    /// Cuts an error before the first place where it could quote a value.
+    async fn shorten_error(&self, error: Option<&str>) -> String {
+        let error = error.unwrap_or_default();
+        let ends_text = |sign: char| "\"'`([{<«„“‘»=\n".contains(sign) || sign.is_ascii_digit();
+        let start: String = error
+            .chars()
+            .take_while(|sign| !ends_text(*sign))
+            .take(ERROR_CHARS_MAX)
+            .collect();
+        let is_cut = start.len() < error.len();
+        match self.session.tokenize_text(&start).await {
+            Ok(text) if is_cut => format!("{text}… (symbolon withheld the rest, which could quote personal data)"),
+            Ok(text) => text,
+            Err(error) => format!("the tool failed, and symbolon withheld the reason: {}", error.message),
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Passes an API's requests and responses through a filter for personal data. The caller supplies the filter.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
+use http::{HeaderValue, Response, StatusCode, header, request, response};
+use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
+
+use crate::bound_service::{ActiveKey, BoundService, abort_refusal};
+use crate::exchange::Exchange;
+use crate::forward::{ResponseBody, refusal_body};
+use crate::host::Target;
+use crate::keys::SelectedKey;
+use crate::limits::{BUFFERED_OUTPUT_BYTES, DECOMPRESSED_AT_ONCE_BYTES, FILTERED_REQUEST_BYTES_MAX, FLUSH_DELAY};
+use crate::mask::Mask;
+use crate::refusal::Refusal;
+use crate::request::wants_websocket;
+use crate::response_body::{Decoder, KeyMasks, wait_for_withdrawal};
+
+/// The reason why a filter refuses a request or a response. The program sees it, so it never holds personal data.
+#[derive(Debug, Clone)]
+pub struct DataRefusal {
+    /// The status of the response that the program gets.
+    pub status: StatusCode,
+    /// The explanation.
+    pub reason: String,
+}
+
+impl From<DataRefusal> for Refusal {
+    fn from(DataRefusal { status, reason }: DataRefusal) -> Self {
+        Self::Data { status, reason }
+    }
+}
+
+/// A request that a filter has accepted.
+pub struct FilteredRequest {
+    /// The body to send.
+    pub body: Bytes,
+    /// Whether the program's own path was only the stand-in for a link, so that `--allow` does not apply to it.
+    pub follows_link: bool,
+}
+
+/// A filter for the personal data that passes between a program and one API.
+pub trait DataFilter: Send + Sync {
+    /// Checks and rewrites a request to `target`.
+    fn filter_request<'a>(
+        &'a self,
+        target: &'a Target,
+        head: &'a mut request::Parts,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<FilteredRequest, DataRefusal>>;
+
+    /// Rewrites the head of a response, and returns the filter for its body. With `None`, the body passes unchanged.
+    ///
+    /// # Errors
+    /// The program must not get the response.
+    fn filter_response(self: Arc<Self>, head: &mut response::Parts)
+    -> Result<Option<Box<dyn BodyFilter>>, DataRefusal>;
+}
+
+/// A filter for the body of one response.
+pub trait BodyFilter: Send {
+    /// Returns whether the body is a stream whose parts the program needs as they arrive.
+    fn is_live(&self) -> bool;
+
+    /// Takes the next decompressed bytes, and returns those that the program may get now.
+    fn push<'a>(&'a mut self, bytes: &'a [u8], is_last: bool) -> BoxFuture<'a, Result<Vec<u8>, DataRefusal>>;
+}
+
+/// Reads a request's body, passes the request through `filter`, and returns the body to send. It also checks `--allow`
+/// against the program's own path, which the filter may change.
+pub(crate) async fn filter_request(
+    filter: &dyn DataFilter,
+    selected: &[SelectedKey],
+    target: &Target,
+    head: &mut request::Parts,
+    body: Incoming,
+) -> Result<Bytes, Refusal> {
+    let refusal = |status, reason: String| Refusal::Data { status, reason };
+    if wants_websocket(&head.headers) {
+        return Err(refusal(
+            StatusCode::FORBIDDEN,
+            "rules for personal data cannot be applied to WebSocket".to_owned(),
+        ));
+    }
+    let body = Limited::new(body, FILTERED_REQUEST_BYTES_MAX)
+        .collect()
+        .await
+        .map_err(|_| {
+            let reason = format!(
+                "the request is incomplete, or larger than {} MiB",
+                FILTERED_REQUEST_BYTES_MAX >> 20
+            );
+            refusal(StatusCode::PAYLOAD_TOO_LARGE, reason)
+        })?;
+    let own_path = head.uri.path().to_owned();
+    let request = filter.filter_request(target, head, body.to_bytes()).await?;
+    for key in selected.iter().filter(|_| !request.follows_link) {
+        key.bound
+            .rules
+            .check_allowed(&key.bound.service.name, &head.method, &own_path)?;
+    }
+    if head.headers.contains_key(header::CONTENT_LENGTH) {
+        head.headers
+            .insert(header::CONTENT_LENGTH, HeaderValue::from(request.body.len()));
+    }
+    Ok(request.body)
+}
+
+/// The body of a response on its way through a filter. API keys are masked before the filter, which could otherwise
+/// change a part of one, and after it, because it decodes escapes.
+pub(crate) struct FilteredBody {
+    pub(crate) body: Incoming,
+    pub(crate) decoder: Option<Decoder>,
+    pub(crate) filter: Box<dyn BodyFilter>,
+    pub(crate) services: Vec<Arc<BoundService>>,
+    pub(crate) active_keys: Vec<Arc<ActiveKey>>,
+    pub(crate) exchange: Arc<Exchange>,
+    pub(crate) target: Target,
+}
+
+impl FilteredBody {
+    /// Returns the response. A short body is filtered completely first, so that a refusal can still set the status.
+    pub(crate) async fn into_response(self, mut head: response::Parts) -> Result<Response<ResponseBody>, Refusal> {
+        // The reason phrase is one of the extensions, and could hold a value.
+        head.extensions.clear();
+        let mut pipeline = Pipeline {
+            masks: Some(KeyMasks::new(&self.active_keys)),
+            compressed: Bytes::new(),
+            has_received: false,
+            source: self,
+        };
+        let mut start = Vec::new();
+        while !pipeline.source.filter.is_live() && start.len() < BUFFERED_OUTPUT_BYTES {
+            match pipeline.next_output().await? {
+                Some(output) => start.extend(output),
+                None => {
+                    return Ok(Response::from_parts(
+                        head,
+                        Full::from(start).map_err(|never| match never {}).boxed_unsync(),
+                    ));
+                }
+            }
+        }
+        let rest = stream::unfold(Ok(pipeline), |state: Result<Pipeline, Option<Refusal>>| async move {
+            match state {
+                Ok(mut pipeline) => match pipeline.next_output().await {
+                    Ok(output) => Some((Ok(output?), Ok(pipeline))),
+                    // The program gets the reason, and then an error, so that it does not take the body for complete.
+                    Err(refusal) => Some((Ok(refusal_body(&refusal).into_bytes()), Err(Some(refusal)))),
+                },
+                Err(refusal) => {
+                    tokio::time::sleep(FLUSH_DELAY).await;
+                    Some((Err(refusal?.into()), Err(None)))
+                }
+            }
+        });
+        let frames = stream::iter([Ok(start)])
+            .chain(rest)
+            .map(|output| output.map(|bytes| Frame::data(bytes.into())));
+        Ok(Response::from_parts(head, StreamBody::new(frames).boxed_unsync()))
+    }
+}
+
+struct Pipeline {
+    source: FilteredBody,
+    /// The masks for the filter's input, or `None` after the end of the body.
+    masks: Option<KeyMasks>,
+    /// The bytes that have arrived, and are not decompressed yet.
+    compressed: Bytes,
+    has_received: bool,
+}
+
+impl Pipeline {
+    /// Returns the next bytes for the program, or `None` at the end. A refusal is also reported to the user.
+    async fn next_output(&mut self) -> Result<Option<Vec<u8>>, Refusal> {
+        let withdrawal = wait_for_withdrawal(&self.source.active_keys);
+        let result = tokio::select! {
+            biased;
+            () = withdrawal => None,
+            result = self.filter_next() => Some(result),
+        };
+        let result = result.unwrap_or_else(|| Err(abort_refusal(&self.source.services)));
+        result.map_err(|refusal| self.source.exchange.report_abort(refusal))
+    }
+
+    async fn filter_next(&mut self) -> Result<Option<Vec<u8>>, Refusal> {
+        let Some(mut masks) = self.masks.take() else {
+            return Ok(None);
+        };
+        let mut output = match self.next_input().await? {
+            Some(input) => {
+                let input = masks.push(input);
+                self.masks = Some(masks);
+                self.source.filter.push(&input, false).await?
+            }
+            None => self.source.filter.push(&masks.finish(), true).await?,
+        };
+        for key in &self.source.active_keys {
+            output = key.masked.mask_text(&output, Mask::EachByte);
+        }
+        Ok(Some(output))
+    }
+
+    /// Returns the next decompressed bytes of the body. Trailers are dropped.
+    async fn next_input(&mut self) -> Result<Option<Bytes>, Refusal> {
+        let source = &mut self.source;
+        let broken = |error: &dyn std::fmt::Display| Refusal::NoResponse {
+            target: source.target.clone(),
+            error: error.to_string(),
+        };
+        while self.compressed.is_empty() {
+            let Some(frame) = source.body.frame().await else {
+                let decoder = source.decoder.as_mut().filter(|_| self.has_received);
+                return decoder
+                    .map_or(Ok(()), Decoder::finish)
+                    .map(|()| None)
+                    .map_err(|error| broken(&error));
+            };
+            self.compressed = frame.map_err(|error| broken(&error))?.into_data().unwrap_or_default();
+            self.has_received |= !self.compressed.is_empty();
+            source.exchange.count_received(self.compressed.len())?;
+        }
+        let Some(decoder) = &mut source.decoder else {
+            return Ok(Some(std::mem::take(&mut self.compressed)));
+        };
+        let piece = self
+            .compressed
+            .split_to(self.compressed.len().min(DECOMPRESSED_AT_ONCE_BYTES));
+        Ok(Some(decoder.push(&piece).map_err(|error| broken(&error))?.into()))
+    }
+}

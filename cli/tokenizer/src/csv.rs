@@ -1,0 +1,195 @@
+//! Reads and writes the rows of a CSV table.
+//!
+//! The parser is strict where CSV libraries guess: after a stray quotation mark, they would move other people's rows into
+//! a cell that may be kept. It also tells an empty cell from an empty quoted one, which PostgreSQL reads differently.
+
+use std::sync::Arc;
+
+use crate::Error;
+use crate::json::Value;
+
+const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+/// The number of rows among which the header is looked for.
+pub(crate) const HEADER_ROWS_MAX: usize = 20;
+
+/// One cell of a row.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Cell {
+    pub(crate) text: String,
+    pub(crate) is_quoted: bool,
+}
+
+/// A parsed row, with its size in bytes and the line break that ends it.
+pub(crate) struct Row {
+    pub(crate) cells: Vec<Cell>,
+    pub(crate) length: usize,
+    line_break: &'static str,
+}
+
+/// The error for a quoted cell that is not closed, or is followed by more text.
+pub(crate) struct MisplacedQuote;
+
+/// Parses the first row of `text`. Returns `None` if more text must arrive first.
+pub(crate) fn parse_row(text: &str, separator: char, is_last: bool) -> Result<Option<Row>, MisplacedQuote> {
+    let mut cells = Vec::new();
+    let mut rest = text;
+    loop {
+        if let Some(quoted) = rest.trim_start_matches(' ').strip_prefix('"') {
+            let Some((content, after)) = split_quoted(quoted) else {
+                return if is_last { Err(MisplacedQuote) } else { Ok(None) };
+            };
+            cells.push(Cell {
+                text: content.replace("\"\"", "\""),
+                is_quoted: true,
+            });
+            rest = after.trim_start_matches(' ');
+        } else {
+            let (content, after) = rest.split_at(rest.find([separator, '\r', '\n']).unwrap_or(rest.len()));
+            cells.push(Cell {
+                text: content.to_owned(),
+                is_quoted: false,
+            });
+            rest = after;
+        }
+        if let Some(after) = rest.strip_prefix(separator) {
+            rest = after;
+            continue;
+        }
+        if !is_last && matches!(rest, "" | "\r") {
+            return Ok(None);
+        }
+        let line_break = ["\r\n", "\n", "\r"]
+            .into_iter()
+            .find(|line_break| rest.starts_with(line_break));
+        let line_break = line_break.or(rest.is_empty().then_some("")).ok_or(MisplacedQuote)?;
+        return Ok(Some(Row {
+            cells,
+            length: text.len() - rest.len() + line_break.len(),
+            line_break,
+        }));
+    }
+}
+
+/// Splits `text` at the quotation mark that closes a cell.
+fn split_quoted(text: &str) -> Option<(&str, &str)> {
+    let mut end = 0;
+    loop {
+        end += text[end..].find('"')?;
+        if !text[end + 1..].starts_with('"') {
+            return Some((&text[..end], &text[end + 1..]));
+        }
+        end += 2;
+    }
+}
+
+/// The columns of a table, and how its rows are written.
+pub(crate) struct Table {
+    pub(crate) columns: Arc<[String]>,
+    pub(crate) separator: char,
+    line_break: &'static str,
+}
+
+/// The beginning of a table, up to and including its header.
+pub(crate) struct TableStart {
+    pub(crate) table: Table,
+    /// The text to write back: the `sep=` line and the header.
+    pub(crate) output: String,
+    pub(crate) length: usize,
+    /// Whether there is text above the header. It is dropped, because titles often hold names.
+    pub(crate) has_title: bool,
+}
+
+impl TableStart {
+    /// Finds the separator and the row whose cells have the highest total `score`, and among those the most cells.
+    pub(crate) fn find(text: &str, is_last: bool, score: &dyn Fn(&str) -> usize) -> Result<Self, Error> {
+        let declared = declared_separator(text);
+        let (separators, first_row) = match &declared {
+            Some((separator, length)) => (std::slice::from_ref(separator), *length),
+            None => (&SEPARATORS[..], 0),
+        };
+        let mut best = None;
+        let mut best_rank = (0, usize::MAX);
+        for &separator in separators {
+            let mut start = first_row;
+            for _ in 0..HEADER_ROWS_MAX {
+                let row = match parse_row(&text[start..], separator, is_last) {
+                    Ok(Some(row)) => row,
+                    // A title may have quotation marks anywhere.
+                    Ok(None) | Err(MisplacedQuote) => {
+                        start += text[start..].find(['\r', '\n']).map_or(0, |position| position + 1);
+                        continue;
+                    }
+                };
+                let row_score = row.cells.iter().map(|cell| score(&cell.text)).sum();
+                let (row_start, rank) = (start, (row_score, row.cells.len()));
+                start += row.length;
+                if rank > best_rank {
+                    (best, best_rank) = (Some((separator, row_start, row)), rank);
+                }
+            }
+        }
+        let (separator, start, row) = best.ok_or(Error::NoHeader)?;
+        let length = start + row.length;
+        let table = Table {
+            columns: column_names(&row.cells, score),
+            separator,
+            line_break: if row.line_break.is_empty() {
+                "\n"
+            } else {
+                row.line_break
+            },
+        };
+        let mut output = text[..first_row].to_owned();
+        let names: Vec<Value> = table.columns.iter().map(Value::text).collect();
+        let were_quoted: Vec<bool> = row.cells.iter().map(|cell| cell.is_quoted).collect();
+        table.write_row(&names, &were_quoted, &mut output);
+        Ok(Self {
+            table,
+            output,
+            length,
+            has_title: text[first_row..start].contains(char::is_alphanumeric),
+        })
+    }
+}
+
+/// Returns the names in a header. In a table without one, a row of values can match a rule by chance. So if `cells`
+/// could be such a row, those that match no rule are named by their position.
+fn column_names(cells: &[Cell], score: &dyn Fn(&str) -> usize) -> Arc<[String]> {
+    let is_known = |cell: &Cell| score(&cell.text) > 0;
+    let is_value = |cell: &Cell| cell.text.contains('@') || cell.text.bytes().filter(u8::is_ascii_digit).count() > 4;
+    let is_header = cells.iter().filter(|cell| is_known(cell)).count() > 1
+        && !cells.iter().any(|cell| !is_known(cell) && is_value(cell));
+    let name = |(cell, number): (&Cell, usize)| match is_header || is_known(cell) || cell.text.is_empty() {
+        true => cell.text.clone(),
+        false => format!("column {number}"),
+    };
+    cells.iter().zip(1..).map(name).collect()
+}
+
+/// Returns the separator that Excel's first line `sep=;` declares, and the length of that line.
+fn declared_separator(text: &str) -> Option<(char, usize)> {
+    let mut signs = text.strip_prefix("sep=")?.chars();
+    let separator = signs
+        .next()
+        .filter(|sign| sign.is_ascii() && !"\"\r\n".contains(*sign))?;
+    let rest = ["\r\n", "\n", "\r"]
+        .into_iter()
+        .find_map(|line_break| signs.as_str().strip_prefix(line_break))?;
+    Some((separator, text.len() - rest.len()))
+}
+
+impl Table {
+    /// Appends a row. A null value becomes an empty cell without quotes.
+    pub(crate) fn write_row(&self, values: &[Value], were_quoted: &[bool], output: &mut String) {
+        for (position, (value, was_quoted)) in values.iter().zip(were_quoted).enumerate() {
+            output.extend((position > 0).then_some(self.separator));
+            let Value::Scalar(scalar) = value else { continue };
+            let text = scalar.as_str();
+            match *was_quoted || text.contains([self.separator, '"', '\r', '\n']) {
+                true => output.extend(["\"", &text.replace('"', "\"\""), "\""]),
+                false => output.push_str(text),
+            }
+        }
+        output.push_str(self.line_break);
+    }
+}

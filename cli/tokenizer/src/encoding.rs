@@ -1,0 +1,88 @@
+//! Detects the encoding of a stream of text, and converts from and to it.
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+
+use crate::Error;
+
+/// The number of bytes that are needed to recognize a byte order mark or UTF-16.
+const SIGNATURE_BYTES: usize = 4;
+
+/// Decodes UTF-8, UTF-16 or Windows-1252. Without a byte order mark, the first character outside ASCII decides.
+#[derive(Default)]
+pub(crate) struct TextDecoder {
+    decoder: Option<Decoder>,
+    /// The bytes that wait until the encoding is known.
+    undecoded: Vec<u8>,
+    has_checked_signature: bool,
+    pub(crate) has_byte_order_mark: bool,
+}
+
+impl TextDecoder {
+    /// Appends the text in `bytes` to `output`.
+    pub(crate) fn push(&mut self, bytes: &[u8], is_last: bool, output: &mut String) -> Result<(), Error> {
+        self.undecoded.extend_from_slice(bytes);
+        if self.decoder.is_none() {
+            self.decoder = self
+                .detect(is_last, output)
+                .map(Encoding::new_decoder_without_bom_handling);
+        }
+        let Some(decoder) = &mut self.decoder else {
+            return Ok(());
+        };
+        let room = decoder.max_utf8_buffer_length_without_replacement(self.undecoded.len());
+        output.reserve(room.ok_or(Error::TooLarge)?);
+        let (result, _) = decoder.decode_to_string_without_replacement(&self.undecoded, output, is_last);
+        self.undecoded.clear();
+        match result {
+            DecoderResult::InputEmpty => Ok(()),
+            _ => Err(Error::MixedEncodings(decoder.encoding().name())),
+        }
+    }
+
+    /// Returns the encoding if it is known by now, and moves leading ASCII text to `output`.
+    fn detect(&mut self, is_last: bool, output: &mut String) -> Option<&'static Encoding> {
+        if !self.has_checked_signature {
+            if self.undecoded.len() < SIGNATURE_BYTES && !is_last {
+                return None;
+            }
+            self.has_checked_signature = true;
+            if let Some((encoding, length)) = Encoding::for_bom(&self.undecoded) {
+                self.has_byte_order_mark = true;
+                self.undecoded.drain(..length);
+                return Some(encoding);
+            }
+            match self.undecoded.as_slice() {
+                [1..=255, 0, 1..=255, 0, ..] => return Some(UTF_16LE),
+                [0, 1..=255, 0, 1..=255, ..] => return Some(UTF_16BE),
+                _ => {}
+            }
+        }
+        let (ascii, rest) = self.undecoded.split_at(Encoding::ascii_valid_up_to(&self.undecoded));
+        output.push_str(&String::from_utf8_lossy(ascii));
+        self.undecoded = rest.to_vec();
+        match std::str::from_utf8(&self.undecoded) {
+            Ok("") => None,
+            Err(error) if error.valid_up_to() == 0 => (error.error_len().is_some() || is_last).then_some(WINDOWS_1252),
+            _ => Some(UTF_8),
+        }
+    }
+
+    fn encoding(&self) -> &'static Encoding {
+        self.decoder.as_ref().map_or(UTF_8, Decoder::encoding)
+    }
+
+    /// Returns whether the encoding was only guessed, because the text is not Unicode.
+    pub(crate) fn is_windows_1252(&self) -> bool {
+        self.encoding() == WINDOWS_1252
+    }
+
+    /// Converts `text` into the encoding of the input.
+    pub(crate) fn encode(&self, text: String) -> Vec<u8> {
+        match self.encoding() {
+            encoding if encoding == UTF_8 => text.into_bytes(),
+            encoding if encoding == UTF_16LE => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            encoding if encoding == UTF_16BE => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            encoding => encoding.encode(&text).0.into_owned(),
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! The reasons why input is refused.
+
+use crate::{DEPTH_MAX, RECORD_BYTES_MAX};
+
+/// The reason why input cannot be tokenized, or a data token cannot be turned back. No message quotes the input's values.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The input is in none of the supported formats.
+    #[error("it is {0}, but rules apply only to JSON, NDJSON, CSV and server-sent events")]
+    UnknownFormat(&'static str),
+    /// The input begins in this encoding, and later violates it.
+    #[error("it begins as {0}, but has bytes that are not valid in that encoding; save it as UTF-8")]
+    MixedEncodings(&'static str),
+    /// A record exceeds [`RECORD_BYTES_MAX`].
+    #[error("a record is larger than {} MiB; split it, for example with jq -c '.[]'", RECORD_BYTES_MAX >> 20)]
+    TooLarge,
+    /// A record exceeds [`DEPTH_MAX`].
+    #[error("it is nested more than {DEPTH_MAX} levels deep")]
+    TooDeep,
+    /// The JSON at this line is malformed or incomplete.
+    #[error("line {0} is not valid JSON")]
+    InvalidJson(usize),
+    /// A text is not in Python's notation for lists and dictionaries.
+    #[error("it is neither JSON nor a Python list or dictionary")]
+    InvalidPython,
+    /// None of the first rows of a table names a field with a rule.
+    #[error("it is not JSON, and none of its first 20 rows is a CSV header with a field that has a rule")]
+    NoHeader,
+    /// A quoted cell in the row at this line is not closed, or is followed by more text.
+    #[error("the row at line {0} has a misplaced quotation mark; inside a quoted cell, write it twice")]
+    MisplacedQuote(usize),
+    /// A row's cells do not line up with the header, so a value could be in the column of another rule.
+    #[error("the row at line {line} has {found} cells, but the header has {expected}; quote cells with a separator")]
+    WrongCellCount {
+        /// The line at which the row begins.
+        line: usize,
+        /// The number of cells in the row.
+        found: usize,
+        /// The number of cells in the header.
+        expected: usize,
+    },
+    /// A prompt has a part that cannot be searched for names.
+    #[error("the prompt has an image, a file, audio or invalid Unicode, in which names cannot be replaced")]
+    UnreadablePrompt,
+    /// A request has a data token that its API has not returned during this run.
+    #[error("this run did not get {0} from here, or has forgotten it; fetch the record again")]
+    UnknownToken(String),
+    /// A data token is part of a longer argument, whose meaning its value could change.
+    #[error("{0} stands for a value with special characters, so it must be a whole argument")]
+    UnsafeValue(String),
+    /// A path has a stand-in number that is too short to be told from a real one.
+    #[error("{0} could be a stand-in, but has too few digits to be turned back; give its field the kind person or id")]
+    ShortNumber(String),
+}

@@ -1,0 +1,259 @@
+//! JSON values that keep the order of their members and the digits of their numbers.
+
+use std::fmt;
+use std::ops::Range;
+
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::{DEPTH_MAX, Error};
+
+/// A value that contains no others.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Scalar {
+    /// A string, or a cell of a table.
+    Text(String),
+    /// A number, `true` or `false`, as it was written.
+    Literal(String),
+}
+
+impl Scalar {
+    /// Returns the value without quotes.
+    pub fn as_str(&self) -> &str {
+        let (Self::Text(text) | Self::Literal(text)) = self;
+        text
+    }
+
+    /// Returns the value without surrounding spaces, and without the `.0` that some programs append to integers.
+    pub(crate) fn canonical(&self) -> &str {
+        let text = self.as_str().trim();
+        let is_integer = |text: &&str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        text.strip_suffix(".0").filter(is_integer).unwrap_or(text)
+    }
+
+    /// Returns `text` as a number if this value is one and `text` can be one, and otherwise as a string.
+    pub(crate) fn with_same_type(&self, text: String) -> Self {
+        match matches!(self, Self::Literal(_)) && is_number(&text) {
+            true => Self::Literal(text),
+            false => Self::Text(text),
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> String {
+        match self {
+            Self::Text(text) => serde_json::Value::from(text.as_str()).to_string(),
+            Self::Literal(text) => text.clone(),
+        }
+    }
+}
+
+pub(crate) fn is_number(text: &str) -> bool {
+    let has_digits_at_ends = text
+        .trim_start_matches('-')
+        .starts_with(|sign: char| sign.is_ascii_digit())
+        && text.ends_with(|sign: char| sign.is_ascii_digit());
+    has_digits_at_ends && serde_json::from_str::<&RawValue>(text).is_ok()
+}
+
+/// A JSON value. It has no `Debug`, because it may hold personal data.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Value {
+    /// `null`, or a value that cannot be read, such as a string with half a character.
+    Null,
+    /// A string, a number or a boolean.
+    Scalar(Scalar),
+    /// An array.
+    Array(Vec<Value>),
+    /// An object. Several members may have the same name.
+    Object(Vec<(String, Value)>),
+}
+
+impl Value {
+    /// Parses one JSON document.
+    pub fn parse(text: &str) -> Result<Self, Error> {
+        Self::from_raw(parse_raw(text)?, 0)
+    }
+
+    fn from_raw(raw: &RawValue, depth: usize) -> Result<Self, Error> {
+        let child = |raw| Self::from_raw(raw, depth + 1);
+        Ok(match Node::of(raw, depth)? {
+            Node::Null | Node::InvalidString => Self::Null,
+            Node::Scalar(scalar) => Self::Scalar(scalar),
+            Node::Array(items) => Self::Array(items.into_iter().map(child).collect::<Result<_, _>>()?),
+            Node::Object(members) => {
+                let members = members.into_iter().map(|(name, raw)| Ok((name, child(raw)?)));
+                Self::Object(members.collect::<Result<_, Error>>()?)
+            }
+        })
+    }
+
+    pub(crate) fn text(text: impl Into<String>) -> Self {
+        Self::Scalar(Scalar::Text(text.into()))
+    }
+
+    pub(crate) fn as_text(&self) -> Option<&str> {
+        match self {
+            Self::Scalar(Scalar::Text(text)) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Returns the first member of this object that has exactly this name.
+    pub(crate) fn member(&self, wanted_name: &str) -> Option<&Self> {
+        let Self::Object(members) = self else { return None };
+        members
+            .iter()
+            .find(|(name, _)| name == wanted_name)
+            .map(|(_, value)| value)
+    }
+
+    /// Returns the value as JSON on one line.
+    pub fn to_json(&self) -> String {
+        let mut output = String::new();
+        self.write(&mut output, None);
+        output
+    }
+
+    /// Appends the value as JSON: indented by `depth` levels, or without that, on one line.
+    pub(crate) fn write(&self, output: &mut String, depth: Option<usize>) {
+        match self {
+            Self::Null => output.push_str("null"),
+            Self::Scalar(Scalar::Literal(text)) => output.push_str(text),
+            Self::Scalar(Scalar::Text(text)) => write_string(output, text),
+            Self::Array(items) => write_list(output, ['[', ']'], items.iter().map(|item| (None, item)), depth),
+            Self::Object(members) => {
+                let members = members.iter().map(|(name, value)| (Some(name.as_str()), value));
+                write_list(output, ['{', '}'], members, depth);
+            }
+        }
+    }
+}
+
+fn write_string(output: &mut String, text: &str) {
+    match text.bytes().any(|byte| matches!(byte, b'"' | b'\\' | ..b' ')) {
+        true => output.push_str(&serde_json::Value::from(text).to_string()),
+        false => output.extend(["\"", text, "\""]),
+    }
+}
+
+fn write_list<'a>(
+    output: &mut String,
+    [open, close]: [char; 2],
+    entries: impl ExactSizeIterator<Item = (Option<&'a str>, &'a Value)>,
+    depth: Option<usize>,
+) {
+    let break_line = |output: &mut String, depth: Option<usize>| {
+        output.extend(depth.map(|depth| format!("\n{}", "  ".repeat(depth))));
+    };
+    let depth = depth.filter(|_| entries.len() > 0);
+    let inner_depth = depth.map(|depth| depth + 1);
+    output.push(open);
+    for (position, (name, value)) in entries.enumerate() {
+        output.extend((position > 0).then_some(','));
+        break_line(output, inner_depth);
+        if let Some(name) = name {
+            write_string(output, name);
+            output.push_str(if depth.is_some() { ": " } else { ":" });
+        }
+        value.write(output, inner_depth);
+    }
+    break_line(output, depth);
+    output.push(close);
+}
+
+pub(crate) fn parse_raw(text: &str) -> Result<&RawValue, Error> {
+    serde_json::from_str(text).map_err(syntax_error)
+}
+
+/// Keeps only the line of an error, because the library's message may quote the input.
+fn syntax_error(error: serde_json::Error) -> Error {
+    Error::InvalidJson(error.line().max(1))
+}
+
+/// One level of a JSON document, whose children are not parsed yet.
+pub(crate) enum Node<'a> {
+    Null,
+    /// A string with an unpaired surrogate.
+    InvalidString,
+    Scalar(Scalar),
+    Array(Vec<&'a RawValue>),
+    Object(Vec<(String, &'a RawValue)>),
+}
+
+impl<'a> Node<'a> {
+    pub(crate) fn of(raw: &'a RawValue, depth: usize) -> Result<Self, Error> {
+        let text = raw.get();
+        Ok(match text.bytes().next() {
+            Some(b'[' | b'{') if depth >= DEPTH_MAX => return Err(Error::TooDeep),
+            Some(b'[') => Self::Array(serde_json::from_str(text).map_err(syntax_error)?),
+            Some(b'{') => Self::Object(serde_json::from_str::<Members<'_>>(text).map_err(syntax_error)?.0),
+            Some(b'"') => {
+                serde_json::from_str(text).map_or(Self::InvalidString, |text| Self::Scalar(Scalar::Text(text)))
+            }
+            Some(b'n') => Self::Null,
+            _ => Self::Scalar(Scalar::Literal(text.to_owned())),
+        })
+    }
+}
+
+struct Members<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de> Deserialize<'de> for Members<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self(Vec::new()))
+    }
+}
+
+impl<'de> Visitor<'de> for Members<'de> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(member) = map.next_entry()? {
+            self.0.push(member);
+        }
+        Ok(self)
+    }
+}
+
+/// A JSON text in which some values are replaced, while all other bytes stay as they are.
+pub(crate) struct EditedJson<'a> {
+    original: &'a str,
+    /// The replacements, in the order of the text.
+    edits: Vec<(Range<usize>, String)>,
+}
+
+impl<'a> EditedJson<'a> {
+    pub(crate) fn new(original: &'a str) -> Self {
+        Self {
+            original,
+            edits: Vec::new(),
+        }
+    }
+
+    /// Replaces `raw`, which is a part of the original text and has the value `old`, with `new` if that differs.
+    pub(crate) fn replace(&mut self, raw: &RawValue, old: &Scalar, new: String) {
+        if new != old.as_str() {
+            let start = raw.get().as_ptr().addr() - self.original.as_ptr().addr();
+            self.edits
+                .push((start..start + raw.get().len(), old.with_same_type(new).to_json()));
+        }
+    }
+
+    pub(crate) fn finish(self) -> String {
+        crate::text::splice(self.original, self.edits)
+    }
+}
+
+/// Returns whether `name` looks like the name of a field or a type, and not like a value.
+pub(crate) fn is_identifier(name: &str) -> bool {
+    let rest = name.strip_prefix(['@', '$']).unwrap_or(name);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:".contains(&byte);
+    rest.starts_with(|sign: char| sign.is_ascii_alphabetic() || sign == '_')
+        && rest.len() <= 64
+        && rest.bytes().all(is_allowed)
+        && rest.bytes().filter(u8::is_ascii_digit).count() < 4
+}

@@ -1,0 +1,182 @@
+//! The keys of a rule set and of each person, and the data tokens that derive from them.
+
+use std::fmt;
+use std::ops::Range;
+use std::str::FromStr;
+use std::sync::LazyLock;
+
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use regex::Regex;
+use sha2::Sha256;
+use symbolon_crypto::secret::Secret;
+use unicode_normalization::{UnicodeNormalization as _, is_nfc};
+
+use crate::numbers::NumberCipher;
+
+/// The text with which every data token begins.
+const PREFIX: &str = "TKN-";
+/// The letters of a token: RFC 4648's base32 alphabet, in lower case.
+const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+const PERSON_LETTERS: usize = 12;
+const ID_LETTERS: usize = 16;
+const ALIAS_LETTERS: usize = 6;
+
+/// Returns HMAC-SHA256 of `label`, a zero byte, and `value` in Unicode's normal form C.
+pub(crate) fn tag(key: &Secret<32>, label: &str, value: &str) -> [u8; 32] {
+    // HMAC pads a short key with zeros.
+    let block = Secret::<64>::fill(|block| block.split_at_mut(32).0.copy_from_slice(key.expose()));
+    let mac = Hmac::<Sha256>::new(block.expose().into());
+    let mac = mac.chain_update(label).chain_update([0]);
+    let mac = match is_nfc(value) {
+        true => mac.chain_update(value),
+        false => mac.chain_update(value.nfc().collect::<String>()),
+    };
+    mac.finalize().into_bytes().into()
+}
+
+pub(crate) fn derive_key(key: &Secret<32>, label: &str, value: &str) -> Secret<32> {
+    Secret::fill(|bytes| *bytes = tag(key, label, value))
+}
+
+/// Returns the first letters of `digest` in base32. There are at most 25.
+fn letters(digest: [u8; 32]) -> impl Iterator<Item = u8> {
+    let bits = u128::from_be_bytes(digest.first_chunk().copied().unwrap_or_default());
+    (1..=25).filter_map(move |position| ALPHABET.get((bits >> (128 - 5 * position)) as usize % 32).copied())
+}
+
+fn with_letters(mut text: String, digest: [u8; 32], count: usize) -> String {
+    text.extend(letters(digest).take(count).map(char::from));
+    text
+}
+
+/// Returns the ranges of everything in `text` that looks like a data token, including tokens with mistakes.
+pub fn find_tokens(text: &str) -> impl Iterator<Item = Range<usize>> {
+    static TOKEN: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"TKN-[A-Za-z0-9]{8,24}(?:-[A-Za-z0-9]{6}(?-u:\b))?"));
+    let matches = text.contains(PREFIX).then(|| TOKEN.find_iter(text));
+    matches.into_iter().flatten().map(|token| token.range())
+}
+
+/// The keys of a rule set.
+pub struct Keys {
+    people: Secret<32>,
+    identifiers: Secret<32>,
+    numbers: NumberCipher,
+    stores_people: bool,
+}
+
+impl Keys {
+    /// Combines the key for people's tokens, which never changes, with the key for the kinds `id` and `number`. If
+    /// `stores_people` is set, people's own keys are not derived, and the caller must look them up.
+    pub fn new(people: Secret<32>, identifiers: Secret<32>, stores_people: bool) -> Self {
+        Self {
+            people,
+            numbers: NumberCipher::default(),
+            identifiers,
+            stores_people,
+        }
+    }
+
+    /// Returns whether each person's key is stored in the cluster.
+    pub fn stores_people(&self) -> bool {
+        self.stores_people
+    }
+
+    /// Returns the token of the person with this id.
+    pub fn person_token(&self, id: &str) -> PersonToken {
+        let mut letters = letters(tag(&self.people, "person", id));
+        PersonToken(std::array::from_fn(|_| letters.next().unwrap_or_default()))
+    }
+
+    /// Returns the person with this id, with the key that they have if none is stored.
+    pub(crate) fn derive_person(&self, token: PersonToken, id: &str) -> Person {
+        Person::new(token, derive_key(&self.people, "key", id))
+    }
+
+    /// Returns the token for a value of the kind `id`. Case matters, except in email addresses.
+    pub(crate) fn identifier(&self, value: &str) -> String {
+        let digest = match value.contains('@') {
+            true => tag(&self.identifiers, "id", &value.to_lowercase()),
+            false => tag(&self.identifiers, "id", value),
+        };
+        with_letters(PREFIX.to_owned(), digest, ID_LETTERS)
+    }
+
+    /// Returns other digits in the format of `text`, or `None` if it has letters, or too few or too many digits.
+    pub(crate) fn number(&self, text: &str) -> Option<String> {
+        self.numbers.encrypt(&self.identifiers, text)
+    }
+}
+
+/// The data token that stands for a person.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PersonToken([u8; PERSON_LETTERS]);
+
+impl PersonToken {
+    /// Returns the token without its prefix, as it appears in the paths of secrets.
+    pub fn letters(&self) -> &str {
+        std::str::from_utf8(&self.0).unwrap_or_default()
+    }
+}
+
+impl fmt::Display for PersonToken {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{PREFIX}{}", self.letters())
+    }
+}
+
+/// Parses a person's token, or the token of one of their names.
+impl FromStr for PersonToken {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let rest = text.strip_prefix(PREFIX).ok_or(())?;
+        let letters = rest.split('-').next().unwrap_or_default().to_ascii_lowercase();
+        let letters: [u8; PERSON_LETTERS] = letters.as_bytes().try_into().map_err(drop)?;
+        let is_valid = letters.iter().all(|letter| ALPHABET.contains(letter));
+        is_valid.then_some(Self(letters)).ok_or(())
+    }
+}
+
+/// A person with their key, from which the stand-ins for their names and dates derive.
+pub struct Person {
+    token: PersonToken,
+    key: Secret<32>,
+}
+
+impl Person {
+    /// Pairs a person's token with their key.
+    pub fn new(token: PersonToken, key: Secret<32>) -> Self {
+        Self { token, key }
+    }
+
+    /// Returns the person's token.
+    pub fn token(&self) -> PersonToken {
+        self.token
+    }
+
+    /// Returns the key that encrypts the values that are stored for `symbolon data reveal`.
+    pub fn storage_key(&self) -> Secret<32> {
+        derive_key(&self.key, "storage", "")
+    }
+
+    /// Returns the name of the secret that holds the values of these `tokens`.
+    pub fn storage_name(&self, tokens: &str) -> String {
+        with_letters(String::new(), tag(&self.key, "storage-name", tokens), 25)
+    }
+
+    /// Returns the token for a value of the kind `name` or `alias`.
+    pub fn alias(&self, value: &str) -> String {
+        with_letters(
+            format!("{}-", self.token),
+            tag(&self.key, "alias", value),
+            ALIAS_LETTERS,
+        )
+    }
+
+    /// Returns a number below `limit` that depends only on the person's key and on `label`.
+    pub(crate) fn choose(&self, label: &str, limit: u16) -> u16 {
+        let digest = tag(&self.key, label, "").into_iter();
+        digest.fold(0, |rest, byte| (rest * 256 + u32::from(byte)) % u32::from(limit)) as u16
+    }
+}

@@ -1,0 +1,108 @@
+//! Format-preserving encryption of numbers, with the swap-or-not shuffle (Hoang, Morris and Rogaway, 2012).
+
+use std::sync::OnceLock;
+
+use aes::Aes256;
+use aes::cipher::{BlockCipherEncrypt as _, KeyInit as _};
+use symbolon_crypto::secret::Secret;
+
+use crate::keys::derive_key;
+
+const ROUNDS: u32 = 512;
+/// The fewest digits that a number must have after its leading zeros. Fewer could simply be tried out.
+const DIGITS_MIN: usize = 5;
+const DIGITS_MAX: usize = 19;
+/// The number of digits from which the last one is treated as a card number's check digit.
+const CARD_DIGITS_MIN: usize = 13;
+
+/// One shuffle for each number of digits, prepared when it is first needed.
+#[derive(Default)]
+pub(crate) struct NumberCipher([OnceLock<Box<Shuffle>>; DIGITS_MAX - DIGITS_MIN + 1]);
+
+impl NumberCipher {
+    /// Replaces the digits of `text`. Leading zeros and punctuation stay, and a valid card number stays valid.
+    pub(crate) fn encrypt(&self, key: &Secret<32>, text: &str) -> Option<String> {
+        if text
+            .chars()
+            .any(|sign| sign.is_alphanumeric() && !sign.is_ascii_digit())
+        {
+            return None;
+        }
+        let all_digits = digits_of(text);
+        let digits = all_digits.trim_start_matches('0');
+        let shuffle = self.0.get(digits.len().checked_sub(DIGITS_MIN)?)?;
+        let has_check_digit = digits.len() >= CARD_DIGITS_MIN;
+        let (body, last_digit) = digits.split_at(digits.len() - usize::from(has_check_digit));
+
+        let lowest = 10_u64.pow(body.len() as u32 - 1);
+        let shuffle = shuffle.get_or_init(|| Box::new(Shuffle::new(key, digits.len(), 9 * lowest)));
+        let mut new_digits = (lowest + shuffle.apply(body.parse::<u64>().ok()? - lowest)).to_string();
+        if let Ok(last_digit) = last_digit.parse::<u32>() {
+            let distance = last_digit + 10 - check_digit(body);
+            #[cfg(feature = "sabotage")]
+            let distance = distance * u32::from(!symbolon_sabotage::Bug::NumbersCollide.on());
+            new_digits.push(char::from_digit((check_digit(&new_digits) + distance) % 10, 10)?);
+        }
+        Some(with_digits(text, &format!("{new_digits:0>0$}", all_digits.len())))
+    }
+}
+
+pub(crate) fn digits_of(text: &str) -> String {
+    text.chars().filter(char::is_ascii_digit).collect()
+}
+
+/// Returns `text` with `digits` in place of its own.
+pub(crate) fn with_digits(text: &str, digits: &str) -> String {
+    let mut digits = digits.chars();
+    let replace = |sign: char| match sign.is_ascii_digit() {
+        true => digits.next().unwrap_or('0'),
+        false => sign,
+    };
+    text.chars().map(replace).collect()
+}
+
+/// Returns the digit that Luhn's algorithm appends to `digits`.
+pub(crate) fn check_digit(digits: &str) -> u32 {
+    let digits = digits.chars().rev().filter_map(|digit| digit.to_digit(10));
+    let weighted = digits
+        .zip([2, 1].into_iter().cycle())
+        .map(|(digit, weight)| digit * weight);
+    let sum: u32 = weighted.map(|product| product / 10 + product % 10).sum();
+    (10 - sum % 10) % 10
+}
+
+/// A keyed permutation of the numbers below `size`.
+struct Shuffle {
+    aes: Aes256,
+    size: u64,
+    /// For each round, the sum modulo `size` of the two numbers of each pair that may be swapped.
+    pair_sums: Vec<u64>,
+}
+
+impl Shuffle {
+    fn new(key: &Secret<32>, digit_count: usize, size: u64) -> Self {
+        let key = derive_key(key, "number", &digit_count.to_string());
+        let aes = Aes256::new(key.expose().into());
+        let pair_sum = |round| (encrypt_block(&aes, 0, round, size) % u128::from(size)) as u64;
+        Self {
+            pair_sums: (0..ROUNDS).map(pair_sum).collect(),
+            aes,
+            size,
+        }
+    }
+
+    fn apply(&self, number: u64) -> u64 {
+        (0..).zip(&self.pair_sums).fold(number, |number, (round, pair_sum)| {
+            let partner = pair_sum + self.size * u64::from(*pair_sum < number) - number;
+            let swaps = encrypt_block(&self.aes, 1, round, number.max(partner)) & 1 == 1;
+            std::hint::select_unpredictable(swaps, partner, number)
+        })
+    }
+}
+
+fn encrypt_block(aes: &Aes256, usage: u32, round: u32, value: u64) -> u128 {
+    let input = u128::from(usage) | u128::from(round) << 32 | u128::from(value) << 64;
+    let mut block = input.to_le_bytes().into();
+    aes.encrypt_block(&mut block);
+    u128::from_le_bytes(block.into())
+}

@@ -1,0 +1,152 @@
+//! Finds what users and tools say in a request to a language model.
+//!
+//! It covers OpenAI's Chat Completions and Responses, and Anthropic's Messages. Every string counts as text unless it is
+//! known to be a setting, so that a new field of these APIs is not a leak.
+
+use serde_json::value::RawValue;
+
+use crate::Error;
+use crate::json::{EditedJson, Node, parse_raw};
+
+/// The members of a request that configure the model.
+const SETTINGS: [&str; 15] = [
+    "model",
+    "tools",
+    "tool_choice",
+    "functions",
+    "function_call",
+    "response_format",
+    "text",
+    "output_config",
+    "output_format",
+    "reasoning",
+    "reasoning_effort",
+    "thinking",
+    "include",
+    "service_tier",
+    "previous_response_id",
+];
+/// The members of a message, or of one of its parts, that the protocol interprets.
+const PROTOCOL_MEMBERS: [&str; 9] = [
+    "role",
+    "type",
+    "id",
+    "call_id",
+    "tool_call_id",
+    "tool_use_id",
+    "status",
+    "media_type",
+    "cache_control",
+];
+/// The types of parts whose content is not text.
+const OPAQUE_TYPES: [&str; 9] = [
+    "image",
+    "image_url",
+    "input_image",
+    "input_audio",
+    "file",
+    "input_file",
+    "base64",
+    "url",
+    "computer_screenshot",
+];
+
+/// A function that returns the replacement for a text.
+pub type Replacer<'a> = &'a mut dyn FnMut(&str) -> Result<String, Error>;
+
+/// Passes each text in the JSON `request` through `replace`. All other bytes stay, including the model's own turns,
+/// which providers sign.
+pub fn rewrite(request: &str, replace: Replacer<'_>) -> Result<String, Error> {
+    let Node::Object(members) = Node::of(parse_raw(request)?, 0)? else {
+        return Err(Error::InvalidJson(1));
+    };
+    let mut walker = Walker {
+        edited: EditedJson::new(request),
+        replace,
+    };
+    for (name, value) in members
+        .into_iter()
+        .filter(|(name, _)| !SETTINGS.contains(&name.as_str()))
+    {
+        let context = match name.as_str() {
+            "messages" | "input" => Context::Conversation,
+            _ => Context::Message,
+        };
+        walker.walk(value, context, 1)?;
+    }
+    Ok(walker.edited.finish())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Context {
+    /// The list of turns.
+    Conversation,
+    /// A turn, or one of its parts.
+    Message,
+    /// JSON inside a text, as tools return it. Its members mean nothing to the protocol.
+    Embedded,
+}
+
+struct Walker<'a, 'r> {
+    edited: EditedJson<'a>,
+    replace: Replacer<'r>,
+}
+
+impl Walker<'_, '_> {
+    fn walk(&mut self, raw: &RawValue, context: Context, depth: usize) -> Result<(), Error> {
+        match Node::of(raw, depth)? {
+            Node::Null => {}
+            Node::InvalidString => return Err(Error::UnreadablePrompt),
+            Node::Scalar(value) if context == Context::Embedded || raw.get().starts_with('"') => {
+                let replaced = self.replace_text(value.as_str(), depth)?;
+                self.edited.replace(raw, &value, replaced);
+            }
+            Node::Scalar(_) => {}
+            Node::Array(items) => items
+                .into_iter()
+                .try_for_each(|item| self.walk(item, context, depth + 1))?,
+            Node::Object(members) if context == Context::Embedded => {
+                members
+                    .into_iter()
+                    .try_for_each(|(_, value)| self.walk(value, context, depth + 1))?;
+            }
+            Node::Object(members) => self.walk_message(members, context, depth + 1)?,
+        }
+        Ok(())
+    }
+
+    fn walk_message(&mut self, members: Vec<(String, &RawValue)>, context: Context, depth: usize) -> Result<(), Error> {
+        let text_of = |wanted_name: &str| {
+            let (_, value) = members.iter().rfind(|(name, _)| name == wanted_name)?;
+            serde_json::from_str::<String>(value.get()).ok()
+        };
+        let kind = text_of("type").unwrap_or_default();
+        let is_model_item = kind == "reasoning" || kind == "compaction" || kind.ends_with("_call");
+        if context == Context::Conversation && (is_model_item || text_of("role").as_deref() == Some("assistant")) {
+            return Ok(());
+        }
+        if OPAQUE_TYPES.contains(&kind.as_str()) {
+            return Err(Error::UnreadablePrompt);
+        }
+        let mut contents = members
+            .into_iter()
+            .filter(|(name, _)| !PROTOCOL_MEMBERS.contains(&name.as_str()));
+        contents.try_for_each(|(_, value)| self.walk(value, Context::Message, depth))
+    }
+
+    /// Replaces a text. If that is JSON, its strings are decoded first, because `Zo\u00eb` would match no name.
+    fn replace_text(&mut self, text: &str, depth: usize) -> Result<String, Error> {
+        let embedded = text.trim_start().starts_with(['{', '[']).then(|| parse_raw(text).ok());
+        let Some(embedded) = embedded.flatten() else {
+            return (self.replace)(text);
+        };
+        let mut walker = Walker {
+            edited: EditedJson::new(text),
+            replace: &mut *self.replace,
+        };
+        walker.walk(embedded, Context::Embedded, depth + 1)?;
+        // The second pass covers the names of members, and names that span several strings.
+        let edited = walker.edited.finish();
+        (self.replace)(&edited)
+    }
+}

@@ -1,0 +1,327 @@
+//! Splits a stream of bytes into records as it arrives, and writes tokenized records back in the same format.
+
+use std::sync::Arc;
+
+use crate::csv::{Cell, HEADER_ROWS_MAX, MisplacedQuote, Table, TableStart, parse_row};
+use crate::document::{Document, Layout};
+use crate::encoding::TextDecoder;
+use crate::json::{Value, is_identifier};
+use crate::tokenizer::Outcome;
+use crate::{DEPTH_MAX, Error, RECORD_BYTES_MAX};
+
+/// The size in bytes from which an incomplete row or event is parsed again only after it has doubled.
+const LONG_RECORD_BYTES: usize = 64 * 1024;
+
+/// A format to which rules apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    /// One or more JSON objects or arrays. This includes NDJSON.
+    Json,
+    /// A table with a header.
+    Csv,
+    /// Server-sent events whose data is JSON.
+    Events,
+}
+
+/// One part of the input.
+pub enum Record {
+    /// A JSON document, and how it was laid out.
+    Json(Value, Layout),
+    /// The columns of a table, and the cells of one row.
+    Row(Arc<[String]>, Vec<Cell>),
+    /// Text without values, such as a table's header.
+    Verbatim(String),
+}
+
+impl From<Value> for Record {
+    fn from(value: Value) -> Self {
+        Self::Json(value, Layout::Line)
+    }
+}
+
+/// Reads the records of one file or response.
+#[derive(Default)]
+pub struct RecordReader {
+    format: Option<Format>,
+    decoder: TextDecoder,
+    text: String,
+    /// The number of bytes of `text` that have been read.
+    position: usize,
+    /// The number of line breaks before `position`.
+    line_count: usize,
+    is_complete: bool,
+    /// The number of unread bytes that must have arrived before the next attempt to parse them.
+    awaited_bytes: usize,
+    json_scanner: JsonScanner,
+    table: Option<Table>,
+    has_dropped_text: bool,
+}
+
+impl RecordReader {
+    /// Creates a reader for `format`. Without one, the input's first character decides between JSON and CSV.
+    pub fn new(format: Option<Format>) -> Self {
+        Self {
+            format,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the format, once it is known.
+    pub fn format(&self) -> Option<Format> {
+        self.format
+    }
+
+    /// Returns what the user should know about how the input was read.
+    pub fn notes(&self) -> impl Iterator<Item = &'static str> {
+        let encoding = "it is not UTF-8, and was read as Windows-1252";
+        let titles = "titles above the header, or single cells below it, were left out";
+        let notes = [
+            (self.decoder.is_windows_1252(), encoding),
+            (self.has_dropped_text, titles),
+        ];
+        notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note)
+    }
+
+    /// Adds the next bytes of the input.
+    pub fn push(&mut self, bytes: &[u8], is_last: bool) -> Result<(), Error> {
+        self.text.drain(..std::mem::take(&mut self.position));
+        let old_length = self.text.len();
+        self.is_complete = is_last;
+        self.decoder.push(bytes, is_last, &mut self.text)?;
+        if self.format.is_none() {
+            self.format = detect_format(&self.text)?;
+        }
+        // A live stream must not wait for more text when a long record has ended.
+        let recent_bytes = self.text.as_bytes().split_at(old_length.saturating_sub(2)).1;
+        let may_have_ended = match self.format {
+            Some(Format::Json) => true,
+            Some(Format::Events) => [&b"\n\n"[..], b"\n\r\n"]
+                .iter()
+                .any(|end| recent_bytes.windows(end.len()).any(|window| window == *end)),
+            _ => false,
+        };
+        if may_have_ended {
+            self.awaited_bytes = 0;
+        }
+        match self.text[old_length..].contains('\0') {
+            true => Err(Error::UnknownFormat("binary data")),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the next complete record. `score` rates a cell as a column's name, in order to find a table's header.
+    pub fn next_record(&mut self, score: &dyn Fn(&str) -> usize) -> Result<Option<Record>, Error> {
+        while self.is_complete || self.unread().len() >= self.awaited_bytes {
+            let start = self.position;
+            let record = match self.format {
+                _ if self.unread().is_empty() => None,
+                None => None,
+                Some(Format::Json) => self.next_json()?,
+                Some(Format::Events) => self.next_event()?,
+                Some(Format::Csv) if self.table.is_none() => self.header(score)?,
+                Some(Format::Csv) => self.next_row()?,
+            };
+            if self.position - start > RECORD_BYTES_MAX {
+                return Err(Error::TooLarge);
+            }
+            if self.position == start {
+                let length = self.unread().len();
+                self.awaited_bytes = if length < LONG_RECORD_BYTES { 0 } else { 2 * length };
+                self.awaited_bytes = self.awaited_bytes.min(RECORD_BYTES_MAX + 1);
+                return if length > RECORD_BYTES_MAX {
+                    Err(Error::TooLarge)
+                } else {
+                    Ok(None)
+                };
+            }
+            self.awaited_bytes = 0;
+            if record.is_some() {
+                return Ok(record);
+            }
+        }
+        Ok(None)
+    }
+
+    fn unread(&self) -> &str {
+        &self.text[self.position..]
+    }
+
+    fn advance(&mut self, length: usize) {
+        let text = &self.unread()[..length];
+        let line_feeds = text.bytes().filter(|byte| *byte == b'\n').count();
+        self.line_count += line_feeds.max(usize::from(text.ends_with('\r')));
+        self.position += length;
+    }
+
+    fn parse_json(&self, text: &str) -> Result<Value, Error> {
+        Value::parse(text).map_err(|error| match error {
+            Error::InvalidJson(line) => Error::InvalidJson(self.line_count + line),
+            error => error,
+        })
+    }
+
+    fn next_json(&mut self) -> Result<Option<Record>, Error> {
+        let text = &self.text[self.position..];
+        // RFC 7464 puts a record separator before each document.
+        let gap = text.len() - text.trim_start_matches([' ', '\t', '\r', '\n', '\x1e']).len();
+        if gap > 0 {
+            self.advance(gap);
+            return Ok(None);
+        }
+        if !text.starts_with(['{', '[']) {
+            return Err(Error::InvalidJson(self.line_count + 1));
+        }
+        let Some(length) = self
+            .json_scanner
+            .find_end(text)?
+            .or(self.is_complete.then_some(text.len()))
+        else {
+            return Ok(None);
+        };
+        let text = &text[..length];
+        let layout = if text.contains('\n') {
+            Layout::Indented
+        } else {
+            Layout::Line
+        };
+        let value = self.parse_json(text)?;
+        self.advance(length);
+        Ok(Some(Record::Json(value, layout)))
+    }
+
+    fn next_event(&mut self) -> Result<Option<Record>, Error> {
+        let (mut length, mut is_finished) = (0, false);
+        let (mut head, mut data) = (String::new(), String::new());
+        for line in self.unread().split_inclusive('\n') {
+            length += line.len();
+            is_finished = matches!(line, "\n" | "\r\n");
+            match line.trim_end().split_once(':') {
+                _ if is_finished => break,
+                Some(("data", text)) => data.extend([text, "\n"]),
+                Some(("event", name)) if is_identifier(name.trim()) => head = format!("event:{name}\n"),
+                // An id or a comment could hold a value.
+                _ => {}
+            }
+        }
+        if !is_finished && !self.is_complete {
+            return Ok(None);
+        }
+        let record = match data.trim() {
+            "" => Record::Verbatim(format!("{head}:\n\n")),
+            "[DONE]" => Record::Verbatim(format!("{head}data: [DONE]\n\n")),
+            data => Record::Json(self.parse_json(data)?, Layout::Event(head)),
+        };
+        self.advance(length);
+        Ok(Some(record))
+    }
+
+    fn header(&mut self, score: &dyn Fn(&str) -> usize) -> Result<Option<Record>, Error> {
+        let text = self.unread();
+        if !self.is_complete && text.matches(['\r', '\n']).nth(2 * HEADER_ROWS_MAX + 2).is_none() {
+            return Ok(None);
+        }
+        let start = TableStart::find(text, self.is_complete, score)?;
+        self.advance(start.length);
+        self.has_dropped_text |= start.has_title;
+        self.table = Some(start.table);
+        let mark = if self.decoder.has_byte_order_mark {
+            "\u{feff}"
+        } else {
+            ""
+        };
+        Ok(Some(Record::Verbatim([mark, &start.output].concat())))
+    }
+
+    fn next_row(&mut self) -> Result<Option<Record>, Error> {
+        let Some(table) = &self.table else { return Ok(None) };
+        let (columns, line) = (Arc::clone(&table.columns), self.line_count + 1);
+        let row = parse_row(self.unread(), table.separator, self.is_complete);
+        let Some(row) = row.map_err(|MisplacedQuote| Error::MisplacedQuote(line))? else {
+            return Ok(None);
+        };
+        self.advance(row.length);
+        let texts = || row.cells.iter().map(|cell| &cell.text);
+        if texts().all(|text| text.trim().is_empty()) || texts().eq(columns.iter()) {
+            return Ok(None);
+        }
+        match (row.cells.len(), columns.len()) {
+            (found, expected) if found == expected => Ok(Some(Record::Row(columns, row.cells))),
+            // A footer, such as psql's number of rows, is the last line. Elsewhere, the row has another separator.
+            (1, _) if self.unread().trim().is_empty() && !texts().any(|text| text.contains([',', ';', '\t', '|'])) => {
+                self.has_dropped_text = true;
+                Ok(None)
+            }
+            (found, expected) => Err(Error::WrongCellCount { line, found, expected }),
+        }
+    }
+
+    /// Appends the `outcome` of tokenizing `document` to `output`, in the format of the input.
+    pub fn write(&self, document: &Document, outcome: &Outcome, output: &mut String) {
+        match (&document.layout, outcome) {
+            (Layout::Verbatim(text), _) => output.push_str(text),
+            (_, Outcome::LeftOut) => {}
+            (Layout::Row(were_quoted), Outcome::Shown(value)) => {
+                if let (Some(table), Value::Array(values)) = (&self.table, value) {
+                    table.write_row(values, were_quoted, output);
+                }
+            }
+            (Layout::Event(head), Outcome::Shown(value)) => output.extend([head, "data: ", &value.to_json(), "\n\n"]),
+            (layout, Outcome::Shown(value)) => {
+                value.write(output, matches!(layout, Layout::Indented).then_some(0));
+                output.push('\n');
+            }
+        }
+    }
+
+    /// Encodes `output`: a table like its input, and anything else as UTF-8.
+    pub fn encode(&self, output: String) -> Vec<u8> {
+        match self.format {
+            Some(Format::Csv) => self.decoder.encode(output),
+            _ => output.into_bytes(),
+        }
+    }
+}
+
+fn detect_format(text: &str) -> Result<Option<Format>, Error> {
+    match text.trim_start() {
+        "" => Ok(None),
+        text if text.starts_with(['{', '[', '\x1e']) => Ok(Some(Format::Json)),
+        text if text.starts_with('<') => Err(Error::UnknownFormat("XML or HTML")),
+        text if text.starts_with("%PDF") => Err(Error::UnknownFormat("a PDF")),
+        text if text.starts_with("PK\x03") => Err(Error::UnknownFormat("a ZIP archive or a workbook")),
+        text if text.starts_with('\x1f') => Err(Error::UnknownFormat("compressed")),
+        _ => Ok(Some(Format::Csv)),
+    }
+}
+
+/// Finds the end of a JSON object or array, and remembers how far it got if that has not arrived yet.
+#[derive(Default)]
+struct JsonScanner {
+    scanned_bytes: usize,
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl JsonScanner {
+    fn find_end(&mut self, text: &str) -> Result<Option<usize>, Error> {
+        for byte in text[self.scanned_bytes..].bytes() {
+            self.scanned_bytes += 1;
+            match byte {
+                // No string has a line break, so the parser reports this line instead of reading on.
+                b'\n' if self.is_in_string => self.depth = 0,
+                _ if self.is_escaped => self.is_escaped = false,
+                b'"' => self.is_in_string = !self.is_in_string,
+                _ if self.is_in_string => self.is_escaped = byte == b'\\',
+                b'{' | b'[' if self.depth >= DEPTH_MAX => return Err(Error::TooDeep),
+                b'{' | b'[' => self.depth += 1,
+                b'}' | b']' => self.depth = self.depth.saturating_sub(1),
+                _ => {}
+            }
+            if self.depth == 0 {
+                return Ok(Some(std::mem::take(self).scanned_bytes));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,71 @@
+//! A map of bounded size that forgets the entries that were inserted longest ago.
+
+use std::borrow::Borrow;
+use std::collections::HashMap;
+use std::hash::Hash;
+
+/// Keeps the latest entries with a total weight of at least `capacity`, and at most about twice that.
+pub(crate) struct Recent<K, V> {
+    newer: HashMap<K, (V, usize)>,
+    older: HashMap<K, (V, usize)>,
+    /// The total weight of `newer`.
+    weight: usize,
+    capacity: usize,
+}
+
+impl<K: Eq + Hash, V> Recent<K, V> {
+    pub(crate) fn new(capacity: usize) -> Self {
+        Self {
+            newer: HashMap::new(),
+            older: HashMap::new(),
+            weight: 0,
+            capacity,
+        }
+    }
+
+    pub(crate) fn get<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.newer
+            .get(key)
+            .or_else(|| self.older.get(key))
+            .map(|(value, _)| value)
+    }
+
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+        let newer = self.newer.remove(key).inspect(|(_, weight)| self.weight -= weight);
+        newer.or_else(|| self.older.remove(key)).map(|(value, _)| value)
+    }
+
+    pub(crate) fn insert(&mut self, key: K, value: V, weight: usize) {
+        self.remove(&key);
+        if self.weight >= self.capacity {
+            std::mem::swap(&mut self.newer, &mut self.older);
+            self.newer.clear();
+            self.weight = 0;
+        }
+        self.weight += weight;
+        self.newer.insert(key, (value, weight));
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
+        self.newer.values().chain(self.older.values()).map(|(value, _)| value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_entries_stay_and_the_size_is_bounded() {
+        let mut recent = Recent::new(10);
+        for key in 0..95 {
+            recent.insert(key, (), 1);
+            recent.insert(1_000, (), 1);
+        }
+        assert!((86..95).chain([1_000]).all(|key| recent.get(&key).is_some()));
+        assert!(recent.values().count() <= 20);
+    }
+}

@@ -1,0 +1,267 @@
+//! The rules that say what becomes of each field.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt::Write as _;
+use std::sync::Arc;
+
+use serde::Deserialize;
+
+use crate::dates::{Shift, is_valid_format};
+use crate::json::is_identifier;
+
+/// The built-in rules for FHIR R4, as TOML.
+pub const FHIR_RULES: &str = include_str!("fhir.toml");
+
+/// What becomes of a field's values. The manual describes each kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Person(PersonForm),
+    Name,
+    Alias,
+    Id,
+    Number,
+    Date(Shift),
+    Link,
+    Reference,
+    Text,
+    Keep,
+    Remove,
+}
+
+/// How the id that says whose record it is appears in the output.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PersonForm {
+    Token,
+    Keep,
+    Number,
+}
+
+const KINDS: [(&str, Kind); 14] = [
+    ("person", Kind::Person(PersonForm::Token)),
+    ("person keep", Kind::Person(PersonForm::Keep)),
+    ("person number", Kind::Person(PersonForm::Number)),
+    ("name", Kind::Name),
+    ("alias", Kind::Alias),
+    ("id", Kind::Id),
+    ("number", Kind::Number),
+    ("birthday", Kind::Date(Shift::Birthday)),
+    ("date", Kind::Date(Shift::Earlier)),
+    ("link", Kind::Link),
+    ("reference", Kind::Reference),
+    ("text", Kind::Text),
+    ("keep", Kind::Keep),
+    ("remove", Kind::Remove),
+];
+
+/// The rule for one field.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rule {
+    /// The field's name, or the end of its path, as the user wrote it.
+    pub field: String,
+    /// The kind as the user wrote it, such as `birthday DD.MM.YYYY`.
+    pub spelling: String,
+    pub(crate) kind: Kind,
+    pub(crate) date_format: Option<String>,
+}
+
+impl Rule {
+    /// Parses a rule, or says what is wrong with it.
+    pub fn new(field: &str, spelling: &str) -> Result<Self, String> {
+        if !field.chars().any(char::is_alphanumeric) {
+            return Err(format!("the field '{field}' has no letter or digit"));
+        }
+        let spelling = spelling.trim();
+        let (name, date_format) = match spelling.split_once(' ') {
+            Some((name @ ("date" | "birthday"), format)) => (name, Some(format.trim())),
+            _ => (spelling, None),
+        };
+        let Some((_, kind)) = KINDS.iter().find(|(known_name, _)| *known_name == name) else {
+            let names = KINDS.map(|(name, _)| name).join(", ");
+            return Err(format!(
+                "the field '{field}' has the unknown kind '{name}'; use one of: {names}"
+            ));
+        };
+        if date_format.is_some_and(|format| !is_valid_format(format)) {
+            return Err(format!(
+                "the field '{field}' has an invalid date format; write one like MM/DD/YYYY, DD-MMM-YY, unix or unix-ms"
+            ));
+        }
+        Ok(Self {
+            field: field.to_owned(),
+            spelling: spelling.to_owned(),
+            kind: *kind,
+            date_format: date_format.map(str::to_owned),
+        })
+    }
+
+    /// Returns whether the field is free text, in which unknown names stay.
+    pub fn is_free_text(&self) -> bool {
+        self.kind == Kind::Text
+    }
+
+    /// Returns whether the field says whose record it is.
+    pub fn names_person(&self) -> bool {
+        matches!(self.kind, Kind::Person(_))
+    }
+}
+
+/// The rules of a rule set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Rules {
+    /// The requests that may pass in addition to GET and HEAD, such as `POST /patient/*/notes`.
+    pub allow: Vec<String>,
+    /// The patterns of MCP tools and methods whose results have no personal data.
+    pub plain: Vec<String>,
+    /// Whether the rules may be used only with a program that finds names in text.
+    pub needs_finder: bool,
+    by_name: HashMap<String, Arc<Rule>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RulesFile {
+    #[serde(default)]
+    allow: Vec<String>,
+    #[serde(default)]
+    plain: Vec<String>,
+    #[serde(default)]
+    finder: bool,
+    fields: BTreeMap<String, FieldEntry>,
+}
+
+/// An entry of `[fields]`. TOML reads a dotted name without quotes as nested tables.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "a kind in quotes, such as \"keep\"")]
+enum FieldEntry {
+    Kind(String),
+    Nested(BTreeMap<String, FieldEntry>),
+}
+
+impl Rules {
+    /// Parses rules from TOML, or says what is wrong with them.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let file: RulesFile = toml::from_str(text).map_err(|error| {
+            let start = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            format!("line {}: {}", start.matches('\n').count() + 1, error.message())
+        })?;
+        let mut rules = Self {
+            allow: file.allow,
+            plain: file.plain,
+            needs_finder: file.finder,
+            by_name: HashMap::new(),
+        };
+        let mut entries: Vec<_> = file.fields.into_iter().collect();
+        while let Some((field, entry)) = entries.pop() {
+            match entry {
+                FieldEntry::Nested(nested) => {
+                    entries.extend(
+                        nested
+                            .into_iter()
+                            .map(|(name, entry)| (format!("{field}.{name}"), entry)),
+                    );
+                }
+                FieldEntry::Kind(spelling) => {
+                    let earlier = rules.set(Rule::new(&field, &spelling)?);
+                    if let Some(earlier) = earlier.filter(|earlier| earlier.spelling != spelling.trim()) {
+                        return Err(format!(
+                            "'{}' and '{field}' are the same field, with different kinds",
+                            earlier.field
+                        ));
+                    }
+                }
+            }
+        }
+        Ok(rules)
+    }
+
+    /// Returns the rules as TOML.
+    pub fn to_toml(&self) -> String {
+        let quote = |text: &str| toml::Value::from(text).to_string();
+        let mut text = format!(
+            "# Requests that may pass in addition to GET and HEAD, such as \"POST /patient/*/notes\".\nallow = {}\n\
+             # MCP tools whose results have no personal data, such as \"list_*\".\nplain = {}\n\
+             # Whether free text needs --finder.\nfinder = {}\n\n\
+             # A field without a rule is removed.\n[fields]\n",
+            toml::Value::from(self.allow.clone()),
+            toml::Value::from(self.plain.clone()),
+            self.needs_finder
+        );
+        let mut rules: Vec<&Rule> = self.iter().collect();
+        rules.sort_by_key(|rule| &rule.field);
+        for rule in rules {
+            // Writing to a string cannot fail.
+            let _ = writeln!(
+                text,
+                "{} = {}",
+                serde_json::Value::from(&*rule.field),
+                quote(&rule.spelling)
+            );
+        }
+        text
+    }
+
+    /// Adds a rule, and returns the one that it replaces.
+    pub fn set(&mut self, rule: Rule) -> Option<Arc<Rule>> {
+        self.by_name.insert(normalize(&rule.field), Arc::new(rule))
+    }
+
+    /// Returns the rules, in no particular order.
+    pub fn iter(&self) -> impl Iterator<Item = &Rule> {
+        self.by_name.values().map(AsRef::as_ref)
+    }
+
+    /// Returns the rule for a column of a table. A name such as `address.city` is read as a path.
+    pub(crate) fn for_column(&self, name: &str) -> Option<&Arc<Rule>> {
+        let name = name.trim().trim_end_matches(|sign: char| !sign.is_alphanumeric());
+        let mut path = FieldPath::default();
+        for segment in name.split(|sign| sign == '.' && is_identifier(name)) {
+            path.push(segment);
+            if self.for_path(&path).is_some_and(|rule| rule.kind == Kind::Remove) {
+                break;
+            }
+        }
+        self.for_path(&path)
+    }
+
+    /// Returns the longest rule that ends `path`.
+    pub(crate) fn for_path(&self, path: &FieldPath) -> Option<&Arc<Rule>> {
+        path.starts
+            .iter()
+            .find_map(|start| self.by_name.get(&path.letters[*start..]))
+    }
+}
+
+/// Returns the letters and digits of a name, in lower case. Nothing else distinguishes fields.
+pub(crate) fn normalize(name: &str) -> String {
+    significant_letters(name).collect()
+}
+
+fn significant_letters(name: &str) -> impl Iterator<Item = char> {
+    name.chars()
+        .filter(|sign| sign.is_alphanumeric())
+        .flat_map(char::to_lowercase)
+}
+
+/// The names that lead to a value, in normalized form.
+#[derive(Default)]
+pub(crate) struct FieldPath {
+    letters: String,
+    /// Where each name begins in `letters`.
+    starts: Vec<usize>,
+}
+
+impl FieldPath {
+    pub(crate) fn push(&mut self, name: &str) {
+        let start = self.letters.len();
+        self.starts.push(start);
+        self.letters.extend(significant_letters(name));
+        // A name without letters must not inherit the rule of its parent.
+        if self.letters.len() == start {
+            self.letters.push('?');
+        }
+    }
+
+    pub(crate) fn pop(&mut self) {
+        self.letters.truncate(self.starts.pop().unwrap_or_default());
+    }
+}

@@ -1,0 +1,170 @@
+//! Files as people save them give the same stand-ins as clean ones, or an error.
+
+use symbolon_tokenizer::{DEPTH_MAX, Error, Format, RECORD_BYTES_MAX, RecordReader, python};
+
+use crate::{Run, blank};
+
+const RULES: &str = "id=person keep; name=name; dob=birthday; ward=keep";
+const CLEAN: &str = "id,name,dob,ward\n12345,Zoë Müller,1980-05-15,Süd\n";
+
+/// Tokenizes `input` in chunks of several sizes, and returns the result, which must not depend on them.
+fn hide(input: &[u8], format: Option<Format>) -> Result<Vec<u8>, Error> {
+    let whole = Run::new(RULES).stream(input, format, usize::MAX);
+    for chunk_bytes in [1, 2, 7] {
+        assert_eq!(
+            Run::new(RULES).stream(input, format, chunk_bytes),
+            whole,
+            "chunks of {chunk_bytes}"
+        );
+    }
+    whole
+}
+
+fn hide_text(input: &str) -> Result<String, Error> {
+    hide(input.as_bytes(), None).map(|output| String::from_utf8(output).unwrap())
+}
+
+#[test]
+fn a_table_is_written_back_with_its_separator_line_breaks_and_encoding() {
+    let expected = hide_text(CLEAN).unwrap();
+    assert_eq!(blank(&expected), "id,name,dob,ward\n12345,_,1980-02-02,Süd\n");
+    let utf16 = |text: &str, to_bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
+    let variants: [&dyn Fn(&str) -> Vec<u8>; 9] = [
+        &|text| text.replace(',', ";").replace('\n', "\r\n").into(),
+        &|text| text.replace(',', "\t").replace('\n', "\r").into(),
+        &|text| format!("sep=^\n{}", text.replace(',', "^")).into(),
+        &|text| format!("\u{feff}{text}").into(),
+        &|text| {
+            format!(
+                "\"{}\"\n",
+                text.trim_end().replace(',', "\",\"").replace('\n', "\"\n\"")
+            )
+            .into()
+        },
+        &|text| text.replace("id,name,dob", " ID ,Name,D.O.B.").into(),
+        &|text| text.chars().map(|sign| sign as u8).collect(),
+        &|text| utf16(&format!("\u{feff}{text}"), u16::to_le_bytes),
+        &|text| utf16(text, u16::to_be_bytes),
+    ];
+    for (number, save) in variants.iter().enumerate() {
+        assert_eq!(hide(&save(CLEAN), None), Ok(save(&expected)), "variant {number}");
+    }
+}
+
+#[test]
+fn titles_empty_rows_footers_and_stray_spaces_change_nothing() {
+    let (header, row) = CLEAN.split_once('\n').unwrap();
+    for input in [
+        format!("\"Patients\" of Dr. Weiß\nname\n,,,\n\n{CLEAN}"),
+        format!("{header}\n\n,,,\n{header}\n{row}(1 row)\n"),
+        CLEAN.replace("Zoë Müller", " Zoe\u{308} Müller ").trim_end().to_owned(),
+    ] {
+        assert_eq!(hide_text(&input), hide_text(CLEAN), "{input}");
+    }
+}
+
+#[test]
+fn empty_cells_keep_their_quotes_and_removed_ones_have_none() {
+    let output = hide_text("id,name,ward,note\n1,\"\",\"a\n\"\"b\"\"\",\"x\"\n2,,,\n").unwrap();
+    assert_eq!(output, "id,name,ward,note\n1,\"\",\"a\n\"\"b\"\"\",\n2,,,\n");
+}
+
+#[test]
+fn input_that_could_be_misread_is_refused() {
+    let wrong_count = |line, found| Error::WrongCellCount {
+        line,
+        found,
+        expected: 3,
+    };
+    let deep = "[".repeat(DEPTH_MAX + 1);
+    for (input, expected) in [
+        (&b"id,name,ward\n1,a,b\n2,Smith, John,\n"[..], wrong_count(3, 4)),
+        (b"id,name,ward\n1;Smith;b\n", wrong_count(2, 1)),
+        (b"id,name,ward\n1,a,\"b\n2,Smith,c\n", Error::MisplacedQuote(2)),
+        (b"id,name,ward\n1,a,\"b\n2,\"Smith\",c\n", Error::MisplacedQuote(2)),
+        (b"1,Smith,b\n", Error::NoHeader),
+        (b"id,name\n1,Zo\xc3\xab\n2,Zo\xeb\n", Error::MixedEncodings("UTF-8")),
+        (b"{\"id\":1}\n{\"name\":\"Smith}\n{\"id\":3}\n", Error::InvalidJson(2)),
+        (b"{\"id\":1}\nSmith", Error::InvalidJson(2)),
+        (b"{\"id\":1", Error::InvalidJson(1)),
+        (deep.as_bytes(), Error::TooDeep),
+        (b"<Patient/>", Error::UnknownFormat("XML or HTML")),
+        (b"\x89PNG\r\n\x1a\n\0\0", Error::UnknownFormat("binary data")),
+    ] {
+        assert_eq!(hide(input, None), Err(expected), "{}", String::from_utf8_lossy(input));
+    }
+}
+
+#[test]
+fn a_record_beyond_the_limit_is_refused_before_it_ends() {
+    let input = format!("id,ward\n1,\"{}", "\n".repeat(100) + &"x".repeat(RECORD_BYTES_MAX));
+    assert_eq!(
+        Run::new(RULES).stream(input.as_bytes(), None, 1 << 20).err(),
+        Some(Error::TooLarge)
+    );
+}
+
+#[test]
+fn json_keeps_its_lines_and_what_clients_expect_of_an_empty_page() {
+    let input =
+        "\u{feff}{\"data\":[],\"name\":null,\"x\":null}\r\n\r\n[{\"x\":1}] {\n\"ward\":[\"a\\\"}\",\"\\ud83d\"]}";
+    let expected = "{\"data\":[],\"name\":null}\n[]\n{\n  \"ward\": [\n    \"a\\\"}\",\n    null\n  ]\n}\n";
+    assert_eq!(hide_text(input).unwrap(), expected);
+}
+
+#[test]
+fn events_lose_their_ids_and_comments() {
+    let input = ": Smith\n\nevent: update\r\nid: Smith\r\ndata: {\"name\":\r\ndata: \"Smith\"}\r\n\r\ndata: [DONE]\n\n";
+    let output = String::from_utf8(hide(input.as_bytes(), Some(Format::Events)).unwrap()).unwrap();
+    assert_eq!(
+        blank(&output),
+        ":\n\nevent: update\ndata: {\"name\":\"_\"}\n\ndata: [DONE]\n\n"
+    );
+    assert_eq!(
+        hide(b"data: Smith\n\n", Some(Format::Events)),
+        Err(Error::InvalidJson(1))
+    );
+}
+
+#[test]
+fn rows_in_pythons_notation_become_json() {
+    let rows = r#"[{'a': datetime.date(1980, 5, 15), 'b': Decimal('61.5'), 'c': "O'B\xe9\n", 'd': (None, True, -1e3),
+        'e': datetime.datetime(2026, 3, 1, 9, 5, tzinfo=zoneinfo.ZoneInfo(key='Etc/UTC')), 'f': UUID('0a'),
+        'g': b'Smith', 'h': <memory at 0x7f>, 'i': datetime.timedelta(days=1), 'j': nan}]"#;
+    let expected = r#"[{"a":"1980-05-15","b":61.5,"c":"O'Bé\n","d":[null,true,-1e3],"e":"2026-03-01T09:05:00Z","f":"0a","g":null,"h":null,"i":null,"j":null}]"#;
+    assert_eq!(python::parse(rows).unwrap().to_json(), expected);
+    for text in ["No results", "[{'a': 'b}]", "[1] Smith", "{'a'}"] {
+        assert_eq!(python::parse(text).err(), Some(Error::InvalidPython), "{text}");
+    }
+    assert_eq!(python::parse(&"[".repeat(10_000)).err(), Some(Error::TooDeep));
+}
+
+#[test]
+fn a_row_of_values_that_matches_a_rule_is_not_written_back_as_a_header() {
+    for (input, expected) in [
+        ("name,John Smith\nward,3\n", "name,column 2\n_,\n"),
+        ("ward,John Smith,123-45-6789,name\n", "ward,column 2,column 3,name\n"),
+        ("p.ssn\tp.ward\n123-45-6789\t3\n", "column 1\tp.ward\n\t3\n"),
+    ] {
+        assert_eq!(blank(&hide_text(input).unwrap()), expected);
+    }
+    for input in ["1,John Smith,john@firma.co.id\n", "p.ssn^p.ward\n123-45-6789^3\n"] {
+        assert_eq!(hide_text(input), Err(Error::NoHeader));
+    }
+}
+
+#[test]
+fn a_long_record_of_a_live_stream_is_read_as_soon_as_it_ends() {
+    let value = format!("{{\"ward\":\"{}\"}}", "x".repeat(100_000));
+    for (format, input) in [
+        (Format::Json, format!("{value}\n")),
+        (Format::Events, format!("data: {value}\r\n\r\n")),
+    ] {
+        let mut reader = RecordReader::new(Some(format));
+        let read = |chunk: &&[u8]| {
+            reader.push(chunk, false).unwrap();
+            reader.next_record(&|_| 0).unwrap().is_some()
+        };
+        assert_eq!(input.as_bytes().chunks(10_000).filter(read).count(), 1);
+    }
+}

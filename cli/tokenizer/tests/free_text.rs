@@ -1,0 +1,132 @@
+//! Names and patterns in notes and prompts.
+
+use serde_json::{Value, json};
+use symbolon_tokenizer::{Error, prompt};
+
+use crate::{Run, blank};
+
+const RULES: &str = "id=person; name=name; ssn=number; dob=birthday; note=text";
+
+#[test]
+fn a_note_loses_the_names_of_its_person_however_they_are_written() {
+    for (name, note, expected) in [
+        (
+            "John Smith",
+            "SMITH, john: Smithson and John\n Smith's son",
+            "_, _: Smithson and _'s son",
+        ),
+        ("Strauß, René", "STRAUSS (Rene\u{301}, RENE)", "_ (_, _)"),
+        ("O'Brien", "Herr O’Brien", "Herr _"),
+        ("山田 太郎", "山田さんから", "_さんから"),
+        ("김민수", "김민수님 Kim", "_님 Kim"),
+        ("Иван Петров", "ПЕТРОВ звонил", "_ звонил"),
+        (
+            "Ada",
+            "file_ada.pdf, born 1980-05-15, mail ada.b@example.org.",
+            "file__.pdf, born _, mail _.",
+        ),
+    ] {
+        let output = Run::new(RULES).json(&json!({"note": note, "id": 1, "name": name, "dob": "1980-05-15"}));
+        assert_eq!(blank(output["note"].as_str().unwrap()), expected);
+    }
+}
+
+#[test]
+fn formatted_numbers_get_the_stand_ins_of_their_fields() {
+    let mut run = Run::new(RULES);
+    let note =
+        "123-45-6789, (555) 123-4567, 4111 1111 1111 1111, 4111111111111111; 2026-03-01, 120/80, 4111111111111112";
+    let expected =
+        "771-53-6827, (721) 061-1927, 6029 8084 5191 3461, 6029808451913461; 2026-03-01, 120/80, 4111111111111112";
+    assert_eq!(
+        run.json(&json!({"id": 1, "name": "Ada", "note": note}))["note"],
+        expected
+    );
+    for phone in ["+49 30 5550123", "030 5550123", "555-123-4567"] {
+        let output = run.json(&json!({"id": 1, "note": phone}));
+        assert!(
+            output["note"]
+                .as_str()
+                .is_some_and(|note| note != phone && note.len() == phone.len()),
+            "{output}"
+        );
+    }
+}
+
+#[test]
+fn a_note_is_removed_unless_a_name_of_its_person_is_known_or_a_finder_has_read_it() {
+    let mut run = Run::new(RULES);
+    run.json(&json!({"id": 1, "name": "Ada"}));
+    let record = json!({"id": 2, "note": "Zoë and TKN-vmdinaeltzj6 Bob"});
+    assert_eq!(run.json(&record)["note"], Value::Null);
+    run.lookups
+        .names
+        .insert("Zoë and TKN-vmdinaeltzj6 Bob".to_owned(), vec![0..2, 1..4, 9..29]);
+    let note = run.json(&record)["note"].as_str().unwrap().to_owned();
+    assert_eq!(blank(&note), "_ and _ _");
+    assert!(note.contains(" TKN-vmdinaeltzj6 "), "{note}");
+}
+
+fn rewrite(run: &mut Run, request: &str) -> Result<String, Error> {
+    prompt::rewrite(request, &mut |text| {
+        run.tokenizer.tokenize_text(text, &run.lookups, &mut Vec::new())
+    })
+}
+
+fn run_with_patients() -> Run {
+    let mut run = Run::new(RULES);
+    run.json(&json!({"id": 12345, "name": "John Smith", "ssn": "123-45-6789"}));
+    run.json(
+        &json!([{"id": 2, "name": ["Zoë", "Will", "May"]}, {"id": 3, "name": "Ann Lee"}, {"id": 4, "name": "Ann Lee"}]),
+    );
+    run
+}
+
+#[test]
+fn a_prompt_loses_full_names_but_keeps_words_and_stand_ins() {
+    let mut run = run_with_patients();
+    let mut hide = |text| {
+        run.tokenizer
+            .tokenize_text(text, &run.lookups, &mut Vec::new())
+            .unwrap()
+    };
+    assert_eq!(
+        hide("John Smith, 123-45-6789 = 771-53-6827"),
+        "TKN-vmdinaeltzj6-fd6deq, 771-53-6827 = 771-53-6827"
+    );
+    assert_eq!(
+        blank(&hide("SMITH, John and zoe will may; John will come in May")),
+        "_ and _; John will come in May"
+    );
+    // Two people have this name, so its token belongs to neither.
+    assert_eq!(hide("Ann Lee").len(), "TKN-vmdinaeltzj6".len());
+}
+
+#[test]
+fn every_place_in_a_prompt_is_covered_except_the_models_own_turns() {
+    let name = "John Smith";
+    let tool_result = r#"{"name": "Zo\u00eb May", "John Smith": 1}"#;
+    let requests = [
+        json!({"model": "m", "user": name, "messages": [
+            {"role": "system", "content": name},
+            {"role": "user", "name": name, "content": [{"type": "text", "text": name}]},
+            {"role": "tool", "tool_call_id": "1", "content": tool_result}]}),
+        json!({"instructions": name, "input": name, "metadata": {"about": name}}),
+        json!({"input": [{"type": "function_call_output", "call_id": "1", "output": tool_result}, {"role": "developer", "content": name}]}),
+        json!({"system": [{"type": "text", "text": name}], "messages": [{"role": "user", "content": [
+            {"type": "tool_result", "tool_use_id": "1", "content": [{"type": "text", "text": name, "role": "assistant"}]},
+            {"type": "document", "source": {"type": "text", "media_type": "text/plain", "data": name}}]}]}),
+    ];
+    let mut run = run_with_patients();
+    for request in requests {
+        let rewritten = rewrite(&mut run, &request.to_string()).unwrap();
+        let expected = request.to_string().replace(name, "_").replace(r"Zo\\u00eb May", "_");
+        assert_eq!(blank(&rewritten), expected);
+    }
+    let signed = r#"{ "messages": [ {"role":"assistant", "content":[{"type":"thinking","thinking":"John Smith \u00e9"}]} ],
+        "input": [{"type":"function_call","arguments":"John Smith"}], "temperature": 1.0 }"#;
+    assert_eq!(rewrite(&mut run, signed).unwrap(), signed);
+    let image =
+        json!({"messages": [{"role": "user", "content": [{"type": "image_url", "image_url": {"url": "data:"}}]}]});
+    assert_eq!(rewrite(&mut run, &image.to_string()), Err(Error::UnreadablePrompt));
+}

@@ -1,0 +1,272 @@
+//! The stand-in for each kind of value, and the records to which values belong.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use symbolon_tokenizer::{Error, FHIR_RULES, Keys, Person, Removal, Rules};
+
+use crate::{Run, blank, key, rules};
+
+/// The vectors in the specification come from an independent implementation in Python.
+#[test]
+fn the_vectors_of_the_specification_hold() {
+    let specification = include_str!("../../../docs/specs/tokenization.md");
+    let table = specification.split_once("## Vectors").unwrap().1;
+    let rows: Vec<Vec<&str>> = table
+        .lines()
+        .filter(|line| line.starts_with("| `"))
+        .map(|line| line.split('`').collect())
+        .collect();
+    assert!(rows.len() > 12);
+    for row in rows {
+        let (kind, value, expected) = (row[1], row[3], row[5]);
+        let output = Run::new(&format!("id=person; value={kind}")).json(&json!({"id": 12345, "value": value}));
+        assert_eq!(output["value"], expected, "{kind} {value}");
+    }
+}
+
+#[test]
+fn with_stored_keys_a_record_needs_its_key() {
+    let mut run = Run::with_rules(rules("id=person keep; name=name; total=keep"), true);
+    let token = run.tokenizer.keys().person_token("12345");
+    run.lookups.people.insert(token, Arc::new(Person::new(token, key(64))));
+    let (known, other) = (
+        json!({"id": "12345", "name": "John Smith"}),
+        json!({"id": "2", "name": "Ada"}),
+    );
+    let shown = json!({"id": "12345", "name": "TKN-vmdinaeltzj6-6sf6qc"});
+    assert_eq!(
+        run.json(&json!({"total": 2, "data": [other, known]})),
+        json!({"total": 2, "data": [shown]})
+    );
+    assert_eq!(run.json(&json!({"data": [{"entry": other}]})), json!({"data": []}));
+    assert_eq!(run.hide(&json!({"total": 1, "data": other}).to_string()), "");
+    assert_eq!(run.hide("id,name\n2,Ada\n"), "id,name\n");
+}
+
+#[test]
+fn a_record_needs_a_stored_key_however_it_names_its_person() {
+    let mut run = Run::with_rules(rules("data.id=person keep; patient=person keep; code=keep"), true);
+    let token = run.tokenizer.keys().person_token("1");
+    run.lookups.people.insert(token, Arc::new(Person::new(token, key(64))));
+    for record in [
+        json!({"id": "1", "patient": "2", "code": "E11"}),
+        json!({"patient": ["1", "2"], "code": "E11"}),
+        json!({"id": "1", "patient": "1.23457E+11", "code": "E11"}),
+    ] {
+        assert_eq!(run.json(&json!({"data": [record]})), json!({"data": []}));
+    }
+    assert_eq!(
+        run.hide("patient,code\n1.23457E+11,E11\n1,I10\n"),
+        "patient,code\n1,I10\n"
+    );
+    let map = json!({"first": {"patient": "1"}, "second": {"patient": "2"}});
+    assert_eq!(run.json(&map), json!({"first": {"patient": "1"}}));
+
+    run.tokenizer
+        .update(Rules::parse(FHIR_RULES).unwrap(), Keys::new(key(0), key(32), true));
+    let about = |subject: &str| json!({"resourceType": "Condition", "subject": {"reference": subject}});
+    let meeting =
+        |actor: &str| json!({"resourceType": "Appointment", "participant": [{"actor": {"reference": actor}}]});
+    for (resource, is_shown) in [
+        (meeting("Patient/1"), true),
+        (meeting("Patient/2"), false),
+        (about("Device/2"), true),
+        (about("urn:uuid:2"), false),
+        (about("Patient?identifier=2"), false),
+    ] {
+        let entries = json!([{"resource": resource}, {"fullUrl": "Patient/2"}, {"resource": about("Patient/1")}]);
+        let output = run.json(&json!({"resourceType": "Bundle", "entry": entries}));
+        assert_eq!(
+            output["entry"].as_array().unwrap().len(),
+            1 + usize::from(is_shown),
+            "{resource}"
+        );
+    }
+}
+
+#[test]
+fn a_column_is_removed_with_its_parent() {
+    let output = Run::new("address=remove; state=keep").hide("state,address.state\nopen,Ohio\n");
+    assert_eq!(output, "state,address.state\nopen,\n");
+}
+
+#[test]
+fn dates_keep_their_format_and_nothing_else_passes_with_them() {
+    for (kind, value, expected) in [
+        ("date", "2026-03-01T10:15:00+02:00", json!("2025-05-27T10:15:00+02:00")),
+        ("date", "1.3.2026 10:15", json!("27.05.2025 10:15")),
+        ("date", "March 1, 2026", json!("May 27, 2025")),
+        ("date MM/DD/YYYY", "3/1/2026 9:05 PM", json!("05/27/2025 9:05 PM")),
+        ("date MM/DD/YYYY", "2026-03-01", json!("2025-05-27")),
+        ("date DD-MMM-YY", "01-MAR-26", json!("27-May-25")),
+        ("date unix", "1772323261", json!("1748304061")),
+        ("birthday", "1980-05-15T03:10:00Z", json!("1980-02-02")),
+        ("birthday", "1980-02-02", json!("1980-02-03")),
+        ("birthday", "1980-05", json!("1980")),
+        ("date", "03/01/2026", Value::Null),
+        ("date", "2026-02-30", Value::Null),
+        ("date", "2026-03-01 John Smith", Value::Null),
+        ("date", "2026-03-01 10:00 - 2026-03-02", Value::Null),
+    ] {
+        let output = Run::new(&format!("id=person; day={kind}")).json(&json!({"id": "12345", "day": value}));
+        assert_eq!(output["day"], expected, "{value}");
+    }
+}
+
+#[test]
+fn json_numbers_keep_their_type_and_their_digits() {
+    let mut run = Run::new("id=person; ssn=number; amount=keep");
+    assert_eq!(
+        run.hide(r#"{"id":12345.0,"ssn":123456789,"amount":9007199254740993.10}"#),
+        "{\"id\":\"TKN-vmdinaeltzj6\",\"ssn\":771536827,\"amount\":9007199254740993.10}\n"
+    );
+}
+
+#[test]
+fn the_longest_rule_decides_and_everything_else_is_removed_and_named_once() {
+    let mut run =
+        Run::new("display=alias; coding.display=keep; Customer.Id=person; id=id; meta=remove; done=keep; ssn=number");
+    let input = json!({
+        "object": "customer", "ID": "c1", "display": "Ada", "Coding": [{"dis_play": "Flu"}], "ward": "3", "ssn": "12",
+        "meta": {"done": true}, "done": {"_": "Ada"}, "opt_outs": {"ada@example.org": {"done": true}, "Ada B": "x"},
+    });
+    let expected =
+        json!({"ID": "_", "display": "_", "Coding": [{"dis_play": "Flu"}], "opt_outs": {"_": {"done": true}}});
+    for _ in 0..2 {
+        assert_eq!(
+            serde_json::from_str::<Value>(&blank(&run.hide(&input.to_string()))).unwrap(),
+            expected
+        );
+    }
+    let mut notices = run.tokenizer.take_notices();
+    notices.sort();
+    let notices: Vec<_> = notices
+        .iter()
+        .map(|notice| (notice.removal, notice.field.as_str()))
+        .collect();
+    let no_rule = ["(unnamed)", "_", "object", "ward"].map(|field| (Removal::NoRule, field));
+    assert_eq!(notices, [&no_rule[..], &[(Removal::WrongForm, "ssn")]].concat());
+}
+
+#[test]
+fn tables_join_on_people_and_on_ids() {
+    let mut run = Run::new("Id=person; PATIENT=person; ENCOUNTER=id");
+    let mut cells = |table: &str| -> Vec<String> {
+        run.hide(table)
+            .lines()
+            .nth(1)
+            .unwrap()
+            .split(',')
+            .map(str::to_owned)
+            .collect()
+    };
+    let (patient, encounter) = (cells("Id\np1\n"), cells("Id,PATIENT\ne1,p1\n"));
+    assert_eq!(cells("PATIENT,ENCOUNTER\np1,e1\n"), [&*patient[0], &encounter[0]]);
+    assert_eq!(encounter[1], patient[0]);
+}
+
+#[test]
+fn a_placeholder_or_a_rounded_number_is_nobodys_id() {
+    let output = Run::new("id=person; day=date").hide("id,day\nNULL,2026-03-01\n1.23457E+11,2026-03-01\n");
+    assert_eq!(output, "id,day\n,\n,\n");
+}
+
+#[test]
+fn fhir_references_lead_to_the_tokens_of_their_resources() {
+    let mut run = Run::with_rules(Rules::parse(FHIR_RULES).unwrap(), false);
+    let condition = |subject: &str| json!({"resourceType": "Condition", "subject": {"reference": subject}, "recordedDate": "2026-03-01"});
+    let patient = json!({"resourceType": "Patient", "id": "12345", "text": {"status": "generated", "div": "Smith"}});
+    let mut with_contained = condition("#12345");
+    with_contained["contained"] = json!([patient]);
+    let resources = [
+        condition("urn:uuid:0a-1"),
+        condition("https://fhir.example/r4_x/Patient/12345/_history/2"),
+        with_contained,
+        condition("Patient/12345/Observation/7"),
+        json!({"resourceType": "Condition", "modifierExtension": [{"url": "not"}], "id": "9"}),
+    ];
+    let mut entries: Vec<Value> = resources
+        .iter()
+        .map(|resource| json!({ "resource": resource }))
+        .collect();
+    entries.push(json!({"fullUrl": "urn:uuid:0a-1", "resource": patient}));
+    let output = run.json(&json!({"resourceType": "Bundle", "entry": entries}));
+    let resources: Vec<&Value> = output["entry"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|entry| &entry["resource"])
+        .collect();
+    let token = "TKN-vmdinaeltzj6";
+    let references = [
+        format!("urn:uuid:{token}"),
+        format!("https://fhir.example/r4_x/Patient/{token}/_history/2"),
+        format!("#{token}"),
+    ];
+    for (resource, reference) in resources.iter().zip(references) {
+        assert_eq!(
+            (&resource["subject"]["reference"], &resource["recordedDate"]),
+            (&json!(reference), &json!("2025-05-27"))
+        );
+    }
+    assert_eq!(
+        resources[3..],
+        [
+            &json!({"resourceType": "Condition"}),
+            &json!({"resourceType": "Patient", "id": token})
+        ]
+    );
+}
+
+#[test]
+fn stand_ins_turn_back_in_paths_forms_and_json() {
+    let mut run = Run::new("id=person; name=name; ssn=number; zip=number; next=link");
+    let link = "https://user:pw@clinic.example/find?family=Smith";
+    let shown = run.json(&json!({"id": "a/b", "name": "O'Brien", "ssn": "123-45-6789", "zip": "80331", "next": link}));
+    let text = |field: &str| shown[field].as_str().unwrap();
+    assert_eq!(blank(text("next")), "https://clinic.example/_");
+    assert_eq!(run.issued.link(text("next").rsplit('/').next().unwrap()), Some(link));
+    assert_eq!(
+        run.issued.restore_path(&format!("/p%20q/{}", text("id"))).unwrap(),
+        "/p%20q/a%2Fb"
+    );
+    assert_eq!(
+        run.issued.restore_path(&format!("/p/{}", text("zip"))),
+        Err(Error::ShortNumber(text("zip").into()))
+    );
+    let form = format!(
+        "a=x+y&name={}&ssn=771+53+6827&zip={}",
+        text("name").to_uppercase(),
+        text("zip")
+    );
+    let expected = format!("a=x+y&name=O%27Brien&ssn=123%2045%206789&zip={}", text("zip"));
+    assert_eq!(run.issued.restore_form(&form).unwrap(), expected);
+    let body = format!(
+        r#"{{ "n": ["{}", 771536827, 1.10], "q": "7 771536827 x" }}"#,
+        text("name")
+    );
+    assert_eq!(
+        run.issued.restore_json(&body).unwrap(),
+        r#"{ "n": ["O'Brien", 123456789, 1.10], "q": "7 123456789 x" }"#
+    );
+}
+
+#[test]
+fn rules_survive_their_text_form_and_mistakes_are_named() {
+    let rules =
+        Rules::parse("allow = ['POST /a']\nfinder = true\n[fields]\ncoding.display = 'keep'\n'Pat.-Nr.' = 'person'")
+            .unwrap();
+    assert_eq!(Rules::parse(&rules.to_toml()), Ok(rules));
+    for (text, expected) in [
+        ("[fields]\nname = 'nmae'", "unknown kind 'nmae'"),
+        ("[fields]\ndob = 'birthday dd.mm.yyyy'", "invalid date format"),
+        ("[fields]\nfirst_name = 'name'\nFirstName = 'keep'", "the same field"),
+        ("alow = []\n[fields]", "line 1: unknown field `alow`"),
+        ("[fields]\nname = name", "line 2"),
+        ("", "missing field `fields`"),
+    ] {
+        let error = Rules::parse(text).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+}

@@ -1,0 +1,89 @@
+//! All tests of this crate's public interface. They form one program, which links faster than several.
+#![allow(
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "tests fail by panicking"
+)]
+
+mod formats;
+mod free_text;
+mod kinds;
+mod properties;
+mod proposals;
+
+use symbolon_crypto::secret::Secret;
+use symbolon_tokenizer::{Error, Format, IssuedStandIns, Keys, Lookups, RecordReader, Rules, Tokenizer};
+
+/// Returns the 32 bytes from `first` on. The specification's vectors use such keys.
+fn key(first: u8) -> Secret<32> {
+    Secret::fill(|bytes| *bytes = std::array::from_fn(|position| first + position as u8))
+}
+
+/// A tokenizer with everything that its caller keeps.
+struct Run {
+    tokenizer: Tokenizer,
+    lookups: Lookups,
+    issued: IssuedStandIns,
+}
+
+impl Run {
+    /// Creates a run with rules such as `id=person; name=name`.
+    fn new(fields: &str) -> Self {
+        Self::with_rules(rules(fields), false)
+    }
+
+    fn with_rules(rules: Rules, stores_people: bool) -> Self {
+        Self {
+            tokenizer: Tokenizer::new(rules, Keys::new(key(0), key(32), stores_people), true),
+            lookups: Lookups::default(),
+            issued: IssuedStandIns::default(),
+        }
+    }
+
+    /// Tokenizes `input`, which arrives in chunks of `chunk_bytes`.
+    fn stream(&mut self, input: &[u8], format: Option<Format>, chunk_bytes: usize) -> Result<Vec<u8>, Error> {
+        let mut reader = RecordReader::new(format);
+        let mut output = Vec::new();
+        for chunk in input.chunks(chunk_bytes).chain([&[][..]]) {
+            reader.push(chunk, chunk.is_empty())?;
+            let mut text = String::new();
+            while let Some(record) = reader.next_record(&|cell| self.tokenizer.header_score(cell))? {
+                let (document, mut stand_ins) = (self.tokenizer.plan(record), Vec::new());
+                let outcome = self.tokenizer.tokenize(&document, &self.lookups, &mut stand_ins);
+                reader.write(&document, &outcome, &mut text);
+                self.issued.remember(stand_ins);
+            }
+            output.extend(reader.encode(text));
+        }
+        Ok(output)
+    }
+
+    fn hide(&mut self, input: &str) -> String {
+        String::from_utf8(self.stream(input.as_bytes(), None, usize::MAX).unwrap()).unwrap()
+    }
+
+    fn json(&mut self, input: &serde_json::Value) -> serde_json::Value {
+        serde_json::from_str(&self.hide(&input.to_string())).unwrap()
+    }
+}
+
+fn rules(fields: &str) -> Rules {
+    let mut rules = Rules::default();
+    for (field, kind) in fields.split(';').map(|rule| rule.trim().split_once('=').unwrap()) {
+        rules.set(symbolon_tokenizer::Rule::new(field, kind).unwrap());
+    }
+    rules
+}
+
+/// Replaces each data token with `_`.
+fn blank(text: &str) -> String {
+    let tokens: Vec<_> = symbolon_tokenizer::find_tokens(text).collect();
+    let mut text = text.to_owned();
+    tokens
+        .into_iter()
+        .rev()
+        .for_each(|token| text.replace_range(token, "_"));
+    text
+}

@@ -1,0 +1,48 @@
+//! The rules that are proposed for a sample.
+
+use symbolon_tokenizer::RecordReader;
+use symbolon_tokenizer::proposal::{Guess, Sample, header_score};
+
+fn propose(input: &str) -> String {
+    let (mut reader, mut sample) = (RecordReader::new(None), Sample::default());
+    reader.push(input.as_bytes(), true).unwrap();
+    while let Some(record) = reader.next_record(&header_score).unwrap() {
+        sample.add(&record);
+    }
+    let describe = |(name, _, guess): (String, _, Guess)| match guess {
+        Guess::Unknown => format!("{name}=?"),
+        Guess::Kind(kind) => format!("{name}={kind}"),
+        Guess::Ambiguous(kinds) => format!("{name}={}", kinds.join(" or ")),
+    };
+    sample
+        .guesses()
+        .into_iter()
+        .map(describe)
+        .collect::<Vec<_>>()
+        .join("; ")
+}
+
+#[test]
+fn a_table_gets_rules_from_its_header_and_its_values() {
+    let table = "Patients of Dr. Weiß;;;;;;;\nPat.-Nr.;Full Name;DOB;Seen;Phone;Case Number;Ward;Notes\n\
+                 1;Ada;05/15/1980;01/02/2026;030 5550123;A-1;3;x\n";
+    assert_eq!(
+        propose(table),
+        "Pat.-Nr.=person; Full Name=name; DOB=birthday MM/DD/YYYY; Seen=date MM/DD/YYYY or date DD/MM/YYYY; Phone=number; \
+         Case Number=id; Ward=?; Notes=text"
+    );
+}
+
+#[test]
+fn only_the_id_of_a_person_makes_a_record_and_no_value_becomes_a_rule() {
+    let list = r#"{"object":"list","data":[{"object":"customer","id":"c","created":1234567890},
+        {"object":"product","id":"p","name":"Pen"}],"by_mail":{"ada@example.org":"x"}}"#;
+    assert_eq!(
+        propose(list),
+        "object=keep; object=keep; customer.id=person; created=date unix; object=keep; product.id=id; name=name"
+    );
+    assert_eq!(
+        propose(r#"{"id":1,"name":"Ada","visits":[{"id":2}]}"#),
+        "id=person; name=name; visits.id=id"
+    );
+}
