@@ -28,8 +28,8 @@ demo-agent: setup
 	$(BUILD)
 	target/debug/symbolon demo --agent
 
-# The demos in scripts/demos: demo-approvals, demo-certificates, demo-leases, demo-logins, demo-mcp, demo-rotation,
-# demo-scan and demo-tokens. The first lines of each script say what it shows.
+# The demos in scripts/demos: demo-approvals, demo-certificates, demo-hospital, demo-leases, demo-logins, demo-mcp,
+# demo-rotation, demo-scan and demo-tokens. The first lines of each script say what it shows.
 demo-%: scripts/demos/% setup build
 	PATH=$(CURDIR)/target/debug:$$PATH $<
 
@@ -68,6 +68,7 @@ test-clients: setup build
 	testing/third-party/run
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/tokens/run
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/certificates/run
+	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/data/run
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/scan/tools
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/scan/loaders
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/settings
@@ -110,6 +111,13 @@ bench: setup
 bench-proxy: setup build
 	cargo bench -p symbolon-proxy --bench proxy
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/cost
+	cargo build --release -p symbolon-cli -p symbolon-node --bins
+	PATH=$(CURDIR)/target/release:$$PATH testing/third-party/data/cost
+
+# The speed and the memory of `symbolon data hide`, with files of MB megabytes (1000).
+bench-data: setup
+	cargo build --release -p symbolon-cli -p symbolon-node --bins
+	PATH=$(CURDIR)/target/release:$$PATH testing/third-party/data/files $(MB)
 
 # Each target for SECONDS (60) of CPU time, all or those in TARGETS; needs a nightly compiler and cargo-fuzz, and says so.
 fuzz:
