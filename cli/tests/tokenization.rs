@@ -85,6 +85,7 @@ async fn mistakes_are_explained_and_show_no_value() {
             "add other patients.csv --rule id=keep --store --yes",
             "would log nobody",
         ),
+        (2, "add other patients.csv --rule wrad=keep", "no field wrad"),
         (2, "add other patients.csv --rule ward=kept", "unknown kind"),
         (
             7,

@@ -97,6 +97,7 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     keys.stores_people |= add.store;
 
     show_rules(&rules, &sample, &sample_files, settings)?;
+    warn_about_unused_rules(&add.rule, &rules, &sample);
     warn_about_rules(&rules, keys.stores_people)?;
     if starts_storing && !is_new {
         say("warning: with --store, every person's names and dates get new stand-ins");
@@ -133,7 +134,9 @@ pub async fn add(add: &Add, client: &Client, settings: &Settings) -> Result<(), 
     }
     say(&format!("stored the rule set {rule_set}"));
     if !add.key.is_empty() {
-        say("warning: a run that may not read the key's metadata applies no rules, until you apply the policies below");
+        say(
+            "warning: a run that may not read the key's metadata applies no rules. The policies below prevent that, but only for their group",
+        );
     }
     let key_options: String = add.key.iter().map(|path| format!(" --key {path}")).collect();
     say_next(&[
@@ -312,6 +315,19 @@ fn add_examples(
     Ok(())
 }
 
+/// Names each of the user's `own_rules` that applies to no field of the sample, because it may be misspelled.
+fn warn_about_unused_rules(own_rules: &[Rule], rules: &Rules, sample: &Sample) {
+    let fields = sample.fields();
+    for rule in own_rules.iter().filter(|_| !fields.is_empty()) {
+        if fields.iter().all(|field| field.rule(rules) != Some(rule)) {
+            say(&format!(
+                "warning: the sample has no field {} with a value",
+                printable(&rule.field)
+            ));
+        }
+    }
+}
+
 fn warn_about_rules(rules: &Rules, stores_people: bool) -> Result<(), Error> {
     let texts: BTreeSet<&str> = rules
         .iter()
@@ -321,7 +337,7 @@ fn warn_about_rules(rules: &Rules, stores_people: bool) -> Result<(), Error> {
     if !texts.is_empty() {
         let fields = printable(&Vec::from_iter(texts).join(", "));
         say(&format!(
-            "note: in free text ({fields}), names that no field holds stay"
+            "note: in free text ({fields}), only the names in the same person's fields are replaced"
         ));
     }
     if !rules.iter().any(Rule::names_person) {

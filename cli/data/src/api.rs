@@ -330,7 +330,7 @@ impl ResponseTokenizer {
         };
         reader.push(bytes, is_last).map_err(|error| refused(INPUT, &error))?;
         let mut batch = session.tokenize_records(reader, INPUT, Some(&self.api.issued)).await?;
-        session.report_removals();
+        session.report_notices();
         session.report_denials(&batch.refusals);
         match batch.refusals.pop() {
             Some(refusal) if self.is_one_document && batch.bytes.is_empty() => Err(refusal),

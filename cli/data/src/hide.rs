@@ -72,7 +72,7 @@ pub async fn hide(hide: &Hide, client: &Client) -> Result<(), Error> {
             return Err(usage(format!("{} is empty", input.name)));
         }
     }
-    session.report_removals();
+    session.report_notices();
     if tally.has_erased_people {
         say("note: the records of erased people were left out");
     }

@@ -52,13 +52,10 @@ pub async fn reveal(reveal: &Reveal, client: &Client) -> Result<(), Error> {
             .map_err(|error| match error.code {
                 Code::NotFound => Error::new(Code::NotFound, format!("{token} cannot be revealed"))
                     .because(format!(
-                        "the person was erased, or was never stored in the rule set {}",
+                        "the person was erased, or has had no record in the rule set {}",
                         reveal.name
                     ))
-                    .next(format!(
-                        "an auditor can tell which: symbolon data seen {} {token}",
-                        reveal.name
-                    )),
+                    .next("check the rule set's name, and that it was added with --store"),
                 _ => error,
             })
     };
@@ -74,7 +71,7 @@ pub async fn reveal(reveal: &Reveal, client: &Client) -> Result<(), Error> {
     let (revealed, remaining_count) = replace_tokens(&text, &values);
     if failures.is_empty() || !values.is_empty() {
         write_all(&revealed)?;
-        say("warning: only names and people's ids are revealed. Dates and numbers are still stand-ins");
+        say("warning: only names and people's ids are revealed. Dates and numbers can still be stand-ins");
         if remaining_count > 0 {
             say(&format!(
                 "note: {} unchanged",
@@ -117,7 +114,14 @@ fn replace_tokens(text: &str, values: &Values) -> (String, usize) {
     let (mut output, mut position, mut remaining_count) = (String::new(), 0, 0);
     for range in find_tokens(text) {
         // Models sometimes change the case.
-        let Some(value) = values.get(&text[range.clone()].to_ascii_lowercase().replacen("tkn", "TKN", 1)) else {
+        let value = values.get(&text[range.clone()].to_ascii_lowercase().replacen("tkn", "TKN", 1));
+        // A name's token whose end is damaged begins with the token of the person's id.
+        let token = &text[range.clone()];
+        let is_damaged = token.matches('-').count() == 1
+            && text[range.end..]
+                .strip_prefix('-')
+                .is_some_and(|rest| rest.starts_with(char::is_alphanumeric));
+        let Some(value) = value.filter(|_| !is_damaged) else {
             remaining_count += 1;
             continue;
         };
@@ -129,4 +133,22 @@ fn replace_tokens(text: &str, values: &Values) -> (String, usize) {
         position = range.end;
     }
     (output + &text[position..], remaining_count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_token_is_not_revealed_as_the_id_of_its_person() {
+        let values = [("TKN-vmdinaeltzj6", "12345"), ("TKN-vmdinaeltzj6-fd6deq", "Ada")];
+        let values = values.map(|(token, value)| (token.to_owned(), value.to_owned())).into();
+        assert_eq!(
+            replace_tokens(
+                "TKN-vmdinaeltzj6 TKN-vmdinaeltzj6-fd6deq-like TKN-vmdinaeltzj6-fd6d",
+                &values
+            ),
+            ("12345 Ada-like TKN-vmdinaeltzj6-fd6d".to_owned(), 1)
+        );
+    }
 }

@@ -105,9 +105,10 @@ impl PersonHistory {
             .iter()
             .map(|access| self.record(access, now_ms, settings))
             .collect();
-        settings
-            .output
-            .list(&records, "the audit log shows nobody who saw this person")
+        settings.output.list(
+            &records,
+            "the audit log shows nobody who saw this person; check that this is the exact value of their person field",
+        )
     }
 
     fn record(&self, access: &Access<'_>, now_ms: u64, settings: &Settings) -> Record {

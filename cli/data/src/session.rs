@@ -12,7 +12,7 @@ use symbolon_cli_common::output::printable;
 use symbolon_client::{Client, Rights};
 use symbolon_tokenizer::json::Value;
 use symbolon_tokenizer::{
-    Document, IssuedStandIns, Keys, Lookups, Outcome, RecordReader, Removal, Rules, StandIn, Tokenizer, prompt,
+    Document, IssuedStandIns, Keys, Lookups, NoticeKind, Outcome, RecordReader, Rules, StandIn, Tokenizer, prompt,
 };
 use symbolon_wire::Code;
 use symbolon_wire::codes::Exit;
@@ -156,17 +156,17 @@ impl Session {
         (self.options.print)(&printable(message));
     }
 
-    /// Names the fields from which values have been removed since the last call.
-    pub(crate) fn report_removals(&self) {
-        let mut fields: BTreeMap<Removal, Vec<String>> = BTreeMap::new();
+    /// Prints the notices about fields since the last call.
+    pub(crate) fn report_notices(&self) {
+        let mut fields: BTreeMap<NoticeKind, Vec<String>> = BTreeMap::new();
         for notice in self.tokenizer.lock().take_notices() {
-            fields.entry(notice.removal).or_default().push(notice.field);
+            fields.entry(notice.kind).or_default().push(notice.field);
         }
-        for (removal, fields) in fields {
+        for (kind, fields) in fields {
             self.print(&format!(
                 "note: {} {}: {}",
                 self.rule_set,
-                removal.description(),
+                kind.description(),
                 fields.join(", ")
             ));
         }
@@ -229,7 +229,7 @@ impl Session {
             .map(|value| self.tokenizer.lock().plan(value.into()))
             .collect();
         let (outcomes, mut refusals) = self.tokenize(&documents, Some(issued)).await?;
-        self.report_removals();
+        self.report_notices();
         self.report_denials(&refusals);
         let shown = outcomes.iter().filter_map(|outcome| match outcome {
             Outcome::Shown(value) => Some(value.to_json()),

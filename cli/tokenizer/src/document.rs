@@ -8,7 +8,7 @@ use regex::Regex;
 use crate::csv::Cell;
 use crate::json::{Scalar, Value, is_identifier};
 use crate::keys::{Keys, PersonToken};
-use crate::notices::{Notices, Removal};
+use crate::notices::{NoticeKind, Notices};
 use crate::rules::{FieldPath, Kind, Rule, Rules};
 
 /// How a record is written.
@@ -206,7 +206,7 @@ impl<'a> Planner<'a> {
         let mut parts = Vec::with_capacity(values.len());
         for (position, (value, (name, rule))) in values.into_iter().zip(columns.iter().zip(rules)).enumerate() {
             if rule.is_none() && !name.is_empty() {
-                self.notices.add(Removal::NoRule, name);
+                self.notices.add(NoticeKind::NoRule, name);
                 parts.push(Part::Removed);
                 continue;
             }
@@ -237,17 +237,17 @@ impl<'a> Planner<'a> {
         });
         let damaged_rule = damaged_rule.filter(|_| self.keys.stores_people());
         damaged_rule
-            .inspect(|rule| self.notices.add(Removal::Unidentified, &rule.field))
+            .inspect(|rule| self.notices.add(NoticeKind::Unidentified, &rule.field))
             .is_some()
     }
 
-    fn notice(&mut self, removal: Removal, place: Place<'_>) -> Part {
+    fn notice(&mut self, kind: NoticeKind, place: Place<'_>) -> Part {
         let name = if is_identifier(place.name) {
             place.name
         } else {
             "(unnamed)"
         };
-        self.notices.add(removal, name);
+        self.notices.add(kind, name);
         Part::Removed
     }
 
@@ -260,14 +260,14 @@ impl<'a> Planner<'a> {
             (Value::Scalar(value), None) if value.as_str().is_empty() => Part::Removed,
             #[cfg(feature = "sabotage")]
             (value @ Value::Scalar(_), None) if symbolon_sabotage::Bug::UnruledValuePasses.on() => Part::Empty(value),
-            (Value::Scalar(_), None) => self.notice(Removal::NoRule, place),
+            (Value::Scalar(_), None) => self.notice(NoticeKind::NoRule, place),
             // Clients rely on an empty page having its list.
             (Value::Array(items), _) if items.is_empty() && !place.is_fhir => Part::Empty(Value::Array(items)),
             (Value::Array(items), _) => Part::Array {
                 items: items.into_iter().map(|item| self.plan(item, place)).collect(),
                 is_fhir: place.is_fhir,
             },
-            (object, _) if object.member("modifierExtension").is_some() => self.notice(Removal::Modified, place),
+            (object, _) if object.member("modifierExtension").is_some() => self.notice(NoticeKind::Modified, place),
             (object, _) => self.plan_object(object, place),
         }
     }
@@ -281,8 +281,12 @@ impl<'a> Planner<'a> {
             rule.names_person() && !place.is_person_field && is_named_id(place.name) && place.person.is_some();
         let kind = if is_record_id { Kind::Id } else { rule.kind };
         if matches!(kind, Kind::Person(_)) && !is_person_id(value.canonical()) {
-            self.notices.add(Removal::WrongForm, &rule.field);
+            self.notices.add(NoticeKind::WrongForm, &rule.field);
             return Part::Removed;
+        }
+        // In FHIR, these are the names of practitioners and organizations.
+        if kind == Kind::Name && place.person.is_none() && !place.is_fhir && self.keys.stores_people() {
+            self.notices.add(NoticeKind::Unlogged, &rule.field);
         }
         let referenced_patient = match kind {
             Kind::Reference => self.patient_at(value.as_str()).map(str::to_owned),
@@ -316,7 +320,7 @@ impl<'a> Planner<'a> {
             .map(str::to_owned);
         let is_unresolved = subject_id.is_none() && subject.is_some_and(could_be_patient);
         if is_unresolved && place.person.is_none() && self.keys.stores_people() {
-            self.notices.add(Removal::Unidentified, "subject");
+            self.notices.add(NoticeKind::Unidentified, "subject");
             return Part::Unidentified;
         }
         let has_type = type_name(&object).inspect(|name| self.path.push(name)).is_some();

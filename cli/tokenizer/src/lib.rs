@@ -30,7 +30,7 @@ mod tokenizer;
 pub use document::Document;
 pub use error::Error;
 pub use keys::{Keys, Person, PersonToken, find_tokens};
-pub use notices::{Notice, Removal};
+pub use notices::{Notice, NoticeKind};
 pub use reader::{Format, Record, RecordReader};
 pub use restore::IssuedStandIns;
 pub use rules::{FHIR_RULES, Rule, Rules};

@@ -1,5 +1,7 @@
 //! Proposes rules from the names and the values of the fields in a sample. It keeps no field that it does not know.
 
+use std::collections::HashSet;
+
 use crate::dates::is_date;
 use crate::document::type_name;
 use crate::json::{Value, is_identifier};
@@ -11,7 +13,7 @@ const VALUES_MAX: usize = 1_000;
 const FIELDS_MAX: usize = 2_000;
 
 /// The words for people. A field of such a name, alone or followed by `id`, says whose record it is.
-const PEOPLE: &str = "patient pat person customer client member employee user contact subject kunde kunden mrn";
+const PEOPLE: &str = "patient pat person customer client member employee emp user contact subject kunde kunden mrn";
 /// Field names, and their kinds. The first entry that matches decides, and `*` matches anything.
 const KINDS_BY_NAME: [(&str, &str); 8] = [
     (
@@ -35,7 +37,7 @@ const KINDS_BY_NAME: [(&str, &str); 8] = [
     ),
     (
         "alias",
-        "*address street streetaddress line1 line2 addressline1 addressline2 city zip zipcode postcode postalcode \
+        "*address *street streetaddress line1 line2 addressline1 addressline2 city zip zipcode postcode postalcode \
          birthplace strasse straße ort plz",
     ),
     (
@@ -62,6 +64,8 @@ const DATE_FORMATS: [[&str; 2]; 6] = [
 #[derive(Default)]
 pub struct Sample {
     fields: Vec<SampleField>,
+    /// The types that the sample's objects state.
+    type_names: HashSet<String>,
     /// Whether the sample has a FHIR resource.
     pub is_fhir: bool,
 }
@@ -115,7 +119,7 @@ fn is_word_for_people(name: &str) -> bool {
 }
 
 fn names_person(name: &str) -> bool {
-    let mut stems = ["", "id", "nr", "nummer"]
+    let mut stems = ["", "id", "no", "nr", "nummer"]
         .into_iter()
         .filter_map(|suffix| name.strip_suffix(suffix));
     stems.any(|stem| PEOPLE.split(' ').any(|word| word == stem))
@@ -147,6 +151,7 @@ impl Sample {
                 let depth = path.len();
                 let own_type = type_name(value).filter(|_| !is_column);
                 path.extend(own_type.map(str::to_owned));
+                self.type_names.extend(own_type.map(str::to_owned));
                 let scalars = members.iter().filter(|(_, value)| matches!(value, Value::Scalar(_)));
                 let names: Vec<String> = scalars.map(|(name, _)| normalize(name)).collect();
                 let is_personal = |name: &String| matches!(kind_by_name(name), Some("name" | "birthday"));
@@ -209,8 +214,12 @@ impl Sample {
             let differs = |(other, other_guess): (&SampleField, &Guess)| {
                 normalize(&other.name) == name && other_guess != guess && !other.values.is_empty()
             };
-            // Unless the field belongs to the document itself, a bare `id` would make every object a person.
-            let is_person_id = name == "id" && *guess == Guess::Kind("person".to_owned());
+            // An object's type is in its path wherever it appears. Other parents, such as a list's name, are not.
+            let has_type = field
+                .parents
+                .last()
+                .is_some_and(|parent| self.type_names.contains(parent));
+            let is_person_id = has_type && name == "id" && *guess == Guess::Kind("person".to_owned());
             let needs_parent = is_person_id || self.fields.iter().zip(&guesses).any(differs);
             match field.parents.last().filter(|parent| needs_parent && *parent != "*") {
                 Some(parent) => format!("{parent}.{}", field.name),

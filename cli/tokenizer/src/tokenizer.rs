@@ -12,7 +12,7 @@ use crate::document::{Document, Field, Layout, MemberName, Part, Planner, Refere
 use crate::json::{Scalar, Value};
 use crate::keys::{Keys, Person, PersonToken};
 use crate::known_values::{KnownValues, ValueClass};
-use crate::notices::{Notice, Notices, Removal};
+use crate::notices::{Notice, NoticeKind, Notices};
 use crate::numbers::digits_of;
 use crate::reader::Record;
 use crate::recent::Recent;
@@ -110,7 +110,7 @@ impl Tokenizer {
         self.rules.for_column(cell).iter().count()
     }
 
-    /// Returns the removals that have not been returned before.
+    /// Returns the notices that have not been returned before.
     pub fn take_notices(&mut self) -> Vec<Notice> {
         std::mem::take(&mut self.notices.unreported)
     }
@@ -299,7 +299,7 @@ impl StandInWriter<'_> {
 
     fn render_field(&mut self, field: &Field) -> Option<Value> {
         let result = self.stand_in(field);
-        let fits = !matches!(result, Err(Removal::WrongForm));
+        let fits = !matches!(result, Err(NoticeKind::WrongForm));
         // FHIR has only one date format, so its rules cannot have the wrong one.
         if matches!(field.kind, Kind::Date(_) | Kind::Number) && !field.is_fhir {
             match self.tokenizer.has_fitting_value.get_mut(&field.rule.field) {
@@ -307,34 +307,34 @@ impl StandInWriter<'_> {
                 None => drop(self.tokenizer.has_fitting_value.insert(field.rule.field.clone(), fits)),
             }
         }
-        let notice = |removal| self.tokenizer.notices.add(removal, &field.rule.field);
+        let notice = |kind| self.tokenizer.notices.add(kind, &field.rule.field);
         result.map(Value::Scalar).map_err(notice).ok()
     }
 
-    fn stand_in(&mut self, field: &Field) -> Result<Scalar, Removal> {
+    fn stand_in(&mut self, field: &Field) -> Result<Scalar, NoticeKind> {
         let person = field.person.and_then(|person| self.people.get(person)?.as_ref());
         let value = field.value.canonical();
         let text = match field.kind {
             Kind::Keep | Kind::Person(PersonForm::Keep) => return Ok(field.value.clone()),
             Kind::Number | Kind::Person(PersonForm::Number) => {
-                let number = self.number(value).ok_or(Removal::WrongForm)?;
+                let number = self.number(value).ok_or(NoticeKind::WrongForm)?;
                 return Ok(field.value.with_same_type(number));
             }
             Kind::Date(shift) => {
                 let date = shift.apply_to_text(
                     value,
                     field.rule.date_format.as_deref(),
-                    person.ok_or(Removal::NoPerson)?,
+                    person.ok_or(NoticeKind::NoPerson)?,
                 );
-                return Ok(field.value.with_same_type(date.ok_or(Removal::WrongForm)?));
+                return Ok(field.value.with_same_type(date.ok_or(NoticeKind::WrongForm)?));
             }
             Kind::Person(PersonForm::Token) => self.person_token(value, person),
             Kind::Name | Kind::Alias => self.alias(value, person),
             Kind::Id => self.identifier(value, StandInKind::Token),
             Kind::Link => self.link(value),
-            Kind::Reference => self.reference(field, person).ok_or(Removal::WrongForm)?,
+            Kind::Reference => self.reference(field, person).ok_or(NoticeKind::WrongForm)?,
             Kind::Text => self.free_text(field.value.as_str(), person)?,
-            Kind::Remove => return Err(Removal::NoRule),
+            Kind::Remove => return Err(NoticeKind::NoRule),
         };
         Ok(Scalar::Text(text))
     }
@@ -411,7 +411,7 @@ impl StandInWriter<'_> {
         })
     }
 
-    fn free_text(&mut self, original: &str, person: Option<&Arc<Person>>) -> Result<String, Removal> {
+    fn free_text(&mut self, original: &str, person: Option<&Arc<Person>>) -> Result<String, NoticeKind> {
         let has_finder = self.lookups.names.contains_key(original);
         // The finder's ranges refer to the original.
         let text: String = if has_finder {
@@ -420,7 +420,7 @@ impl StandInWriter<'_> {
             original.nfc().collect()
         };
         let known = person.and_then(|person| self.tokenizer.known_values.find_for_person(person.token(), &text));
-        let mut findings = known.or(has_finder.then(Vec::new)).ok_or(Removal::NoName)?;
+        let mut findings = known.or(has_finder.then(Vec::new)).ok_or(NoticeKind::NoName)?;
         findings.extend(find_patterns(&text));
         Ok(self.replace_findings(&text, findings, person))
     }

@@ -7,6 +7,9 @@ use crate::{Run, blank};
 const RULES: &str = "id=person keep; name=name; dob=birthday; ward=keep";
 const CLEAN: &str = "id,name,dob,ward\n12345,Zoë Müller,1980-05-15,Süd\n";
 
+/// A function that saves a table in some form.
+type Encoder<'a> = &'a dyn Fn(&str) -> Vec<u8>;
+
 /// Tokenizes `input` in chunks of several sizes, and returns the result, which must not depend on them.
 fn hide(input: &[u8], format: Option<Format>) -> Result<Vec<u8>, Error> {
     let whole = Run::new(RULES).stream(input, format, usize::MAX);
@@ -29,7 +32,7 @@ fn a_table_is_written_back_with_its_separator_line_breaks_and_encoding() {
     let expected = hide_text(CLEAN).unwrap();
     assert_eq!(blank(&expected), "id,name,dob,ward\n12345,_,1980-02-02,Süd\n");
     let utf16 = |text: &str, to_bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
-    let variants: [&dyn Fn(&str) -> Vec<u8>; 9] = [
+    let variants: [Encoder<'_>; 9] = [
         &|text| text.replace(',', ";").replace('\n', "\r\n").into(),
         &|text| text.replace(',', "\t").replace('\n', "\r").into(),
         &|text| format!("sep=^\n{}", text.replace(',', "^")).into(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use symbolon_tokenizer::{Error, FHIR_RULES, Keys, Person, Removal, Rules};
+use symbolon_tokenizer::{Error, FHIR_RULES, Keys, NoticeKind, Person, Rules};
 
 use crate::{Run, blank, key, rules};
 
@@ -42,6 +42,9 @@ fn with_stored_keys_a_record_needs_its_key() {
     assert_eq!(run.json(&json!({"data": [{"entry": other}]})), json!({"data": []}));
     assert_eq!(run.hide(&json!({"total": 1, "data": other}).to_string()), "");
     assert_eq!(run.hide("id,name\n2,Ada\n"), "id,name\n");
+    assert_eq!(run.tokenizer.take_notices(), []);
+    run.hide("name\nAda\n");
+    assert_eq!(run.tokenizer.take_notices()[0].kind, NoticeKind::Unlogged);
 }
 
 #[test]
@@ -143,10 +146,10 @@ fn the_longest_rule_decides_and_everything_else_is_removed_and_named_once() {
     notices.sort();
     let notices: Vec<_> = notices
         .iter()
-        .map(|notice| (notice.removal, notice.field.as_str()))
+        .map(|notice| (notice.kind, notice.field.as_str()))
         .collect();
-    let no_rule = ["(unnamed)", "_", "object", "ward"].map(|field| (Removal::NoRule, field));
-    assert_eq!(notices, [&no_rule[..], &[(Removal::WrongForm, "ssn")]].concat());
+    let no_rule = ["(unnamed)", "_", "object", "ward"].map(|field| (NoticeKind::NoRule, field));
+    assert_eq!(notices, [&no_rule[..], &[(NoticeKind::WrongForm, "ssn")]].concat());
 }
 
 #[test]

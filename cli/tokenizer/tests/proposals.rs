@@ -45,4 +45,6 @@ fn only_the_id_of_a_person_makes_a_record_and_no_value_becomes_a_rule() {
         propose(r#"{"id":1,"name":"Ada","visits":[{"id":2}]}"#),
         "id=person; name=name; visits.id=id"
     );
+    // The API may return the same record outside its list.
+    assert_eq!(propose(r#"{"data":[{"id":1,"name":"Ada"}]}"#), "id=person; name=name");
 }
