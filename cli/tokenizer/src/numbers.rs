@@ -3,7 +3,8 @@
 use std::sync::OnceLock;
 
 use aes::Aes256;
-use aes::cipher::{BlockCipherEncrypt as _, KeyInit as _};
+use aes::cipher::consts::U16;
+use aes::cipher::{BlockCipherEncBackend, BlockCipherEncClosure, BlockCipherEncrypt as _, BlockSizeUser, KeyInit as _};
 use symbolon_crypto::secret::Secret;
 
 use crate::keys::derive_key;
@@ -83,7 +84,11 @@ impl Shuffle {
     fn new(key: &Secret<32>, digit_count: usize, size: u64) -> Self {
         let key = derive_key(key, "number", &digit_count.to_string());
         let aes = Aes256::new(key.expose().into());
-        let pair_sum = |round| (encrypt_block(&aes, 0, round, size) % u128::from(size)) as u64;
+        let pair_sum = |round| {
+            let mut block = input_block(0, round, size);
+            aes.encrypt_block(&mut block);
+            (u128::from_le_bytes(block.into()) % u128::from(size)) as u64
+        };
         Self {
             pair_sums: (0..ROUNDS).map(pair_sum).collect(),
             aes,
@@ -91,18 +96,43 @@ impl Shuffle {
         }
     }
 
-    fn apply(&self, number: u64) -> u64 {
-        (0..).zip(&self.pair_sums).fold(number, |number, (round, pair_sum)| {
-            let partner = pair_sum + self.size * u64::from(*pair_sum < number) - number;
-            let swaps = encrypt_block(&self.aes, 1, round, number.max(partner)) & 1 == 1;
-            std::hint::select_unpredictable(swaps, partner, number)
-        })
+    fn apply(&self, mut number: u64) -> u64 {
+        self.aes.encrypt_with_backend(Rounds {
+            shuffle: self,
+            number: &mut number,
+        });
+        number
     }
 }
 
-fn encrypt_block(aes: &Aes256, usage: u32, round: u32, value: u64) -> u128 {
-    let input = u128::from(usage) | u128::from(round) << 32 | u128::from(value) << 64;
-    let mut block = input.to_le_bytes().into();
-    aes.encrypt_block(&mut block);
-    u128::from_le_bytes(block.into())
+/// The rounds of a shuffle for one number. They share one AES backend, because preparing that takes several times as
+/// long as encrypting a block.
+struct Rounds<'a> {
+    shuffle: &'a Shuffle,
+    number: &'a mut u64,
+}
+
+impl BlockSizeUser for Rounds<'_> {
+    type BlockSize = U16;
+}
+
+impl BlockCipherEncClosure for Rounds<'_> {
+    #[inline(always)]
+    fn call<B: BlockCipherEncBackend<BlockSize = U16>>(self, backend: &B) {
+        let mut number = *self.number;
+        for (round, pair_sum) in (0..).zip(&self.shuffle.pair_sums) {
+            let partner = pair_sum + self.shuffle.size * u64::from(*pair_sum < number) - number;
+            let mut block = input_block(1, round, number.max(partner));
+            backend.encrypt_block_inplace(&mut block);
+            let swaps = u128::from_le_bytes(block.into()) & 1 == 1;
+            number = std::hint::select_unpredictable(swaps, partner, number);
+        }
+        *self.number = number;
+    }
+}
+
+fn input_block(usage: u32, round: u32, value: u64) -> aes::Block {
+    (u128::from(usage) | u128::from(round) << 32 | u128::from(value) << 64)
+        .to_le_bytes()
+        .into()
 }

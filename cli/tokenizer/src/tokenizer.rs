@@ -414,7 +414,7 @@ impl StandInWriter<'_> {
     fn free_text(&mut self, original: &str, person: Option<&Arc<Person>>) -> Result<String, NoticeKind> {
         let has_finder = self.lookups.names.contains_key(original);
         // The finder's ranges refer to the original.
-        let text: String = if has_finder {
+        let text: String = if has_finder || original.is_ascii() {
             original.to_owned()
         } else {
             original.nfc().collect()
