@@ -74,12 +74,12 @@ fn prompt_commands(page: &str) -> impl Iterator<Item = &str> {
     page.lines().filter_map(|line| line.strip_prefix("$ "))
 }
 
-/// Runs the README's commands, except those that build the programs and start a cluster.
+/// Runs the README's commands, except demos, and those that build the programs and start a cluster.
 fn check_readme(world: &World) {
     let operator = world.cluster.paths().identity("op-1");
-    let mut steps = prompt_commands(include_str!("../../README.md")).skip_while(|step| !step.contains("symbolon put"));
+    let steps = prompt_commands(include_str!("../../README.md")).skip_while(|step| !step.contains("symbolon put"));
     let mut stdout = String::new();
-    for step in &mut steps {
+    for step in steps.filter(|step| !step.starts_with("make demo")) {
         let output = world.program(&operator, "bash", &["-c", step]).output().unwrap();
         assert!(output.status.success(), "{step}: {}", text(&output.stderr));
         stdout += &text(&output.stdout);
