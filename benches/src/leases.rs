@@ -12,8 +12,8 @@ use std::io;
 use std::net::TcpListener;
 use std::process::{Child, Command};
 use symbolon_client::{Client, Error};
-use symbolon_gateway::lease::Lease;
-use symbolon_gateway::roles::RoleName;
+use symbolon_leases::lease::Lease;
+use symbolon_leases::roles::RoleName;
 
 /// The number of leases that are requested concurrently.
 const IN_FLIGHT: usize = 16;

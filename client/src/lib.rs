@@ -24,6 +24,7 @@
 //! Start reading at [`Client`], then continue with `read/mod.rs` and `write.rs`.
 #![forbid(unsafe_code)]
 
+mod approval_wait;
 pub mod audit;
 mod audit_page;
 mod batch;
@@ -66,6 +67,7 @@ pub mod voucher;
 mod watch;
 mod write;
 
+pub use approval_wait::ApprovalWait;
 pub use audit_page::{AuditPage, AuditRange};
 pub use client::{Client, Options, later_rosters};
 pub use command::{build_command, sign_command};

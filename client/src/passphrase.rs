@@ -12,7 +12,8 @@ const LOG_N: u8 = 17;
 /// Encrypts a PKCS#8 private key with a passphrase.
 pub(crate) fn encrypt_key(key: &SecretBytes, passphrase: &SecretBytes) -> Option<SecretBytes> {
     let cost = scrypt::Params::new(LOG_N, 8, 1).ok()?;
-    let parameters = pbes2::Parameters::scrypt_aes256gcm(cost, &rand::random::<[u8; 16]>(), rand::random()).ok()?;
+    let parameters =
+        pbes2::Parameters::scrypt_aes256gcm(cost, &crate::random::bytes::<16>(), crate::random::bytes()).ok()?;
     let encrypted = PrivateKeyInfoRef::try_from(key.expose())
         .ok()?
         .encrypt_with_params(parameters, passphrase.expose());

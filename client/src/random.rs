@@ -1,13 +1,16 @@
 //! The client's source of randomness: the operating system, or the seed of a simulation.
+//!
+//! There is no generator in this process. A fork or a restored snapshot would duplicate it, and two programs could then
+//! make the same data key.
 
 use rand::{CryptoRng, Rng};
 
-/// Returns the calling thread's generator.
+/// Returns the source of random bytes.
 pub(crate) fn rng() -> impl CryptoRng {
     #[cfg(feature = "simulation")]
     return crate::simulation::ThreadRandom;
     #[cfg(not(feature = "simulation"))]
-    rand::rng()
+    rand::rand_core::UnwrapErr(rand::rngs::SysRng)
 }
 
 /// Returns `N` random bytes.

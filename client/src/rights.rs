@@ -51,6 +51,14 @@ impl Rights {
         }
         self.0.mark_unchanged();
     }
+
+    /// Waits until the client's permissions may have changed, without a time limit and without a random delay.
+    pub async fn next_change(&mut self) {
+        if self.0.changed().await.is_err() {
+            // The senders run for as long as this subscription exists.
+            std::future::pending::<()>().await;
+        }
+    }
 }
 
 impl Client {

@@ -7,6 +7,8 @@ use crate::error::Error;
 use crate::link::{Link, UnverifiedLink};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use rand::rand_core::UnwrapErr;
+use rand::rngs::SysRng;
 use rand::{SeedableRng, TryCryptoRng, TryRng};
 use rand_chacha::ChaCha8Rng;
 use std::cell::RefCell;
@@ -146,11 +148,11 @@ pub(crate) struct ThreadRandom;
 impl ThreadRandom {
     fn draw<T>(
         seeded: impl FnOnce(&mut ChaCha8Rng) -> Result<T, Infallible>,
-        system: impl FnOnce(&mut rand::rngs::ThreadRng) -> Result<T, Infallible>,
+        system: impl FnOnce(&mut UnwrapErr<SysRng>) -> Result<T, Infallible>,
     ) -> Result<T, Infallible> {
         match installed() {
             Some(installed) => seeded(&mut installed.rng.borrow_mut()),
-            None => system(&mut rand::rng()),
+            None => system(&mut UnwrapErr(SysRng)),
         }
     }
 }
@@ -169,7 +171,7 @@ impl TryRng for ThreadRandom {
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         match installed() {
             Some(installed) => installed.rng.borrow_mut().try_fill_bytes(bytes),
-            None => rand::rng().try_fill_bytes(bytes),
+            None => UnwrapErr(SysRng).try_fill_bytes(bytes),
         }
     }
 }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use symbolon_accounts::program::Programs;
 use symbolon_accounts::records::{DATABASES_FOLDER, Database, ROTATIONS_FOLDER, find, rotation_path};
-use symbolon_client::{ChangeKind, Client, Code, Error, Identity, v1};
+use symbolon_client::{ChangeKind, Client, Code, Error, v1};
+use symbolon_leases::roles::{GatewayContact, LEASES, RoleName, database_leases_path};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep};
 use crate::database::ServedDatabase;
 use crate::limits::{HOURLY, REFRESH_INTERVAL, RETRY_INTERVAL, SWEEP_INTERVAL};
 use crate::records::{ClusterRecords, failed};
-use crate::roles::{GatewayContact, LEASES, RoleName, database_leases_path, register_gateway};
+use crate::registration::register_gateway;
 use crate::sweep::sweep;
 use crate::{LogFn, error_line, http, is_refusal, metrics, overdue, rotations};
 
@@ -45,18 +46,6 @@ pub(crate) struct Gateway {
     clock: Mutex<(u64, Instant)>,
     /// The last warning that was published to `symbolon status` for each topic, and when it was published.
     published_warnings: Mutex<BTreeMap<String, (Option<String>, Instant)>>,
-}
-
-impl GatewayContact {
-    /// Returns the contact details of the gateway that has this identity and is reachable at `HOST:PORT`.
-    #[must_use]
-    pub fn for_identity(identity: &Identity, address: &str) -> Self {
-        Self {
-            name: identity.name().rsplit('/').next().unwrap_or_default().to_owned(),
-            url: format!("https://{address}"),
-            key: hex::encode(identity.spki()),
-        }
-    }
 }
 
 /// Runs the gateway daemon for all databases whose stored settings `client` may read. Programs reach the listener at

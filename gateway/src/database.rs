@@ -10,12 +10,12 @@ use symbolon_accounts::AccountError;
 use symbolon_accounts::lease::{Account, Id, LeaseSession};
 use symbolon_accounts::records::Database;
 use symbolon_client::{Code, Error};
+use symbolon_leases::messages::{LeaseListing, LeaseSummary};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::error_line;
 use crate::limits::{RETRY_INTERVAL, ROLE_WARNING_DURATION, SESSION_IDLE_MAX, SESSIONS_MAX};
-use crate::messages::{LeaseListing, LeaseSummary};
 use crate::records::from_account_error;
 
 /// A database that this gateway serves, with its pool of sessions.

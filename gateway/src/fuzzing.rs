@@ -1,8 +1,7 @@
 //! The fuzzing target for the bodies of requests. It panics if a property does not hold.
 
 use symbolon_accounts::password::Password;
-
-use crate::messages::{LeaseId, LeaseRequest};
+use symbolon_leases::messages::{LeaseId, LeaseRequest};
 
 /// Parses `body` as a lease request, and checks that an accepted lease id has only one spelling and gives an account
 /// name that SQL and Redis accept without quoting.

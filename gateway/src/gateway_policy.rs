@@ -7,9 +7,9 @@ use std::fmt::Write as _;
 
 use symbolon_accounts::records::{DATABASES_FOLDER, ROTATIONS_FOLDER, rotation_path};
 use symbolon_client::v1::PolicySource;
+use symbolon_leases::roles::{LEASES, database_leases_path};
 
 use crate::overdue;
-use crate::roles::{LEASES, database_leases_path};
 
 /// The first line of every generated gateway policy.
 pub const POLICY_HEADER: &str =

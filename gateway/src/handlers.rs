@@ -6,6 +6,8 @@ use symbolon_accounts::lease::{CreatedLease, Holder, NewLease};
 use symbolon_accounts::password::Password;
 use symbolon_client::voucher::{Vouched, Voucher};
 use symbolon_client::{Code, Error};
+use symbolon_leases::messages::{AccountName, LIST_MARK, LeaseId, LeaseListing, LeaseResponse};
+use symbolon_leases::roles::{Role, RoleName, database_leases_path, parse_record};
 use tokio::time::{Instant, timeout};
 
 use crate::daemon::Gateway;
@@ -13,9 +15,7 @@ use crate::database::ServedDatabase;
 use crate::limits::{
     DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, INITIAL_TTL_S, OUTAGE_GRACE_S, TTL_S_MAX, TTL_S_MIN, VOUCHER_AGE_S_MAX,
 };
-use crate::messages::{AccountName, LIST_MARK, LeaseId, LeaseListing, LeaseResponse};
 use crate::records::from_account_error;
-use crate::roles::{Role, RoleName, database_leases_path, parse_record};
 use crate::{error_line, is_outage};
 
 /// The allowed length of a lease's password. The program that requests the lease chooses the password, and must not

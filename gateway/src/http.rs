@@ -18,6 +18,9 @@ use symbolon_accounts::password::Password;
 use symbolon_client::voucher::VOUCHER_BYTES_MAX;
 use symbolon_client::{Code, Error, Identity};
 use symbolon_http::slots::{SlotOwner, SlotPool};
+use symbolon_leases::messages::{
+    ErrorResponse, HEALTH_PATH, HTTP_1, LOOKUP_PATH, LeaseRequest, RENEW_PATH, REVOKE_PATH, TOKEN_HEADER,
+};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -25,9 +28,6 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::daemon::Gateway;
 use crate::limits::{BODY_BYTES_MAX, CONNECTIONS_MAX, RESPONSE_TIMEOUT};
-use crate::messages::{
-    ErrorResponse, HEALTH_PATH, HTTP_1, LOOKUP_PATH, LeaseRequest, RENEW_PATH, REVOKE_PATH, TOKEN_HEADER,
-};
 use crate::metrics;
 
 const JSON: &str = "application/json";

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+pub use symbolon_leases::limits::TTL_S_MAX;
+pub(crate) use symbolon_leases::limits::{DEPENDENCY_TIMEOUT, RESPONSE_TIMEOUT};
+
 /// The default port of a gateway, which is the same as Vault's.
 pub const PORT: u16 = 8200;
 /// The shortest TTL of a lease, in seconds. The gateway's periodic check for expired leases must see each lease before
 /// it expires.
 pub const TTL_S_MIN: u64 = 30;
-/// The longest TTL of a lease, in seconds. A hostile program can keep its account for this long.
-pub const TTL_S_MAX: u64 = 86_400;
 /// The TTL before the first renewal, in seconds. It is short because the program may never have received the response.
 pub(crate) const INITIAL_TTL_S: u64 = 120;
 /// The maximum age, in seconds, of a voucher (the nodes' proof of permission) with which a lease is created or renewed.
@@ -36,14 +37,8 @@ pub(crate) const HOURLY: Duration = Duration::from_secs(3_600);
 /// its privileges clears the warning.
 pub(crate) const ROLE_WARNING_DURATION: Duration = Duration::from_secs(86_400);
 
-/// How long a request, or the periodic check for expired leases, waits for the cluster or for a database replica.
-pub(crate) const DEPENDENCY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request may take at the database.
 pub(crate) const DATABASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a program that requests a lease waits for the TLS handshake with a gateway.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a program waits for a gateway's response, and how long the gateway keeps the connection open.
-pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(16);
 
 /// The maximum number of sessions on each database for handling requests. The task that revokes expired leases has two
 /// more.
@@ -54,8 +49,6 @@ pub(crate) const SESSION_IDLE_MAX: Duration = Duration::from_secs(30);
 pub(crate) const CONNECTIONS_MAX: usize = 768;
 /// The maximum size of a request body, which holds only a password or the name of a lease.
 pub(crate) const BODY_BYTES_MAX: usize = 4 * 1024;
-/// The maximum size of a response, which may list 100,000 leases.
-pub(crate) const RESPONSE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const _: () = assert!(2 * SWEEP_INTERVAL.as_secs() < TTL_S_MIN);
 const _: () = assert!(VOUCHER_AGE_S_MAX + DATABASE_TIMEOUT.as_secs() < ACCOUNT_RETENTION_S);

@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 
 use symbolon_accounts::records::Rotation;
+use symbolon_leases::messages::LeaseSummary;
 use symbolon_wire::path::Path;
 
 use crate::daemon::Gateway;
-use crate::messages::LeaseSummary;
 
 /// The maximum number of time series, per database, for lease accounts that cannot be dropped. Each series reports one
 /// account.

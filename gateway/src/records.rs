@@ -122,7 +122,8 @@ impl Records for ClusterRecords {
 
 /// Converts a database server's error to an error for the user.
 #[must_use]
-pub fn from_account_error(cause: AccountError) -> Error {
+pub fn from_account_error(cause: impl Into<AccountError>) -> Error {
+    let cause = cause.into();
     let code = if cause.is_final() { Code::LeaseOver } else { Code::Local };
     let error = Error::new(code, cause.message);
     cause

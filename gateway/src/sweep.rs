@@ -8,6 +8,7 @@ use std::time::Duration;
 use symbolon_accounts::lease::{Account, Holder, Id, LeaseSession};
 use symbolon_client::Error;
 use symbolon_crypto::enc::sha256;
+use symbolon_leases::roles::database_leases_path;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -16,7 +17,6 @@ use crate::database::ServedDatabase;
 use crate::error_line;
 use crate::handlers::short_fingerprint;
 use crate::limits::{ACCOUNT_RETENTION_S, DATABASE_TIMEOUT, DEPENDENCY_TIMEOUT, RETRY_INTERVAL, SWEEP_INTERVAL};
-use crate::roles::database_leases_path;
 
 /// Revokes the expired leases of one database and drops their accounts, in an endless loop. Dropping accounts can take
 /// long, so it runs concurrently with locking them, which is urgent.

@@ -4,13 +4,11 @@
 pub mod bulk_write;
 pub mod confirmation;
 pub mod consent;
-pub mod dotenv;
 pub mod error_advice;
 pub mod failure;
 pub mod interrupt;
 pub mod json;
 pub mod limits;
-pub mod names;
 pub mod output;
 pub mod passphrase;
 pub mod progress;
@@ -22,3 +20,5 @@ pub mod times;
 pub mod values;
 pub mod waiting;
 pub mod wall_clock;
+
+pub use symbolon_values::{dotenv, names};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use symbolon_client::tokens::Environment;
 use symbolon_client::{Client, Identity, Unsealer};
 use symbolon_settings::session;
 use symbolon_wire::Code;
@@ -24,7 +25,7 @@ pub fn ensure_outside_run() -> Result<(), Error> {
 
 /// Returns the selected identity. Asks for its passphrase if it has one.
 pub fn identity(settings: &Settings) -> Result<Arc<Identity>, Error> {
-    session::identity(settings, |path, tokens| {
+    session::identity(settings, &Environment::of_this_process(), |path, tokens| {
         crate::passphrase::open(path, |identity| {
             tokens.into_iter().fold(identity, Identity::with_tokens)
         })

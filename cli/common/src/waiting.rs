@@ -1,11 +1,10 @@
 //! `--wait`: a command that lacks an approval waits for it, and then continues.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use symbolon_client::{Client, Intent};
 use symbolon_wire::Code;
-use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 
 use crate::failure::Error;
@@ -14,11 +13,6 @@ use crate::session::{connect, connect_without_deadline};
 use crate::settings::Settings;
 use crate::times::{format_short_time, ms, now_ms, parse_duration};
 
-/// The longest pause before a request that needs approval is repeated. Nodes forget pending requests when they restart,
-/// and after an hour.
-const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause between attempts while the nodes do not answer.
-const UNAVAILABLE_PAUSE: Duration = Duration::from_secs(2);
 const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// The `--wait` option of commands that may need an approval.
@@ -49,36 +43,15 @@ impl Waiting {
         let Some(wait) = self.wait.map(|wait| wait.min(WAIT_MAX)) else {
             return attempt().await;
         };
-        let started = Instant::now();
         let now_ms = now_ms()?;
-        let mut last_message = String::new();
-        let mut permission_changes = client.rights().await;
+        let end = format_short_time(now_ms + ms(wait), now_ms);
+        let report = |reason: &str| say(&format!("{}; waiting until {end} UTC", printable(reason)));
+        let mut approval = client.wait_for_approval(wait).await;
         loop {
-            let (error, pause) = match attempt().await {
-                Err(error) if error.code == Code::ApprovalMissing => {
-                    (error, RETRY_INTERVAL.mul_f64(rand::random_range(0.7..1.0)))
-                }
-                Err(error)
-                    if !last_message.is_empty() && matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) =>
-                {
-                    (error, UNAVAILABLE_PAUSE)
-                }
+            match attempt().await {
+                Err(error) => approval.after_failure(error, report).await?,
                 result => return result,
-            };
-            let Some(remaining) = wait.checked_sub(started.elapsed()) else {
-                return Err(error
-                    .because("the wait timed out")
-                    .next("ask an approver to look at symbolon approve, and run this again"));
-            };
-            if error.message != last_message {
-                say(&format!(
-                    "{}; waiting until {} UTC",
-                    printable(&error.message),
-                    format_short_time(now_ms + ms(wait), now_ms)
-                ));
-                last_message.clone_from(&error.message);
             }
-            permission_changes.changed(pause.min(remaining)).await;
         }
     }
 

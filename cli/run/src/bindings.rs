@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::path::Path as FilePath;
 use std::str::FromStr;
 
-use symbolon_cli_common::failure::{Error, file, local, usage};
+use symbolon_cli_common::failure::{Error, file, local};
 use symbolon_cli_common::limits::CONFIG_BYTES_MAX;
-use symbolon_cli_common::names::variable;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::references::{MARK, PROXY, has_references, target};
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
 use zeroize::Zeroizing;
 
@@ -47,7 +45,7 @@ impl Binding {
     pub async fn read(&self, client: &Client, purpose: &str) -> Result<SecretBytes, Error> {
         let whole = super::read_secret(client, &self.path, purpose).await?;
         match &self.part {
-            Some(part) => super::parts::extract_part(&self.path, whole.expose(), part),
+            Some(part) => symbolon_values::parts::extract_part(&self.path, whole.expose(), part),
             None => Ok(whole),
         }
     }
@@ -226,28 +224,7 @@ pub(super) fn may_set_from_folder((name, path): &(String, Path)) -> bool {
 /// Lists the secrets in a folder, keyed by the name of the environment variable that each one sets.
 pub async fn from_folder(client: &Client, folder: &str) -> Result<BTreeMap<String, Path>, Error> {
     let folder = secret_path(folder.trim_end_matches('/'))?;
-    let mut secrets = BTreeMap::new();
-    let mut after = String::new();
-    loop {
-        let page = while_waiting("listing", client.list(folder.as_str(), &after, LIST_MAX)).await?;
-        for entry in page.entries.iter().filter(|entry| !entry.folder) {
-            let name = variable(&entry.name);
-            let path = secret_path(&format!("{folder}/{}", entry.name))?;
-            if let Some(other) = secrets.insert(name.clone(), path.clone()) {
-                return Err(usage(format!("{other} and {path} would both set {name}"))
-                    .next("name the secrets individually instead of the folder"));
-            }
-        }
-        match page.entries.last() {
-            Some(last) if page.more => after.clone_from(&last.name),
-            _ => break,
-        }
-    }
-    if secrets.is_empty() {
-        let message = format!("there is no secret in {folder} that you may list");
-        return Err(Error::new(symbolon_wire::Code::NotFound, message).next(format!("symbolon list {folder}")));
-    }
-    Ok(secrets)
+    while_waiting("listing", symbolon_values::folder::variables(client, &folder)).await
 }
 
 #[cfg(test)]

@@ -8,20 +8,20 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use futures::future::{join_all, pending};
-use symbolon_accounts::address::Kind;
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Client, Rights};
-use symbolon_gateway::lease::Lease;
-use symbolon_gateway::roles::RoleName;
+use symbolon_credentials::address::Kind;
+use symbolon_leases::lease::Lease;
+use symbolon_leases::roles::RoleName;
+use symbolon_leases::tls::{certificates_for, unverified_warning};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::bindings::Binding;
 use super::certificate::Certificate;
 use super::files::TempFiles;
 use crate::child::print_or_defer;
-use crate::lease_tls::{certificates_for, unverified_warning};
 
 /// The special `NAME` in `--lease NAME=DATABASE/ROLE` that sets the variables that `psql` reads, such as `PGUSER`.
 const LIBPQ: &str = "PG";

@@ -13,10 +13,8 @@ mod files;
 mod guard;
 mod host_confirmation;
 mod lease;
-pub mod lease_tls;
 mod lock;
 pub mod masking;
-mod parts;
 mod proxied_tokens;
 mod proxy;
 mod renew;
@@ -381,7 +379,7 @@ pub async fn run_with(
                     Some(whole) => whole,
                     None => read_secret(&client, path, &value_purpose).await?,
                 };
-                let value = parts::extract_part(path, whole.expose(), part)?;
+                let value = symbolon_values::parts::extract_part(path, whole.expose(), part)?;
                 split_secrets.insert(path, whole);
                 value
             }

@@ -15,7 +15,7 @@ use symbolon_cli_common::wall_clock::wait_on_wall_clock;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, IssuedToken, Rights};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::is_refusal;
+use symbolon_leases::is_refusal;
 use symbolon_proxy::apis::KeyPlacement;
 use symbolon_proxy::bound_service::{BlockReason, BoundService};
 use symbolon_proxy::host::{HTTPS_PORT, Host, Target};

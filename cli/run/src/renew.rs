@@ -7,7 +7,7 @@ use futures::future::select_all;
 use symbolon_cli_common::times::{format_timestamp, now_ms};
 use symbolon_client::{Client, Rights};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::is_refusal;
+use symbolon_leases::is_refusal;
 use symbolon_proxy::bound_service::{BlockReason, BoundService};
 use tokio::time::timeout;
 

@@ -14,7 +14,7 @@ use symbolon_cli_common::failure::{Error, local};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Change, ChangeKind, Client, Watch};
-use symbolon_gateway::roles::LEASES;
+use symbolon_leases::roles::LEASES;
 use symbolon_wire::Code;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;

@@ -18,7 +18,7 @@ use symbolon_cli_common::output::{printable, say};
 use symbolon_cli_common::wall_clock::wait_on_wall_clock;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, IssuedToken, Rights};
-use symbolon_gateway::is_refusal;
+use symbolon_leases::is_refusal;
 use symbolon_proxy::mask::MaskedValues;
 use symbolon_settings::files::replace_private_file;
 use symbolon_token::TokenSettings;

@@ -15,11 +15,11 @@ use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::parse_duration;
 use symbolon_client::Client;
-use symbolon_gateway::lease_admin::{self, LeaseSummary};
 use symbolon_gateway::limits::{TTL_S_MAX, TTL_S_MIN};
 use symbolon_gateway::records::{ClusterRecords, failed, from_account_error};
-use symbolon_gateway::roles::{Gateways, LEASES, Role, RoleName, Verification, database_leases_path};
-use symbolon_run::lease_tls::{to_pem, unverified_warning};
+use symbolon_leases::admin::{self as lease_admin, LeaseSummary};
+use symbolon_leases::roles::{Gateways, LEASES, Role, RoleName, Verification, database_leases_path};
+use symbolon_leases::tls::{to_pem, unverified_warning};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 

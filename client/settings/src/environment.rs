@@ -14,7 +14,7 @@ pub const INSIDE_RUN: &str = "SYMBOLON_RUN";
 pub(crate) const SHOW_TOKEN: &str = "SYMBOLON_SHOW_TOKEN";
 
 /// The environment variables that affect settings. Other variables may contain secrets, and are not copied.
-const SETTINGS_VARIABLES: [&str; 11] = [
+const SETTINGS_VARIABLES: [&str; 12] = [
     "CI",
     "HOME",
     "SYMBOLON_CONFIG",
@@ -23,6 +23,7 @@ const SETTINGS_VARIABLES: [&str; 11] = [
     "SYMBOLON_IDENTITY",
     "SYMBOLON_OUTPUT",
     "SYMBOLON_TIMEOUT",
+    "SYMBOLON_TOKENS",
     "XDG_CONFIG_HOME",
     INSIDE_RUN,
     SHOW_TOKEN,

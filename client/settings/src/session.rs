@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use symbolon_client::tokens::Tokens;
+use rand::rand_core::UnwrapErr;
+use rand::rngs::SysRng;
+use symbolon_client::tokens::{Environment, Tokens};
 use symbolon_client::{Client, Endpoint, Error, Identity, Options, Unsealer, later_rosters};
 use symbolon_crypto::enc::sha256;
 use symbolon_crypto::provider::AwsLc;
@@ -51,16 +53,17 @@ pub fn endpoint(settings: &Settings) -> Result<Endpoint, Error> {
 /// `load` reads an identity file, asks for its passphrase if it has one, and attaches the given OIDC tokens.
 pub fn identity(
     settings: &Settings,
+    environment: &Environment,
     load: impl FnOnce(&Path, Option<Arc<dyn Tokens>>) -> Result<Arc<Identity>, Error>,
 ) -> Result<Arc<Identity>, Error> {
     if settings.identity.is_none()
-        && let Some(tokens) = symbolon_client::tokens::of_this_job()
+        && let Some(tokens) = environment.tokens()
     {
-        return Ok(Arc::new(Identity::of_job(tokens, &mut rand::rng())?));
+        return Ok(Arc::new(Identity::of_job(tokens, &mut UnwrapErr(SysRng))?));
     }
     let path = settings.identity.as_deref().ok_or_else(|| {
         let error = local("no identity is configured").because("neither --identity nor the context names a file");
-        match symbolon_client::tokens::missing() {
+        match environment.advice() {
             Some(advice) => error.because("this job has no OIDC token").next(advice),
             None => error.next("symbolon identity new spiffe://your-domain/agent/name --out name.identity"),
         }
@@ -69,7 +72,7 @@ pub fn identity(
     if settings.variables.value(SHOW_TOKEN).is_some_and(|value| value != "0") {
         let no_token_error =
             || local(format!("{SHOW_TOKEN} is set, but no OIDC token is available")).next("see docs/logins/README.md");
-        tokens = Some(symbolon_client::tokens::of_this_job().ok_or_else(no_token_error)?);
+        tokens = Some(environment.tokens().ok_or_else(no_token_error)?);
     }
     load(path, tokens)
 }

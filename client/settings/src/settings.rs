@@ -204,7 +204,7 @@ impl Settings {
             .map(|path| variables.expand_home(&path));
 
         let mut private_paths = private_files(&user_file);
-        private_paths.extend(symbolon_client::tokens::folder());
+        private_paths.extend(symbolon_client::tokens::folder_at(variables.value("SYMBOLON_TOKENS")));
         let contexts = [(&user, &user_file), (&system, &places.system_file)];
         let context_identities = contexts
             .into_iter()

@@ -1,12 +1,13 @@
 //! OIDC tokens that a job receives when it starts. There is one for each node, because nobody can choose their audience
 //! later. Each node sees only its own token, because it could log in to the other nodes with theirs.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use futures::future::BoxFuture;
 use symbolon_wire::Code;
 
-use super::{PlatformToken, Tokens, Wanted};
+use super::{Environment, PlatformToken, Tokens, Wanted};
 use crate::error::Error;
 
 /// The prefix of the environment variables that hold one OIDC token for each node, as in `SYMBOLON_TOKEN_1` for node 1.
@@ -19,20 +20,25 @@ const DEFAULT_DIRECTORY: &str = "/var/run/secrets/symbolon";
 /// Returns the directory that holds a Kubernetes pod's OIDC tokens, or `None` if it contains no token for node 1.
 #[must_use]
 pub fn folder() -> Option<PathBuf> {
-    let configured = std::env::var_os(DIRECTORY_VARIABLE).filter(|folder| !folder.is_empty());
+    folder_at(std::env::var_os(DIRECTORY_VARIABLE).as_ref())
+}
+
+/// Like [`folder`], with `configured` as the value of `SYMBOLON_TOKENS`.
+#[must_use]
+pub fn folder_at(configured: Option<&OsString>) -> Option<PathBuf> {
+    let configured = configured.filter(|folder| !folder.is_empty());
     let folder = configured.map_or_else(|| PathBuf::from(DEFAULT_DIRECTORY), PathBuf::from);
     folder.join("node-1").exists().then_some(folder)
 }
 
 /// A token source that reads each node's OIDC token from an environment variable.
 #[derive(Debug)]
-pub(super) struct EnvironmentTokens;
+pub(super) struct EnvironmentTokens(pub(super) Environment);
 
 impl Tokens for EnvironmentTokens {
     fn token<'a>(&'a self, wanted: Wanted<'a>) -> BoxFuture<'a, Result<PlatformToken, Error>> {
         let name = format!("{VARIABLE_PREFIX}{}", wanted.node);
-        let value = std::env::var(&name).ok().filter(|token| !token.is_empty());
-        let token = value.map(|token| PlatformToken::new(&token)).ok_or_else(|| {
+        let token = self.0.text(&name).map(PlatformToken::new).ok_or_else(|| {
             let message = format!("there is no token for node {}", wanted.node);
             Error::new(Code::Local, message).next(format!("set {name} as well, with the audience of that node"))
         });

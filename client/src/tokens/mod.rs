@@ -6,8 +6,10 @@ mod command;
 mod github;
 mod injected;
 
-pub use injected::folder;
+pub use injected::{folder, folder_at};
 
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::sync::Arc;
 
@@ -75,31 +77,77 @@ pub fn is_variable(name: &str) -> bool {
             .is_some_and(|node| node.parse::<u16>().is_ok())
 }
 
-/// Returns advice on how to enable OIDC tokens, if this process runs in a CI system that could issue them.
-#[must_use]
-pub fn missing() -> Option<&'static str> {
-    let runs_in = |name: &str| std::env::var_os(name).is_some();
-    if runs_in("GITHUB_ACTIONS") {
-        return Some("add to the job:  permissions: {id-token: write, contents: read}");
+/// A copy of a process's environment. A library gets it from its host, which may change the real one at any time.
+#[derive(Clone, Default)]
+pub struct Environment(Arc<BTreeMap<OsString, OsString>>);
+
+impl fmt::Debug for Environment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Environment")
     }
-    runs_in("GITLAB_CI").then_some("add id_tokens to the job: SYMBOLON_TOKEN_1 and so on, one for each node")
 }
 
-/// Detects where this process can get OIDC tokens, if anywhere. The sources are the command in
-/// `SYMBOLON_TOKEN_COMMAND`, the variables `SYMBOLON_TOKEN_1` and so on, a Kubernetes pod's token files, and GitHub
-/// Actions.
+impl<K: Into<OsString>, V: Into<OsString>> FromIterator<(K, V)> for Environment {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(variables: I) -> Self {
+        let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
+        Self(Arc::new(variables.collect()))
+    }
+}
+
+impl Environment {
+    /// Copies the environment of this process.
+    #[must_use]
+    pub fn of_this_process() -> Self {
+        std::env::vars_os().collect()
+    }
+
+    /// Returns the value of a variable.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&OsString> {
+        self.0.get(OsStr::new(name))
+    }
+
+    /// Returns the value of a variable, unless it is empty or not UTF-8.
+    fn text(&self, name: &str) -> Option<&str> {
+        self.get(name)?.to_str().filter(|value| !value.is_empty())
+    }
+
+    /// Returns advice on how to enable OIDC tokens, if this is a CI system that could issue them.
+    #[must_use]
+    pub fn advice(&self) -> Option<&'static str> {
+        if self.get("GITHUB_ACTIONS").is_some() {
+            return Some("add to the job:  permissions: {id-token: write, contents: read}");
+        }
+        self.get("GITLAB_CI")
+            .map(|_| "add id_tokens to the job: SYMBOLON_TOKEN_1 and so on, one for each node")
+    }
+
+    /// Detects where OIDC tokens come from, if anywhere. The sources are the command in `SYMBOLON_TOKEN_COMMAND`, the
+    /// variables `SYMBOLON_TOKEN_1` and so on, a Kubernetes pod's token files, and GitHub Actions.
+    #[must_use]
+    pub fn tokens(&self) -> Option<Arc<dyn Tokens>> {
+        if let Some(line) = self.text(command::COMMAND_VARIABLE) {
+            return Some(Arc::new(command::CommandTokens::new(line.to_owned(), self.clone())));
+        }
+        if self.text(&format!("{}1", injected::VARIABLE_PREFIX)).is_some() {
+            return Some(Arc::new(injected::EnvironmentTokens(self.clone())));
+        }
+        if let Some(folder) = folder_at(self.get(injected::DIRECTORY_VARIABLE)) {
+            return Some(Arc::new(injected::FileTokens::new(folder)));
+        }
+        let github = self.text(github::URL_VARIABLE).zip(self.text(github::TOKEN_VARIABLE));
+        github.map(|(url, token)| Arc::new(github::Github::new(url.to_owned(), token)) as Arc<dyn Tokens>)
+    }
+}
+
+/// Returns [`Environment::advice`] for this process.
+#[must_use]
+pub fn missing() -> Option<&'static str> {
+    Environment::of_this_process().advice()
+}
+
+/// Returns [`Environment::tokens`] for this process.
 #[must_use]
 pub fn of_this_job() -> Option<Arc<dyn Tokens>> {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
-    if let Some(line) = variable(command::COMMAND_VARIABLE) {
-        return Some(Arc::new(command::CommandTokens::new(line)));
-    }
-    if variable(&format!("{}1", injected::VARIABLE_PREFIX)).is_some() {
-        return Some(Arc::new(injected::EnvironmentTokens));
-    }
-    if let Some(folder) = injected::folder() {
-        return Some(Arc::new(injected::FileTokens::new(folder)));
-    }
-    let github = variable(github::URL_VARIABLE).zip(variable(github::TOKEN_VARIABLE));
-    github.map(|(url, token)| Arc::new(github::Github::new(url, &token)) as Arc<dyn Tokens>)
+    Environment::of_this_process().tokens()
 }

@@ -6,12 +6,9 @@
 //! die at any moment and another can continue.
 #![forbid(unsafe_code)]
 
-pub mod address;
 pub mod lease;
-pub mod login;
 mod managed;
 mod mysql;
-pub mod password;
 mod postgres;
 pub mod program;
 pub mod records;
@@ -20,6 +17,8 @@ pub mod rotation;
 pub mod server;
 
 pub use mysql::{Grant, UnknownSyntax, parse_grant};
+use symbolon_credentials::InvalidInput;
+pub use symbolon_credentials::{address, login, password};
 
 /// An error in managing accounts, with advice for the user.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -59,6 +58,15 @@ pub(crate) enum ErrorCategory {
     /// The lease has expired or was revoked, or belongs to another principal.
     LeaseOver,
     Other,
+}
+
+impl From<InvalidInput> for AccountError {
+    fn from(error: InvalidInput) -> Self {
+        Self {
+            causes: error.causes,
+            ..Self::new(error.message, error.next_step)
+        }
+    }
 }
 
 impl AccountError {

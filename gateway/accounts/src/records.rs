@@ -5,6 +5,7 @@ use std::future::Future;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use symbolon_credentials::InvalidInput;
 use symbolon_crypto::secret::SecretBytes;
 
 use crate::AccountError;
@@ -68,6 +69,12 @@ pub enum OperationError<E> {
 impl<E> From<AccountError> for OperationError<E> {
     fn from(error: AccountError) -> Self {
         Self::Account(error)
+    }
+}
+
+impl<E> From<InvalidInput> for OperationError<E> {
+    fn from(error: InvalidInput) -> Self {
+        Self::Account(error.into())
     }
 }
 

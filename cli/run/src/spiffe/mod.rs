@@ -24,7 +24,7 @@ use symbolon_cert::Snapshot;
 use symbolon_cli_common::failure::{Error, file};
 use symbolon_client::{Client, Rights};
 use symbolon_crypto::secret::SecretBytes;
-use symbolon_gateway::is_refusal;
+use symbolon_leases::is_refusal;
 use symbolon_token::trust_domain_of;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{UnixListener, UnixStream};

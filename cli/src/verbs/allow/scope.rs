@@ -9,7 +9,7 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::secret_path;
 use symbolon_client::Client;
-use symbolon_gateway::roles::LEASES;
+use symbolon_leases::roles::LEASES;
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 

@@ -13,8 +13,8 @@ use symbolon_cli_common::session::{endpoint, identity};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::{confirmation, failure};
 use symbolon_client::{Endpoint, Identity, Invitation};
-use symbolon_gateway::request::served_databases;
-use symbolon_gateway::roles::GatewayContact;
+use symbolon_leases::request::served_databases;
+use symbolon_leases::roles::GatewayContact;
 use symbolon_settings::text::shell_join;
 
 use super::permissions::GATEWAY_ID_SEGMENT;

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, stdin};
 
 use clap::{Args, Subcommand};
+use symbolon_accounts::AccountError;
 use symbolon_accounts::address::Address;
 use symbolon_accounts::password::Password;
 use symbolon_accounts::records::{self, DATABASES_FOLDER, Database};
@@ -15,7 +16,7 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::values::{self, HiddenPrompt, Source};
 use symbolon_gateway::gateway_policy::GatewayPolicy;
 use symbolon_gateway::records::{ClusterRecords, failed, from_account_error};
-use symbolon_gateway::roles::{Gateways, database_leases_path};
+use symbolon_leases::roles::{Gateways, database_leases_path};
 use symbolon_wire::Code;
 use symbolon_wire::path::Path;
 
@@ -185,7 +186,7 @@ async fn add(add: &Add, settings: &Settings) -> Result<u8, Error> {
                 ));
             }
         }
-        Ok(accounts)
+        Ok::<_, AccountError>(accounts)
     };
     let accounts = while_waiting("creating an account", setup)
         .await

@@ -1,76 +1,14 @@
 //! A lease is an account on the database server, which also stores the lease's holder and expiry time.
 
-use std::fmt;
-use std::str::FromStr;
-
 use serde::{Deserialize, Serialize};
+use symbolon_credentials::lease::Id;
 
-use crate::AccountError;
-
-const ID_ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
-const ID_LENGTH: usize = 10;
 /// The maximum length, in characters, of the principal's name that a database server stores with a lease. Longer names
 /// are truncated.
 const HOLDER_NAME_CHARS_MAX: usize = 96;
 /// How many seconds before its expiry a lease's database account is locked. Only PostgreSQL automatically rejects
 /// logins after the expiry.
 const LOCK_EARLY_S: u64 = 1;
-
-/// The id of a lease, chosen by the program that requests it. It is appended to the name of the lease's account, and to
-/// the purpose text that the audit logs record.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Id(String);
-
-impl Id {
-    /// Generates an id from 50 random bits.
-    #[must_use]
-    pub fn random() -> Self {
-        let letter = |byte: u8| {
-            ID_ALPHABET
-                .get(usize::from(byte) % ID_ALPHABET.len())
-                .copied()
-                .map(char::from)
-        };
-        Self(
-            rand::random::<[u8; ID_LENGTH]>()
-                .into_iter()
-                .filter_map(letter)
-                .collect(),
-        )
-    }
-
-    /// Returns the name of the lease's database account. It starts with `manager`, the name of the account with which
-    /// the gateway creates other accounts.
-    pub(crate) fn account_name(&self, manager: &str) -> String {
-        format!("{manager}_{self}")
-    }
-
-    /// Returns the lease id in an account's name, or `None` unless the name is that of a lease that the gateway's
-    /// account `manager` created.
-    pub(crate) fn from_account_name(account: &str, manager: &str) -> Option<Self> {
-        account.strip_prefix(manager)?.strip_prefix('_')?.parse().ok()
-    }
-}
-
-impl FromStr for Id {
-    type Err = AccountError;
-
-    fn from_str(text: &str) -> Result<Self, AccountError> {
-        match text.len() == ID_LENGTH && text.bytes().all(|letter| ID_ALPHABET.contains(&letter)) {
-            true => Ok(Self(text.to_owned())),
-            false => Err(AccountError::new(
-                "a lease name must consist of ten letters and digits",
-                "symbolon lease list",
-            )),
-        }
-    }
-}
-
-impl fmt::Display for Id {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// Returns whether the database account name `account` has the form that is used for leases. It does not matter which
 /// gateway created the account.

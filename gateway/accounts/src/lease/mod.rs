@@ -8,11 +8,11 @@ mod account;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-pub use account::{Account, Holder, Id};
+pub use account::{Account, Holder};
 pub(crate) use account::{LeaseMetadata, is_lease};
+pub use symbolon_credentials::lease::{AccountOptions, Id, SetRole};
 
 use crate::address::Address;
 use crate::managed::log_in_as_manager;
@@ -46,33 +46,6 @@ pub struct NewLease<'a> {
     pub now_s: u64,
     /// The settings for TLS and for `SET ROLE` with which the account is created.
     pub options: AccountOptions,
-}
-
-/// The settings with which the database accounts of leases are created. They come from the requested lease role.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct AccountOptions {
-    /// Whether the account rejects unencrypted connections, if the server supports this setting for an account.
-    pub requires_tls: bool,
-    /// Whether a leased PostgreSQL account runs `SET ROLE` at login, and so acts as the account that `--like` names.
-    pub set_role: SetRole,
-}
-
-/// The rule for when the sessions of a lease on PostgreSQL switch, with `SET ROLE`, to the existing account whose
-/// privileges the lease gets. New objects then belong to that account immediately, but a session can no longer see or
-/// cancel the other queries of its lease.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum SetRole {
-    /// Every database session of a lease switches, with `SET ROLE`, to the existing account whose privileges the lease
-    /// gets. Lease roles that earlier builds of Symbolon created behave this way.
-    #[default]
-    Always,
-    /// A lease takes its privileges from an existing account. Its sessions switch to that account (`SET ROLE`) only if
-    /// the account owns or can create objects, or if the database uses row security.
-    Auto,
-    /// Database sessions stay in the lease's own account, without `SET ROLE`. When the lease is revoked, the objects
-    /// that it created are transferred to the account from which it took its privileges.
-    Never,
 }
 
 /// The result of creating a lease's account.

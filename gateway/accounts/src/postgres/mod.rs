@@ -58,7 +58,7 @@ impl Postgres {
                     config.ssl_mode(SslMode::Require);
                     let tls = symbolon_http::tls_client_config()
                         .map_err(|reason| AccountError::new(reason, "see the message"))?;
-                    Ok(open(&config, MakeRustlsConnect::new(tls)).await)
+                    Ok::<_, AccountError>(open(&config, MakeRustlsConnect::new(tls)).await)
                 }
                 false => {
                     config.ssl_mode(SslMode::Disable);

@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use zeroize::Zeroizing;
 
-use crate::AccountError;
+use crate::InvalidInput;
 use crate::address::{Address, Kind};
 use crate::password::Password;
 
@@ -63,14 +63,14 @@ impl Login {
     ///
     /// # Errors
     /// Fails if there are none, or several.
-    pub fn find(value: &str, kind: Kind) -> Result<Self, AccountError> {
+    pub fn find(value: &str, kind: Kind) -> Result<Self, InvalidInput> {
         if let Err(error) = as_json_object(value).map_or(Ok(IgnoredAny), serde_json::from_str) {
             let message = format!(
                 "the value looks like JSON, but is invalid (line {}, column {})",
                 error.line(),
                 error.column()
             );
-            return Err(AccountError::new(message, "symbolon edit PATH"));
+            return Err(InvalidInput::new(message, "symbolon edit PATH"));
         }
         let mut urls = logins_in_urls(value, kind);
         let has_own_scheme = |(url, _): &(&str, Login)| kind.matches_scheme(url);
@@ -99,14 +99,14 @@ impl Login {
         let users: Vec<&str> = logins.iter().map(|login| login.user.as_str()).collect();
         if users.len() > 1 {
             let message = format!("the value contains credentials for several users: {}", users.join(", "));
-            return Err(AccountError::new(message, "store each in a separate secret"));
+            return Err(InvalidInput::new(message, "store each in a separate secret"));
         }
         if let Some(login) = logins.first_mut() {
             let user_occurrences = users_without_password(value, kind, &login.user);
             login.occurrences.extend(user_occurrences);
         }
         logins.pop().ok_or_else(|| {
-            AccountError::new(
+            InvalidInput::new(
                 "the value does not contain both a user and a password",
                 format!(
                     "store both as the program reads them, and have it take the user from there too: {}, \
@@ -119,7 +119,7 @@ impl Login {
     }
 
     /// Returns the address at which programs log in, if the secret's URL names a server other than `known_address`.
-    pub(crate) fn address_if_different(&self, known_address: &Address) -> Option<Address> {
+    pub fn address_if_different(&self, known_address: &Address) -> Option<Address> {
         let host_and_port = self
             .host_and_port
             .as_ref()
@@ -142,7 +142,7 @@ impl Login {
     ///
     /// # Errors
     /// Fails if a part of the old credentials would remain.
-    pub fn replace_in(&self, value: &str, user: &str, password: &Password) -> Result<Zeroizing<String>, AccountError> {
+    pub fn replace_in(&self, value: &str, user: &str, password: &Password) -> Result<Zeroizing<String>, InvalidInput> {
         let mut occurrences = self.occurrences.clone();
         occurrences.sort_by_key(|occurrence| occurrence.range.start);
         let mut text = Zeroizing::new(String::with_capacity(
@@ -174,7 +174,7 @@ impl Login {
             || old_user != user && is_assigned(&text, old_user, &USER_KEY_SUFFIXES);
         match has_new_login && !old_remains {
             true => Ok(text),
-            false => Err(AccountError::new(
+            false => Err(InvalidInput::new(
                 "the value contains the credentials in a place where they cannot be updated",
                 "store them only once, as a URL or as named fields, and have programs assemble the rest",
             )),

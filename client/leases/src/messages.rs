@@ -1,47 +1,53 @@
 //! A gateway's requests and responses. The paths and fields match Vault's lease API.
 
 use serde::{Deserialize, Serialize};
-use symbolon_accounts::lease::Id;
 use symbolon_client::{Code, Error};
+use symbolon_credentials::lease::Id;
 
 use crate::roles::RoleName;
 
 /// The HTTP header that carries the voucher, which is the nodes' proof of the caller's permission.
-pub(crate) const TOKEN_HEADER: &str = "x-vault-token";
-pub(crate) const HTTP_1: &[u8] = b"http/1.1";
-pub(crate) const RENEW_PATH: &str = "/v1/sys/leases/renew";
-pub(crate) const REVOKE_PATH: &str = "/v1/sys/leases/revoke";
+pub const TOKEN_HEADER: &str = "x-vault-token";
+/// The protocol name for TLS.
+pub const HTTP_1: &[u8] = b"http/1.1";
+/// The path for renewing a lease.
+pub const RENEW_PATH: &str = "/v1/sys/leases/renew";
+/// The path for revoking a lease.
+pub const REVOKE_PATH: &str = "/v1/sys/leases/revoke";
 /// The path prefix for listing leases. `DATABASE/creds` follows it.
-pub(crate) const LOOKUP_PATH: &str = "/v1/sys/leases/lookup/";
-pub(crate) const HEALTH_PATH: &str = "/health";
+pub const LOOKUP_PATH: &str = "/v1/sys/leases/lookup/";
+/// The path at which a gateway lists its databases.
+pub const HEALTH_PATH: &str = "/health";
 
 /// The tag that an operator's voucher must carry to list leases. A voucher is the nodes' proof of the caller's
 /// permission.
-pub(crate) const LIST_MARK: &str = "lease list";
+pub const LIST_MARK: &str = "lease list";
 
 /// The full name of a lease, such as `main/creds/orders/k3v7xw2mqa`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(crate) struct LeaseId {
-    pub(crate) role: RoleName,
-    pub(crate) id: Id,
+pub struct LeaseId {
+    /// The lease's role.
+    pub role: RoleName,
+    /// The id that the program chose.
+    pub id: Id,
 }
 
 impl LeaseId {
     /// Returns the tag that binds a voucher (the nodes' proof of a caller's permission) to this lease. The principal
     /// that holds the lease must present vouchers with this tag.
-    pub(crate) fn voucher_tag(&self) -> String {
+    pub fn voucher_tag(&self) -> String {
         format!("lease {}", self.id)
     }
 
     /// Returns the tag that authorizes the revocation of this lease. An operator who revokes the lease must present a
     /// voucher (the nodes' proof of permission) that carries this tag.
-    pub(crate) fn revocation_mark(&self) -> String {
+    pub fn revocation_mark(&self) -> String {
         format!("lease revoke {}", self.id)
     }
 
     /// Returns the path of the request that creates the lease.
-    pub(crate) fn creation_path(&self) -> String {
+    pub fn creation_path(&self) -> String {
         format!("/v1/{}/creds/{}", self.role.database, self.role.role)
     }
 }
@@ -68,26 +74,32 @@ impl TryFrom<String> for LeaseId {
 
 /// The body of a request to create, renew or revoke a lease. `P` is a password, or a reference to one.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LeaseRequest<P> {
-    pub(crate) lease_id: LeaseId,
-    pub(crate) password: Option<P>,
+pub struct LeaseRequest<P> {
+    /// The lease's full name.
+    pub lease_id: LeaseId,
+    /// The password for a new account.
+    pub password: Option<P>,
 }
 
 /// The response when a lease has been created or renewed.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LeaseResponse<D> {
-    pub(crate) lease_id: LeaseId,
+pub struct LeaseResponse<D> {
+    /// The lease's full name.
+    pub lease_id: LeaseId,
     /// The lease's TTL, in seconds.
-    pub(crate) lease_duration: u64,
-    pub(crate) data: D,
+    pub lease_duration: u64,
+    /// What the request has created.
+    pub data: D,
     /// Warnings for the program's user. Gateways of earlier builds send none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
+/// The data in the response for a new lease.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct AccountName {
-    pub(crate) username: String,
+pub struct AccountName {
+    /// The name of the database account.
+    pub username: String,
 }
 
 /// One lease in the list that operators see.
@@ -120,7 +132,7 @@ pub struct LeaseListing {
 
 /// The body of an error response. `errors` holds the message, followed by its causes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ErrorResponse {
+pub struct ErrorResponse {
     errors: Vec<String>,
     code: u32,
     next: Option<String>,

@@ -3,6 +3,8 @@
 use std::fmt;
 
 use rand::distr::{Alphanumeric, SampleString};
+use rand::rand_core::UnwrapErr;
+use rand::rngs::SysRng;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
@@ -23,7 +25,7 @@ impl Password {
             if group > 0 {
                 text.push('-');
             }
-            Alphanumeric.append_string(&mut rand::rng(), &mut text, GROUP_LENGTH);
+            Alphanumeric.append_string(&mut UnwrapErr(SysRng), &mut text, GROUP_LENGTH);
         }
         Self(text)
     }

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
-use symbolon_accounts::address::{Address, Kind};
-use symbolon_accounts::password::Password;
+use symbolon_credentials::address::{Address, Kind};
+use symbolon_credentials::password::Password;
 use symbolon_crypto::secret::SecretBytes;
 
 use crate::roles::{Role, Verification};

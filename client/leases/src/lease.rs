@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use symbolon_accounts::lease::Id;
-use symbolon_accounts::password::Password;
 use symbolon_client::voucher::{Voucher, marked};
 use symbolon_client::{Client, Code, Error, Rights};
+use symbolon_credentials::lease::Id;
+use symbolon_credentials::password::Password;
 use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::limits::TEXT_BYTES_MAX;
 use symbolon_wire::rights::RENEWAL_MARK;
@@ -17,7 +17,7 @@ use crate::limits::{DEPENDENCY_TIMEOUT, TTL_S_MAX};
 use crate::messages::{AccountName, LeaseId, LeaseRequest, LeaseResponse, RENEW_PATH, REVOKE_PATH};
 use crate::request::Request;
 use crate::roles::{Role, RoleName, parse_record};
-use crate::{LogFn, error_line, is_refusal};
+use crate::{error_line, is_refusal};
 
 /// The delay before the first renewal. A program that exits sooner needs no renewal at all.
 const FIRST_RENEWAL_DELAY: Duration = Duration::from_secs(1);
@@ -130,7 +130,7 @@ impl Lease {
     /// Keeps the lease alive by renewing it after half of each TTL, and checks with the nodes at least every
     /// `check_interval` that access is still allowed. Returns only when the lease cannot continue, with the reason. The
     /// caller must then revoke it.
-    pub async fn keep_renewed(&mut self, mut rights: Rights, check_interval: Duration, log: LogFn) -> Error {
+    pub async fn keep_renewed(&mut self, mut rights: Rights, check_interval: Duration, log: impl Fn(&str)) -> Error {
         let mut renew_at = Instant::now() + FIRST_RENEWAL_DELAY;
         let mut has_failed = false;
         loop {

@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
+use symbolon_client::Error;
+use symbolon_settings::errors::usage;
 use zeroize::Zeroizing;
-
-use crate::failure::{Error, usage};
 
 /// One variable of a `.env` file, with its value unquoted and expanded.
 pub struct Variable {

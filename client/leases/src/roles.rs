@@ -1,19 +1,15 @@
 //! Role records, which also list their gateways. These records hold no secret: permission to read a role is permission
 //! to use it.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use symbolon_accounts::address::Address;
-use symbolon_accounts::lease::{AccountOptions, SetRole};
-use symbolon_accounts::records::{find, write};
-use symbolon_client::{Code, Error, Opened};
+use symbolon_client::{Code, Error, Identity, Opened};
+use symbolon_credentials::address::Address;
+use symbolon_credentials::lease::{AccountOptions, SetRole};
 use symbolon_wire::path::Path;
-
-use crate::records::{ClusterRecords, failed};
 
 /// The folder of the secrets that define lease roles. A role sets the privileges, TTL and connection settings of its
 /// leases.
@@ -120,6 +116,18 @@ pub struct GatewayContact {
     pub key: String,
 }
 
+impl GatewayContact {
+    /// Returns the contact details of the gateway that has this identity and is reachable at `HOST:PORT`.
+    #[must_use]
+    pub fn for_identity(identity: &Identity, address: &str) -> Self {
+        Self {
+            name: identity.name().rsplit('/').next().unwrap_or_default().to_owned(),
+            url: format!("https://{address}"),
+            key: hex::encode(identity.spki()),
+        }
+    }
+}
+
 /// The list of gateways in the stored JSON record of a database or of a lease role. The record's other fields are
 /// preserved, so that it can be written back.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,54 +138,16 @@ pub struct Gateways {
     rest: serde_json::Map<String, serde_json::Value>,
 }
 
+impl Gateways {
+    /// Returns the TTL in seconds, if the record is that of a role.
+    pub fn ttl_s(&self) -> Option<u64> {
+        self.rest.get("for_s").and_then(serde_json::Value::as_u64)
+    }
+}
+
 /// Parses the value of the secret at `path` as the JSON record of a lease role or a database.
-pub(crate) fn parse_record<T: DeserializeOwned>(path: &str, opened: &Opened) -> Result<T, Error> {
+pub fn parse_record<T: DeserializeOwned>(path: &str, opened: &Opened) -> Result<T, Error> {
     let invalid =
         |_| Error::new(Code::Local, format!("{path} is not a lease record")).next("symbolon lease add --help");
     serde_json::from_slice(opened.value.expose()).map_err(invalid)
-}
-
-/// Adds this gateway's contact details to the record of a lease role or database, which is stored as the secret at
-/// `path`. Also removes gateways whose keys are not in `active_keys`. Returns the TTL if the record is a role.
-///
-/// If the record lists another address for this gateway, that address is replaced only if `path` is not in
-/// `registered_paths` yet. Otherwise two processes with one identity would overwrite each other forever.
-pub(crate) async fn register_gateway(
-    cluster: &ClusterRecords,
-    path: &str,
-    own_contact: &GatewayContact,
-    active_keys: &BTreeSet<String>,
-    registered_paths: &mut BTreeSet<String>,
-) -> Result<Option<u64>, Error> {
-    for _ in 0..10 {
-        let Some((version, before)) = find::<_, Gateways>(cluster, path).await.map_err(failed)? else {
-            return Ok(None);
-        };
-        let duplicate = before
-            .gateways
-            .iter()
-            .find(|other| other.key == own_contact.key && *other != own_contact);
-        if let Some(duplicate) = duplicate.filter(|_| registered_paths.contains(path)) {
-            let message = format!(
-                "another process at {} has the identity of {}",
-                duplicate.url, own_contact.name
-            );
-            return Err(Error::new(Code::Conflict, message).next("give each gateway a unique name"));
-        }
-
-        let mut after = before.clone();
-        after
-            .gateways
-            .retain(|other| other.key != own_contact.key && active_keys.contains(&other.key));
-        after.gateways.push(own_contact.clone());
-        after.gateways.sort_by(|gateway, other| gateway.key.cmp(&other.key));
-        if after == before || write(cluster, path, &after, Some(version)).await.map_err(failed)? {
-            registered_paths.insert(path.to_owned());
-            return Ok(after.rest.get("for_s").and_then(serde_json::Value::as_u64));
-        }
-    }
-    Err(Error::new(
-        Code::Conflict,
-        format!("{path} keeps being modified concurrently"),
-    ))
 }

@@ -1,15 +1,17 @@
-//! Extracts one part of a secret for a variable. Programs read user and password separately, but rotated credentials
+//! Extracts one part of a secret. Programs read user and password separately, but rotated credentials
 //! are stored as one secret.
 
 use serde_json::Value;
-use symbolon_accounts::address::Kind;
-use symbolon_accounts::login::Login;
-use symbolon_cli_common::dotenv;
-use symbolon_cli_common::failure::{Error, local};
+use symbolon_client::Error;
+use symbolon_credentials::address::Kind;
+use symbolon_credentials::login::Login;
 use symbolon_crypto::secret::SecretBytes;
+use symbolon_settings::errors::local;
 use symbolon_wire::path::Path;
 use url::Url;
 use zeroize::Zeroizing;
+
+use crate::dotenv;
 
 /// For each part of a database address (host, port and database), the suffixes of the field names under which a
 /// secret's value may hold it.
@@ -21,7 +23,7 @@ const NAME_SUFFIXES: [(&str, &[&str]); 3] = [
 
 /// Returns the part called `name` of a secret's value. A part is a JSON member, a `.env` variable, or a component of
 /// the credentials or URL in the value.
-pub(super) fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes, Error> {
+pub fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes, Error> {
     let text = std::str::from_utf8(value).unwrap_or_default();
     let pairs = parse_pairs(text);
     let exact = pairs.iter().find(|(key, _)| key == name);
@@ -37,11 +39,7 @@ pub(super) fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<Secr
             true => "username, password, host, port or database of its login".to_owned(),
             false => names.join(", "),
         };
-        local(format!(
-            "{path} has no part {}",
-            symbolon_cli_common::output::printable(name)
-        ))
-        .next(format!("name one of: {choices}"))
+        local(format!("{path} has no part {}", name.escape_debug())).next(format!("name one of: {choices}"))
     })?;
     Ok(SecretBytes::copy_from(part.as_bytes()))
 }

@@ -1,13 +1,14 @@
 //! The CA certificates with which a program verifies the database of its lease.
 
-use symbolon_cli_common::failure::{Error, local};
-use symbolon_gateway::roles::{Role, RoleName, Verification};
+use symbolon_client::{Code, Error};
+
+use crate::roles::{Role, RoleName, Verification};
 
 /// Encodes DER certificates as PEM.
 pub fn to_pem<'a>(certificates: impl Iterator<Item = &'a [u8]>) -> Result<String, Error> {
     let encode = |der| pem_rfc7468::encode_string("CERTIFICATE", pem_rfc7468::LineEnding::LF, der);
     let pem: Result<String, _> = certificates.map(encode).collect();
-    pem.map_err(|error| local(format!("cannot write a CA certificate: {error}")))
+    pem.map_err(|error| Error::new(Code::Local, format!("cannot write a CA certificate: {error}")))
 }
 
 /// Returns, as PEM, the CA certificates against which a program on this machine should verify a lease's database
@@ -18,10 +19,11 @@ pub fn certificates_for(verification: &Verification) -> Result<String, Error> {
         pem += &to_pem(symbolon_http::trusted_certificates().iter().map(AsRef::as_ref))?;
     }
     if pem.is_empty() {
-        return Err(
-            local("this machine trusts no CA, so the database's certificate cannot be verified")
-                .next("install the ca-certificates package, or set SSL_CERT_FILE to the CA's file"),
-        );
+        return Err(Error::new(
+            Code::Local,
+            "this machine trusts no CA, so the database's certificate cannot be verified",
+        )
+        .next("install the ca-certificates package, or set SSL_CERT_FILE to the CA's file"));
     }
     Ok(pem)
 }

@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-use crate::AccountError;
+use crate::InvalidInput;
 
 /// The protocol that a database server speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,8 @@ impl Kind {
         }
     }
 
-    pub(crate) fn default_port(self) -> u16 {
+    /// Returns the port on which such servers usually listen.
+    pub fn default_port(self) -> u16 {
         match self {
             Self::Postgres => 5432,
             Self::Mysql => 3306,
@@ -86,7 +87,7 @@ impl fmt::Display for Address {
 
 impl Address {
     /// Returns whether both databases are on the same server, and so share one set of accounts.
-    pub(crate) fn is_same_server(&self, other: &Self) -> bool {
+    pub fn is_same_server(&self, other: &Self) -> bool {
         (&self.host, self.port) == (&other.host, other.port)
     }
 
@@ -94,14 +95,14 @@ impl Address {
     ///
     /// # Errors
     /// Fails if the text has another form, or if servers of this kind report their replicas themselves.
-    pub fn replica_at(&self, text: &str) -> Result<Self, AccountError> {
+    pub fn replica_at(&self, text: &str) -> Result<Self, InvalidInput> {
         if self.kind == Kind::Redis {
-            return Err(AccountError::new(
+            return Err(InvalidInput::new(
                 "Redis and Valkey report their replicas automatically",
                 "run it without --replica",
             ));
         }
-        let invalid = || AccountError::new(format!("{text} is not a valid server address"), "--replica HOST:PORT");
+        let invalid = || InvalidInput::new(format!("{text} is not a valid server address"), "--replica HOST:PORT");
         self.with_host_and_port(text).ok_or_else(invalid)
     }
 
@@ -126,9 +127,9 @@ impl Address {
     ///
     /// # Errors
     /// Fails if the text has another form, or contains a password.
-    pub fn parse(text: &str) -> Result<(Self, String), AccountError> {
+    pub fn parse(text: &str) -> Result<(Self, String), InvalidInput> {
         let invalid = |message: &str| {
-            AccountError::new(
+            InvalidInput::new(
                 message,
                 "postgres://ADMIN@HOST/DATABASE, mysql://ADMIN@HOST or rediss://ADMIN@HOST",
             )

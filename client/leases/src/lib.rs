@@ -1,0 +1,32 @@
+//! The clients of a gateway, and the records and messages that they share with it (docs/leases.md).
+//!
+//! [`lease`] is the client for programs, and [`admin`] is the client for operators. Neither needs a database driver.
+#![forbid(unsafe_code)]
+
+pub mod admin;
+mod connection;
+pub mod lease;
+pub mod limits;
+pub mod messages;
+pub mod request;
+pub mod roles;
+pub mod tls;
+
+use symbolon_client::{Code, Error};
+
+/// Returns whether the nodes denied the request, as opposed to being unreachable.
+#[must_use]
+pub fn is_refusal(error: &Error) -> bool {
+    matches!(
+        error.code,
+        Code::Denied | Code::ApprovalMissing | Code::UnknownKey | Code::NotFound
+    )
+}
+
+/// Formats an error with its causes and the next step as one line.
+pub fn error_line(error: &Error) -> String {
+    match &error.next {
+        Some(next) => format!("{} ({next})", error.in_one_line()),
+        None => error.in_one_line(),
+    }
+}
