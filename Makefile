@@ -1,5 +1,5 @@
 # Two commands for a fresh machine: `make demo` and `make test`. Each installs what it lacks.
-.PHONY: demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak recording package check bench build sabotaged setup setup-build fuzz constant-time
+.PHONY: sdk demo-sdk bench-sdk bench-data demo demo-agent demo-ceremony demo-regions demo-members bench-proxy test test-clients test-servers soak recording package check bench build sabotaged setup setup-build fuzz constant-time
 
 # Build tools, a PKCS#11 token in software, and gcore for the demo's core dumps.
 setup-build:
@@ -33,6 +33,10 @@ demo-agent: setup
 demo-%: scripts/demos/% setup build
 	PATH=$(CURDIR)/target/debug:$$PATH $<
 
+# The packages for Python and Node.js, with their long tests.
+demo-sdk: setup build sdk
+	PATH=$(CURDIR)/target/debug:$$PATH scripts/demos/sdk
+
 # Operators who unseal a cluster in three regions together.
 demo-ceremony: setup
 	$(BUILD) --features symbolon-cli/evidence
@@ -53,13 +57,14 @@ build: setup-build
 # All programs and tests in one build, so that dependencies are compiled once. These programs can lie, for the tests that
 # find it out, and do so only when told; `make build` makes programs that cannot.
 sabotaged: setup
-	cargo build --workspace --bins --tests --target-dir target/sabotaged
+	cargo build --workspace --lib --bins --tests --target-dir target/sabotaged
 
 # What finds defects quickly. The package that is tried is made of the programs at hand.
 TEST = SYMBOLON_BIN=$(CURDIR)/target/sabotaged/debug scripts/test
 test: sabotaged
 	scripts/try-package "$$(DPKG_DEB_COMPRESSOR_LEVEL=1 scripts/package target/sabotaged/debug)"
 	$(TEST)
+	testing/third-party/sdk/run target/sabotaged/debug
 
 # Clients through the proxy of `symbolon run`, against APIs on loopback: those of this machine, then libraries and an agent
 # from PyPI and npm. Then cloud libraries and verifiers with our JWTs and certificates, .env files under real tools and loaders, ten MCP servers whose keys are taken out of a client's settings, and MCP's conformance suite, with and without symbolon between client and server.
@@ -95,6 +100,10 @@ package: setup
 	cargo build --release -p symbolon-cli -p symbolon-node --bins
 	@scripts/package target/release
 
+# The wheel for Python and the archive for Node.js, in dist/.
+sdk: setup
+	scripts/sdk/pack
+
 # Everything that needs no RocksDB: quick, while working.
 NO_ROCKSDB = --workspace --exclude symbolon-store --exclude symbolon-node-core --exclude symbolon-node --exclude symbolon-simulation --exclude symbolon-benches \
 	--exclude symbolon-fuzz
@@ -113,6 +122,12 @@ bench-proxy: setup build
 	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/cost
 	cargo build --release -p symbolon-cli -p symbolon-node --bins
 	PATH=$(CURDIR)/target/release:$$PATH testing/third-party/data/cost
+
+# Reads through the Python and Node.js packages, beside the Rust library.
+bench-sdk: setup
+	cargo build --release -p symbolon-cli -p symbolon-node --bins
+	cargo build --release -p symbolon-python -p symbolon-nodejs -p symbolon-sdk --lib --examples
+	testing/third-party/sdk/cost target/release
 
 # The speed and the memory of `symbolon data hide`, with files of MB megabytes (1000).
 bench-data: setup

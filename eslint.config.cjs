@@ -1,12 +1,14 @@
-// The linter for JavaScript code. `.ci/run` checks every JavaScript file except those below, which are older than this
-// rule. It sets NODE_PATH, so that these two packages are found.
+// The linter for JavaScript and TypeScript. `.ci/run` checks every such file except those below, which are older than this
+// rule. It sets NODE_PATH, so that these packages are found.
 const js = require("@eslint/js");
 const globals = require("globals");
+const typescript = require("typescript-eslint");
 
 module.exports = [
   {
     ignores: [
       "target/",
+      "client/nodejs/dist/",
       "cli/proxy/src/preloaded/node.cjs",
       "testing/third-party/logins/platform.mjs",
       "testing/third-party/node.mjs",
@@ -14,5 +16,6 @@ module.exports = [
     ],
   },
   js.configs.recommended,
+  ...typescript.configs.recommended.map((config) => ({ ...config, files: ["**/*.cts"] })),
   { languageOptions: { globals: globals.node } },
 ];

@@ -38,6 +38,9 @@ const LAYERS: &[&str] = &[
     "node/custody",
     "node/state",
     "node/store",
+    "client/nodejs",
+    "client/python",
+    "client/sdk",
     "client/leases",
     "client/values",
     "client/settings",
@@ -68,6 +71,13 @@ const SERVER_SIDE: [&str; 2] = ["node", "consensus"];
 const FORBIDDEN_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("symbolon-client", "cedar-policy", "only nodes evaluate policies"),
     ("symbolon-settings", "clap", "libraries use it too"),
+    ("symbolon-sdk", "cedar-policy", "only nodes evaluate policies"),
+    ("symbolon-sdk", "clap", "it is a library"),
+    (
+        "symbolon-sdk",
+        "symbolon-accounts",
+        "programs bring their own database drivers",
+    ),
     ("symbolon-consensus", "cedar-policy", "consensus agrees on opaque bytes"),
     ("symbolon-store", "cedar-policy", "the store decides nothing"),
     ("symbolon-store", "symbolon-wire", "the store holds opaque bytes"),

@@ -4,10 +4,14 @@
 use toml::Table;
 
 use crate::Finding;
+use crate::unsafe_code::GENERATES_UNSAFE_CODE;
 
 /// Checks that a crate inherits the lints of the workspace.
 #[must_use]
 pub fn check_lints(file: &str, text: &str) -> Vec<Finding> {
+    if file.starts_with(GENERATES_UNSAFE_CODE) {
+        return Vec::new();
+    }
     let inherits = |manifest: &Table| manifest.get("lints")?.get("workspace")?.as_bool();
     match text.parse::<Table>() {
         Ok(manifest) if inherits(&manifest) == Some(true) => Vec::new(),

@@ -3,14 +3,18 @@
 
 use crate::{Finding, source};
 
-/// Roots of crates that may have unsafe code, and why. There are none: even the PKCS#11 binding is an external crate.
-const EXCEPTIONS: &[(&str, &str)] = &[];
+/// The one crate that may only deny unsafe code, because napi's macros allow it for the code that they generate.
+pub const GENERATES_UNSAFE_CODE: &str = "client/nodejs/";
 
 /// Checks that the root file of a library or binary forbids unsafe code.
 #[must_use]
 pub fn check(file: &str, text: &str) -> Vec<Finding> {
-    if EXCEPTIONS.iter().any(|(excepted, _)| *excepted == file) {
-        return Vec::new();
+    if file.starts_with(GENERATES_UNSAFE_CODE) {
+        // Without modules, this file is the whole crate.
+        let rest = text.split_once("#![deny(unsafe_code)]").map(|(_, rest)| rest);
+        let is_safe = rest.is_some_and(|rest| !rest.contains("unsafe") && !rest.contains("mod "));
+        let finding = Finding::new(file, "must deny unsafe code, and have none of its own and no modules");
+        return (!is_safe).then_some(finding).into_iter().collect();
     }
     match source::has_inner_attribute(text, "forbid(unsafe_code)") {
         Ok(true) => Vec::new(),

@@ -1,0 +1,53 @@
+/** Checks the arguments of calls, for callers that have no type checker. No error quotes an argument. */
+
+import { UsageError } from "./errors.cjs";
+
+export function wrongType(name: string, value: unknown, expected: string): UsageError {
+  const type = value === null ? "null" : typeof value;
+  return new UsageError(`${name} must be ${expected}, but has the type ${type}`, `pass ${expected}`);
+}
+
+export function text(name: string, value: unknown): string {
+  if (typeof value !== "string") throw wrongType(name, value, "a string");
+  return value;
+}
+
+export function texts(name: string, values: unknown): string[] {
+  if (!Array.isArray(values)) throw wrongType(name, values, "an array of strings");
+  return values.map((value) => text(`each item of ${name}`, value));
+}
+
+const SECONDS = ["a number of seconds", Number.isFinite] as const;
+const INTEGER = ["an integer", Number.isSafeInteger] as const;
+const STRING = ["a string", (value: unknown) => typeof value === "string"] as const;
+const BOOLEAN = ["true or false", (value: unknown) => typeof value === "boolean"] as const;
+
+/** What each option must be. */
+const OPTIONS = {
+  cache: ["an array of strings", (value: unknown) => Array.isArray(value) && value.every(STRING[1])],
+  cas: INTEGER,
+  context: STRING,
+  endpoint: STRING,
+  fresh: BOOLEAN,
+  identity: STRING,
+  override: BOOLEAN,
+  purpose: STRING,
+  recursive: BOOLEAN,
+  signal: ["an AbortSignal", (value: unknown) => value instanceof AbortSignal],
+  timeout: SECONDS,
+  ttl: SECONDS,
+  version: INTEGER,
+  wait: SECONDS,
+} as const;
+
+/** Returns `options` if it has only the `allowed` members. A misspelled `ttl` must not make a secret permanent. */
+export function checkOptions<T extends object>(options: T, allowed: (keyof T & keyof typeof OPTIONS)[]): T {
+  if (typeof options !== "object" || options === null) throw wrongType("options", options, "an object");
+  for (const [name, value] of Object.entries(options)) {
+    const known = allowed.find((option) => option === name);
+    if (!known) throw new UsageError("one of the options is unknown", `use only ${allowed.join(", ")}`);
+    const [expected, isValid] = OPTIONS[known];
+    if (value !== undefined && !isValid(value)) throw wrongType(name, value, expected);
+  }
+  return options;
+}

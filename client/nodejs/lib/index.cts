@@ -1,0 +1,53 @@
+/**
+ * Reads secrets from a Symbolon cluster, with the settings and the identity of the `symbolon` command.
+ *
+ *     const key = await get("prod/stripe/key");
+ *
+ * Importing this package connects to nothing; the first call does.
+ */
+
+import { Client } from "./client.cjs";
+
+export * from "./client.cjs";
+export {
+  ApprovalPending,
+  ConfigurationError,
+  Conflict,
+  Denied,
+  LoginNeeded,
+  NotFound,
+  OutcomeUnknown,
+  SymbolonError,
+  Timeout,
+  Unavailable,
+  UsageError,
+  VerificationFailed,
+} from "./errors.cjs";
+export { type Change, Lease, Watch } from "./resources.cjs";
+export { Secret, Token } from "./secret.cjs";
+
+let instance: Client | undefined;
+
+function defaultClient(): Client {
+  return (instance ??= new Client());
+}
+
+/** Reads a secret, or with `PATH#PART` one part of it. */
+export const get: Client["get"] = async (path, options) => defaultClient().get(path, options);
+/** Reads several secrets concurrently, and returns them by path. It fails if one of them does. */
+export const getMany: Client["getMany"] = async (paths, options) => defaultClient().getMany(paths, options);
+/** Writes a new version, and returns its number. */
+export const put: Client["put"] = async (path, value, options) => defaultClient().put(path, value, options);
+/** Deletes all versions of a secret. `symbolon undelete` restores them. */
+export const remove: Client["delete"] = async (path, options) => defaultClient().delete(path, options);
+export { remove as delete };
+/** Returns the paths in a folder. Those of subfolders end with a slash. */
+export const list: Client["list"] = async (folder, options) => defaultClient().list(folder, options);
+/** Sets a variable in `process.env` for each secret in a folder, and returns their names. */
+export const loadEnv: Client["loadEnv"] = async (folder, options) => defaultClient().loadEnv(folder, options);
+/** Gets a JWT that identifies this program to an audience. */
+export const token: Client["token"] = async (audience, options) => defaultClient().token(audience, options);
+/** Starts watching a secret, or with a trailing slash, everything below a folder. */
+export const watch: Client["watch"] = async (path, options) => defaultClient().watch(path, options);
+/** Gets a temporary database account for a role such as `main/orders`. */
+export const lease: Client["lease"] = async (role, options) => defaultClient().lease(role, options);

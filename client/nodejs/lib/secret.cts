@@ -1,0 +1,73 @@
+/** Values that cannot be printed by accident. */
+
+import { UsageError } from "./errors.cjs";
+import type { Value } from "./native.cjs";
+
+const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** A value that stays outside JavaScript's memory until you expose it. Logs and JSON show only its path. */
+export class Secret {
+  readonly path: string;
+  /** The version that was read. Tokens and the credentials of leases have none. */
+  readonly version: number | undefined;
+  readonly #value: Value;
+
+  /** @internal */
+  constructor(path: string, version: number | undefined, value: Value) {
+    this.path = path;
+    this.version = version;
+    this.#value = value;
+  }
+
+  /** Returns the value as text. */
+  expose(): string {
+    try {
+      return decoder.decode(this.#value.expose());
+    } catch {
+      throw new UsageError(`the value of ${this.path} is not UTF-8 text`, "call exposeBytes()");
+    }
+  }
+
+  /** Returns the value as it is stored, in a Buffer. */
+  exposeBytes(): Uint8Array {
+    return this.#value.expose();
+  }
+
+  /** Parses the value as JSON. The result is not protected. */
+  json(): unknown {
+    const text = this.expose();
+    try {
+      return JSON.parse(text);
+    } catch {
+      // That error quotes the value.
+      throw new UsageError(`the value of ${this.path} is not JSON`, "call expose()");
+    }
+  }
+
+  /** Throws, because a placeholder that is sent in place of a key would fail far from its cause. */
+  toString(): never {
+    throw new UsageError(`${this.toJSON()} cannot become part of a string`, "call expose() to get its value");
+  }
+
+  toJSON(): string {
+    return `<Secret ${this.path}${this.version === undefined ? "" : ` v${this.version}`}>`;
+  }
+
+  /** @internal */
+  [Symbol.for("nodejs.util.inspect.custom")](): string {
+    return this.toJSON();
+  }
+}
+
+/** A JWT. */
+export class Token extends Secret {
+  readonly subject: string;
+  readonly expires: Date;
+
+  /** @internal */
+  constructor(audience: string, claims: { subject: string; expires: number }, value: Value) {
+    super(`tokens/${audience}`, undefined, value);
+    this.subject = claims.subject;
+    this.expires = new Date(claims.expires * 1000);
+  }
+}

@@ -1,0 +1,171 @@
+"""Starts calls on the native thread, and waits for them in a thread or in an event loop.
+
+The native code never calls Python. It makes a socket readable instead, so the GIL is free during a call, and signals
+and gevent work as they do for any other socket.
+"""
+
+import asyncio
+import atexit
+import json
+import logging
+import os
+import select
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from . import _native
+from .errors import SymbolonError, UsageError, _from_description
+
+T = TypeVar("T")
+
+# How often a waiting call checks that it is still in its own process. With gevent, a fork copies waiting calls.
+_FORK_CHECK_MS = 1000
+
+scope = _native.Scope()
+_logger = logging.getLogger("symbolon")
+_encode = json.JSONEncoder(allow_nan=False).encode
+
+
+@dataclass
+class Call(Generic[T]):
+    """A request, and the function that turns its result and its values into what the caller gets."""
+
+    request: dict[str, Any]
+    convert: Callable[[Any, list[_native.Value]], T]
+    value: bytes = b""
+
+    def __repr__(self) -> str:
+        return f"<Call {self.request['operation']}>"
+
+    def start(self, session: _native.Session, queue: _native.Queue) -> int:
+        return checked(scope.start, session, queue, _encode(self.request), self.value)
+
+    def finish(self, response: str, values: list[_native.Value]) -> T:
+        outcome = json.loads(response)
+        if "error" in outcome:
+            raise _from_description(outcome["error"])
+        return self.convert(outcome["ok"], values)
+
+
+def checked(function: Callable[..., T], *arguments: object) -> T:
+    """Calls a native function, and raises its failure as one of our errors."""
+    try:
+        return function(*arguments)
+    except _native.Failure as failure:
+        description = failure.args[0]
+    raise _from_description(json.loads(description))
+
+
+def inherited(subject: str) -> SymbolonError:
+    return UsageError(f"this {subject} belongs to the parent process", f"start a new {subject} after the fork")
+
+
+def _log_notices() -> None:
+    for notice in scope.take_notices():
+        _logger.warning("symbolon: %s", notice)
+
+
+def _take(queue: _native.Queue, socket: int) -> list[tuple[int, str, list[_native.Value]]]:
+    with suppress(BlockingIOError):
+        os.read(socket, 4096)
+    _log_notices()
+    return queue.take()
+
+
+def run(session: _native.Session, call: Call[T]) -> T:
+    """Makes a call, and blocks until it has finished. An exception from a signal handler cancels it."""
+    # Each call has its own queue, because a signal handler may make another one while this one waits.
+    queue, socket = checked(_native.Queue.open)
+    process, call_id = os.getpid(), None
+    try:
+        call_id = call.start(session, queue)
+        poller = select.poll()
+        poller.register(socket, select.POLLIN)
+        while True:
+            poller.poll(_FORK_CHECK_MS)
+            if os.getpid() != process:
+                raise inherited("call")
+            for _, response, values in _take(queue, socket):
+                call_id = None
+                return call.finish(response, values)
+    finally:
+        os.close(socket)
+        if call_id is not None:
+            scope.cancel(call_id)
+
+
+class _Dispatcher:
+    """Hands results to the tasks of one event loop. It exists only while one of them waits."""
+
+    by_loop: dict[asyncio.AbstractEventLoop, "_Dispatcher"] = {}
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.queue, self.socket = checked(_native.Queue.open)
+        self.loop = loop
+        self.process = os.getpid()
+        self.futures: dict[int, asyncio.Future[tuple[str, list[_native.Value]]]] = {}
+        loop.add_reader(self.socket, self.deliver)
+        self.by_loop[loop] = self
+
+    def deliver(self) -> None:
+        # A child that runs its parent's loop must not take the parent's wake-ups.
+        completions = _take(self.queue, self.socket) if self.process == os.getpid() else []
+        for call_id, response, values in completions:
+            future = self.futures.get(call_id)
+            if future is not None and not future.done():
+                future.set_result((response, values))
+
+    def close_if_unused(self) -> None:
+        if not self.futures and self.by_loop.get(self.loop) is self:
+            del self.by_loop[self.loop]
+            self.loop.remove_reader(self.socket)
+            os.close(self.socket)
+
+
+async def run_async(session: _native.Session, call: Call[T]) -> T:
+    """Makes a call. Cancelling the task cancels it."""
+    loop = asyncio.get_running_loop()
+    dispatcher = _Dispatcher.by_loop.get(loop) or _Dispatcher(loop)
+    try:
+        call_id = call.start(session, dispatcher.queue)
+        dispatcher.futures[call_id] = loop.create_future()
+        try:
+            response, values = await dispatcher.futures[call_id]
+        except BaseException:
+            scope.cancel(call_id)
+            raise
+        finally:
+            del dispatcher.futures[call_id]
+    finally:
+        dispatcher.close_if_unused()
+    return call.finish(response, values)
+
+
+# Only one thread at a time can pause the native thread.
+_fork_lock = threading.Lock()
+
+
+def _before_fork() -> None:
+    _fork_lock.acquire()
+    scope.before_fork()
+
+
+def _after_fork(is_child: bool) -> None:
+    scope.after_fork(is_child)
+    if is_child:
+        _Dispatcher.by_loop.clear()
+    _fork_lock.release()
+
+
+def _at_exit() -> None:
+    scope.end_leases()
+    _log_notices()
+
+
+os.register_at_fork(
+    before=_before_fork, after_in_parent=lambda: _after_fork(False), after_in_child=lambda: _after_fork(True)
+)
+atexit.register(_at_exit)

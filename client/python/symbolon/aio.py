@@ -1,0 +1,143 @@
+"""The same calls for asyncio. Cancelling a task cancels its call, but a cancelled write may still be applied."""
+
+import builtins
+from collections.abc import AsyncIterator, Generator, Iterable
+from typing import Any, Generic, TypeVar
+
+from . import _native, _requests
+from ._calls import Call, run_async
+from ._client import ClientBase, on_default_client
+from ._requests import Duration
+from ._resources import AsyncLease as Lease
+from ._resources import AsyncWatch as Watch
+from ._values import Change, Secret, Token
+
+__all__ = [
+    "Client",
+    "Lease",
+    "Watch",
+    "delete",
+    "get",
+    "get_many",
+    "lease",
+    "list",
+    "load_env",
+    "put",
+    "token",
+    "variables",
+    "watch",
+]
+
+R = TypeVar("R", Lease, Watch)
+
+
+class _Opening(Generic[R]):
+    """A lease or a watch that is opened by `await`, or by `async with`."""
+
+    def __init__(self, session: _native.Session, call: Call[R]) -> None:
+        self._session = session
+        self._call: Call[R] = call
+
+    def __await__(self) -> Generator[Any, None, R]:
+        return run_async(self._session, self._call).__await__()
+
+    async def __aenter__(self) -> R:
+        self._resource: R = await self
+        return self._resource
+
+    async def __aexit__(self, kind: object, pending: BaseException | None, traceback: object) -> None:
+        await self._resource.__aexit__(kind, pending, traceback)
+
+
+class _OpeningWatch(_Opening[Watch]):
+    """A watch that can also be opened by `async for`."""
+
+    async def __aiter__(self) -> AsyncIterator[Change]:
+        async with self as changes:
+            async for change in changes:
+                yield change
+
+
+class Client(ClientBase):
+    """A client with its own settings. Any event loop may use it, and it keeps working in a forked child."""
+
+    async def get(
+        self,
+        path: str,
+        *,
+        version: int | None = None,
+        purpose: str = "",
+        wait: Duration | None = None,
+        fresh: bool = False,
+    ) -> Secret:
+        """Reads a secret, or with `PATH#PART` one part of it. `fresh` bypasses the cache."""
+        if self._has_cache and version is None and not fresh:
+            secret = _requests.cached(self._session, path, purpose)
+            if secret is not None:
+                return secret
+        return await run_async(self._session, _requests.get(path, version, purpose, wait, fresh))
+
+    async def get_many(
+        self, paths: Iterable[str], *, purpose: str = "", wait: Duration | None = None, fresh: bool = False
+    ) -> dict[str, Secret]:
+        """Reads several secrets concurrently, and returns them by path. It fails if one of them does."""
+        return await run_async(self._session, _requests.get_many(paths, purpose, wait, fresh))
+
+    async def put(
+        self,
+        path: str,
+        value: str | bytes | Secret,
+        *,
+        cas: int | None = None,
+        ttl: Duration | None = None,
+        purpose: str = "",
+        wait: Duration | None = None,
+    ) -> int:
+        """Writes a new version, and returns its number. `cas` is the version that must still be the latest, or 0."""
+        return await run_async(self._session, _requests.put(path, value, cas, ttl, purpose, wait))
+
+    async def delete(self, path: str, *, purpose: str = "", wait: Duration | None = None) -> None:
+        """Deletes all versions of a secret. `symbolon undelete` restores them."""
+        await run_async(self._session, _requests.delete(path, purpose, wait))
+
+    async def list(self, folder: str = "", *, recursive: bool = False) -> builtins.list[str]:
+        """Returns the paths in a folder; those of subfolders end with a slash. `recursive` lists their secrets."""
+        return await run_async(self._session, _requests.list_paths(folder, recursive))
+
+    async def variables(self, folder: str) -> dict[str, str]:
+        """Returns the path of each secret in a folder, by the name of its environment variable."""
+        return await run_async(self._session, _requests.variables(folder))
+
+    async def load_env(
+        self, folder: str, *, override: bool = True, purpose: str = "", wait: Duration | None = None
+    ) -> builtins.list[str]:
+        """Sets a variable in `os.environ` for each secret in a folder, and returns their names."""
+        paths = _requests.missing_variables(await self.variables(folder), override)
+        return _requests.set_variables(paths, await self.get_many(paths.values(), purpose=purpose, wait=wait))
+
+    async def token(self, audience: str, *, purpose: str = "", wait: Duration | None = None) -> Token:
+        """Gets a JWT that identifies this program to an audience."""
+        return await run_async(self._session, _requests.token(audience, purpose, wait))
+
+    def watch(self, path: str) -> _OpeningWatch:
+        """Watches a secret, or with a trailing slash, everything below a folder. Use `async for` or `async with`."""
+        session = self._session
+        call = Call(_requests.request("watch", path), lambda watch_id, _: Watch(session, watch_id))
+        return _OpeningWatch(session, call)
+
+    def lease(self, role: str, *, purpose: str = "", wait: Duration | None = None) -> _Opening[Lease]:
+        """Gets a temporary database account for a role such as `main/orders`. Use `async with` or `await`."""
+        session, request = self._session, _requests.request("lease", role, purpose, wait)
+        return _Opening(session, Call(request, lambda fields, values: Lease(session, role, fields, values)))
+
+
+get = on_default_client(Client, Client.get)
+get_many = on_default_client(Client, Client.get_many)
+put = on_default_client(Client, Client.put)
+delete = on_default_client(Client, Client.delete)
+list = on_default_client(Client, Client.list)
+variables = on_default_client(Client, Client.variables)
+load_env = on_default_client(Client, Client.load_env)
+token = on_default_client(Client, Client.token)
+watch = on_default_client(Client, Client.watch)
+lease = on_default_client(Client, Client.lease)

@@ -1,0 +1,51 @@
+"""Real drivers connect with a lease, and verify the database."""
+
+import asyncio
+import os
+import ssl
+import unittest
+
+import psycopg
+import symbolon
+from sqlalchemy import create_engine, text
+from sqlalchemy.ext.asyncio import create_async_engine
+from support import WORK, can_log_in, eventually, new_agent, shell
+
+COUNT = "SELECT count(*) FROM orders"
+
+
+class Leases(unittest.TestCase):
+    def test_the_account_works_inside_its_block_and_is_locked_afterwards(self):
+        with symbolon.lease("main/orders") as db:
+            self.assertIn("sslmode=verify-full", db.url().expose())
+            self.assertNotIn(db.password.expose(), f"{db!r} {vars(db)} {db.url()!r}")
+            with psycopg.connect(db.url().expose()) as connection:
+                self.assertEqual(connection.execute(COUNT).fetchone(), (100,))
+            engine = create_engine(db.url("postgresql+psycopg").expose())
+            with engine.connect() as connection:
+                self.assertEqual(connection.scalar(text(COUNT)), 100)
+            engine.dispose()
+            self.assertIsNone(db.ended)
+        self.assertFalse(can_log_in(db.user))
+        self.assertIn("has ended the lease", db.ended.message)
+        eventually(lambda: not os.path.exists(db.ca_file))
+        db.end()
+
+    def test_asyncpg_connects_under_sqlalchemy(self):
+        async def main():
+            async with symbolon.aio.lease("main/orders") as db:
+                options = {"ssl": ssl.create_default_context(cafile=db.ca_file)}
+                engine = create_async_engine(db.url("postgresql+asyncpg").expose(), connect_args=options)
+                async with engine.connect() as connection:
+                    self.assertEqual(await connection.scalar(text(COUNT)), 100)
+                await engine.dispose()
+            return db.user
+
+        self.assertFalse(can_log_in(asyncio.run(main())))
+
+    def test_a_suspension_ends_the_lease_and_says_so(self):
+        agent = new_agent("--read leases/main/orders")
+        with self.assertLogs("symbolon"), symbolon.Client(identity=WORK / agent).lease("main/orders") as db:
+            shell(f"symbolon agent suspend {agent}")
+            eventually(lambda: db.ended and not can_log_in(db.user))
+        self.assertIn("suspended", str(db.ended))

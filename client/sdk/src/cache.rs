@@ -1,0 +1,275 @@
+//! Keeps values in memory for as long as the nodes confirm that they are current, and that this client may read them.
+//!
+//! One watch serves each folder, because nodes allow only 64 watches for each key.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::join_all;
+use symbolon_client::{Client, Error, Rights, Watch};
+use symbolon_crypto::secret::SecretBytes;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::clock::Moment;
+use crate::config::NoticeHandler;
+use crate::connection::lock;
+
+/// The longest time for which a value is kept. Policies that depend on the time change their answer without notice.
+const LIFETIME_MAX: Duration = Duration::from_secs(300);
+/// How long values are served after their watch has last advanced. An idle watch advances every 20 s.
+const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(28);
+/// The most by which the time that nodes report lags behind, because their log advances it in steps.
+const LOG_TIME_LAG_MS: u64 = 2_000;
+/// How often the position of a watch is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause before a watch that has failed is started again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The total size of a folder's entries from which all are dropped.
+const BYTES_MAX: usize = 32 * 1024 * 1024;
+/// The memory in bytes that an entry takes in addition to its value.
+const ENTRY_OVERHEAD_BYTES: usize = 1024;
+
+/// The version and the value of a secret.
+pub(crate) type VersionedValue = (u64, Arc<SecretBytes>);
+
+struct Entry {
+    value: VersionedValue,
+    requested: Moment,
+    lifetime: Duration,
+}
+
+#[derive(Default)]
+struct FolderState {
+    /// The entries by path, and then by the purpose of their read.
+    entries: HashMap<String, HashMap<String, Entry>>,
+    /// The size of all entries that were added since the last time that there were none.
+    added_bytes: usize,
+    /// A number that grows whenever entries are dropped. A read that overlaps with that is not cached.
+    generation: u64,
+    /// When the watch last advanced, or `None` while there is no watch.
+    confirmed: Option<Moment>,
+}
+
+struct Folder {
+    prefix: String,
+    state: Mutex<FolderState>,
+}
+
+impl Folder {
+    /// Drops the entries for `path`, or all.
+    fn invalidate(&self, path: Option<&str>) {
+        let mut state = lock(&self.state);
+        state.generation += 1;
+        match path {
+            Some(path) => drop(state.entries.remove(path)),
+            None => (state.entries, state.added_bytes) = Default::default(),
+        }
+    }
+
+    async fn start_watch(&self, cluster: &Client) -> Result<Watch, Error> {
+        let start = Moment::now();
+        let target = if self.prefix.is_empty() { "/" } else { &self.prefix };
+        let watch = cluster.watch(target, None).await?;
+        self.invalidate(None);
+        lock(&self.state).confirmed = Some(start);
+        Ok(watch)
+    }
+
+    /// Applies the changes that `watch` reports, until it fails.
+    async fn follow(&self, mut watch: Watch) -> Error {
+        loop {
+            let position = watch.position();
+            match timeout(CHECK_INTERVAL, watch.next()).await {
+                Ok(Ok(change)) => self.invalidate(Some(&change.path)),
+                Ok(Err(error)) => return error,
+                Err(_) => {}
+            }
+            if watch.position() != position {
+                lock(&self.state).confirmed = Some(Moment::now());
+            }
+        }
+    }
+
+    async fn keep_current(self: Arc<Self>, cluster: Client, mut watch: Result<Watch, Error>, on_notice: NoticeHandler) {
+        let mut is_reported = false;
+        loop {
+            is_reported &= watch.is_err();
+            let error = match watch {
+                Ok(watch) => self.follow(watch).await,
+                Err(error) => error,
+            };
+            lock(&self.state).confirmed = None;
+            self.invalidate(None);
+            if !std::mem::replace(&mut is_reported, true) {
+                on_notice(&format!(
+                    "{} is not cached while it cannot be watched: {}",
+                    self.prefix, error.message
+                ));
+            }
+            // Each denied attempt is an entry in the audit log.
+            sleep(if symbolon_leases::is_refusal(&error) {
+                LIFETIME_MAX
+            } else {
+                RETRY_INTERVAL
+            })
+            .await;
+            watch = self.start_watch(&cluster).await;
+        }
+    }
+}
+
+/// The cached folders of one connection. Dropping it ends their watches.
+#[derive(Default)]
+pub(crate) struct Cache {
+    folders: Vec<Arc<Folder>>,
+    tasks: JoinSet<()>,
+}
+
+/// The permission to cache the result of a read that has not begun yet.
+pub(crate) struct Ticket {
+    folder: Arc<Folder>,
+    generation: u64,
+    requested: Moment,
+}
+
+impl Cache {
+    /// Starts watching the folders with these `prefixes`, and the client's permissions.
+    pub(crate) async fn start(cluster: &Client, prefixes: &[String], on_notice: &NoticeHandler) -> Self {
+        let mut cache = Self::default();
+        if prefixes.is_empty() {
+            return cache;
+        }
+        cache.folders.extend(prefixes.iter().map(|prefix| {
+            Arc::new(Folder {
+                prefix: prefix.clone(),
+                state: Mutex::default(),
+            })
+        }));
+        cache
+            .tasks
+            .spawn(follow_rights(cluster.rights().await, cache.folders.clone()));
+        let starts: Vec<_> = cache.folders.iter().map(|folder| folder.start_watch(cluster)).collect();
+        for (folder, watch) in cache.folders.iter().zip(join_all(starts).await) {
+            let task = Arc::clone(folder).keep_current(cluster.clone(), watch, Arc::clone(on_notice));
+            cache.tasks.spawn(task);
+        }
+        cache
+    }
+
+    fn folder_of(&self, path: &str) -> Option<&Arc<Folder>> {
+        self.folders.iter().find(|folder| path.starts_with(&folder.prefix))
+    }
+
+    pub(crate) fn get(&self, path: &str, purpose: &str) -> Option<VersionedValue> {
+        let state = lock(&self.folder_of(path)?.state);
+        let entry = state.entries.get(path)?.get(purpose)?;
+        let is_current = state.confirmed?.age() < UNCONFIRMED_TIME_MAX && entry.requested.age() < entry.lifetime;
+        is_current.then(|| entry.value.clone())
+    }
+
+    /// Returns a ticket for a read of `path`, if that is in a folder which is being watched.
+    pub(crate) fn ticket(&self, path: &str) -> Option<Ticket> {
+        let folder = self.folder_of(path)?;
+        let state = lock(&folder.state);
+        state.confirmed.map(|_| Ticket {
+            folder: Arc::clone(folder),
+            generation: state.generation,
+            requested: Moment::now(),
+        })
+    }
+
+    /// Drops the entries for `path`.
+    pub(crate) fn invalidate(&self, path: &str) {
+        self.folder_of(path).inspect(|folder| folder.invalidate(Some(path)));
+    }
+}
+
+async fn follow_rights(mut rights: Rights, folders: Vec<Arc<Folder>>) {
+    loop {
+        rights.next_change().await;
+        folders.iter().for_each(|folder| folder.invalidate(None));
+    }
+}
+
+impl Ticket {
+    /// Caches a `value` that was just read. Its expiry causes no change, so that comes from the metadata. Without the
+    /// permission to read the metadata, the watch would report no changes either.
+    pub(crate) async fn store(
+        self,
+        cluster: &Client,
+        (path, purpose): (&str, &str),
+        value: VersionedValue,
+    ) -> Result<(), Error> {
+        let metadata = cluster.metadata(path).await?;
+        let Some(version) = metadata.versions.iter().find(|version| version.version == value.0) else {
+            return Ok(());
+        };
+        let lifetime = match version.expires_ms {
+            0 => LIFETIME_MAX,
+            expires_ms => {
+                Duration::from_millis(expires_ms.saturating_sub(cluster.ask_the_time().await + LOG_TIME_LAG_MS))
+                    .min(LIFETIME_MAX)
+            }
+        };
+        let mut state = lock(&self.folder.state);
+        if state.generation != self.generation {
+            return Ok(());
+        }
+        if state.added_bytes > BYTES_MAX {
+            (state.entries, state.added_bytes) = Default::default();
+        }
+        state.added_bytes += value.1.expose().len() + ENTRY_OVERHEAD_BYTES;
+        let entry = Entry {
+            value,
+            requested: self.requested,
+            lifetime,
+        };
+        state
+            .entries
+            .entry(path.to_owned())
+            .or_default()
+            .insert(purpose.to_owned(), entry);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_is_served_only_for_its_purpose_and_while_it_is_confirmed() {
+        let folder = Arc::new(Folder {
+            prefix: "prod/".to_owned(),
+            state: Mutex::default(),
+        });
+        let cache = Cache {
+            folders: vec![Arc::clone(&folder)],
+            tasks: JoinSet::new(),
+        };
+        let add = |lifetime| {
+            let entry = Entry {
+                value: (1, Arc::new(SecretBytes::copy_from(b"value"))),
+                requested: Moment::now(),
+                lifetime,
+            };
+            lock(&folder.state)
+                .entries
+                .insert("prod/key".into(), [("why".into(), entry)].into());
+        };
+        add(LIFETIME_MAX);
+        assert!(cache.get("prod/key", "why").is_none() && cache.ticket("prod/key").is_none());
+        lock(&folder.state).confirmed = Some(Moment::now());
+        assert!(cache.get("prod/key", "why").is_some() && cache.get("prod/key", "").is_none());
+        assert!(cache.ticket("production/key").is_none());
+
+        let ticket = cache.ticket("prod/key").unwrap();
+        cache.invalidate("prod/key");
+        assert!(cache.get("prod/key", "why").is_none());
+        assert_ne!(ticket.generation, lock(&folder.state).generation);
+        add(Duration::ZERO);
+        assert!(cache.get("prod/key", "why").is_none());
+    }
+}

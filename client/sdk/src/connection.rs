@@ -1,0 +1,121 @@
+//! Connects when a call needs it, and disconnects when the client is idle or its process was frozen.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use symbolon_client::Error;
+use symbolon_settings::session;
+
+use crate::cache::Cache;
+use crate::clock::Moment;
+use crate::config::Setup;
+
+/// How long an unused connection stays open. Nodes allow 64 for each key, which many workers may share.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The gap between heartbeats from which a process counts as frozen. Nodes drop a silent connection after 10 s.
+const FROZEN_TIME: Duration = Duration::from_secs(5);
+
+/// Locks `mutex`. The standard locks are used because they survive a fork.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The connections to a cluster's nodes, and the cache that they keep current. Calls, watches and leases hold it.
+pub(crate) struct Connection {
+    pub(crate) cluster: symbolon_client::Client,
+    pub(crate) cache: Cache,
+}
+
+struct OpenConnection {
+    connection: Arc<Connection>,
+    last_use: Moment,
+    last_heartbeat: Moment,
+}
+
+type Slot = Mutex<Option<OpenConnection>>;
+
+/// The source of a client's connection.
+pub(crate) struct Connector {
+    pub(crate) setup: Setup,
+    slot: Arc<Slot>,
+    /// Held while connecting. It keeps the last failure, which the calls that have waited for the lock share.
+    last_failure: tokio::sync::Mutex<Option<(Moment, Error)>>,
+}
+
+impl Connector {
+    pub(crate) fn new(setup: Setup) -> Self {
+        Self {
+            setup,
+            slot: Arc::default(),
+            last_failure: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns the connection, if one is open.
+    pub(crate) fn current(&self) -> Option<Arc<Connection>> {
+        let mut slot = lock(&self.slot);
+        let open = slot.as_mut().filter(|open| open.last_heartbeat.age() < FROZEN_TIME)?;
+        open.last_use = Moment::now();
+        Some(Arc::clone(&open.connection))
+    }
+
+    /// Returns the connection, and opens it first if necessary.
+    pub(crate) async fn connect(&self) -> Result<Arc<Connection>, Error> {
+        if let Some(connection) = self.current() {
+            return Ok(connection);
+        }
+        let start = Moment::now();
+        let mut last_failure = self.last_failure.lock().await;
+        if let Some(connection) = self.current() {
+            return Ok(connection);
+        }
+        if let Some((_, error)) = last_failure.as_ref().filter(|(moment, _)| moment.age() < start.age()) {
+            return Err(error.clone());
+        }
+        let result = self.open().await;
+        *last_failure = result.as_ref().err().map(|error| (Moment::now(), error.clone()));
+        result
+    }
+
+    async fn open(&self) -> Result<Arc<Connection>, Error> {
+        let setup = &self.setup;
+        let opened = session::connect(
+            &setup.settings,
+            setup.endpoint.clone(),
+            Arc::clone(&setup.identity),
+            None,
+        )
+        .await?;
+        // The only warning is that the roster cannot be cached. That is normal in a container, and costs a round trip.
+        let cluster = opened.client;
+        let cache = Cache::start(&cluster, &setup.cached_folders, &setup.on_notice).await;
+        let connection = Arc::new(Connection { cluster, cache });
+        *lock(&self.slot) = Some(OpenConnection {
+            connection: Arc::clone(&connection),
+            last_use: Moment::now(),
+            last_heartbeat: Moment::now(),
+        });
+        tokio::spawn(supervise(Arc::downgrade(&self.slot), Arc::downgrade(&connection)));
+        Ok(connection)
+    }
+}
+
+/// Empties `slot` once `connection` is idle or was frozen.
+async fn supervise(slot: Weak<Slot>, connection: Weak<Connection>) {
+    loop {
+        tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+        let Some(slot) = slot.upgrade() else { return };
+        let mut slot = lock(&slot);
+        let is_own = |open: &&mut OpenConnection| Arc::as_ptr(&open.connection) == connection.as_ptr();
+        let Some(open) = slot.as_mut().filter(is_own) else {
+            return;
+        };
+        let is_idle = connection.strong_count() == 1 && open.last_use.age() > IDLE_TIME_MAX;
+        if is_idle || open.last_heartbeat.age() >= FROZEN_TIME {
+            *slot = None;
+            return;
+        }
+        open.last_heartbeat = Moment::now();
+    }
+}

@@ -1,0 +1,198 @@
+//! Keeps track of the calls, watches and leases of one interpreter.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, mpsc};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+use serde_json::json;
+use symbolon_client::{Code, Error};
+use symbolon_crypto::secret::SecretBytes;
+use tokio::task::AbortHandle;
+
+use super::fork::ProcessLocal;
+use super::requests::{self, Resource, describe_error, parse_config};
+use super::runtime::runtime;
+use super::{Completion, Queue, Value};
+use crate::Client;
+use crate::config::Setup;
+use crate::connection::lock;
+
+/// How long the end of a process waits for the revocation of its leases.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of notices that wait for the host.
+const NOTICES_MAX: usize = 100;
+
+/// Ids continue after a fork, so that the id of a parent's watch or lease means nothing in the child.
+static NEXT_ID: AtomicU32 = AtomicU32::new(0);
+
+/// The state of a scope in one process.
+#[derive(Default)]
+pub(super) struct Registry {
+    calls: Mutex<HashMap<u32, (AbortHandle, Queue)>>,
+    /// The watches and leases, by the id of the call that opened them.
+    pub(super) resources: Mutex<HashMap<u32, Arc<Resource>>>,
+    notices: Mutex<Vec<String>>,
+}
+
+impl Registry {
+    fn add_notice(&self, notice: &str) {
+        let mut notices = lock(&self.notices);
+        if notices.len() < NOTICES_MAX {
+            notices.push(notice.to_owned());
+        }
+        drop(notices);
+        lock(&self.calls).values().for_each(|(_, queue)| queue.wake());
+    }
+}
+
+/// Everything that one interpreter has started. Node.js has one for each worker thread.
+#[derive(Clone)]
+pub struct Scope(Arc<ProcessLocal<Registry>>);
+
+impl Default for Scope {
+    fn default() -> Self {
+        Self(Arc::new(ProcessLocal::empty()))
+    }
+}
+
+/// A client that connects anew in a forked child.
+pub struct Session {
+    setup: Setup,
+    client: ProcessLocal<Client>,
+}
+
+impl Session {
+    fn client(&self) -> Result<Arc<Client>, Error> {
+        self.client
+            .get_or_create(|| self.setup.for_child().map(Client::with_setup))
+    }
+
+    /// Returns the version and the value of a secret, if it is cached.
+    pub fn get_cached(&self, path: &str, purpose: &str) -> Option<(u64, Value)> {
+        let secret = self.client.get()?.get_cached(path, purpose)?;
+        Some((secret.version, Value(secret.value)))
+    }
+}
+
+impl Scope {
+    fn registry(&self) -> Arc<Registry> {
+        let Ok(registry) = self.0.get_or_create(|| Ok::<_, Infallible>(Registry::default()));
+        registry
+    }
+
+    /// Creates a client from its options and the host's environment, which are in the JSON object `config`.
+    pub fn open_session(&self, config: &str) -> Result<Session, Error> {
+        let scope = self.clone();
+        let client = Client::new(parse_config(
+            config,
+            Arc::new(move |notice| scope.registry().add_notice(notice)),
+        )?)?;
+        let session = Session {
+            setup: client.setup().clone(),
+            client: ProcessLocal::empty(),
+        };
+        session.client.get_or_create(|| Ok::<_, Error>(client))?;
+        Ok(session)
+    }
+
+    /// Starts the call that the JSON object `request` describes, and returns its id. `value` is the value of a write.
+    pub fn start(&self, session: &Session, queue: &Queue, request: &str, value: &[u8]) -> Result<u32, Error> {
+        let (client, request, value) = (
+            session.client()?,
+            requests::parse(request)?,
+            SecretBytes::copy_from(value),
+        );
+        let (registry, runtime) = (self.registry(), runtime()?);
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        let task_registry = Arc::clone(&registry);
+        let task = async move {
+            let call = requests::run(&client, &task_registry, id, request, value);
+            let result = AssertUnwindSafe(call).catch_unwind().await;
+            let result =
+                result.unwrap_or_else(|_| Err(Error::new(Code::Internal, "the call panicked").next("report this")));
+            let (json, values) = match result {
+                Ok((result, values)) => (json!({ "ok": result }), values),
+                Err(error) => (json!({ "error": describe_error(&error) }), Vec::new()),
+            };
+            let call = lock(&task_registry.calls).remove(&id);
+            if let Some((_, queue)) = call {
+                let json = json.to_string();
+                queue.push(Completion { id, json, values });
+            }
+        };
+        // The task cannot remove its entry before that exists, because the lock is held.
+        let mut calls = lock(&registry.calls);
+        calls.insert(id, (runtime.spawn(task).abort_handle(), queue.clone()));
+        Ok(id)
+    }
+
+    /// Cancels a call, and closes the watch or the lease that it has opened. Unknown ids are ignored.
+    pub fn cancel(&self, id: u32) {
+        let Some((registry, runtime)) = self.0.get().and_then(|registry| Some((registry, runtime().ok()?))) else {
+            return;
+        };
+        // On the runtime's thread, the call cannot be about to open something.
+        runtime.spawn(async move {
+            let call = lock(&registry.calls).remove(&id);
+            call.inspect(|(task, _)| task.abort());
+            let resource = lock(&registry.resources).remove(&id);
+            resource.inspect(|resource| resource.close());
+        });
+    }
+
+    /// Returns the messages that the host should log.
+    pub fn take_notices(&self) -> Vec<String> {
+        let notices = self
+            .0
+            .get()
+            .map(|registry| std::mem::take(&mut *lock(&registry.notices)));
+        notices.unwrap_or_default()
+    }
+
+    /// Returns the error that has ended the lease with this id, as JSON.
+    pub fn lease_end(&self, id: u32) -> Option<String> {
+        let resource = Arc::clone(lock(&self.0.get()?.resources).get(&id)?);
+        Some(describe_error(&resource.as_lease()?.ended()?).to_string())
+    }
+
+    /// Revokes all leases, and forgets all watches. It blocks for at most two seconds. Calls continue, because other
+    /// threads may be waiting for them.
+    pub fn end_leases(&self) {
+        let resources = self
+            .0
+            .get()
+            .map(|registry| std::mem::take(&mut *lock(&registry.resources)));
+        let mut resources = resources.unwrap_or_default();
+        resources.retain(|_, resource| resource.as_lease().is_some());
+        let Some(runtime) = (!resources.is_empty()).then(runtime).and_then(Result::ok) else {
+            return;
+        };
+        let (report, results) = mpsc::channel();
+        runtime.spawn(async move {
+            let leases = resources.values().filter_map(|resource| resource.as_lease());
+            let revocations: Vec<_> = leases.map(crate::Lease::end).collect();
+            let results = join_all(revocations).await;
+            // This deletes the CA files.
+            drop(resources);
+            report.send(results.iter().all(Result::is_ok))
+        });
+        if results.recv_timeout(EXIT_TIMEOUT) != Ok(true) {
+            self.registry()
+                .add_notice("a lease was not revoked at exit, so its account lasts until its TTL ends");
+        }
+    }
+
+    /// Cancels all calls, and ends all watches and leases.
+    pub fn close(&self) {
+        if let Some(registry) = self.0.get() {
+            let calls = std::mem::take(&mut *lock(&registry.calls));
+            calls.values().for_each(|(task, _)| task.abort());
+        }
+        self.end_leases();
+    }
+}
