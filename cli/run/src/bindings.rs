@@ -211,8 +211,7 @@ fn parse_line(line: &str) -> Result<Binding, String> {
 /// Returns whether a secret from `--env-from` may set this variable, and warns if not. Variables that affect how the
 /// command is found and started are replaced only if the user names them explicitly.
 pub(super) fn may_set_from_folder((name, path): &(String, Path)) -> bool {
-    const PROTECTED: [&str; 6] = ["PATH", "HOME", "SHELL", "IFS", "PWD", "BASH_ENV"];
-    let is_protected = PROTECTED.contains(&name.as_str()) || name.starts_with("LD_");
+    let is_protected = symbolon_values::names::is_protected(name);
     if is_protected {
         say(&format!(
             "warning: {path} does not replace {name}, without which the command may not start; to replace it anyway: --env {name}={path}"

@@ -13,7 +13,7 @@ export interface ClientOptions {
   endpoint?: string;
   /** The path of the identity file. */
   identity?: string;
-  /** The time limit for each call, in seconds. */
+  /** The time limit for each request to the nodes, in seconds. */
   timeout?: number;
   /** The folders whose values stay in memory. A read from there leaves no audit entry. */
   cache?: string[];
@@ -106,7 +106,7 @@ export class Client {
   /** Sets a variable in `process.env` for each secret in a folder, and returns their names. */
   async loadEnv(folder: string, options: LoadEnvOptions = {}): Promise<string[]> {
     const { override = true, ...access } = checkOptions(options, [...ACCESS, "override"]);
-    const [paths] = await this.#call<Record<string, string>>("variables", folder, { signal: access.signal });
+    const [paths] = await this.#call<Record<string, string>>("settable_variables", folder, { signal: access.signal });
     const names = Object.keys(paths).filter((name) => override || process.env[name] === undefined);
     const secrets = await this.#read(
       names.map((name) => paths[name]!),

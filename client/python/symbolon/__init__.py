@@ -26,6 +26,7 @@ from .errors import (
     VerificationFailed,
 )
 
+# `list` is left out, so that `import *` does not replace the built-in one.
 __all__ = [
     "ApprovalPending",
     "Change",
@@ -50,7 +51,6 @@ __all__ = [
     "get",
     "get_many",
     "lease",
-    "list",
     "load_env",
     "put",
     "token",

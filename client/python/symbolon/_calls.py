@@ -71,7 +71,6 @@ def _log_notices() -> None:
 def _take(queue: _native.Queue, socket: int) -> list[tuple[int, str, list[_native.Value]]]:
     with suppress(BlockingIOError):
         os.read(socket, 4096)
-    _log_notices()
     return queue.take()
 
 
@@ -88,7 +87,9 @@ def run(session: _native.Session, call: Call[T]) -> T:
             poller.poll(_FORK_CHECK_MS)
             if os.getpid() != process:
                 raise inherited("call")
-            for _, response, values in _take(queue, socket):
+            completions = _take(queue, socket)
+            _log_notices()
+            for _, response, values in completions:
                 call_id = None
                 return call.finish(response, values)
     finally:
@@ -117,6 +118,7 @@ class _Dispatcher:
             future = self.futures.get(call_id)
             if future is not None and not future.done():
                 future.set_result((response, values))
+        _log_notices()
 
     def close_if_unused(self) -> None:
         if not self.futures and self.by_loop.get(self.loop) is self:

@@ -110,7 +110,8 @@ class Client(ClientBase):
         self, folder: str, *, override: bool = True, purpose: str = "", wait: Duration | None = None
     ) -> builtins.list[str]:
         """Sets a variable in `os.environ` for each secret in a folder, and returns their names."""
-        paths = _requests.missing_variables(self.variables(folder), override)
+        paths = run(self._session, _requests.settable_variables(folder))
+        paths = _requests.missing_variables(paths, override)
         return _requests.set_variables(paths, self.get_many(paths.values(), purpose=purpose, wait=wait))
 
     def token(self, audience: str, *, purpose: str = "", wait: Duration | None = None) -> Token:

@@ -131,6 +131,10 @@ def variables(folder: str) -> Call[dict[str, str]]:
     return Call(request("variables", folder), _plain)
 
 
+def settable_variables(folder: str) -> Call[dict[str, str]]:
+    return Call(request("settable_variables", folder), _plain)
+
+
 def token(audience: str, purpose: str, wait: Duration | None) -> Call[Token]:
     def convert(claims: dict[str, Any], values: list[_native.Value]) -> Token:
         return Token(audience, claims["subject"], datetime.fromtimestamp(claims["expires"], timezone.utc), values[0])

@@ -108,6 +108,7 @@ class _LeaseBase:
         return Call({"operation": "end_lease", "resource": self._id}, lambda *_: None)
 
     def _forget(self) -> None:
+        """Frees a lease whose revocation has finished. The exit waits for one that was interrupted."""
         self._end = self.ended
         scope.cancel(self._id)
 
@@ -125,8 +126,10 @@ class Lease(_LeaseBase):
         """Locks the account, and closes its sessions. In a forked child, this does nothing."""
         try:
             run(self._session, self._revocation())
-        finally:
+        except SymbolonError:
             self._forget()
+            raise
+        self._forget()
 
     def __enter__(self) -> "Lease":
         return self
@@ -145,8 +148,10 @@ class AsyncLease(_LeaseBase):
         """Locks the account, and closes its sessions. In a forked child, this does nothing."""
         try:
             await run_async(self._session, self._revocation())
-        finally:
+        except SymbolonError:
             self._forget()
+            raise
+        self._forget()
 
     async def __aenter__(self) -> "AsyncLease":
         return self

@@ -12,6 +12,7 @@ from ._resources import AsyncLease as Lease
 from ._resources import AsyncWatch as Watch
 from ._values import Change, Secret, Token
 
+# `list` is left out, so that `import *` does not replace the built-in one.
 __all__ = [
     "Client",
     "Lease",
@@ -20,7 +21,6 @@ __all__ = [
     "get",
     "get_many",
     "lease",
-    "list",
     "load_env",
     "put",
     "token",
@@ -112,7 +112,8 @@ class Client(ClientBase):
         self, folder: str, *, override: bool = True, purpose: str = "", wait: Duration | None = None
     ) -> builtins.list[str]:
         """Sets a variable in `os.environ` for each secret in a folder, and returns their names."""
-        paths = _requests.missing_variables(await self.variables(folder), override)
+        paths = await run_async(self._session, _requests.settable_variables(folder))
+        paths = _requests.missing_variables(paths, override)
         return _requests.set_variables(paths, await self.get_many(paths.values(), purpose=purpose, wait=wait))
 
     async def token(self, audience: str, *, purpose: str = "", wait: Duration | None = None) -> Token:

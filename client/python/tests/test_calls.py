@@ -49,7 +49,9 @@ class Calls(unittest.TestCase):
             self.assertRaisesRegex(symbolon.UsageError, "zero byte", symbolon.load_env, "py/env")
             self.assertEqual(os.environ["DATABASE_URL"], "old")
             symbolon.put("py/env/zero", "0")
-            symbolon.load_env("py/env")
+            symbolon.put("py/env/ld_preload", "other.so")
+            with self.assertLogs("symbolon"):
+                self.assertNotIn("LD_PRELOAD", symbolon.load_env("py/env"))
             self.assertEqual(os.environ["DATABASE_URL"], "new")
 
     def test_nothing_shows_a_value(self):
@@ -114,6 +116,16 @@ class Calls(unittest.TestCase):
                 else:
                     os.wait()"""
             self.assertEqual(finish(start(source, env=base | tokens)), KEY + "\n")
+
+    def test_a_token_command_runs_in_a_program_that_ignores_its_children(self):
+        source = """
+            import os, signal
+            signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+            os.environ.update(HOME="/nonexistent", XDG_CONFIG_HOME="", SYMBOLON_ENDPOINT=os.environ["ENDPOINT"])
+            os.environ["SYMBOLON_TOKEN_COMMAND"] = "echo invalid"
+            symbolon.get("prod/db")"""
+        # The nodes have got the command's output.
+        self.assertIn("LoginNeeded", finish(start(source), code=1))
 
     def test_a_call_waits_for_its_approval(self):
         agent = new_agent("--read prod/payroll --read prod/db --if-approved-by leads")

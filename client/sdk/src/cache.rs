@@ -2,7 +2,7 @@
 //!
 //! One watch serves each folder, because nodes allow only 64 watches for each key.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(28);
 const LOG_TIME_LAG_MS: u64 = 2_000;
 /// How often the position of a watch is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often expired entries are wiped from memory.
+const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before a watch that has failed is started again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The total size of a folder's entries from which all are dropped.
@@ -46,6 +48,8 @@ struct FolderState {
     entries: HashMap<String, HashMap<String, Entry>>,
     /// The size of all entries that were added since the last time that there were none.
     added_bytes: usize,
+    /// The paths whose metadata the client may not read. Asking again would only add denials to the audit log.
+    uncacheable: HashSet<String>,
     /// A number that grows whenever entries are dropped. A read that overlaps with that is not cached.
     generation: u64,
     /// When the watch last advanced, or `None` while there is no watch.
@@ -64,7 +68,7 @@ impl Folder {
         state.generation += 1;
         match path {
             Some(path) => drop(state.entries.remove(path)),
-            None => (state.entries, state.added_bytes) = Default::default(),
+            None => (state.entries, state.added_bytes, state.uncacheable) = Default::default(),
         }
     }
 
@@ -79,6 +83,7 @@ impl Folder {
 
     /// Applies the changes that `watch` reports, until it fails.
     async fn follow(&self, mut watch: Watch) -> Error {
+        let mut last_purge = Moment::now();
         loop {
             let position = watch.position();
             match timeout(CHECK_INTERVAL, watch.next()).await {
@@ -86,8 +91,16 @@ impl Folder {
                 Ok(Err(error)) => return error,
                 Err(_) => {}
             }
+            let mut state = lock(&self.state);
             if watch.position() != position {
-                lock(&self.state).confirmed = Some(Moment::now());
+                state.confirmed = Some(Moment::now());
+            }
+            if last_purge.age() > PURGE_INTERVAL {
+                last_purge = Moment::now();
+                state.entries.retain(|_, entries| {
+                    entries.retain(|_, entry| entry.requested.age() < entry.lifetime);
+                    !entries.is_empty()
+                });
             }
         }
     }
@@ -124,7 +137,7 @@ impl Folder {
 #[derive(Default)]
 pub(crate) struct Cache {
     folders: Vec<Arc<Folder>>,
-    tasks: JoinSet<()>,
+    tasks: Mutex<JoinSet<()>>,
 }
 
 /// The permission to cache the result of a read that has not begun yet.
@@ -147,19 +160,28 @@ impl Cache {
                 state: Mutex::default(),
             })
         }));
-        cache
-            .tasks
-            .spawn(follow_rights(cluster.rights().await, cache.folders.clone()));
+        let rights = cluster.rights().await;
+        lock(&cache.tasks).spawn(follow_rights(rights, cache.folders.clone()));
         let starts: Vec<_> = cache.folders.iter().map(|folder| folder.start_watch(cluster)).collect();
         for (folder, watch) in cache.folders.iter().zip(join_all(starts).await) {
             let task = Arc::clone(folder).keep_current(cluster.clone(), watch, Arc::clone(on_notice));
-            cache.tasks.spawn(task);
+            lock(&cache.tasks).spawn(task);
         }
         cache
     }
 
+    /// Ends the watches, and drops all values.
+    pub(crate) fn stop(&self) {
+        lock(&self.tasks).abort_all();
+        for folder in &self.folders {
+            lock(&folder.state).confirmed = None;
+            folder.invalidate(None);
+        }
+    }
+
     fn folder_of(&self, path: &str) -> Option<&Arc<Folder>> {
-        self.folders.iter().find(|folder| path.starts_with(&folder.prefix))
+        let folders = self.folders.iter().filter(|folder| path.starts_with(&folder.prefix));
+        folders.max_by_key(|folder| folder.prefix.len())
     }
 
     pub(crate) fn get(&self, path: &str, purpose: &str) -> Option<VersionedValue> {
@@ -173,11 +195,14 @@ impl Cache {
     pub(crate) fn ticket(&self, path: &str) -> Option<Ticket> {
         let folder = self.folder_of(path)?;
         let state = lock(&folder.state);
-        state.confirmed.map(|_| Ticket {
-            folder: Arc::clone(folder),
-            generation: state.generation,
-            requested: Moment::now(),
-        })
+        state
+            .confirmed
+            .filter(|_| !state.uncacheable.contains(path))
+            .map(|_| Ticket {
+                folder: Arc::clone(folder),
+                generation: state.generation,
+                requested: Moment::now(),
+            })
     }
 
     /// Drops the entries for `path`.
@@ -202,7 +227,11 @@ impl Ticket {
         (path, purpose): (&str, &str),
         value: VersionedValue,
     ) -> Result<(), Error> {
-        let metadata = cluster.metadata(path).await?;
+        let metadata = cluster.metadata(path).await.inspect_err(|error| {
+            if symbolon_leases::is_refusal(error) {
+                lock(&self.folder.state).uncacheable.insert(path.to_owned());
+            }
+        })?;
         let Some(version) = metadata.versions.iter().find(|version| version.version == value.0) else {
             return Ok(());
         };
@@ -247,7 +276,7 @@ mod tests {
         });
         let cache = Cache {
             folders: vec![Arc::clone(&folder)],
-            tasks: JoinSet::new(),
+            tasks: Mutex::default(),
         };
         let add = |lifetime| {
             let entry = Entry {

@@ -10,7 +10,7 @@ use symbolon_client::limits::BATCH_IN_FLIGHT;
 use symbolon_client::{Change, Code, Error, Intent, IssuedToken, PutOptions};
 use symbolon_leases::roles::RoleName;
 use symbolon_settings::errors::usage;
-use symbolon_values::folder;
+use symbolon_values::{folder, names};
 use symbolon_wire::codes::Exit;
 
 use crate::advice::explain;
@@ -146,6 +146,17 @@ impl Client {
             .collect())
     }
 
+    /// Like [`Self::variables`], but without those that affect how programs are started, such as `PATH`.
+    pub async fn settable_variables(&self, folder: &str) -> Result<BTreeMap<String, String>, Error> {
+        let mut variables = self.variables(folder).await?;
+        for (name, path) in variables.extract_if(.., |name, _| names::is_protected(name)) {
+            (self.setup().on_notice)(&format!(
+                "{path} does not replace {name}, which affects how programs are started"
+            ));
+        }
+        Ok(variables)
+    }
+
     /// Returns the paths of the secrets in `folder`, and those of its subfolders with a trailing slash. With
     /// `recursive`, it returns all secrets below the folder instead.
     pub async fn list(&self, folder: &str, recursive: bool) -> Result<Vec<String>, Error> {
@@ -196,7 +207,8 @@ impl Client {
         self.call(&Access::default(), |connection| async move {
             Ok(Watch {
                 changes: connection.cluster.watch(path, None).await?,
-                connection,
+                connector: Arc::clone(&self.connector),
+                _connection: connection,
             })
         })
         .await
@@ -216,7 +228,7 @@ impl Client {
         Ok(token)
     }
 
-    /// Gets a temporary database account for a role such as `main/orders`. It renews itself until it is dropped.
+    /// Gets a temporary database account for a role such as `main/orders`. It renews itself until it ends.
     pub async fn lease(&self, role: &str, access: &Access) -> Result<Lease, Error> {
         let role: &RoleName = &role
             .parse()
@@ -303,7 +315,9 @@ impl Client {
 /// The changes to a secret or below a folder. Dropping it ends the watch.
 pub struct Watch {
     changes: symbolon_client::Watch,
-    connection: Arc<Connection>,
+    connector: Arc<Connector>,
+    /// This keeps the client from counting as idle.
+    _connection: Arc<Connection>,
 }
 
 impl Watch {
@@ -315,7 +329,9 @@ impl Watch {
             match self.changes.next().await {
                 Ok(change) => {
                     // The cache's own watch may be a moment behind, and the caller is about to read the secret.
-                    self.connection.cache.invalidate(&change.path);
+                    self.connector
+                        .current()
+                        .inspect(|connection| connection.cache.invalidate(&change.path));
                     return Ok(change);
                 }
                 Err(error) if error.code == Code::TooFarBehind => {

@@ -26,7 +26,7 @@ pub struct Config {
     pub endpoint: Option<String>,
     /// The identity file.
     pub identity: Option<PathBuf>,
-    /// The time limit for each call, without the time that it waits for an approval.
+    /// The time limit for each request to the nodes. A call may need several.
     pub timeout: Option<Duration>,
     /// The folders whose secrets are kept in memory. A read from there leaves no audit entry.
     pub cache: Vec<String>,

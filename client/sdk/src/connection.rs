@@ -33,6 +33,13 @@ struct OpenConnection {
     last_heartbeat: Moment,
 }
 
+impl Drop for OpenConnection {
+    fn drop(&mut self) {
+        // Watches and leases may keep the connection, but new calls will not use its cache.
+        self.connection.cache.stop();
+    }
+}
+
 type Slot = Mutex<Option<OpenConnection>>;
 
 /// The source of a client's connection.

@@ -1,6 +1,8 @@
 //! A temporary database account that renews itself in the background.
 
+use std::fs::Permissions;
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +23,8 @@ use crate::connection::Connection;
 /// How often the nodes are asked whether the account is still allowed, if they announce no change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A temporary database account. It ends with [`Self::end`], soon after it is dropped, or when the permission ends.
+/// A temporary database account. It ends with [`Self::end`], or when the permission ends. Dropping it also ends it,
+/// but only if the runtime keeps running.
 pub struct Lease {
     /// The account's name.
     pub user: String,
@@ -122,9 +125,11 @@ fn write_ca_file(role: &Role) -> Result<Option<Arc<NamedTempFile>>, Error> {
         return Ok(None);
     };
     let pem = certificates_for(verification)?;
+    // The certificates are public, and a forked worker may run as another user.
     let file = tempfile::Builder::new()
         .prefix("symbolon-ca-")
         .suffix(".pem")
+        .permissions(Permissions::from_mode(0o644))
         .tempfile();
     let file = file.and_then(|mut file| file.write_all(pem.as_bytes()).map(|()| file));
     let file = file.map_err(|error| {

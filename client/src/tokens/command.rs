@@ -2,7 +2,7 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -45,7 +45,15 @@ impl CommandTokens {
         let mut child = KillOnDrop(command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?);
         let (stdout, stderr) = tokio::try_join!(read_all(child.0.stdout.take()), read_all(child.0.stderr.take()))?;
         loop {
-            match child.0.try_wait()? {
+            // A program that embeds us may collect the exit codes of all its children. The output then has to suffice.
+            let status = child.0.try_wait().or_else(|error| {
+                if stdout.is_empty() {
+                    Err(error)
+                } else {
+                    Ok(Some(ExitStatus::default()))
+                }
+            });
+            match status? {
                 Some(status) => return Ok(Output { status, stdout, stderr }),
                 None => tokio::time::sleep(EXIT_CHECK_INTERVAL).await,
             }

@@ -24,6 +24,11 @@ pub fn variable(name: &str) -> String {
     variable
 }
 
+/// Returns whether a variable affects how programs are found and started, so that no folder of secrets may set it.
+pub fn is_protected(variable: &str) -> bool {
+    ["PATH", "HOME", "SHELL", "IFS", "PWD", "BASH_ENV"].contains(&variable) || variable.starts_with("LD_")
+}
+
 /// Converts the name of an environment variable into a secret's name, such as `DATABASE_URL` into `database_url`.
 /// [`variable`] reverses this, except for property names that contain dots.
 pub fn secret(variable: &str) -> String {

@@ -34,7 +34,13 @@ pub fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes
         .or_else(|| url_part(text, name))
         .or_else(|| find_by_suffix(&pairs, name));
     let part = part.ok_or_else(|| {
-        let names: Vec<&str> = pairs.iter().map(|(name, _)| name.as_str()).collect();
+        // In other values, such as padded base64, the text before an equals sign is a part of the secret.
+        let has_names = text.trim_start().starts_with('{') || pairs.len() > 1 && text.trim().contains('\n');
+        let names: Vec<&str> = pairs
+            .iter()
+            .filter(|_| has_names)
+            .map(|(name, _)| name.as_str())
+            .collect();
         let choices = match names.is_empty() {
             true => "username, password, host, port or database of its login".to_owned(),
             false => names.join(", "),
@@ -170,5 +176,14 @@ mod tests {
         }
         let inner = extract_part(&path, br#"{"db": {"password": "x"}}"#, "db.password").unwrap();
         assert_eq!(inner.expose(), b"x");
+    }
+
+    #[test]
+    fn a_value_with_an_equals_sign_is_not_listed_as_a_name() {
+        let path = Path::parse("prod/key").unwrap();
+        for value in ["c2VjcmV0=", "c2VjcmV0==\n", "c2VjcmV0=a b=c"] {
+            let error = extract_part(&path, value.as_bytes(), "token").unwrap_err().to_string();
+            assert!(!error.contains("c2VjcmV0"), "{error}");
+        }
     }
 }

@@ -54,6 +54,7 @@ enum Operation {
     Delete,
     List,
     Variables,
+    SettableVariables,
     Token,
     Watch,
     NextChange,
@@ -223,6 +224,7 @@ pub(super) async fn run(
         Operation::Delete => json!(client.delete(target, &access).await?),
         Operation::List => json!(client.list(target, request.recursive).await?),
         Operation::Variables => json!(client.variables(target).await?),
+        Operation::SettableVariables => json!(client.settable_variables(target).await?),
         Operation::Token => {
             let token = client.token(target, &access).await?;
             values.push(Value(Arc::new(token.jwt)));
