@@ -110,7 +110,7 @@ NO_ROCKSDB = --workspace --exclude symbolon-store --exclude symbolon-node-core -
 check:
 	cargo fmt --all --check
 	cargo clippy $(NO_ROCKSDB) --all-targets -- -D warnings
-	cargo test $(NO_ROCKSDB) --lib
+	cargo test $(NO_ROCKSDB) --exclude symbolon-python --exclude symbolon-nodejs --lib
 
 bench: setup
 	cargo build --release -p symbolon-cli -p symbolon-node -p symbolon-benches --bins

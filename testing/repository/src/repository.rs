@@ -135,7 +135,8 @@ impl Repository {
     pub fn crate_roots(&self) -> Vec<String> {
         let packages = self.metadata.workspace_packages();
         let targets = packages.iter().flat_map(|package| &package.targets);
-        let linked = targets.filter(|target| target.is_kind(TargetKind::Lib) || target.is_kind(TargetKind::Bin));
+        let kinds = [TargetKind::Lib, TargetKind::CDyLib, TargetKind::Bin];
+        let linked = targets.filter(|target| target.kind.iter().any(|kind| kinds.contains(kind)));
         linked
             .map(|target| self.relative(target.src_path.as_std_path()))
             .collect()
