@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, stream};
 use symbolon_client::limits::BATCH_IN_FLIGHT;
@@ -21,6 +21,10 @@ use crate::{Lease, Secret};
 
 /// The time by which a call may exceed the timeout, so that the more precise errors of its requests come first.
 const TIMEOUT_GRACE: Duration = Duration::from_millis(500);
+/// The time within which a failure means that a connection was closed, and not that the nodes are silent.
+const QUICK_FAILURE: Duration = Duration::from_secs(1);
+/// How long a watch waits for its turn. Nodes count the watches of a process for 10 s after it has exited.
+const OVERLOAD_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Why a call is made, and how long it may wait for an approval.
 #[derive(Debug, Clone, Default)]
@@ -245,15 +249,31 @@ impl Client {
     {
         let connection = self.connector.connect().await.map_err(explain)?;
         let Some(limit) = access.wait else {
-            return attempt(connection).await.map_err(explain);
+            return self
+                .retry_if_disconnected(|| attempt(Arc::clone(&connection)))
+                .await
+                .map_err(explain);
         };
         let mut approval = connection.cluster.wait_for_approval(limit).await;
         let report = |reason: &str| (self.setup().on_notice)(&format!("{reason}; waiting for that"));
         loop {
-            match attempt(Arc::clone(&connection)).await {
+            match self.retry_if_disconnected(|| attempt(Arc::clone(&connection))).await {
                 Err(error) => approval.after_failure(error, report).await.map_err(explain)?,
                 result => return result,
             }
+        }
+    }
+
+    /// Repeats `attempt` once if it fails quickly because too few nodes answer. When a key has too many connections,
+    /// nodes close the oldest, and that is usually the one of a process whose forked workers come and go.
+    async fn retry_if_disconnected<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let start = Instant::now();
+        match attempt().await {
+            Err(error) if error.code == Code::NoQuorum && start.elapsed() < QUICK_FAILURE => attempt().await,
+            result => result,
         }
     }
 
@@ -325,6 +345,8 @@ impl Watch {
     ///
     /// Fails with [`Code::TooFarBehind`] if the nodes no longer know all changes, as after they were restarted.
     pub async fn next(&mut self) -> Result<Change, Error> {
+        // When the nodes first and last reported too many watches.
+        let mut overloads: Option<(Instant, Instant)> = None;
         loop {
             match self.changes.next().await {
                 Ok(change) => {
@@ -337,10 +359,16 @@ impl Watch {
                 Err(error) if error.code == Code::TooFarBehind => {
                     return Err(error.next("start a new watch, and then read the secrets again"));
                 }
-                // The watch has already waited, and can continue.
-                Err(error)
-                    if error.code != Code::Overloaded
-                        && matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) => {}
+                Err(error) if error.code == Code::Overloaded => {
+                    let recent = overloads.filter(|(_, latest)| latest.elapsed() < OVERLOAD_PATIENCE);
+                    let first = recent.map_or_else(Instant::now, |(first, _)| first);
+                    if first.elapsed() > OVERLOAD_PATIENCE {
+                        return Err(explain(error));
+                    }
+                    overloads = Some((first, Instant::now()));
+                }
+                // The watch has already waited, and can continue. It also pauses between its requests.
+                Err(error) if matches!(error.code.exit(), Exit::Unavailable | Exit::Timeout) => {}
                 Err(error) => return Err(explain(error)),
             }
         }
