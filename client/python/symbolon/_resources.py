@@ -20,6 +20,8 @@ class _WatchBase:
         self._process = os.getpid()
         self._last_index = 0
         self._finalizer = weakref.finalize(self, scope.cancel, watch_id)
+        # Closing the watch at exit would wake its thread while the interpreter shuts down.
+        self._finalizer.atexit = False
 
     def close(self) -> None:
         """Ends the watch, and with it the loop that iterates over it. Any thread may call this."""

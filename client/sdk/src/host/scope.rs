@@ -160,15 +160,12 @@ impl Scope {
         Some(describe_error(&resource.as_lease()?.ended()?).to_string())
     }
 
-    /// Revokes all leases, and forgets all watches. It blocks for at most two seconds. Calls continue, because other
-    /// threads may be waiting for them.
+    /// Revokes all leases. It blocks for at most two seconds. Calls and watches continue, because other threads may be
+    /// waiting for them.
     pub fn end_leases(&self) {
-        let resources = self
-            .0
-            .get()
-            .map(|registry| std::mem::take(&mut *lock(&registry.resources)));
-        let mut resources = resources.unwrap_or_default();
-        resources.retain(|_, resource| resource.as_lease().is_some());
+        let Some(registry) = self.0.get() else { return };
+        let is_lease = |_: &u32, resource: &mut Arc<Resource>| resource.as_lease().is_some();
+        let resources: HashMap<_, _> = lock(&registry.resources).extract_if(is_lease).collect();
         let Some(runtime) = (!resources.is_empty()).then(runtime).and_then(Result::ok) else {
             return;
         };
@@ -192,6 +189,7 @@ impl Scope {
         if let Some(registry) = self.0.get() {
             let calls = std::mem::take(&mut *lock(&registry.calls));
             calls.values().for_each(|(task, _)| task.abort());
+            lock(&registry.resources).retain(|_, resource| resource.as_lease().is_some());
         }
         self.end_leases();
     }
