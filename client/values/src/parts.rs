@@ -34,15 +34,15 @@ pub fn extract_part(path: &Path, value: &[u8], name: &str) -> Result<SecretBytes
         .or_else(|| url_part(text, name))
         .or_else(|| find_by_suffix(&pairs, name));
     let part = part.ok_or_else(|| {
-        // In other values, such as padded base64, the text before an equals sign is a part of the secret.
-        let has_names = text.trim_start().starts_with('{') || pairs.len() > 1 && text.trim().contains('\n');
+        // Outside JSON, the text before an equals sign may be a part of the secret, as in padded base64.
+        let has_names = serde_json::from_str::<serde_json::Map<String, Value>>(text).is_ok();
         let names: Vec<&str> = pairs
             .iter()
             .filter(|_| has_names)
             .map(|(name, _)| name.as_str())
             .collect();
         let choices = match names.is_empty() {
-            true => "username, password, host, port or database of its login".to_owned(),
+            true => "a variable in its value, or username, password, host, port or database".to_owned(),
             false => names.join(", "),
         };
         local(format!("{path} has no part {}", name.escape_debug())).next(format!("name one of: {choices}"))
@@ -181,7 +181,14 @@ mod tests {
     #[test]
     fn a_value_with_an_equals_sign_is_not_listed_as_a_name() {
         let path = Path::parse("prod/key").unwrap();
-        for value in ["c2VjcmV0=", "c2VjcmV0==\n", "c2VjcmV0=a b=c"] {
+        for value in [
+            "c2VjcmV0=",
+            "c2VjcmV0==\n",
+            "c2VjcmV0=a b=c",
+            "c2VjcmV0=\nb3RoZXI=",
+            "{x} c2VjcmV0=a b=c",
+            "{;c2VjcmV0=a;b=c",
+        ] {
             let error = extract_part(&path, value.as_bytes(), "token").unwrap_err().to_string();
             assert!(!error.contains("c2VjcmV0"), "{error}");
         }
