@@ -482,7 +482,8 @@ fn is_person_id(text: &str) -> bool {
 
 /// Returns whether `text` is a long number that a spreadsheet has rounded, such as `1.23457E+11`.
 fn is_rounded(text: &str) -> bool {
-    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || b".,".contains(&byte));
-    text.split_once("E+")
-        .is_some_and(|(digits, exponent)| is_digits(digits) && is_digits(exponent))
+    // With neither a fraction nor a plus sign, it could be a hexadecimal id.
+    static SCIENTIFIC: LazyLock<Regex> =
+        LazyLock::new(|| crate::compile(r"^[0-9]+(?:[.,][0-9]+[Ee]\+?|[Ee]\+)[0-9]+$"));
+    SCIENTIFIC.is_match(text)
 }

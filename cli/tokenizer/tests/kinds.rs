@@ -176,6 +176,24 @@ fn a_placeholder_or_a_rounded_number_is_nobodys_id() {
 }
 
 #[test]
+fn a_rounded_number_is_recognized_however_a_program_writes_it() {
+    let mut run = Run::new("id=person keep; code=keep");
+    for (id, is_rounded) in [
+        ("1.23457e+11", true),
+        ("1.23457E11", true),
+        ("1,2e11", true),
+        ("123e456", false),
+        ("E+1", false),
+    ] {
+        let expected = if is_rounded { "" } else { id };
+        assert_eq!(
+            run.hide(&format!("id;code\n{id};I10\n")),
+            format!("id;code\n{expected};I10\n")
+        );
+    }
+}
+
+#[test]
 fn fhir_references_lead_to_the_tokens_of_their_resources() {
     let mut run = Run::with_rules(Rules::parse(FHIR_RULES).unwrap(), false);
     let condition = |subject: &str| json!({"resourceType": "Condition", "subject": {"reference": subject}, "recordedDate": "2026-03-01"});
