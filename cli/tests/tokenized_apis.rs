@@ -177,6 +177,17 @@ async fn an_api_returns_only_stand_ins_and_gets_only_allowed_requests() {
     );
     agent.expect("-d _%6dethod=DELETE $clinic/notes/1", ["403", "override"]);
     agent.expect(r#"--json '{"_method":"DELETE"}' $clinic/notes/1"#, ["403", "override"]);
+    for parameter in [
+        "_HttpMethod",
+        "%24httpMethod",
+        "X-HTTP-Method-Override",
+        "a=1\\;_method",
+    ] {
+        agent.expect(
+            &format!("--json '{{}}' $clinic/notes/1?{parameter}=DELETE"),
+            ["403", "override"],
+        );
+    }
     agent.expect(&format!("$clinic/admin/{name}"), ["403", name]);
     agent.expect("$clinic/patient/TKN-aaaaaaaaaaaa", ["400", "TKN-aaaaaaaaaaaa"]);
     agent.expect("-F a=b $clinic/notes/1", ["415", "JSON or a form"]);

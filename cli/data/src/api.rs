@@ -204,12 +204,21 @@ fn follow_link(link: &str, query: &str, target: &Target) -> Result<String, DataR
 
 /// Returns whether a request has a header or a parameter with which some servers change its method.
 fn overrides_method(head: &request::Parts, body: &[u8]) -> bool {
-    // PHP reads a dot or a space as an underscore.
+    // Frameworks differ in punctuation and case: `_method`, `.method`, `_HttpMethod`, `$httpMethod`.
     let is_override = |name: &str| {
-        let name = name.strip_prefix(['_', '.', ' ']).unwrap_or_default();
-        name.eq_ignore_ascii_case("method")
+        let letters = name
+            .replace(|sign: char| !sign.is_ascii_alphanumeric(), "")
+            .to_ascii_lowercase();
+        let has_prefix = !name.starts_with(|sign: char| sign.is_ascii_alphanumeric());
+        // Without a prefix, these two are ordinary field names.
+        has_prefix && matches!(&*letters, "method" | "httpmethod")
+            || METHOD_HEADERS.iter().any(|header| header.replace('-', "") == letters)
     };
-    let form_has_override = |form: &[u8]| form_urlencoded::parse(form).any(|(name, _)| is_override(&name));
+    // Some servers also separate parameters with semicolons.
+    let form_has_override = |form: &[u8]| {
+        let mut parameters = form.split(|byte| *byte == b';').flat_map(form_urlencoded::parse);
+        parameters.any(|(name, _)| is_override(&name))
+    };
     let body_has_override = match serde_json::from_slice::<Members<'_>>(body) {
         Ok(members) => members.0.iter().any(|(name, _)| is_override(name)),
         Err(_) => form_has_override(body),
