@@ -1,13 +1,30 @@
-//! Lists all secrets below a folder, as far as the caller may list them.
+//! Lists all secrets in or below a folder, as far as the caller may list them.
 
-use symbolon_wire::Code;
 use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
+use symbolon_wire::{Code, v1};
 
 use crate::client::Client;
 use crate::error::Error;
 
 impl Client {
+    /// Returns all secrets and folders that are directly in `folder`, which is empty for the root.
+    ///
+    /// # Errors
+    /// As [`Client::list`].
+    pub async fn list_all(&self, folder: &str) -> Result<Vec<v1::ListEntry>, Error> {
+        let mut entries: Vec<v1::ListEntry> = Vec::new();
+        loop {
+            let after = entries.last().map_or("", |last| &last.name);
+            let page = self.list(folder, after, LIST_MAX).await?;
+            let is_last = !page.more || page.entries.is_empty();
+            entries.extend(page.entries);
+            if is_last {
+                return Ok(entries);
+            }
+        }
+    }
+
     /// Returns the sorted paths of all secrets below `folder`, which is empty for the root.
     ///
     /// # Errors
@@ -16,23 +33,16 @@ impl Client {
         let mut paths = Vec::new();
         let mut folders = vec![folder.to_owned()];
         while let Some(folder) = folders.pop() {
-            let mut after = String::new();
-            loop {
-                let page = self.list(&folder, &after, LIST_MAX).await?;
-                for entry in &page.entries {
-                    let path = match folder.as_str() {
-                        "" => entry.name.clone(),
-                        folder => format!("{folder}/{}", entry.name),
-                    };
-                    match entry.folder {
-                        true => folders.push(path),
-                        false => paths
-                            .push(Path::parse(&path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?),
+            for entry in self.list_all(&folder).await? {
+                let path = match folder.as_str() {
+                    "" => entry.name,
+                    folder => format!("{folder}/{}", entry.name),
+                };
+                match entry.folder {
+                    true => folders.push(path),
+                    false => {
+                        paths.push(Path::parse(&path).map_err(|error| Error::new(Code::BadPath, error.to_string()))?)
                     }
-                }
-                match page.entries.last() {
-                    Some(last) if page.more => after.clone_from(&last.name),
-                    _ => break,
                 }
             }
         }

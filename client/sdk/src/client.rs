@@ -171,7 +171,7 @@ impl Client {
                 let paths = connection.cluster.secrets_below(folder).await?;
                 return Ok(paths.iter().map(ToString::to_string).collect());
             }
-            let entries = folder::entries(&connection.cluster, folder).await?.into_iter();
+            let entries = connection.cluster.list_all(folder).await?.into_iter();
             Ok(entries
                 .map(|entry| [prefix.as_str(), &entry.name, if entry.folder { "/" } else { "" }].concat())
                 .collect())

@@ -167,7 +167,7 @@ async fn maintain(
 }
 
 /// Returns a lease's `url` with another scheme, such as SQLAlchemy's `postgresql+asyncpg`. A driver that knows none of
-/// the TLS parameters rejects them, so none is ever removed unless it turns TLS off.
+/// the TLS parameters rejects them, so the TLS mode is never removed.
 pub(crate) fn with_scheme(url: &SecretBytes, scheme: &str) -> Result<SecretBytes, Error> {
     let text = std::str::from_utf8(url.expose()).unwrap_or_default();
     let is_scheme = !scheme.is_empty()
@@ -178,10 +178,9 @@ pub(crate) fn with_scheme(url: &SecretBytes, scheme: &str) -> Result<SecretBytes
         return Err(Error::new(Code::Usage, "that is not the scheme of a URL").next("write it like postgresql+psycopg"));
     };
     let (address, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
-    let query = match (scheme.rsplit('+').next(), query) {
+    let query = match scheme.rsplit('+').next() {
         // SQLAlchemy passes parameters to asyncpg as keywords, and asyncpg has none for a CA file.
-        (Some("asyncpg"), _) => query.split('&').next().unwrap_or_default().replace("sslmode=", "ssl="),
-        (Some("pg8000"), "?sslmode=disable") => String::new(),
+        Some("asyncpg") => query.split('&').next().unwrap_or_default().replace("sslmode=", "ssl="),
         _ => query.to_owned(),
     };
     Ok(SecretBytes::from_vec(

@@ -1,32 +1,18 @@
-//! Lists one folder, and maps its secrets to environment variables.
+//! Maps the secrets in a folder to environment variables.
 
 use std::collections::BTreeMap;
 
-use symbolon_client::{Client, Code, Error, v1};
+use symbolon_client::{Client, Code, Error};
 use symbolon_settings::errors::usage;
-use symbolon_wire::limits::LIST_MAX;
 use symbolon_wire::path::Path;
 
 use crate::names::variable;
 
-/// Returns all secrets and folders that are directly in `folder`, which is empty for the root.
-pub async fn entries(client: &Client, folder: &str) -> Result<Vec<v1::ListEntry>, Error> {
-    let mut entries: Vec<v1::ListEntry> = Vec::new();
-    loop {
-        let after = entries.last().map_or("", |last| &last.name);
-        let page = client.list(folder, after, LIST_MAX).await?;
-        let is_last = !page.more || page.entries.is_empty();
-        entries.extend(page.entries);
-        if is_last {
-            return Ok(entries);
-        }
-    }
-}
-
 /// Lists the secrets in a folder, keyed by the name of the environment variable that each one sets.
 pub async fn variables(client: &Client, folder: &Path) -> Result<BTreeMap<String, Path>, Error> {
     let mut secrets = BTreeMap::new();
-    for entry in entries(client, folder.as_str())
+    for entry in client
+        .list_all(folder.as_str())
         .await?
         .iter()
         .filter(|entry| !entry.folder)
