@@ -223,7 +223,7 @@ fn propose(sample: &Sample, own_rules: &[Rule]) -> Result<Rules, Error> {
     own_rules.iter().cloned().for_each(|rule| drop(rules.set(rule)));
     let mut guesses = sample.guesses();
     guesses.retain(|(_, field, _)| field.rule(&rules).is_none());
-    // Of two guesses for one name, the later one stays.
+    // If two fields have the same name, the later guess replaces the earlier one.
     guesses.sort_by_key(|(_, field, guess)| (*guess == Guess::Kind("person".to_owned()), field.has_values()));
     for (name, _, guess) in guesses {
         let kind = match guess {
@@ -335,7 +335,7 @@ fn warn_about_rules(rules: &Rules, stores_people: bool) -> Result<(), Error> {
         .map(|rule| &*rule.field)
         .collect();
     if !texts.is_empty() {
-        let fields = printable(&Vec::from_iter(texts).join(", "));
+        let fields = printable(&texts.into_iter().collect::<Vec<_>>().join(", "));
         say(&format!(
             "note: in free text ({fields}), only the names in the same person's fields are replaced"
         ));

@@ -13,9 +13,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot};
 
-/// The time that the program has for one text.
+/// The time limit for each of the program's answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// The time that the program has for its first answer, before which it may load a model.
+/// The time limit for the first answer. It is longer, because the program may load a model first.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The number of texts whose answers are remembered. A conversation sends its earlier turns again and again.

@@ -19,7 +19,7 @@ use crate::RuleSet;
 
 /// How long the nodes' decision on a person is used.
 pub(crate) const DECISION_LIFETIME: Duration = Duration::from_secs(300);
-/// The number of people from which all decisions are forgotten.
+/// The maximum number of cached decisions. Beyond it, the cache is emptied.
 const CACHED_PEOPLE_MAX: usize = 10_000;
 /// The number of people that are read or written concurrently.
 pub(crate) const CONCURRENT_PEOPLE: usize = 64;

@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PURGE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before a watch that has failed is started again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The total size of a folder's entries from which all are dropped.
+/// The maximum total size of a folder's entries. Beyond it, all are dropped.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The memory in bytes that an entry takes in addition to its value.
 const ENTRY_OVERHEAD_BYTES: usize = 1024;

@@ -255,7 +255,7 @@ impl Client {
                 .map_err(explain);
         };
         let mut approval = connection.cluster.wait_for_approval(limit).await;
-        let report = |reason: &str| (self.setup().on_notice)(&format!("{reason}; waiting for that"));
+        let report = |reason: &str| (self.setup().on_notice)(&format!("{reason}; waiting for the approval"));
         loop {
             match self.retry_if_disconnected(|| attempt(Arc::clone(&connection))).await {
                 Err(error) => approval.after_failure(error, report).await.map_err(explain)?,
