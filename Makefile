@@ -117,16 +117,16 @@ bench: setup
 	target/release/symbolon-bench $(ARGS)
 
 # What `symbolon run --proxy` and `symbolon mcp serve` cost, beside a direct connection.
-bench-proxy: setup build
+bench-proxy: setup
 	cargo bench -p symbolon-proxy --bench proxy
-	PATH=$(CURDIR)/target/debug:$$PATH testing/third-party/mcp/cost
 	cargo build --release -p symbolon-cli -p symbolon-node --bins
+	PATH=$(CURDIR)/target/release:$$PATH testing/third-party/mcp/cost
 	PATH=$(CURDIR)/target/release:$$PATH testing/third-party/data/cost
 
 # Reads through the Python and Node.js packages, beside the Rust library.
 bench-sdk: setup
-	cargo build --release -p symbolon-cli -p symbolon-node --bins
-	cargo build --release -p symbolon-python -p symbolon-nodejs -p symbolon-sdk --lib --examples
+	cargo build --release -p symbolon-cli -p symbolon-node -p symbolon-benches --bins
+	cargo build --release -p symbolon-python -p symbolon-nodejs
 	testing/third-party/sdk/cost target/release
 
 # The speed and the memory of `symbolon data hide`, with files of MB megabytes (1000).

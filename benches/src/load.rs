@@ -4,15 +4,15 @@
 use crate::grpc::{Connection, GrpcError, PutRequest, PutResponse};
 use crate::logins::Connector;
 use crate::put_options;
+use crate::vault::{self, VaultError};
 use bytes::Bytes;
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 use symbolon_client::{Client, Error};
 use tokio::task::{JoinError, JoinSet};
 
-/// The kind of request that a load sends to Symbolon.
+/// The kind of request that a load sends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
@@ -43,6 +43,8 @@ pub(crate) enum OperationError {
     Symbolon(#[from] Error),
     #[error("etcd: {0}")]
     Etcd(#[from] GrpcError),
+    #[error("Vault: {0}")]
+    Vault(#[from] VaultError),
 }
 
 /// The paths of the secrets that a load uses: `count` paths under the folder `root`.
@@ -72,6 +74,11 @@ pub(crate) enum Operation {
         connection: Connection,
         paths: Paths,
     },
+    Vault {
+        connection: vault::Connection,
+        kind: Kind,
+        paths: Paths,
+    },
     Connect(Connector),
     Lease(Client),
     /// Gets a JWT.
@@ -97,6 +104,14 @@ impl Operation {
                 };
                 connection.call::<PutResponse>("/etcdserverpb.KV/Put", &put).await?;
             }
+            Self::Vault {
+                connection,
+                kind,
+                paths,
+            } => match kind {
+                Kind::Read => connection.read(&paths.path(number)).await.map(drop)?,
+                Kind::Write => connection.write(&paths.path(number), value).await?,
+            },
             Self::Connect(connector) => connector.connect_once().await?,
             Self::Lease(client) => crate::leases::begin(client).await?.revoke().await?,
             Self::Token(client) => client.issue_token(crate::tokens::AUDIENCE, "bench").await.map(drop)?,
@@ -134,32 +149,28 @@ impl LoadResult {
 
 /// The maximum number of attempts for each write in [`fill`].
 const FILL_ATTEMPTS: u32 = 3;
+/// The number of concurrent writes in [`fill`].
+pub(crate) const FILL_IN_FLIGHT: usize = 64;
 
-/// Writes the secrets that the read benchmarks use, starting at index `first`.
-pub(crate) async fn fill(client: &Client, paths: Paths, first: usize, value: &Bytes) -> Result<(), LoadError> {
-    let next = Arc::new(AtomicU64::new(first as u64));
+/// Writes the secrets with the indices `numbers`, which the read benchmarks use.
+pub(crate) async fn fill(writers: &[Operation], numbers: Range<usize>, value: &Bytes) -> Result<(), LoadError> {
     let mut tasks: JoinSet<Result<(), LoadError>> = JoinSet::new();
-    for _ in 0..64 {
-        let client = client.clone();
-        let next = Arc::clone(&next);
+    for (task, writer) in (0..FILL_IN_FLIGHT).zip(writers.iter().cloned().cycle()) {
+        let numbers = numbers.clone().skip(task).step_by(FILL_IN_FLIGHT);
         let value = value.clone();
         tasks.spawn(async move {
-            loop {
-                let number = next.fetch_add(1, Ordering::Relaxed) as usize;
-                if number >= paths.count {
-                    return Ok(());
-                }
-                let path = paths.path(number);
+            for number in numbers {
                 // Retry, because the leader may change during the write. A second version does no harm here.
                 let mut attempts = 0;
-                while let Err(error) = client.put(&path, &value, put_options()).await {
+                while let Err(error) = writer.run_once(number, &value).await {
                     attempts += 1;
                     if attempts == FILL_ATTEMPTS {
-                        return Err(LoadError::First(error.into()));
+                        return Err(LoadError::First(error));
                     }
-                    eprintln!("again: {path}: {error}");
+                    eprintln!("retrying secret {number}: {error}");
                 }
             }
+            Ok(())
         });
     }
     while let Some(result) = tasks.join_next().await {

@@ -1,5 +1,5 @@
 //! The load driver behind `make bench`. It runs a real cluster of three processes and one client process on the same
-//! machine. For comparison, it runs the same writes against three etcd members, alternating between the two.
+//! machine. For comparison, it runs the same operations on Vault and etcd in turn, if they are installed.
 //!
 //! It runs closed loops of reads and writes with fixed numbers of operations in flight. For each loop it prints the
 //! operations per second, the latency, the CPU-µs per operation for all nodes together and for the client, the
@@ -8,18 +8,22 @@
 //! alternation.
 #![forbid(unsafe_code)]
 
+mod comparison;
 mod etcd;
 mod grpc;
 mod instructions;
 mod leases;
+mod library;
 mod load;
 mod logins;
 mod measure;
 mod outages;
 mod plot;
 mod rows;
+mod servers;
 mod table;
 mod tokens;
+mod vault;
 mod waiting;
 
 use clap::{Parser, ValueEnum};
@@ -30,7 +34,7 @@ use std::process::ExitCode;
 use symbolon_client::{Error as ClientError, PutOptions};
 use symbolon_devcluster::{AgentError, ClusterError, CreateError};
 
-/// Measures a local cluster: reads (2 of 3, durable audit) and writes of 1 KiB values, and puts to etcd beside them.
+/// Measures a local cluster: reads (2 of 3, durable audit) and writes of 1 KiB values, in turn with Vault and etcd.
 #[derive(Parser)]
 #[command(version)]
 struct Cli {
@@ -50,9 +54,12 @@ struct Cli {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "etcd,clients,open,scale,dealers,logins,tokens,leases,waiting,failover,buffered"
+        default_value = "vault,etcd,clients,open,scale,dealers,logins,tokens,leases,waiting,failover,buffered"
     )]
     rows: Vec<Rows>,
+    /// Vault's secrets engine; kv is faster, but keeps no versions
+    #[arg(long, default_value = "kv-v2", value_parser = ["kv-v2", "kv"])]
+    vault_engine: String,
     /// Connected clients, each with one operation in flight
     #[arg(long, value_delimiter = ',', default_value = "1,10,100,1000")]
     clients: Vec<usize>,
@@ -71,7 +78,7 @@ struct Cli {
     /// Minutes of load, with the memory of each
     #[arg(long, default_value_t = 60)]
     soak_minutes: u32,
-    /// Draws reads, writes and etcd's puts over the number in flight, as SVG
+    /// Draws reads and writes over the number in flight, as SVG
     #[arg(long)]
     plot: Option<PathBuf>,
     /// Authors, each of one secret that is read
@@ -80,6 +87,9 @@ struct Cli {
     /// Live accounts beside which leases are measured
     #[arg(long, default_value_t = 10_000)]
     accounts: usize,
+    /// Only measure the Rust library, on the cluster that `make bench-sdk` has started
+    #[arg(long, exclusive = true)]
+    library: bool,
 }
 
 /// Rows beside those of the base.
@@ -87,6 +97,8 @@ struct Cli {
 enum Rows {
     /// Only the base
     None,
+    /// Reads and writes on three Vault servers
+    Vault,
     /// Puts to three members of etcd
     Etcd,
     /// One to many connected clients
@@ -131,6 +143,8 @@ enum BenchError {
     Plot(#[from] plot::PlotError),
     #[error(transparent)]
     Etcd(#[from] etcd::EtcdError),
+    #[error("Vault: {0}")]
+    Vault(#[from] vault::VaultError),
     #[error("a node does not tell {0}")]
     Metric(String),
     #[error("a task failed: {0}")]
@@ -141,13 +155,10 @@ enum BenchError {
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build();
-    let result = runtime
-        .map_err(BenchError::from)
-        .and_then(|runtime| runtime.block_on(run(&cli)));
+    let result = match cli.library {
+        true => library::print_read_times().map_err(BenchError::from),
+        false => run(&cli),
+    };
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -157,6 +168,7 @@ fn main() -> ExitCode {
     }
 }
 
+#[tokio::main(worker_threads = 2)]
 async fn run(cli: &Cli) -> Result<(), BenchError> {
     let mut bench = Bench::start(cli).await?;
     bench.base().await?;

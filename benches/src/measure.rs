@@ -28,7 +28,7 @@ pub(crate) struct Usage {
 pub(crate) struct UsageDelta {
     pub(crate) nodes_us: f64,
     pub(crate) client_us: f64,
-    /// The number of disk syncs. It is counted only for Symbolon nodes, not for etcd.
+    /// The number of disk syncs. It is counted only for Symbolon nodes.
     pub(crate) syncs: Option<u64>,
     /// The number of instructions that the nodes executed, or `None` if the machine cannot count them.
     pub(crate) instructions: Option<u64>,

@@ -6,9 +6,11 @@ use plotters::prelude::*;
 use std::path::Path;
 
 const SIZE: (u32, u32) = (900, 400);
-const COLOURS: [RGBColor; 3] = [
+const COLOURS: [RGBColor; 5] = [
     RGBColor(0x1f, 0x6f, 0xb5),
+    RGBColor(0x8f, 0xc1, 0xe8),
     RGBColor(0xc8, 0x55, 0x1b),
+    RGBColor(0xf0, 0xb0, 0x80),
     RGBColor(0x77, 0x77, 0x77),
 ];
 

@@ -1,12 +1,10 @@
 //! Sets up the cluster and runs the read and write benchmarks. Each measurement becomes one row of a result table.
 
-use crate::etcd::{self, Etcd};
 use crate::instructions;
 use crate::load::{self, Kind, Load, LoadResult, Operation, Paths};
 use crate::measure::{self, Usage};
-use crate::plot::Plot;
 use crate::table::Table;
-use crate::{BenchError, Cli, Rows, put_options};
+use crate::{BenchError, Cli, put_options};
 use bytes::Bytes;
 use std::time::Duration;
 use symbolon_client::{Client, Options, v1};
@@ -16,13 +14,11 @@ use tokio::task::JoinSet;
 
 /// The number of operations in flight, for benchmarks that vary another parameter.
 const IN_FLIGHT: usize = 64;
-/// The number of connections to etcd. etcd's own benchmark tool also uses several.
-const ETCD_CONNECTIONS: usize = 8;
 
 /// The state of a benchmark run: a running cluster, its clients, and the results so far.
 pub(crate) struct Bench<'a> {
     pub(crate) cli: &'a Cli,
-    directory: TempDir,
+    pub(crate) directory: TempDir,
     pub(crate) cluster: Cluster,
     pub(crate) operator: Client,
     pub(crate) client: Client,
@@ -35,9 +31,6 @@ pub(crate) struct Bench<'a> {
     /// The bytes on disk per secret and node.
     disk_bytes_per_secret: u64,
     can_count_instructions: bool,
-    /// The throughput comparison with etcd. Each entry holds the number of operations in flight, Symbolon's writes per
-    /// second and etcd's puts per second.
-    etcd_comparison: Vec<(usize, f64, f64)>,
 }
 
 impl<'a> Bench<'a> {
@@ -87,7 +80,6 @@ impl<'a> Bench<'a> {
             idle_kib,
             disk_bytes_per_secret: 0,
             can_count_instructions,
-            etcd_comparison: Vec::new(),
         };
         bench.fill().await?;
         Ok(bench)
@@ -96,7 +88,7 @@ impl<'a> Bench<'a> {
     async fn fill(&mut self) -> Result<(), BenchError> {
         eprintln!("writing {} secrets of {} bytes …", self.paths.count, self.value.len());
         let bytes_before = measure::disk_bytes(&self.cluster)?;
-        load::fill(&self.client, self.paths, 0, &self.value).await?;
+        load::fill(&[self.operation(Kind::Write)], 0..self.paths.count, &self.value).await?;
         tokio::time::sleep(Duration::from_secs(1)).await;
         let bytes_after = measure::disk_bytes(&self.cluster)?;
         self.disk_bytes_per_secret = bytes_after.saturating_sub(bytes_before) / (3 * self.paths.count as u64);
@@ -136,96 +128,6 @@ impl<'a> Bench<'a> {
         let mut usage = Usage::now(&mut self.cluster, &self.operator).await?.since(&before);
         usage.instructions = instruction_count;
         table.add(name, in_flight, &result, &usage);
-        Ok(result)
-    }
-
-    /// Runs the base benchmark: reads and writes at each configured concurrency. The writes alternate with puts to
-    /// etcd.
-    pub(crate) async fn base(&mut self) -> Result<(), BenchError> {
-        let etcd = self.start_etcd().await?;
-        let mut table = Table::new();
-        let mut plot = Plot::default();
-        for &in_flight in &self.cli.in_flight {
-            let operations = vec![self.operation(Kind::Read)];
-            let result = self.measure_row(&mut table, "read", in_flight, operations).await?;
-            plot.add("read", in_flight, &result);
-        }
-        for &in_flight in &self.cli.in_flight {
-            let operations = vec![self.operation(Kind::Write)];
-            let symbolon_result = self.measure_row(&mut table, "write", in_flight, operations).await?;
-            plot.add("write", in_flight, &symbolon_result);
-            if let Some(etcd) = &etcd {
-                let etcd_result = self.measure_etcd_puts(&mut table, etcd, in_flight).await?;
-                plot.add("etcd put", in_flight, &etcd_result);
-                self.etcd_comparison
-                    .push((in_flight, symbolon_result.per_second(), etcd_result.per_second()));
-            }
-        }
-
-        table.print();
-        if let Some(file) = &self.cli.plot {
-            plot.draw(file)?;
-            println!("plot: {}", file.display());
-        }
-        println!(
-            "CPU-µs: all three nodes together, and the client, an operation. Syncs: all three nodes together, an operation."
-        );
-        for (in_flight, symbolon_rate, etcd_rate) in &self.etcd_comparison {
-            println!(
-                "writes against etcd's puts at {in_flight:>4} in flight: {:.2}",
-                symbolon_rate / etcd_rate.max(1e-9)
-            );
-        }
-        if let Some(etcd) = &etcd {
-            println!(
-                "largest etcd member after the load  {} MiB",
-                etcd.max_resident_kib()? / 1024
-            );
-        }
-        Ok(())
-    }
-
-    /// Starts an etcd cluster. Returns `None` if the comparison was not requested or etcd is not installed.
-    async fn start_etcd(&self) -> Result<Option<Etcd>, BenchError> {
-        if !self.cli.rows.contains(&Rows::Etcd) {
-            return Ok(None);
-        }
-        let Some(version) = etcd::version() else {
-            println!("no etcd beside: it is not installed (Debian: apt-get install etcd-server)");
-            return Ok(None);
-        };
-        eprintln!("starting three members of etcd {version} …");
-        Ok(Some(Etcd::start(&self.directory.path().join("etcd")).await?))
-    }
-
-    async fn measure_etcd_puts(
-        &self,
-        table: &mut Table,
-        etcd: &Etcd,
-        in_flight: usize,
-    ) -> Result<LoadResult, BenchError> {
-        eprintln!("etcd put at {in_flight} …");
-        let connections = etcd.connections(ETCD_CONNECTIONS.min(in_flight)).await?;
-        let operations = connections.into_iter().map(|connection| Operation::Etcd {
-            connection,
-            paths: self.paths,
-        });
-        let load = Load {
-            operations: operations.collect(),
-            in_flight,
-            seconds: self.cli.seconds,
-            value: self.value.clone(),
-        };
-        let etcd_cpu_before = etcd.cpu_us()?;
-        let client_cpu_before = measure::own_cpu_us()?;
-        let result = load.run().await?;
-        let usage = measure::UsageDelta {
-            nodes_us: etcd.cpu_us()? - etcd_cpu_before,
-            client_us: measure::own_cpu_us()? - client_cpu_before,
-            syncs: None,
-            instructions: None,
-        };
-        table.add("etcd put", in_flight, &result, &usage);
         Ok(result)
     }
 
@@ -317,7 +219,7 @@ impl<'a> Bench<'a> {
                 eprintln!("writing up to {count} secrets …");
                 let first = self.paths.count;
                 self.paths.count = count;
-                load::fill(&self.client, self.paths, first, &self.value).await?;
+                load::fill(&[self.operation(Kind::Write)], first..count, &self.value).await?;
             }
             // Secrets are never removed, so a count below the current one cannot be measured.
             let count = self.paths.count;

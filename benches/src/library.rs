@@ -1,5 +1,4 @@
-//! Measures reads of the secret `bench/key`, as the reference in `make bench-sdk`. It prints the median time of one
-//! read in µs, and the reads a second with 64 in flight.
+//! Measures reads of the secret `bench/key` through the Rust library, as the reference in `make bench-sdk`.
 
 use std::time::{Duration, Instant};
 
@@ -18,8 +17,10 @@ async fn read_repeatedly(client: &symbolon_sdk::Client) -> Result<Vec<Duration>,
     Ok(times)
 }
 
+/// Prints the median time of one read in µs, and the reads a second with 64 in flight. It runs on one thread, as the
+/// packages for Python and Node.js do.
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Error> {
+pub(crate) async fn print_read_times() -> Result<(), Error> {
     let client = symbolon_sdk::connect().await?;
     let mut times = read_repeatedly(&client).await?;
     times.sort_unstable();
