@@ -16,7 +16,7 @@ pub struct Committed<'a> {
     /// that the application defines.
     pub kind: u16,
     /// The payload as it was proposed. For a membership entry, this is the canonical encoding of the membership.
-    pub payload: &'a [u8],
+    pub payload: &'a Bytes,
     /// The value of the log's hash chain after this entry.
     pub chain: ChainValue,
 }

@@ -234,7 +234,7 @@ impl StateMachine for NodeMachine {
         let entry = Entry {
             index: entry.index,
             kind: entry.kind,
-            payload: Bytes::copy_from_slice(entry.payload),
+            payload: entry.payload.clone(),
             chain: entry.chain,
         };
         let mut adapter = RecordsAdapter {

@@ -80,7 +80,9 @@ pub(crate) fn generation(generation: u32) -> Vec<u8> {
 /// Builds a database key of the replicated state. `generation` selects the copy of the state, and increases with each
 /// installed snapshot. `part` is a `PART_` tag: record, name index or applied position.
 fn state_key(generation: u32, part: u8, rest: &[&[u8]]) -> Vec<u8> {
-    let mut key = generation.to_be_bytes().to_vec();
+    let rest_bytes: usize = rest.iter().map(|piece| piece.len()).sum();
+    let mut key = Vec::with_capacity(rest_bytes.saturating_add(RECORD_PREFIX_BYTES));
+    key.extend_from_slice(&generation.to_be_bytes());
     key.push(part);
     for piece in rest {
         key.extend_from_slice(piece);
@@ -93,15 +95,11 @@ pub(crate) fn slot(slot: Slot) -> Vec<u8> {
 }
 
 pub(crate) fn local(key: &[u8]) -> Vec<u8> {
-    let mut out = vec![3];
-    out.extend_from_slice(key);
-    out
+    [&[3], key].concat()
 }
 
 pub(crate) fn leaf(index: u64) -> Vec<u8> {
-    let mut key = vec![1];
-    key.extend_from_slice(&index.to_be_bytes());
-    key
+    [[1].as_slice(), &index.to_be_bytes()].concat()
 }
 
 pub(crate) fn tile(level: u8, index: u64) -> Vec<u8> {

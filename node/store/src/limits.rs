@@ -31,6 +31,9 @@ pub const MEMTABLE_BYTES_EACH: usize = 12 * 1024 * 1024;
 /// each column family.
 pub const MEMTABLE_BLOCK_BYTES: usize = 256 * 1024;
 
+/// The size of a memtable's Bloom filter, as a share of the memtable. It gives ten bits to each record of 125 bytes.
+pub const MEMTABLE_FILTER_RATIO: f64 = 0.01;
+
 /// The number of flushed (level 0) files in a column family that triggers a compaction.
 pub const COMPACTION_TRIGGER_FILES: i32 = 8;
 

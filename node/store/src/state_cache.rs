@@ -1,4 +1,4 @@
-//! A cache of recently read state records, in decrypted form. Most requests need the same few records (the caller's
+//! A cache of recently used state records, in decrypted form. Most requests need the same few records (the caller's
 //! principal, the requested secret), and loading one from disk and decrypting it costs more than everything that is
 //! then done with it.
 //!
@@ -13,7 +13,7 @@ use symbolon_consensus::RecordCache;
 
 use crate::limits::{STATE_CACHE_BYTES_MAX, STATE_CACHE_RECORD_BYTES_MAX};
 
-/// The cache of recently read records of the replicated state. It holds only their newest values.
+/// The cache of recently read or written records of the replicated state. It holds only their newest values.
 pub(crate) struct StateCache {
     /// A counter that is incremented when a commit begins and when it finishes, so it is odd during a commit and after
     /// a failed one.
@@ -83,7 +83,7 @@ impl StateCache {
         self.commit_counter
             .fetch_add(if previous_failed { 2 } else { 1 }, Ordering::SeqCst);
         CommitGuard {
-            commit_counter: &self.commit_counter,
+            cache: self,
             _commit_lock: commit_lock,
         }
     }
@@ -91,14 +91,30 @@ impl StateCache {
 
 /// A guard for a commit in progress, during which the cache is not used.
 pub(crate) struct CommitGuard<'a> {
-    commit_counter: &'a AtomicU64,
+    cache: &'a StateCache,
     _commit_lock: MutexGuard<'a, ()>,
 }
 
 impl CommitGuard<'_> {
+    /// Caches the records that this commit has written to the database. Most are read again soon, when the node checks
+    /// its fragment and the client asks for the outcome.
+    pub(crate) fn insert(&self, written_records: Vec<(Vec<u8>, Bytes)>) {
+        #[cfg(feature = "sabotage")]
+        if symbolon_sabotage::Bug::CommittedStaysKnown.on() {
+            return;
+        }
+        let mut records = self.cache.records.lock();
+        for (key, value) in written_records {
+            // Most empty records belong to the expiry index, which only scans read.
+            if (1..=STATE_CACHE_RECORD_BYTES_MAX).contains(&value.len()) {
+                records.put(key, Some(value));
+            }
+        }
+    }
+
     /// Finishes the commit and enables the cache again. Call this once the database holds the commit's changes.
     pub(crate) fn finish(self) {
-        self.commit_counter.fetch_add(1, Ordering::SeqCst);
+        self.cache.commit_counter.fetch_add(1, Ordering::SeqCst);
     }
 }
 

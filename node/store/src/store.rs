@@ -45,7 +45,7 @@ pub(crate) struct StoreInner {
     /// Whether an incoming Raft snapshot is being written to the database, as a new and still inactive copy of the
     /// replicated state.
     pub(crate) staging: AtomicBool,
-    /// The cache of recently read records of the replicated state.
+    /// The cache of recently used records of the replicated state.
     pub(crate) state_cache: StateCache,
     /// The cache of recently read records that only this node has.
     pub(crate) local_cache: Arc<LocalCache>,
@@ -168,19 +168,12 @@ impl Store {
     #[must_use]
     pub fn reader(&self) -> StoreView<'_> {
         let cache = self.inner.state_cache.handle();
-        StoreView {
-            cache: Some(cache),
-            ..self.uncached_view()
-        }
-    }
-
-    fn uncached_view(&self) -> StoreView<'_> {
         let generation = self.inner.generation.read();
         StoreView {
             database: self.inner.engine.snapshot(),
             barrier: &self.inner.barrier,
             generation: *generation,
-            cache: None,
+            cache,
         }
     }
 
@@ -320,8 +313,7 @@ impl Storage for Store {
     }
 
     fn view(&self) -> Box<dyn View + '_> {
-        // The code that applies the log has its own cache of records.
-        Box::new(self.uncached_view())
+        Box::new(self.reader())
     }
 
     fn commit(&self, changes: Changes, chain: &[(u64, ChainValue)], applied: Bytes) -> Result<(), StoreFault> {
@@ -329,10 +321,14 @@ impl Storage for Store {
         let generation = *inner.generation.read();
         let space = Space::State;
         let mut ops = Vec::with_capacity(changes.records.len() + changes.names.len() + 2 * chain.len() + 1);
+        let mut written_records = Vec::with_capacity(changes.records.len() + 1);
         for (key, value) in changes.records {
             let key = keys::record(generation, &key);
             ops.push(match value {
-                Some(value) => inner.encrypted_put(space, key, &value)?,
+                Some(value) => {
+                    written_records.push((key.clone(), value.clone()));
+                    inner.encrypted_put(space, key, &value)?
+                }
                 None => Op::Delete { space, key },
             });
         }
@@ -356,8 +352,10 @@ impl Storage for Store {
             }
         }
         ops.push(inner.encrypted_put(space, keys::applied(generation), &applied)?);
+        written_records.push((keys::applied(generation), applied));
         let commit_guard = inner.state_cache.begin_commit(ops.iter().filter_map(state_key));
         inner.engine.write(ops)?;
+        commit_guard.insert(written_records);
         commit_guard.finish();
         Ok(())
     }

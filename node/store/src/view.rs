@@ -139,7 +139,7 @@ pub struct StoreView<'a> {
     pub(crate) database: Box<dyn Read + 'a>,
     pub(crate) barrier: &'a Barrier,
     pub(crate) generation: u32,
-    pub(crate) cache: Option<CacheHandle<'a>>,
+    pub(crate) cache: CacheHandle<'a>,
 }
 
 impl std::fmt::Debug for StoreView<'_> {
@@ -165,7 +165,7 @@ impl StoreView<'_> {
             database: &*self.database,
             barrier: self.barrier,
             generation: self.generation,
-            cache: self.cache,
+            cache: Some(self.cache),
         }
     }
 }

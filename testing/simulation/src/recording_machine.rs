@@ -78,7 +78,7 @@ impl StateMachine for RecordingMachine {
         let index = entry.index;
         let chain = entry.chain;
         let kind = entry.kind;
-        let payload = entry.payload;
+        let payload: &[u8] = entry.payload;
         let outcome = self.machine.apply(records, entry)?;
         self.environment.recorder.record(EventKind::Applied {
             node: self.node,

@@ -23,7 +23,7 @@ use symbolon_consensus::{CompletionCallback, Durability, StoreFault};
 use crate::engine::{Engine, MemoryUsage, Op, Pair, Read, RetainedState, Space};
 use crate::limits::{
     BLOCK_CACHE_BYTES, COMPACTION_TRIGGER_FILES, MEMTABLE_BLOCK_BYTES, MEMTABLE_BYTES, MEMTABLE_BYTES_EACH,
-    OPEN_FILES_MAX, WAL_BYTES_MAX,
+    MEMTABLE_FILTER_RATIO, OPEN_FILES_MAX, WAL_BYTES_MAX,
 };
 use directory::create_dir_durably;
 use fault::{missing_family_error, rocksdb_error};
@@ -103,6 +103,9 @@ fn family_options(cache: &Cache) -> Options {
     let mut options = Options::default();
     options.set_write_buffer_size(MEMTABLE_BYTES_EACH);
     options.set_arena_block_size(MEMTABLE_BLOCK_BYTES);
+    // Each new command looks up a nonce that is not there. The filter answers that without a search of the memtable.
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
     options.set_level_zero_file_num_compaction_trigger(COMPACTION_TRIGGER_FILES);
     options.set_block_based_table_factory(&block);
     // Encrypted values do not compress.
