@@ -27,6 +27,9 @@ use tokio::sync::{mpsc, oneshot};
 /// The maximum number of access decisions that share one disk sync of the audit log, and one signature over their
 /// replies.
 const GROUP_MAX: usize = 256;
+/// How many times other tasks may run before a group is closed: once for the requests that the node has received, and
+/// once for those that are still in the socket.
+const GROUP_YIELDS: usize = 2;
 /// The lowest format version that a client must support to read from a replacement node, which has taken over another
 /// node's seat.
 const FORMAT_WITH_SEATS: u32 = 3;
@@ -306,6 +309,7 @@ pub fn error_frame(error: v1::Error) -> ResponseFrame {
 pub(crate) async fn work(member: Arc<Member>, DecisionReceiver(mut queue): DecisionReceiver) {
     let mut jobs = Vec::with_capacity(GROUP_MAX);
     while queue.recv_many(&mut jobs, GROUP_MAX).await > 0 {
+        collect_concurrent_decisions(&mut queue, &mut jobs).await;
         let (rulings, requests): (Vec<Ruling>, Vec<PendingRequest>) =
             jobs.drain(..).map(|job| (job.ruling, job.request)).unzip();
         count(&member.counters.groups);
@@ -325,6 +329,19 @@ pub(crate) async fn work(member: Arc<Member>, DecisionReceiver(mut queue): Decis
                 }
             }
         }
+    }
+}
+
+/// Lets requests that have already arrived join a group of decisions, so that they need no disk sync and no signature of
+/// their own. A single decision means that the node is not busy, so it is not delayed.
+async fn collect_concurrent_decisions(queue: &mut mpsc::Receiver<Job>, jobs: &mut Vec<Job>) {
+    for _ in 0..GROUP_YIELDS {
+        if jobs.len() == 1 || jobs.len() >= GROUP_MAX {
+            return;
+        }
+        tokio::task::yield_now().await;
+        let room = GROUP_MAX - jobs.len();
+        jobs.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(room));
     }
 }
 

@@ -86,6 +86,19 @@ pub async fn answer(
         Ok(kind) => kind,
         Err(parse_error) => return Some((error_frame(parse_error), None)),
     };
+    // This future is much larger than that of a read. Unless it is boxed, each read's task must copy it too.
+    let response = Box::pin(answer_without_fragment(member, client, request_hash, kind, client_gone));
+    response.await.map(|frame| (frame, None))
+}
+
+/// Answers any request other than a read. Returns `None` if it was cancelled because the client has gone.
+async fn answer_without_fragment(
+    member: &Arc<Member>,
+    client: Client,
+    request_hash: Hash,
+    kind: request::Kind,
+    client_gone: impl Future,
+) -> Option<ResponseFrame> {
     let purpose = match &kind {
         request::Kind::Resolve(resolve) => resolve.purpose.clone(),
         request::Kind::Issue(issue) => issue.purpose.clone(),
@@ -118,7 +131,7 @@ pub async fn answer(
         Ok(result) => encode_response(&v1::Response { result: Some(result) }, None),
         Err(failure) => error_frame(failure),
     };
-    Some((frame, None))
+    Some(frame)
 }
 
 /// Returns whether a denial of this kind of client request is recorded in the audit log.
