@@ -66,6 +66,10 @@ impl Folder {
     fn invalidate(&self, path: Option<&str>) {
         let mut state = lock(&self.state);
         state.generation += 1;
+        #[cfg(feature = "sabotage")]
+        if symbolon_sabotage::Bug::CacheKeepsInvalidated.on() {
+            return;
+        }
         match path {
             Some(path) => drop(state.entries.remove(path)),
             None => (state.entries, state.added_bytes, state.uncacheable) = Default::default(),
@@ -187,8 +191,15 @@ impl Cache {
     pub(crate) fn get(&self, path: &str, purpose: &str) -> Option<VersionedValue> {
         let state = lock(&self.folder_of(path)?.state);
         let entry = state.entries.get(path)?.get(purpose)?;
-        let is_current = state.confirmed?.age() < UNCONFIRMED_TIME_MAX && entry.requested.age() < entry.lifetime;
-        is_current.then(|| entry.value.clone())
+        let is_confirmed = state
+            .confirmed
+            .is_some_and(|moment| moment.age() < UNCONFIRMED_TIME_MAX);
+        #[cfg(feature = "sabotage")]
+        let is_confirmed = is_confirmed || symbolon_sabotage::Bug::CacheServesUnwatched.on();
+        let is_expired = entry.requested.age() >= entry.lifetime;
+        #[cfg(feature = "sabotage")]
+        let is_expired = is_expired && !symbolon_sabotage::Bug::CacheServesExpired.on();
+        (is_confirmed && !is_expired).then(|| entry.value.clone())
     }
 
     /// Returns a ticket for a read of `path`, if that is in a folder which is being watched.
@@ -242,9 +253,18 @@ impl Ticket {
                     .min(LIFETIME_MAX)
             }
         };
+        self.insert(path, purpose, value, lifetime);
+        Ok(())
+    }
+
+    /// Adds the entry, unless something in its folder was invalidated during the read.
+    fn insert(self, path: &str, purpose: &str, value: VersionedValue, lifetime: Duration) {
         let mut state = lock(&self.folder.state);
-        if state.generation != self.generation {
-            return Ok(());
+        let is_outdated = state.generation != self.generation;
+        #[cfg(feature = "sabotage")]
+        let is_outdated = is_outdated && !symbolon_sabotage::Bug::CacheStoresOutdatedRead.on();
+        if is_outdated {
+            return;
         }
         if state.added_bytes > BYTES_MAX {
             (state.entries, state.added_bytes) = Default::default();
@@ -260,7 +280,6 @@ impl Ticket {
             .entry(path.to_owned())
             .or_default()
             .insert(purpose.to_owned(), entry);
-        Ok(())
     }
 }
 
@@ -268,37 +287,57 @@ impl Ticket {
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_entry_is_served_only_for_its_purpose_and_while_it_is_confirmed() {
-        let folder = Arc::new(Folder {
+    const PATH: &str = "prod/key";
+
+    /// Returns a cache with one watched folder, which holds an entry for [`PATH`].
+    fn filled_cache(lifetime: Duration) -> Cache {
+        let state = FolderState {
+            confirmed: Some(Moment::now()),
+            ..FolderState::default()
+        };
+        let folder = Folder {
             prefix: "prod/".to_owned(),
-            state: Mutex::default(),
-        });
+            state: Mutex::new(state),
+        };
         let cache = Cache {
-            folders: vec![Arc::clone(&folder)],
+            folders: vec![Arc::new(folder)],
             tasks: Mutex::default(),
         };
-        let add = |lifetime| {
-            let entry = Entry {
-                value: (1, Arc::new(SecretBytes::copy_from(b"value"))),
-                requested: Moment::now(),
-                lifetime,
-            };
-            lock(&folder.state)
-                .entries
-                .insert("prod/key".into(), [("why".into(), entry)].into());
-        };
-        add(LIFETIME_MAX);
-        assert!(cache.get("prod/key", "why").is_none() && cache.ticket("prod/key").is_none());
-        lock(&folder.state).confirmed = Some(Moment::now());
-        assert!(cache.get("prod/key", "why").is_some() && cache.get("prod/key", "").is_none());
-        assert!(cache.ticket("production/key").is_none());
+        finish_read(cache.ticket(PATH).unwrap(), lifetime);
+        cache
+    }
 
-        let ticket = cache.ticket("prod/key").unwrap();
-        cache.invalidate("prod/key");
-        assert!(cache.get("prod/key", "why").is_none());
-        assert_ne!(ticket.generation, lock(&folder.state).generation);
-        add(Duration::ZERO);
-        assert!(cache.get("prod/key", "why").is_none());
+    fn finish_read(ticket: Ticket, lifetime: Duration) {
+        ticket.insert(PATH, "why", (1, Arc::new(SecretBytes::copy_from(b"value"))), lifetime);
+    }
+
+    #[test]
+    fn an_entry_is_served_only_for_its_purpose_and_while_it_is_confirmed() {
+        let cache = filled_cache(LIFETIME_MAX);
+        assert!(cache.get(PATH, "why").is_some() && cache.get(PATH, "").is_none());
+        assert!(cache.ticket("production/key").is_none());
+        lock(&cache.folders[0].state).confirmed = None;
+        assert!(cache.get(PATH, "why").is_none() && cache.ticket(PATH).is_none());
+    }
+
+    #[test]
+    fn an_expired_entry_is_not_served() {
+        assert!(filled_cache(Duration::ZERO).get(PATH, "why").is_none());
+    }
+
+    #[test]
+    fn a_change_drops_the_entry_and_the_reads_in_progress() {
+        for changed_path in [Some(PATH), None] {
+            let cache = filled_cache(LIFETIME_MAX);
+            let ticket = cache.ticket(PATH).unwrap();
+            cache.folders[0].invalidate(changed_path);
+            finish_read(ticket, LIFETIME_MAX);
+            assert!(cache.get(PATH, "why").is_none());
+        }
+    }
+
+    #[test]
+    fn each_seeded_bug_is_found_by_its_test_here() {
+        symbolon_sabotage::caught_in(file!());
     }
 }

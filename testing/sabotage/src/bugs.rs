@@ -429,6 +429,19 @@ bugs! {
     OldViewsKeepRecords "old-views-keep-records" at "node/store/src/state_cache.rs" breaks "reads and writes of one secret are linearizable"
         Fails "node/store/tests/views.rs" "views::a_view_sees_each_record_as_it_was_when_the_view_was_taken";
 
+    "A library's cache keeps a value after a write or a change of permissions."
+    CacheKeepsInvalidated "cache-keeps-invalidated" at "client/sdk/src/cache.rs" breaks "the nodes would still release a cached value"
+        Fails "client/sdk/src/cache.rs" "cache::tests::a_change_drops_the_entry_and_the_reads_in_progress";
+    "A library's cache stores a value that was changed while it was being read."
+    CacheStoresOutdatedRead "cache-stores-outdated-read" at "client/sdk/src/cache.rs" breaks "the nodes would still release a cached value"
+        Fails "client/sdk/src/cache.rs" "cache::tests::a_change_drops_the_entry_and_the_reads_in_progress";
+    "A library's cache serves a value although its folder is no longer watched."
+    CacheServesUnwatched "cache-serves-unwatched" at "client/sdk/src/cache.rs" breaks "the nodes would still release a cached value"
+        Fails "client/sdk/src/cache.rs" "cache::tests::an_entry_is_served_only_for_its_purpose_and_while_it_is_confirmed";
+    "A library's cache serves an expired value."
+    CacheServesExpired "cache-serves-expired" at "client/sdk/src/cache.rs" breaks "the nodes would still release a cached value"
+        Fails "client/sdk/src/cache.rs" "cache::tests::an_expired_entry_is_not_served";
+
     "A second snapshot is written to the place where the first waits to be installed."
     StagingShared "staging-shared" at "node/store/src/staging.rs" breaks "a forged snapshot changes nothing"
         Fails "node/store/tests/staging.rs" "staging::a_second_snapshot_is_not_written_into_one_that_was_checked_nor_into_the_state_in_force";
