@@ -137,6 +137,15 @@ export class Client {
     return new Lease(this.#session, role, fields, values as [Value, Value]);
   }
 
+  /** Disconnects once the open calls, watches and leases have finished. A later call connects again. */
+  close(): void {
+    this.#session.close();
+  }
+
+  [Symbol.dispose](): void {
+    this.close();
+  }
+
   async #read(paths: string[], options: GetOptions): Promise<Secret[]> {
     const fields = { ...options, paths };
     const [versions, values] = await this.#call<number[]>("get", "", fields);

@@ -11,6 +11,7 @@ export interface Value {
 
 export interface Session {
   getCached(path: string, purpose: string): [version: number, value: Value] | null;
+  close(): void;
 }
 
 export interface Scope {

@@ -44,6 +44,12 @@ impl Session {
         let (version, value) = self.0.get_cached(&path, &purpose)?;
         Some((version as f64, Value(value)))
     }
+
+    /// Disconnects until the next call.
+    #[napi]
+    pub fn close(&self) {
+        self.0.close();
+    }
 }
 
 /// The calls, watches and leases of the main thread or of one worker. They end with it.

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -214,4 +214,31 @@ test("the examples in the manual have the right types, and run", async () => {
   await execute(`${WORK}/node_modules/.bin/tsc`, options).catch((error) => assert.fail(error.stdout));
   const { stdout } = await execute(process.execPath, ["example.mjs"], { env: { ...process.env, SYMBOLON_IDENTITY: `${WORK}/example` } });
   assert.ok(stdout.includes("<Secret prod/stripe/key v1>") && !stdout.includes(KEY), stdout);
+});
+
+test("closed clients leave no files open, and can connect again", async () => {
+  const countOpenFiles = () => readdirSync("/proc/self/fd").length;
+  const limit = countOpenFiles() + 10;
+  const clients = Array.from({ length: 20 }, () => new symbolon.Client({ cache: ["prod"] }));
+  for (const client of clients) {
+    await client.get("prod/db");
+    client[Symbol.dispose]();
+  }
+  await eventually(() => countOpenFiles() < limit);
+  assert.equal((await clients[0].get("prod/stripe/key")).expose(), KEY);
+});
+
+test("Jest loads the package for each file, and exits", { skip: !process.env.LONG && "only `make demo-sdk` installs Jest" }, async () => {
+  const source = `const symbolon = require("symbolon");
+    test("calls", async () => {
+      jest.useFakeTimers();
+      await symbolon.put("js/jest", Buffer.from("value"), { signal: AbortSignal.timeout(60000) });
+      expect((await symbolon.get("js/jest")).expose()).toBe("value");
+      await expect(symbolon.get("js/missing")).rejects.toThrow(symbolon.NotFound);
+    }, 60000);`;
+  for (const name of ["first", "second"]) writeFileSync(`${name}.spec.js`, source);
+  const options = ["--config={}", "--no-watchman", "--detectOpenHandles", "spec.js"];
+  const { stdout, stderr } = await execute(`${WORK}/node_modules/.bin/jest`, options);
+  assert.match(stderr, /2 passed/);
+  assert.doesNotMatch(stdout + stderr, /open handle/);
 });

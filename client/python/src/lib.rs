@@ -57,6 +57,10 @@ impl Session {
         let (version, value) = self.0.get_cached(path, purpose)?;
         Some((version, Value(value)))
     }
+
+    fn close(&self) {
+        self.0.close();
+    }
 }
 
 #[pyclass(frozen)]

@@ -1,7 +1,7 @@
 """Starts calls on the native thread, and waits for them in a thread or in an event loop.
 
-The native code never calls Python. It makes a socket readable instead, so the GIL is free during a call, and signals
-and gevent work as they do for any other socket.
+The native code never calls Python. It makes a socket readable instead, so the GIL is free during a call, and signals,
+gevent and eventlet work as they do for any other socket.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from .errors import SymbolonError, UsageError, _from_description
 T = TypeVar("T")
 
 # How often a waiting call checks that it is still in its own process. With gevent, a fork copies waiting calls.
-_FORK_CHECK_MS = 1000
+_FORK_CHECK_SECONDS = 1
 
 scope = _native.Scope()
 _logger = logging.getLogger("symbolon")
@@ -74,6 +74,16 @@ def _take(queue: _native.Queue, socket: int) -> list[tuple[int, str, list[_nativ
     return queue.take()
 
 
+def _wait_until_readable(socket: int, seconds: float) -> None:
+    # eventlet removes `poll`. Unlike the original `select`, its own works with any number of open files.
+    if not hasattr(select, "poll"):
+        select.select([socket], [], [], seconds)
+        return
+    poller = select.poll()
+    poller.register(socket, select.POLLIN)
+    poller.poll(seconds * 1000)
+
+
 def run(session: _native.Session, call: Call[T]) -> T:
     """Makes a call, and blocks until it has finished. An exception from a signal handler cancels it."""
     # Each call has its own queue, because a signal handler may make another one while this one waits.
@@ -81,10 +91,8 @@ def run(session: _native.Session, call: Call[T]) -> T:
     process, call_id = os.getpid(), None
     try:
         call_id = call.start(session, queue)
-        poller = select.poll()
-        poller.register(socket, select.POLLIN)
         while True:
-            poller.poll(_FORK_CHECK_MS)
+            _wait_until_readable(socket, _FORK_CHECK_SECONDS)
             if os.getpid() != process:
                 raise inherited("call")
             completions = _take(queue, socket)
@@ -159,7 +167,9 @@ def _after_fork(is_child: bool) -> None:
     scope.after_fork(is_child)
     if is_child:
         _Dispatcher.by_loop.clear()
-    _fork_lock.release()
+    # uWSGI can call this hook without having called the one before the fork.
+    if _fork_lock.locked():
+        _fork_lock.release()
 
 
 def _at_exit() -> None:

@@ -33,6 +33,10 @@ class ClientBase:
         self._session = _requests.open_session(context, endpoint, identity, timeout, cache)
         self._has_cache = bool(cache)
 
+    def close(self) -> None:
+        """Disconnects once the open calls, watches and leases have finished. A later call connects again."""
+        self._session.close()
+
 
 @cache
 def _default_session() -> _native.Session:
@@ -58,6 +62,12 @@ def on_default_client(kind: type[C], method: Callable[Concatenate[C, P], T]) -> 
 
 class Client(ClientBase):
     """A client with its own settings. Threads may share it, and it keeps working in a forked child."""
+
+    def __enter__(self: C) -> C:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     def get(
         self,

@@ -61,6 +61,12 @@ class _OpeningWatch(_Opening[Watch]):
 class Client(ClientBase):
     """A client with its own settings. Any event loop may use it, and it keeps working in a forked child."""
 
+    async def __aenter__(self) -> "Client":
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
     async def get(
         self,
         path: str,

@@ -92,6 +92,12 @@ impl Client {
         self.connector.connect().await.map(drop).map_err(explain)
     }
 
+    /// Empties the cache, and disconnects once the open calls, watches and leases have finished. A later call connects
+    /// again.
+    pub fn close(&self) {
+        self.connector.disconnect();
+    }
+
     /// Reads the latest version of a secret. `path` may end with `#PART`, as in `prod/db#password`.
     pub async fn get(&self, path: &str) -> Result<Secret, Error> {
         self.get_with(path, &ReadOptions::default()).await

@@ -85,6 +85,11 @@ impl Connector {
         result
     }
 
+    /// Gives up the connection. It closes when its last user drops it.
+    pub(crate) fn disconnect(&self) {
+        *lock(&self.slot) = None;
+    }
+
     async fn open(&self) -> Result<Arc<Connection>, Error> {
         let setup = &self.setup;
         let opened = session::connect(

@@ -77,6 +77,11 @@ impl Session {
         let secret = self.client.get()?.get_cached(path, purpose)?;
         Some((secret.version, Value(secret.value)))
     }
+
+    /// Disconnects until the next call, as [`Client::close`] does.
+    pub fn close(&self) {
+        self.client.get().inspect(|client| client.close());
+    }
 }
 
 impl Scope {
