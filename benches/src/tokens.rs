@@ -47,20 +47,40 @@ impl Bench<'_> {
         self.measure_row(&mut table, "certificate", 16, operations).await?;
         self.measure_row(&mut table, "read, no JWTs", 16, vec![self.operation(Kind::Read)])
             .await?;
-        let name = format!("read, {TOKENS_PER_SECOND} JWTs a second");
-        let reads = vec![self.operation(Kind::Read)];
-        tokio::select! {
-            result = self.measure_row(&mut table, &name, 16, reads) => { result?; }
-            failure = request_steadily(&clients, TOKENS_PER_SECOND, get_token) => match failure? {},
-        }
-        let name = format!("read, {CERTIFICATES_PER_SECOND} certificates a second");
-        let reads = vec![self.operation(Kind::Read)];
+        self.measure_reads_beside(&mut table, &clients, (TOKENS_PER_SECOND, "JWTs"), get_token)
+            .await?;
         let get_certificate = |client: Client| async move { get_certificate(&client).await };
-        tokio::select! {
-            result = self.measure_row(&mut table, &name, 16, reads) => { result?; }
-            failure = request_steadily(&clients, CERTIFICATES_PER_SECOND, get_certificate) => match failure? {},
-        }
+        self.measure_reads_beside(
+            &mut table,
+            &clients,
+            (CERTIFICATES_PER_SECOND, "certificates"),
+            get_certificate,
+        )
+        .await?;
         table.print();
+        Ok(())
+    }
+
+    /// Measures reads while `clients` make other requests at a fixed rate. Also prints how many of those were answered,
+    /// because signing has a low priority and can fall behind.
+    async fn measure_reads_beside<F: Future<Output = Result<(), Error>> + Send + 'static>(
+        &mut self,
+        table: &mut Table,
+        clients: &[Client],
+        (per_second, credentials): (u32, &str),
+        request: impl Fn(Client) -> F,
+    ) -> Result<(), BenchError> {
+        let name = format!("read, {per_second} {credentials} a second");
+        let reads = vec![self.operation(Kind::Read)];
+        let mut answered = 0;
+        let result = tokio::select! {
+            result = self.measure_row(table, &name, 16, reads) => result?,
+            failure = request_steadily(clients, per_second, request, &mut answered) => match failure? {},
+        };
+        println!(
+            "{name}: {:.1} a second were issued",
+            f64::from(answered) / result.seconds
+        );
         Ok(())
     }
 }
@@ -77,11 +97,12 @@ pub(crate) async fn get_certificate(client: &Client) -> Result<(), Error> {
     certificate.await.map(drop)
 }
 
-/// Makes `per_second` requests, with each of `clients` in turn, until one fails.
+/// Makes `per_second` requests, with each of `clients` in turn, until one fails. Counts the others in `answered`.
 async fn request_steadily<F: Future<Output = Result<(), Error>> + Send + 'static>(
     clients: &[Client],
     per_second: u32,
     request: impl Fn(Client) -> F,
+    answered: &mut u32,
 ) -> Result<Infallible, BenchError> {
     let mut interval = tokio::time::interval(Duration::from_secs(1) / per_second);
     let mut requests = JoinSet::new();
@@ -91,6 +112,7 @@ async fn request_steadily<F: Future<Output = Result<(), Error>> + Send + 'static
             requests.spawn(request(client.clone()));
             while let Some(result) = requests.try_join_next() {
                 result??;
+                *answered += 1;
             }
         }
     }

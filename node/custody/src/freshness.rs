@@ -32,8 +32,8 @@ pub struct RequestDependencies<'a> {
 /// change any of `dependencies`.
 ///
 /// Only these entries are harmless: a write to another secret id and path, a node's confirmation of its fragments, an
-/// audit anchor, and another principal's opening of a sealing session (a key exchange for writes). Entries of unknown
-/// kinds are not.
+/// audit anchor, and another principal's new certificate or sealing session (a key exchange for writes). Entries of
+/// unknown kinds are not.
 pub fn is_harmless(kind: u16, payload: &Bytes, dependencies: &RequestDependencies<'_>) -> bool {
     #[cfg(feature = "sabotage")]
     if symbolon_sabotage::Bug::EverythingHarmless.on() {
@@ -54,7 +54,7 @@ fn is_harmless_command(payload: &Bytes, dependencies: &RequestDependencies<'_>) 
     let secret = dependencies.secret?;
     Some(match body.payload? {
         Payload::Put(put) => put.path != dependencies.path && put.secret != secret.bytes().as_slice(),
-        Payload::Session(_) => body.principal != principal.bytes().as_slice(),
+        Payload::Session(_) | Payload::Certify(_) => body.principal != principal.bytes().as_slice(),
         _ => false,
     })
 }

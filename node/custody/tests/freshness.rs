@@ -88,13 +88,20 @@ fn a_session_is_harmless_only_of_another_principal() {
     assert!(!is_harmless_command(REQUESTER, session()));
 }
 
+#[test]
+fn a_new_certificate_is_harmless_only_of_another_principal() {
+    let certify = || Payload::Certify(v1::Certify::default());
+    assert!(is_harmless_command(OTHER, certify()));
+    assert!(!is_harmless_command(REQUESTER, certify()));
+}
+
 /// Tries one command of each kind that is not on the allow-list, by the requester and by others, about the same object
 /// and others. A new kind of command must be added here, or this does not compile.
 #[test]
 fn every_other_command_is_waited_for_whoever_it_is_about() {
     fn is_listed(payload: &Payload) -> bool {
         match payload {
-            Payload::Put(_) | Payload::Session(_) => true,
+            Payload::Put(_) | Payload::Session(_) | Payload::Certify(_) => true,
             Payload::Delete(_)
             | Payload::Undelete(_)
             | Payload::Destroy(_)
@@ -117,7 +124,6 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
             | Payload::SetAudience(_)
             | Payload::DealCaKey(_)
             | Payload::SetCaKeys(_)
-            | Payload::Certify(_)
             | Payload::RevokeCertificate(_)
             | Payload::SetIssuer(_)
             | Payload::RemoveIssuer(_) => false,
@@ -168,7 +174,6 @@ fn every_other_command_is_waited_for_whoever_it_is_about() {
                     Payload::SetAudience(v1::SetAudience::default()),
                     Payload::DealCaKey(v1::DealCaKey::default()),
                     Payload::SetCaKeys(v1::SetCaKeys::default()),
-                    Payload::Certify(v1::Certify::default()),
                     Payload::RevokeCertificate(v1::RevokeCertificate::default()),
                     Payload::SetIssuer(v1::SetIssuer::default()),
                     Payload::RemoveIssuer(v1::RemoveIssuer::default()),
