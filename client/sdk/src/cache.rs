@@ -54,6 +54,8 @@ struct FolderState {
     generation: u64,
     /// When the watch last advanced, or `None` while there is no watch.
     confirmed: Option<Moment>,
+    /// Whether the cache was stopped. Its watch may still set `confirmed` once, on another thread.
+    is_stopped: bool,
 }
 
 struct Folder {
@@ -178,7 +180,7 @@ impl Cache {
     pub(crate) fn stop(&self) {
         lock(&self.tasks).abort_all();
         for folder in &self.folders {
-            lock(&folder.state).confirmed = None;
+            lock(&folder.state).is_stopped = true;
             folder.invalidate(None);
         }
     }
@@ -208,7 +210,7 @@ impl Cache {
         let state = lock(&folder.state);
         state
             .confirmed
-            .filter(|_| !state.uncacheable.contains(path))
+            .filter(|_| !state.is_stopped && !state.uncacheable.contains(path))
             .map(|_| Ticket {
                 folder: Arc::clone(folder),
                 generation: state.generation,
@@ -317,6 +319,14 @@ mod tests {
         assert!(cache.get(PATH, "why").is_some() && cache.get(PATH, "").is_none());
         assert!(cache.ticket("production/key").is_none());
         lock(&cache.folders[0].state).confirmed = None;
+        assert!(cache.get(PATH, "why").is_none() && cache.ticket(PATH).is_none());
+    }
+
+    #[test]
+    fn a_stopped_cache_stays_empty() {
+        let cache = filled_cache(LIFETIME_MAX);
+        cache.stop();
+        lock(&cache.folders[0].state).confirmed = Some(Moment::now());
         assert!(cache.get(PATH, "why").is_none() && cache.ticket(PATH).is_none());
     }
 

@@ -93,7 +93,7 @@ impl Client {
     }
 
     /// Empties the cache, and disconnects once the open calls, watches and leases have finished. A later call connects
-    /// again.
+    /// again, and so does one that had not connected yet.
     pub fn close(&self) {
         self.connector.disconnect();
     }
@@ -200,7 +200,7 @@ impl Client {
         };
         let connection = self.prepare_change(Intent::Write, path, &options.access).await?;
         let result = connection.cluster.put(path, value, put_options).await;
-        connection.cache.invalidate(path);
+        self.connector.invalidate_cached(path);
         result.map(|put| put.version).map_err(explain)
     }
 
@@ -208,7 +208,7 @@ impl Client {
     pub async fn delete(&self, path: &str, access: &Access) -> Result<(), Error> {
         let connection = self.prepare_change(Intent::Delete, path, access).await?;
         let result = connection.cluster.delete(path, &[]).await;
-        connection.cache.invalidate(path);
+        self.connector.invalidate_cached(path);
         result.map(drop).map_err(explain)
     }
 
@@ -357,9 +357,7 @@ impl Watch {
             match self.changes.next().await {
                 Ok(change) => {
                     // The cache's own watch may be a moment behind, and the caller is about to read the secret.
-                    self.connector
-                        .current()
-                        .inspect(|connection| connection.cache.invalidate(&change.path));
+                    self.connector.invalidate_cached(&change.path);
                     return Ok(change);
                 }
                 Err(error) if error.code == Code::TooFarBehind => {

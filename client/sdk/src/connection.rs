@@ -85,6 +85,13 @@ impl Connector {
         result
     }
 
+    /// Drops the cached entries for `path`. This applies to the newest connection, because only its cache is active.
+    pub(crate) fn invalidate_cached(&self, path: &str) {
+        if let Some(open) = &*lock(&self.slot) {
+            open.connection.cache.invalidate(path);
+        }
+    }
+
     /// Gives up the connection. It closes when its last user drops it.
     pub(crate) fn disconnect(&self) {
         *lock(&self.slot) = None;
