@@ -105,12 +105,13 @@ def application(_, respond):
         for option in ["--enable-threads", "--py-call-osafterfork", "--py-call-uwsgi-fork-hooks", "--lazy-apps"]:
             with self.subTest(option), socket.create_server(("127.0.0.1", 0)) as listener:
                 options = f"--master --die-on-term --workers 3 --module uwsgi_app --http-socket fd://{listener.fileno()}"
+                url = f"http://127.0.0.1:{listener.getsockname()[1]}"
                 command = [*uwsgi, *options.split(), option]
                 pipes = dict.fromkeys(["stdout", "stderr"], subprocess.PIPE)
                 server = subprocess.Popen(command, cwd=WORK, text=True, pass_fds=[listener.fileno()], **pipes)
                 try:
                     for _ in range(20):
-                        with urllib.request.urlopen(f"http://127.0.0.1:{listener.getsockname()[1]}", timeout=60) as page:
+                        with urllib.request.urlopen(url, timeout=60) as page:
                             self.assertEqual(page.read().decode(), KEY)
                 finally:
                     server.terminate()
