@@ -242,7 +242,8 @@ async fn a_failed_reload_is_repeated_and_the_old_certificate_is_revoked_an_hour_
     let arguments = ["cert", "--to", "tls", "--host", "db", "--reload", "test -e ready"];
     let _service = world.start_as_bot(&arguments, "cert.log", |command| command.envs(clock.variables()));
     world.wait_for_log("cert.log", "reload command failed").await;
-    world.expect_exit(1, "cmp tls/tls.key old.key");
+    // If the nodes were not ready for the renewal, that reload was only for new revocation lists.
+    world.wait_for_output("cmp tls/tls.key old.key", "differ").await;
     world.expect_output(1, &format!("symbolon {options}"), "another symbolon cert");
     let list = |world: &World| {
         text(
