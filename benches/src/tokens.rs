@@ -97,7 +97,7 @@ pub(crate) async fn get_certificate(client: &Client) -> Result<(), Error> {
     certificate.await.map(drop)
 }
 
-/// Makes `per_second` requests, with each of `clients` in turn, until one fails. Counts the others in `answered`.
+/// Makes `per_second` requests, with each of `clients` in turn, until one fails. Counts successes in `answered`.
 async fn request_steadily<F: Future<Output = Result<(), Error>> + Send + 'static>(
     clients: &[Client],
     per_second: u32,

@@ -75,7 +75,7 @@ def _take(queue: _native.Queue, socket: int) -> list[tuple[int, str, list[_nativ
 
 
 def _wait_until_readable(socket: int, seconds: float) -> None:
-    # eventlet removes `poll`. Unlike the original `select`, its own works with any number of open files.
+    # eventlet removes `poll`. Otherwise `poll` is better, because `select` fails for descriptors above 1023.
     if not hasattr(select, "poll"):
         select.select([socket], [], [], seconds)
         return
