@@ -25,7 +25,7 @@ class Source(EnvSettingsSource):
             return {}
         client = self._client or symbolon
         paths = {self._apply_case_sensitive(name): path for name, path in client.variables(self._folder).items()}
-        self._warn_about_similar_names(names - paths.keys(), paths)
+        self._warn_about_similar_names(names, paths)
         nested = tuple(f"{name}{self.env_nested_delimiter}" for name in names if self.env_nested_delimiter)
         paths = {name: path for name, path in paths.items() if name in names or name.startswith(nested)}
         secrets = client.get_many(paths.values())
@@ -35,13 +35,16 @@ class Source(EnvSettingsSource):
         finally:
             self.env_vars = {}
 
-    def _warn_about_similar_names(self, unmatched: set[str], paths: dict[str, str]) -> None:
+    def _warn_about_similar_names(self, names: set[str], paths: dict[str, str]) -> None:
         """Names the secrets that differ from a field only in `env_prefix` or case, so that no default wins unnoticed.
 
         They are not read, because a secret without the prefix may be the password of another service.
         """
+        if self.env_nested_delimiter:
+            # The secret `db__host` belongs to the field `db`.
+            paths = {name.split(self.env_nested_delimiter)[0]: path for name, path in paths.items()} | paths
         lowercase_paths = {name.lower(): path for name, path in paths.items()}
-        for name in sorted(unmatched):
+        for name in sorted(names - paths.keys()):
             for spelling in {name.lower(), name.lower().removeprefix(self.env_prefix.lower())} & lowercase_paths.keys():
                 logging.getLogger("symbolon").warning(
                     "symbolon: %s looks for %s, so %s does not match; rename the secret, or give the field an alias",

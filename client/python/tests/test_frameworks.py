@@ -67,6 +67,17 @@ class Frameworks(unittest.TestCase):
             self.assertEqual(len(logs.output), 1, logs.output)
             self.assertIn("py/names/api_key does not match", logs.output[0])
 
+    def test_pydantic_names_near_misses_of_nested_fields(self):
+        symbolon.put("py/nested/db__host", "db")
+        for options in [{"env_prefix": "SHOP_"}, {"case_sensitive": True}]:
+
+            class Shop(Settings, folder="py/nested", env_nested_delimiter="__", **options):
+                db: dict = {}
+
+            with self.assertLogs("symbolon") as logs:
+                self.assertEqual(Shop().db, {})
+            self.assertIn("py/nested/db__host does not match", logs.output[0])
+
     def test_a_read_that_overlaps_with_a_write_leaves_no_old_value_in_the_cache(self):
         client, path = symbolon.Client(cache=["py/overlap"]), "py/overlap/key"
         client.put(path, "first")
