@@ -91,7 +91,7 @@ impl GatewayPolicy {
             |entities: Vec<String>| (!entities.is_empty()).then(|| format!("[\n  {}\n]", entities.join(",\n  ")));
         let resource_in =
             |kind, all| cedar_set(all).map(|all| format!("resource is {kind} && {all}.contains(resource)"));
-        let permits: [(&str, &[&str], Option<String>); 6] = [
+        let permits: [(&str, &[&str], Option<String>); 7] = [
             (
                 "databases",
                 &["read", "list", "readMetadata"],
@@ -101,6 +101,11 @@ impl GatewayPolicy {
                 "secrets",
                 &["read", "list", "readMetadata", "write"],
                 resource_in("Secret", writable_secrets.collect()),
+            ),
+            (
+                "summaries",
+                &["writeMetadata"],
+                resource_in("Secret", records.iter().map(|path| secret(path)).collect()),
             ),
             (
                 "roles",

@@ -18,6 +18,7 @@ pub mod overdue;
 pub mod records;
 mod registration;
 pub mod rotations;
+pub mod summary;
 mod sweep;
 
 use symbolon_client::{Code, Error};

@@ -12,7 +12,7 @@ use symbolon_wire::limits::{METADATA_ENTRIES_MAX, METADATA_TEXT_BYTES_MAX};
 use symbolon_wire::path::Path;
 
 /// The path of the secret whose metadata lists the overdue rotations.
-pub(crate) const PATH: &str = "rotation/overdue";
+pub const PATH: &str = "rotation/overdue";
 const VALUE: &[u8] = b"symbolon status shows what the metadata says";
 /// The metadata key for the time at which the next rotation is due, in milliseconds since 1970.
 const NEXT_DUE_KEY: &str = "next";
@@ -172,7 +172,9 @@ impl OverdueReport {
         )))
     }
 
-    fn from_entries(entries: &BTreeMap<String, String>) -> Self {
+    /// Parses the report from the metadata entries in which it is stored.
+    #[must_use]
+    pub fn from_entries(entries: &BTreeMap<String, String>) -> Self {
         let number = |text: &str| text.parse::<u64>().unwrap_or_default();
         let mut overdue = Self::default();
         for (key, text) in entries {
@@ -254,19 +256,24 @@ impl OverdueReport {
         }
     }
 
-    /// Returns the warnings to show to an operator. `restored_ms` is the time of the cluster's last restore, as
+    /// Returns the current warnings of gateways, such as those about leased accounts that cannot be dropped.
+    pub fn gateway_warnings(&self, now_ms: u64) -> impl Iterator<Item = &str> {
+        let is_current = move |(at_ms, _): &&(u64, String)| at_ms.saturating_add(LATE_MS) > now_ms;
+        self.gateway_warnings
+            .values()
+            .filter(is_current)
+            .map(|(_, text)| text.as_str())
+    }
+
+    /// Returns the warnings about rotations. `restored_ms` is the time of the cluster's last restore, as
     /// [`restored_ms`] returns it.
     #[must_use]
     pub fn warnings(&self, now_ms: u64, restored_ms: u64) -> Vec<String> {
-        let problems = self
+        let mut warnings: Vec<String> = self
             .problems
             .iter()
-            .map(|(path, reason)| format!("the password at {path} does not change: {reason}"));
-        let notes = self
-            .gateway_warnings
-            .values()
-            .filter(|(at_ms, _)| at_ms.saturating_add(LATE_MS) > now_ms);
-        let mut warnings: Vec<String> = problems.chain(notes.map(|(_, text)| text.clone())).collect();
+            .map(|(path, reason)| format!("the password at {path} does not change: {reason}"))
+            .collect();
         let (next_ms, oldest_ms) = self.earliest_times();
         if oldest_ms != 0 && oldest_ms < restored_ms {
             warnings.push(

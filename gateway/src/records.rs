@@ -1,5 +1,7 @@
 //! Stores rotation records, and the values that they rotate, as secrets in the cluster.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use symbolon_accounts::AccountError;
 use symbolon_accounts::records::{OperationError, ROTATIONS_FOLDER, Records, Rotation, SecretVersion};
 use symbolon_client::{Client, Error, PutOptions};
@@ -7,6 +9,7 @@ use symbolon_crypto::secret::SecretBytes;
 use symbolon_wire::Code;
 
 use crate::gateway_policy::GatewayPolicy;
+use crate::summary::{RotationSummary, rotated_path};
 
 /// The purpose that the audit log shows when a gateway reads a rotation record or a secret that it rotates.
 const PURPOSE: &str = "rotation";
@@ -17,6 +20,8 @@ pub struct ClusterRecords {
     /// The cluster client that reads and writes the rotation records.
     pub client: Client,
     gateway_policies: Vec<GatewayPolicy>,
+    /// Whether the nodes have denied storing a summary. Further attempts would only add denials to the audit log.
+    is_summary_denied: AtomicBool,
 }
 
 impl ClusterRecords {
@@ -26,6 +31,7 @@ impl ClusterRecords {
         Self {
             client,
             gateway_policies: Vec::new(),
+            is_summary_denied: AtomicBool::new(false),
         }
     }
 
@@ -45,8 +51,8 @@ impl ClusterRecords {
             Err(error) => return Err(error),
         };
         Ok(Self {
-            client,
             gateway_policies,
+            ..Self::new(client)
         })
     }
 
@@ -71,6 +77,23 @@ impl ClusterRecords {
             None => Ok(()),
         }
     }
+
+    /// Stores the summary of a rotation record that was just written. It does nothing for other secrets.
+    ///
+    /// A failure must not interrupt a rotation. Readers notice that the summary is outdated, and
+    /// [`crate::rotations::publish_overdue`] stores it again or reports why it cannot.
+    async fn store_summary(&self, path: &str, value: &SecretBytes, version: u64) {
+        if rotated_path(path).is_some()
+            && !self.is_summary_denied.load(Ordering::Relaxed)
+            && let Ok(rotation) = serde_json::from_slice::<Rotation>(value.expose())
+            && let Err(error) = RotationSummary::from(&rotation)
+                .store(&self.client, path, version)
+                .await
+        {
+            self.is_summary_denied
+                .store(error.code == Code::Denied, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Records for ClusterRecords {
@@ -86,9 +109,7 @@ impl Records for ClusterRecords {
             opened => opened?,
         };
         // The caller rejects a record that does not parse.
-        if let Some(secret) = path
-            .strip_prefix(ROTATIONS_FOLDER)
-            .and_then(|rest| rest.strip_prefix('/'))
+        if let Some(secret) = rotated_path(path)
             && let Ok(rotation) = serde_json::from_slice(opened.value.expose())
         {
             self.check_against_policies(secret, &rotation)?;
@@ -113,7 +134,10 @@ impl Records for ClusterRecords {
             ..PutOptions::default()
         };
         match self.client.put(path, value.expose(), options).await {
-            Ok(_) => Ok(true),
+            Ok(put) => {
+                self.store_summary(path, value, put.version).await;
+                Ok(true)
+            }
             Err(error) if error.code == Code::Conflict => Ok(false),
             Err(error) => Err(error),
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
 use symbolon_accounts::program::Programs;
-use symbolon_accounts::records::{OperationError, ROTATIONS_FOLDER, Rotation, find, update_rotation};
+use symbolon_accounts::records::{OperationError, Rotation, find, rotation_path, update_rotation};
 use symbolon_accounts::rotation::{Outcome, RotationRequest, run};
 use symbolon_client::{Client, Code, Error};
 use symbolon_wire::codes::Exit;
@@ -12,6 +12,7 @@ use symbolon_wire::path::Path;
 
 use crate::overdue::{self, RotationScope, restored_ms};
 use crate::records::{ClusterRecords, failed};
+use crate::summary::{RotationSummary, StoredSummary, list_summaries, rotated_paths};
 
 /// The maximum number of databases and user-supplied rotation programs for which passwords are rotated concurrently.
 const CONCURRENCY_MAX: usize = 32;
@@ -25,7 +26,8 @@ pub type ProgressFn<'a> = &'a (dyn Fn(Result<String, Error>) + Sync);
 pub struct ClusterTimes {
     /// The current time, in milliseconds since 1970.
     pub now_ms: u64,
-    restored_ms: u64,
+    /// When the cluster was restored from backups, in milliseconds since 1970, or 0 if it never was.
+    pub restored_ms: u64,
 }
 
 impl ClusterTimes {
@@ -54,33 +56,79 @@ impl ClusterTimes {
 /// # Errors
 /// Fails if the nodes deny access or do not answer.
 pub async fn list_rotations(client: &Client, on_progress: ProgressFn<'_>) -> Result<Vec<(Path, Rotation)>, Error> {
-    let cluster = ClusterRecords::new(client.clone());
-    let mut rotations = Vec::new();
-    for record in client.secrets_below(ROTATIONS_FOLDER).await? {
-        let path = record
-            .as_str()
-            .strip_prefix(ROTATIONS_FOLDER)
-            .and_then(|path| Path::parse(path.trim_start_matches('/')).ok());
-        match find(&cluster, record.as_str()).await.map_err(failed) {
-            // Removed records still show in their folder.
-            Ok(versioned_record) => rotations.extend(
-                path.zip(versioned_record)
-                    .map(|(path, (_, rotation_record))| (path, rotation_record)),
-            ),
-            // A record that is damaged, or that a newer build has written, does not block the others.
-            Err(error)
-                if matches!(error.code, Code::Local | Code::NoValidFragment)
-                    || error.code.exit() == Exit::VerificationFailed =>
-            {
-                on_progress(Err(error));
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(rotations)
+    let records = read_records(client, on_progress).await?.into_iter();
+    Ok(records.map(|(path, _, rotation)| (path, rotation)).collect())
 }
 
-/// Publishes the current state of the rotations for `symbolon status`, and returns the records. A failure to publish is
+/// Lists the secrets that are rotated, each with the summary of its rotation. It reads a record only if its summary is
+/// missing, or if the caller may not read metadata.
+///
+/// # Errors
+/// Fails like [`list_rotations`].
+pub async fn summarize_rotations(
+    client: &Client,
+    on_progress: ProgressFn<'_>,
+) -> Result<Vec<(Path, RotationSummary)>, Error> {
+    let mut summaries = Vec::new();
+    for (path, stored) in list_summaries(client).await? {
+        let summary = match stored {
+            Ok(StoredSummary::Current(summary)) => Some(summary),
+            Ok(StoredSummary::Removed) => None,
+            Err(error) if error.code != Code::Denied => return Err(error),
+            Ok(StoredSummary::Missing) | Err(_) => {
+                let record = read_record(client, &path, on_progress).await?;
+                record.map(|(_, rotation)| RotationSummary::from(&rotation))
+            }
+        };
+        summaries.extend(summary.map(|summary| (path, summary)));
+    }
+    Ok(summaries)
+}
+
+/// Reads all rotation records. Returns the path of each rotated secret, with the version and content of its record.
+async fn read_records(client: &Client, on_progress: ProgressFn<'_>) -> Result<Vec<(Path, u64, Rotation)>, Error> {
+    let mut records = Vec::new();
+    for path in rotated_paths(client).await? {
+        let record = read_record(client, &path, on_progress).await?;
+        records.extend(record.map(|(version, rotation)| (path, version, rotation)));
+    }
+    Ok(records)
+}
+
+/// Reads the rotation record of the secret at `path`, with its version. Returns `None` for a removed record, which
+/// still shows in its folder, and for an unreadable one.
+async fn read_record(
+    client: &Client,
+    path: &Path,
+    on_progress: ProgressFn<'_>,
+) -> Result<Option<(u64, Rotation)>, Error> {
+    let cluster = ClusterRecords::new(client.clone());
+    match find(&cluster, &rotation_path(path.as_str())).await.map_err(failed) {
+        // A record that is damaged, or that a newer build has written, does not block the others.
+        Err(error)
+            if matches!(error.code, Code::Local | Code::NoValidFragment)
+                || error.code.exit() == Exit::VerificationFailed =>
+        {
+            on_progress(Err(error));
+            Ok(None)
+        }
+        result => result,
+    }
+}
+
+/// Stores the summaries that are missing, such as those of records that an earlier build wrote. Stops at the
+/// first error.
+async fn store_missing_summaries(client: &Client, records: &[(Path, u64, Rotation)]) -> Result<(), Error> {
+    for (path, version, rotation) in records {
+        if StoredSummary::fetch(client, path.as_str()).await? == StoredSummary::Missing {
+            let summary = RotationSummary::from(rotation);
+            summary.store(client, &rotation_path(path.as_str()), *version).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Publishes the current state of the rotations for `symbolon status` and the console, and returns the records. A failure to publish is
 /// only a warning.
 ///
 /// # Errors
@@ -90,7 +138,23 @@ pub async fn publish_overdue(
     scope: RotationScope,
     on_progress: ProgressFn<'_>,
 ) -> Result<Vec<(Path, Rotation)>, Error> {
-    let rotations = list_rotations(client, on_progress).await?;
+    let records = read_records(client, on_progress).await?;
+    if let Err(error) = store_missing_summaries(client, &records).await {
+        let advice = match (error.code, scope) {
+            (Code::Denied, RotationScope::OneGateway) => {
+                "; to update this gateway's policy, repeat symbolon rotation add"
+            }
+            _ => "",
+        };
+        on_progress(Ok(format!(
+            "warning: symbolon console cannot show the state of rotations: {}{advice}",
+            error.message
+        )));
+    }
+    let rotations: Vec<_> = records
+        .into_iter()
+        .map(|(path, _, rotation)| (path, rotation))
+        .collect();
     if let Err(error) = overdue::publish_overdue(client, &rotations, scope).await {
         on_progress(Ok(format!(
             "warning: symbolon status cannot show what is overdue: {}",

@@ -21,9 +21,10 @@ use symbolon_cli_common::times::{format_short_time, parse_duration, timestamp_js
 use symbolon_client::MetadataChange;
 use symbolon_gateway::gateway_policy::GatewayPolicy;
 use symbolon_gateway::metrics::format_rotation_metrics;
-use symbolon_gateway::overdue::{LATE_MS, RotationScope};
+use symbolon_gateway::overdue::RotationScope;
 use symbolon_gateway::records::{ClusterRecords, failed};
 use symbolon_gateway::rotations::{self, ClusterTimes, describe_outcome};
+use symbolon_gateway::summary::{RotationState, RotationSummary};
 use symbolon_run::restart::LEAKED_BEFORE_KEY;
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
@@ -200,7 +201,7 @@ async fn add_rotation(args: &Add, settings: &Settings) -> Result<u8, Error> {
 
     publish_overdue(&cluster).await?;
     let (record, mut next) = plan
-        .apply(&cluster.client, rotation_record(path.as_str(), &added, times))
+        .apply(&cluster.client, rotation_record(path.as_str(), &(&added).into(), times))
         .await?;
     settings.output.one(&record)?;
     if has_gateway {
@@ -251,17 +252,16 @@ pub(super) fn program_directories(settings: &Settings) -> Programs {
     }
 }
 
-fn rotation_record(path: &str, rotation: &Rotation, times: ClusterTimes) -> Record {
-    let now_ms = times.now_ms;
-    let state = match &rotation.held_up {
-        _ if rotation.paused => "paused".to_owned(),
-        _ if times.is_stale(rotation) => "stale since the cluster was restored: symbolon rotation run".to_owned(),
-        Some(reason) => reason.clone(),
-        None if rotation.is_in_progress() => "under way".to_owned(),
-        None if rotation.due_ms() + LATE_MS < now_ms => "overdue: no gateway or timer runs it".to_owned(),
-        None => "ok".to_owned(),
+fn rotation_record(path: &str, rotation: &RotationSummary, times: ClusterTimes) -> Record {
+    let state = match rotation.state(times) {
+        RotationState::Paused => "paused",
+        RotationState::Stale => "stale since the cluster was restored: symbolon rotation run",
+        RotationState::Blocked(reason) => reason,
+        RotationState::InProgress => "under way",
+        RotationState::Overdue => "overdue: no gateway or timer runs it",
+        RotationState::Scheduled => "ok",
     };
-    let (by, accounts) = match &rotation.by {
+    let (by, accounts) = match &rotation.method {
         RotationMethod::Database { name, accounts } => (name.clone(), accounts.to_vec()),
         by @ RotationMethod::Program { .. } => (by.to_string(), Vec::new()),
     };
@@ -269,8 +269,8 @@ fn rotation_record(path: &str, rotation: &Rotation, times: ClusterTimes) -> Reco
         .with("path", path)
         .with("by", by)
         .with("accounts", accounts)
-        .with("changed", timestamp_json(rotation.since_ms))
-        .with("due", timestamp_json(rotation.due_ms()))
+        .with("changed", timestamp_json(rotation.changed_ms))
+        .with("due", timestamp_json(rotation.due_ms))
         .with("state", state)
 }
 
@@ -293,10 +293,10 @@ async fn all_rotations(cluster: &ClusterRecords) -> Result<Vec<(Path, Rotation)>
 
 /// Runs `rotation list`.
 async fn list(settings: &Settings) -> Result<u8, Error> {
-    let cluster = ClusterRecords::new(connect_without_deadline(settings).await?);
-    let times = ClusterTimes::fetch(&cluster.client).await;
-    let all_rotations = all_rotations(&cluster).await?;
-    let records: Vec<Record> = all_rotations
+    let client = connect_without_deadline(settings).await?;
+    let times = ClusterTimes::fetch(&client).await;
+    let summaries = while_waiting("listing", rotations::summarize_rotations(&client, &print_outcome)).await?;
+    let records: Vec<Record> = summaries
         .iter()
         .map(|(path, rotation)| rotation_record(path.as_str(), rotation, times))
         .collect();
