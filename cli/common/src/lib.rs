@@ -9,6 +9,7 @@ pub mod failure;
 pub mod interrupt;
 pub mod json;
 pub mod limits;
+pub mod marks;
 pub mod output;
 pub mod passphrase;
 pub mod progress;

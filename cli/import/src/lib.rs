@@ -25,7 +25,6 @@ use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{now_ms, timestamp_json};
 
 use access::AccessImport;
-pub use move_secrets::LEAKED;
 
 /// The arguments of `symbolon import`.
 #[derive(Debug, Args)]

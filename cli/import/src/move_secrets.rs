@@ -8,6 +8,7 @@ use std::path::Path as FilePath;
 use symbolon_cli_common::bulk_write::{Change, ImportItem, check, compare, write};
 use symbolon_cli_common::dotenv::{self, Variable};
 use symbolon_cli_common::failure::{Error, local, usage};
+use symbolon_cli_common::marks::LEAKED_KEY;
 use symbolon_cli_common::output::{Record, format_count, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::references::{ConfirmedReferences, MARK, PREFIX, has_references, is_marked, target};
@@ -29,8 +30,6 @@ use super::env_text::EnvText;
 use super::loaders::Project;
 use super::{Import, other_files};
 
-/// The metadata key that marks a version of a secret as leaked, meaning that other people could have seen its value.
-pub const LEAKED: &str = "leaked";
 /// The prefixes of references to other secret stores. Each store's own tool resolves such references in the
 /// environment.
 const OTHER_STORE_PREFIXES: [&str; 8] = [
@@ -308,7 +307,7 @@ fn leak_reasons(file: &EnvText, keys: &[(&Variable, KeyMatch)]) -> Vec<Option<&'
 
 async fn mark_leaked(client: &Client, item: &ImportItem, version: u64) -> Result<(), Error> {
     let mut change = MetadataChange::default();
-    change.set.insert(LEAKED.to_owned(), version.to_string());
+    change.set.insert(LEAKED_KEY.to_owned(), version.to_string());
     match client.set_metadata(item.path.as_str(), &change).await {
         Err(error) if error.code == Code::Denied => say(&format!(
             "warning: the leak could not be recorded in the cluster: {}",

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use futures::future::{join_all, pending, try_join_all};
 use symbolon_cli_common::failure::{Error, usage};
+use symbolon_cli_common::marks::PROXY_MARK;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::voucher::marked;
 use symbolon_client::{Client, Rights};
@@ -169,9 +170,6 @@ impl Assignments {
         Ok(sessions)
     }
 }
-
-/// The mark in the purpose of each read of a proxied key.
-const PROXY_MARK: &str = "run --proxy";
 
 /// The open rule sets of a run. APIs with the same rule set share what it has seen.
 #[derive(Default)]

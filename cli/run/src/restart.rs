@@ -11,6 +11,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::getpid;
 use symbolon_cli_common::failure::{Error, local};
+use symbolon_cli_common::marks::LEAKED_BEFORE_KEY;
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::{Change, ChangeKind, Client, Watch};
@@ -24,10 +25,6 @@ use crate::child::{SELF_EXE, signals};
 
 /// How long to wait, after the command has failed, for a notification that one of its secrets has changed.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The metadata key that marks a leak. Its value is a version number: all earlier versions have leaked, and programs
-/// that use them restart immediately.
-pub const LEAKED_BEFORE_KEY: &str = "leaked_before";
 
 /// What stands for the run's certificate where the path of a changed secret is expected. It is not a valid path.
 pub(super) const CERTIFICATE: &str = "the certificate";

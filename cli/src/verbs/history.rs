@@ -2,6 +2,7 @@
 
 use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error};
+use symbolon_cli_common::marks::LEAKED_KEY;
 use symbolon_cli_common::output::Record;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, list_folder_hint, secret_path};
@@ -45,7 +46,7 @@ pub(crate) async fn history(history: &History, settings: &Settings) -> Result<u8
     if metadata
         .custom
         .iter()
-        .any(|entry| entry.key == symbolon_import::LEAKED && entry.text.parse() == Ok(metadata.latest))
+        .any(|entry| entry.key == LEAKED_KEY && entry.text.parse() == Ok(metadata.latest))
     {
         symbolon_cli_common::output::say(&format!(
             "warning: version {} is marked as leaked. Get a new key, then symbolon put {path}",

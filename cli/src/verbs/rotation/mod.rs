@@ -13,6 +13,7 @@ use symbolon_accounts::records::{
 };
 use symbolon_accounts::rotation::{Outcome, RotatingLogin, RotationRequest, Step, add, add_program, run};
 use symbolon_cli_common::failure::{DONE, Error, show, usage};
+use symbolon_cli_common::marks::LEAKED_BEFORE_KEY;
 use symbolon_cli_common::output::{Record, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::{connect, connect_without_deadline, secret_path};
@@ -25,7 +26,6 @@ use symbolon_gateway::overdue::RotationScope;
 use symbolon_gateway::records::{ClusterRecords, failed};
 use symbolon_gateway::rotations::{self, ClusterTimes, describe_outcome};
 use symbolon_gateway::summary::{RotationState, RotationSummary};
-use symbolon_run::restart::LEAKED_BEFORE_KEY;
 use symbolon_wire::codes::Exit;
 use symbolon_wire::path::Path;
 

@@ -1,0 +1,11 @@
+//! Names that one command writes into metadata or purposes, and that other commands look for.
+
+/// The metadata key that marks a version of a secret as leaked, meaning that other people could have seen its value.
+pub const LEAKED_KEY: &str = "leaked";
+
+/// The metadata key that marks a leak. Its value is a version number: all earlier versions have leaked, and programs
+/// that use them restart immediately.
+pub const LEAKED_BEFORE_KEY: &str = "leaked_before";
+
+/// The mark that `run --proxy` adds to the purpose of each read of a proxied key.
+pub const PROXY_MARK: &str = "run --proxy";
