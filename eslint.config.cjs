@@ -18,4 +18,5 @@ module.exports = [
   js.configs.recommended,
   ...typescript.configs.recommended.map((config) => ({ ...config, files: ["**/*.cts"] })),
   { languageOptions: { globals: globals.node } },
+  { files: ["cli/console/assets/*.js", "testing/third-party/console/*.cjs"], languageOptions: { globals: globals.browser } },
 ];

@@ -47,7 +47,7 @@ const HELP_GROUPS: [(&str, &[&str]); 9] = [
             "access", "policy", "agent", "join", "allow", "approve", "issuer", "identity",
         ],
     ),
-    ("Auditing", &["audit", "notify"]),
+    ("Auditing", &["console", "audit", "notify"]),
     (
         "Cluster administration",
         &[
@@ -235,6 +235,8 @@ pub(crate) enum Verb {
     Runs(symbolon_run::runs::Runs),
     /// Show the state of every node
     Status(verbs::status::Status),
+    /// Open a read-only dashboard in your browser
+    Console(verbs::console::Console),
     /// Search, verify or export the audit logs
     #[command(
         subcommand,

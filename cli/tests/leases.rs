@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use symbolon_devcluster::{AgentSpec, Spec};
 
+use crate::console::Console;
 use crate::live::{Live, Redis, Session, eventually, free_port};
 use crate::on_a_cluster::{World, text};
 use crate::server::Server;
@@ -378,6 +379,16 @@ async fn a_gateway_rotates_on_its_own_databases_and_gets_nothing_of_others() {
     world.wait_for_log("gw-1.log", "prod/db: shop_2 works now").await;
     eventually("its metrics", async || metrics(port).contains("{path=\"prod/db\"}")).await;
     world.expect_output(0, "symbolon status", "prod/door does not change");
+    let console = Console::start(&world, "");
+    console.wait_for("/rotations", "prod/door does not change").await;
+    // The gateway has stored the summaries of the records that it has written.
+    let page = console.open("/rotations").await;
+    assert!(
+        page.contains("prod/door Blocked") && page.contains("prod/db Scheduled"),
+        "{page}"
+    );
+    world.expect_exit(0, "symbolon rotation remove prod/door");
+    console.wait_until_gone("/rotations", "prod/door").await;
 
     for path in [
         "rotation/databases/main-2",
@@ -443,6 +454,13 @@ async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other()
     );
     world.expect_output(7, "symbolon lease revoke main/ordres", "there is no role main/ordres");
     let (mut run, mut session, _) = world.start_lease_holder(&server, "main/orders").await;
+    let console = Console::start(&world, "");
+    console
+        .wait_for("/", "cannot create or drop lease accounts on other")
+        .await;
+    console
+        .wait_for("/agent?name=spiffe://local/agent/billing-bot", "Running")
+        .await;
     let (_, mut orphaned_session, _) = world.start_lease_holder(&server, "main/orders").await;
 
     for node in [1, 2] {
@@ -478,6 +496,7 @@ async fn leases_outlast_the_quorum_and_a_database_that_hangs_holds_up_no_other()
         !text(&world.run(&["status"]).stderr).contains("warning: the gateway")
     })
     .await;
+    console.wait_until_gone("/", "cannot create or drop").await;
     world.start_lease_holder(&other, "other/orders").await;
 }
 

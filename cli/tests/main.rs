@@ -16,6 +16,7 @@ mod certificates;
 mod command_line;
 mod commands;
 mod company_ca;
+mod console;
 mod every_step;
 mod followed_messages;
 mod imports;

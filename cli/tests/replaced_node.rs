@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use symbolon_devcluster::Spec;
 use symbolon_devcluster::limits::READY_TIMEOUT;
 
+use crate::console::Console;
 use crate::live::eventually;
 use crate::on_a_cluster::{World, text};
 
@@ -77,6 +78,8 @@ async fn a_new_node_takes_the_place_of_a_burnt_one() {
     world.cluster.kill(4).unwrap();
     let mut replacement = spawn_replace(&world, "3", &first);
     wait_for_status(&world, "waits for the signature of node 4").await;
+    let console = Console::start(&world, "");
+    console.wait_for("/", "waits for the signature of node 4").await;
     replacement.kill().unwrap();
     replacement.wait().unwrap();
     world.put("prod/key", b"meanwhile");
@@ -86,7 +89,11 @@ async fn a_new_node_takes_the_place_of_a_burnt_one() {
     assert_eq!(replaced.status.code(), Some(0), "{}", text(&replaced.stderr));
     let stderr = text(&replaced.stderr);
     assert!(stderr.contains("done: every node has its fragments"), "{stderr}");
+    console.wait_until_gone("/", "waits for the signature").await;
+    console.wait_for("/cluster", "Node 5").await;
     world.put("prod/other", b"afterwards");
+    console.wait_for("/", "write prod/other").await;
+    assert!(console.open("/audit").await.contains("Node 3 was replaced"));
     world.ok(&["audit", "verify", "--node", "1"]);
     world.ok(&["audit", "verify", "--node", "5"]);
     world.ok(&["get", "prod/key", "--reveal", "--receipt", "receipt"]);

@@ -2,7 +2,9 @@
 #![forbid(unsafe_code)]
 
 pub mod events;
+pub mod filter;
 pub mod follow;
 pub mod labels;
+pub mod requests;
 pub mod scan;
 pub mod webhook;

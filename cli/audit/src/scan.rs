@@ -10,16 +10,19 @@ use bytes::Bytes;
 use symbolon_client::{AuditRange, Client, Error};
 use symbolon_crypto::Hash;
 use symbolon_crypto::merkle::leaf_hash;
-use symbolon_settings::errors::{file, usage};
+use symbolon_crypto::provider::AwsLc;
+use symbolon_settings::errors::{file, local, usage};
 use symbolon_wire::audit::LEAF_BYTES_MAX;
 use symbolon_wire::framed::read_framed;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
+use symbolon_wire::roster::Roster;
+use symbolon_wire::rosters::Rosters;
 
 use crate::follow::{Entry, decode};
 
 /// The assumed maximum difference between a node's own clock and log time while the node decides requests. A scan of
 /// the audit log widens its time range by this much at both ends.
-const CLOCK_SKEW_MAX_MS: u64 = 60_000;
+pub const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
 /// The time range of the audit entries to scan.
 #[derive(Debug, Clone, Copy)]
@@ -102,6 +105,17 @@ fn read_archive_file(path: &Path, limit: usize) -> Result<Vec<Bytes>, Error> {
     Ok(leaves)
 }
 
+/// Returns the nodes that earlier rosters name, and the current one does not.
+pub fn replaced_nodes(client: &Client) -> Result<Vec<u16>, Error> {
+    let rosters = Rosters::known(client.rosters(), client.endpoint().genesis(), &AwsLc);
+    let rosters = rosters.map_err(|error| local(error.to_string()))?;
+    let mut nodes: Vec<u16> = rosters.all().flat_map(Roster::indices).collect();
+    nodes.retain(|node| client.roster().node(*node).is_none());
+    nodes.sort_unstable();
+    nodes.dedup();
+    Ok(nodes)
+}
+
 /// Passes each entry of a node's audit log within the time range `span` to `on_entry`, oldest first.
 pub async fn scan(
     client: &Client,
@@ -172,7 +186,7 @@ async fn read_page(
 
 /// Finds by binary search the index of the first entry before `end` that may have been written at `since_ms` or later.
 /// This works because log time never decreases.
-async fn first_index_since(
+pub async fn first_index_since(
     client: &Client,
     node: u16,
     end: u64,

@@ -305,14 +305,12 @@ fn check_replaceable(path: &std::path::Path) -> Result<(), Error> {
     Err(Error::new(Code::Exists, message).next("choose another directory"))
 }
 
-/// Returns the warnings of `symbolon status` about the CA and its certificates.
-pub async fn warnings(client: &Client) -> Result<Vec<String>, Error> {
-    let settings = CaSettings::fetch(client).await?;
+/// Returns warnings about the CA's keys and their chains.
+pub fn warnings(settings: &CaSettings, now_ms: u64) -> Vec<String> {
     let Some(root) = settings.authority.signing_key().and_then(|key| key.root.as_ref()) else {
-        return Ok(Vec::new());
+        return Vec::new();
     };
-    let now_ms = client.now_ms();
-    let mut warnings = crate::inventory::overdue_warnings(&client.certificates(false).await?, now_ms / 1000);
+    let mut warnings = Vec::new();
     let has_waited = |key: &v1::AuthorityKey| now_ms >= key.published_ms.saturating_add(SWITCH_AFTER_MS);
     if settings.next_key().is_some_and(has_waited) {
         warnings.push("the CA's new key has waited for a day; switch to it: symbolon ca rekey".to_owned());
@@ -326,5 +324,5 @@ pub async fn warnings(client: &Client) -> Result<Vec<String>, Error> {
             .needed_keys(now_ms)
             .filter_map(|key| chain::expiry_warning(key, now_ms)),
     );
-    Ok(warnings)
+    warnings
 }

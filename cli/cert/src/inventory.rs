@@ -1,11 +1,11 @@
-//! `cert list` and `cert revoke`, and the warning about certificates that nobody renews.
+//! `cert list` and `cert revoke`, and the search for certificates that nobody renews.
 
 use std::collections::BTreeMap;
 
 use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{Record, say};
 use symbolon_cli_common::progress::while_waiting;
-use symbolon_cli_common::times::{format_timestamp, timestamp_json};
+use symbolon_cli_common::times::timestamp_json;
 use symbolon_client::Client;
 use symbolon_wire::{Code, v1};
 
@@ -45,14 +45,7 @@ pub(crate) async fn list(client: &Client) -> Result<Vec<Record>, Error> {
     let now_s = client.certificate_time_s().await?;
     certificates.retain(|certificate| now_s < certificate.end_s);
     certificates.sort_by_cached_key(|certificate| (certificate.holder_name.clone(), certificate.start_s));
-    let record = |certificate: &v1::CertificateRecord| {
-        let state = match ca.authority.key(&certificate.key_id) {
-            _ if certificate.revoked_ms != 0 => "revoked",
-            None => "key destroyed",
-            Some(_) => "valid",
-        };
-        describe(certificate).with("state", state)
-    };
+    let record = |certificate: &v1::CertificateRecord| describe(certificate).with("state", ca.state_of(certificate));
     Ok(certificates.iter().map(record).collect())
 }
 
@@ -86,9 +79,9 @@ fn describe(certificate: &v1::CertificateRecord) -> Record {
         .with("expires", timestamp_json(certificate.end_s * 1000))
 }
 
-/// Returns a warning for each server whose newest certificate has less than a tenth of its lifetime left. `symbolon
-/// cert` would have renewed it well before.
-pub(crate) fn overdue_warnings(certificates: &[v1::CertificateRecord], now_s: u64) -> Vec<String> {
+/// Returns each host whose newest certificate has less than a tenth of its lifetime left, with that certificate.
+/// `symbolon cert` would have renewed it well before.
+pub fn overdue_renewals(certificates: &[v1::CertificateRecord], now_s: u64) -> Vec<(&str, &v1::CertificateRecord)> {
     let mut newest: BTreeMap<(&str, &str), &v1::CertificateRecord> = BTreeMap::new();
     for certificate in certificates.iter().filter(|certificate| certificate.revoked_ms == 0) {
         for host in &certificate.hosts {
@@ -101,14 +94,10 @@ pub(crate) fn overdue_warnings(certificates: &[v1::CertificateRecord], now_s: u6
     newest.retain(|_, certificate| {
         now_s + certificate.end_s.saturating_sub(certificate.start_s) / 10 > certificate.end_s
     });
-    let warning = |((holder, host), certificate): ((&str, &str), &v1::CertificateRecord)| {
-        format!(
-            "the certificate of {holder} for {host} expires at {}, and has not been renewed; check that symbolon cert \
-             runs there, and that its registration lasts longer",
-            format_timestamp(certificate.end_s * 1000)
-        )
-    };
-    newest.into_iter().map(warning).collect()
+    newest
+        .into_iter()
+        .map(|((_, host), certificate)| (host, certificate))
+        .collect()
 }
 
 #[cfg(test)]
@@ -132,7 +121,7 @@ mod tests {
             revoked_ms,
             ..v1::CertificateRecord::default()
         };
-        let count = |certificates: &[_], now_s| overdue_warnings(certificates, now_s).len();
+        let count = |certificates: &[_], now_s| overdue_renewals(certificates, now_s).len();
         assert_eq!(count(&[certificate(0, 0)], 900), 0);
         assert_eq!(count(&[certificate(0, 0)], 901), 1);
         assert_eq!(count(&[certificate(800, 0), certificate(0, 0)], 901), 0);

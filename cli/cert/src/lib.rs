@@ -25,6 +25,7 @@ use symbolon_wire::{Code, v1};
 
 pub use command::{Cert, cert};
 pub use files::Snapshot;
+pub use inventory::overdue_renewals;
 pub use renewer::{Holder, Renewer, Update, is_denial};
 
 /// The keys and settings of the cluster's CA.
@@ -59,8 +60,18 @@ impl CaSettings {
         &self.authority.trust_domain
     }
 
-    fn is_set_up(&self) -> bool {
+    /// Returns whether the CA has a key that signs.
+    pub fn is_set_up(&self) -> bool {
         self.authority.signing_key().is_some()
+    }
+
+    /// Returns `valid`, `revoked` or `key destroyed` for an unexpired certificate.
+    pub fn state_of(&self, certificate: &v1::CertificateRecord) -> &'static str {
+        match self.authority.key(&certificate.key_id) {
+            _ if certificate.revoked_ms != 0 => "revoked",
+            None => "key destroyed",
+            Some(_) => "valid",
+        }
     }
 
     fn stage(&self, key: &v1::AuthorityKey, now_ms: u64) -> Stage {

@@ -1,7 +1,5 @@
 //! `access`: shows what an agent may access, or who may access a secret, according to the active policies.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use symbolon_cli_common::failure::{DONE, Error, usage};
@@ -11,17 +9,14 @@ use symbolon_cli_common::session::{connect, secret_path};
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::now_ms;
 use symbolon_client::Client;
-use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Principal, PrincipalKind, Resource, Rule};
-use symbolon_wire::Code;
+use symbolon_monitor::access::{
+    Verdict, applicable_rules, blocking_state, compile_active, describe_condition, map_allowed,
+};
+use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Rule};
 use symbolon_wire::ids::PrincipalKind as Wire;
 use symbolon_wire::path::Path;
-use symbolon_wire::v1;
 
-use super::agent::{find_principal, is_expired};
-use super::policy::compile_active;
-
-/// The tenant's name in policies.
-pub(super) const TENANT: &str = "default";
+use super::agent::find_principal;
 
 #[derive(Debug, Args)]
 #[command(
@@ -125,27 +120,6 @@ pub(crate) async fn access(access: &Access, settings: &Settings) -> Result<u8, E
     Ok(DONE)
 }
 
-/// Calls `render` for each principal and each group of jobs that may perform the action on a secret, and collects the
-/// results.
-fn map_allowed<T>(
-    set: &PolicySet,
-    principals: &[v1::Principal],
-    (action, path): (Action, &str),
-    render: impl Fn(&str, Option<&v1::Principal>, Verdict<'_>) -> T,
-) -> Result<Vec<T>, Error> {
-    let resource = Resource::Secret { tenant: TENANT, path };
-    let mut results = Vec::new();
-    for principal in principals {
-        let rules = applicable_rules(set, principal, action, Some(resource))?;
-        results.extend(verdict(&rules).map(|verdict| render(&principal.name, Some(principal), verdict)));
-    }
-    for group in job_groups(set) {
-        let rules = rules_of_job(set, &group, action, resource)?;
-        results.extend(verdict(&rules).map(|verdict| render(&group, None, verdict)));
-    }
-    Ok(results)
-}
-
 /// Returns everyone who may read a secret: the kind of principal (`None` for jobs), and the name with the locations of
 /// the permitting policies.
 pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<Wire>, String)>, Error> {
@@ -163,119 +137,17 @@ pub(super) async fn readers(client: &Client, path: &str) -> Result<Vec<(Option<W
     })
 }
 
-/// Returns the policy rules that apply when a principal performs an action, on one resource or on any.
-pub(super) fn applicable_rules(
-    set: &PolicySet,
-    principal: &v1::Principal,
-    action: Action,
-    resource: Option<Resource<'_>>,
-) -> Result<Vec<Rule>, Error> {
-    let internal_error = |message: String| Error::new(Code::Internal, message);
-    let kind = match Wire::from_number(principal.kind) {
-        Some(Wire::Agent) => PrincipalKind::Agent,
-        Some(Wire::Workload) => PrincipalKind::Workload,
-        Some(Wire::Operator) => PrincipalKind::Operator,
-        Some(Wire::Gateway) => PrincipalKind::Gateway,
-        Some(Wire::Node) => PrincipalKind::Node,
-        Some(Wire::Person) => PrincipalKind::Person,
-        None => return Err(internal_error(format!("{} is of an unknown kind", principal.name))),
-    };
-    if action == Action::Approve && !matches!(kind, PrincipalKind::Person | PrincipalKind::Operator) {
-        return Ok(Vec::new());
-    }
-    let id = principal.id.as_ref().try_into();
-    let subject = Principal {
-        kind,
-        id: id.map_err(|_| internal_error(format!("{} has no valid id", principal.name)))?,
-        name: &principal.name,
-        groups: &principal.groups,
-        owner: &principal.owner,
-        purpose: &principal.purpose,
-        claims: &[],
-    };
-    set.rules(subject, action, resource)
-        .map_err(|error| Error::new(Code::BadPolicy, error.to_string()))
-}
-
-/// Returns the groups of OIDC jobs that policies name. Each is written as `PLATFORM:CLAIM=VALUE`, and stands for the
-/// jobs of one identity provider that have this claim.
-fn job_groups(set: &PolicySet) -> BTreeSet<String> {
-    let groups = set.names().filter(|name| name.kind == "Group" && name.id.contains(':'));
-    groups.map(|name| name.id).collect()
-}
-
-/// Returns the policy rules that apply when a job in `group` performs an action on a resource.
-fn rules_of_job(set: &PolicySet, group: &str, action: Action, resource: Resource<'_>) -> Result<Vec<Rule>, Error> {
-    let subject = Principal {
-        kind: PrincipalKind::Job,
-        id: &[0; 16],
-        name: group,
-        groups: &[group.to_owned()],
-        owner: "",
-        purpose: "",
-        claims: &[],
-    };
-    // Jobs have no other actions.
-    match action {
-        Action::Read | Action::List | Action::ReadMetadata | Action::Issue => set
-            .rules(subject, action, Some(resource))
-            .map_err(|error| Error::new(Code::BadPolicy, error.to_string())),
-        _ => Ok(Vec::new()),
-    }
-}
-
-/// Returns `"suspended"` or `"expired"` if nodes deny all of the principal's requests for `path` for that reason, and
-/// `None` otherwise.
-fn blocking_state(principal: &v1::Principal, path: &str, now_ms: u64) -> Option<&'static str> {
-    match principal.suspended || principal.suspensions.iter().any(|suspension| suspension.covers(path)) {
-        true => Some("suspended"),
-        false => is_expired(principal, now_ms).then_some("expired"),
-    }
-}
-
 /// Returns the output record for a policy rule.
 fn rule(rule_record: &Rule, set: &PolicySet) -> Record {
-    let condition = match (&rule_record.policy.note, rule_record.conditional) {
-        (Some(note), _) => note.to_string(),
-        (None, true) if set.asking_for_approvals().any(|policy| *policy == rule_record.policy) => {
-            "depends on approvals".to_owned()
-        }
-        (None, true) => "if its condition holds".to_owned(),
-        (None, false) => String::new(),
-    };
     Record::new()
         .with("effect", rule_record.policy.effect.to_string())
         .with("resource", rule_record.resource.as_str())
-        .with("condition", condition)
+        .with("condition", describe_condition(rule_record, set))
         .with("policy", rule_record.policy.id.as_ref())
         .with(
             "place",
             format!("{}:{}", rule_record.policy.file, rule_record.policy.line),
         )
-}
-
-/// The finding that a principal may perform an action, either always or under conditions.
-struct Verdict<'a> {
-    is_conditional_access: bool,
-    /// The policies that permit the action.
-    permits: Vec<&'a PolicyRef>,
-    /// The policies that may forbid the action, depending on their conditions.
-    forbids: Vec<&'a PolicyRef>,
-}
-
-/// Combines the `permit` and `forbid` policies that apply to one principal and action into a verdict. Returns `None` if
-/// the principal may never perform the action.
-fn verdict(rules: &[Rule]) -> Option<Verdict<'_>> {
-    let (permits, forbids): (Vec<&Rule>, Vec<&Rule>) =
-        rules.iter().partition(|rule| rule.policy.effect == Effect::Permit);
-    if permits.is_empty() || forbids.iter().any(|rule| !rule.conditional) {
-        return None;
-    }
-    Some(Verdict {
-        is_conditional_access: !forbids.is_empty() || permits.iter().all(|rule| rule.conditional),
-        permits: permits.iter().map(|rule| &rule.policy).collect(),
-        forbids: forbids.iter().map(|rule| &rule.policy).collect(),
-    })
 }
 
 /// Returns the output record for one access that the policies allow, with the policies that permit or may forbid it.
@@ -298,52 +170,4 @@ fn verdict_record(name: &str, blocked_reason: Option<&str>, verdict: Verdict<'_>
         .with("access", blocked_reason.unwrap_or(access))
         .with("permitted_by", policy_names(verdict.permits))
         .with("unless", policy_names(verdict.forbids))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use symbolon_policy::Source;
-
-    #[test]
-    fn who_may_read_a_secret_follows_from_scopes_and_conditions() {
-        let text = r#"
-            @id("billing") permit(principal in Group::"billing", action == Action::"read", resource in Folder::"prod/stripe");
-            @id("owner") permit(principal, action == Action::"read", resource) when { principal.owner == "ada" };
-            @id("hours") @note("by day") forbid(principal is Agent, action == Action::"read", resource in Folder::"prod")
-                unless { context.localHour >= 7 };
-            @id("root") forbid(principal, action == Action::"read", resource == Secret::"prod/root") unless { principal in Group::"admins" };
-        "#;
-        let source = Source {
-            name: "x.cedar".into(),
-            text: text.into(),
-        };
-        let set = PolicySet::compile(&[source]).unwrap();
-        let is_conditional = |kind, groups: &[&str], owner: &str, path| {
-            let principal = v1::Principal {
-                id: vec![1; 16].into(),
-                kind,
-                name: "spiffe://acme/x".into(),
-                owner: owner.into(),
-                groups: groups.iter().map(|group| (*group).to_owned()).collect(),
-                ..v1::Principal::default()
-            };
-            let resource = Resource::Secret { tenant: TENANT, path };
-            let rules = applicable_rules(&set, &principal, Action::Read, Some(resource)).unwrap();
-            verdict(&rules).map(|verdict| verdict.is_conditional_access)
-        };
-        let (agent, workload) = (1, 2);
-        assert_eq!(
-            is_conditional(agent, &["billing"], "bob", "prod/stripe/key"),
-            Some(true)
-        );
-        assert_eq!(
-            is_conditional(workload, &["billing"], "bob", "prod/stripe/key"),
-            Some(false)
-        );
-        assert_eq!(is_conditional(workload, &["billing"], "bob", "test/key"), None);
-        assert_eq!(is_conditional(workload, &[], "ada", "test/key"), Some(false));
-        assert_eq!(is_conditional(workload, &[], "ada", "prod/root"), None);
-        assert_eq!(is_conditional(workload, &["admins"], "ada", "prod/root"), Some(false));
-    }
 }

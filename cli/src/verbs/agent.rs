@@ -11,6 +11,7 @@ use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{Expiry, format_timestamp, now_ms, parse_duration, parse_expiry, timestamp_json};
 use symbolon_client::Client;
+use symbolon_monitor::access::{compile_active, is_expired};
 use symbolon_wire::Code;
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::path::Path as GroupName;
@@ -20,7 +21,6 @@ use crate::verbs::agent_change::{AgentChange, change, rekey, resume, suspend, su
 use crate::verbs::command::{self, SaveOptions, submit_or_save};
 use crate::verbs::identity::PublicIdentity;
 use crate::verbs::join::{Invite, invite};
-use crate::verbs::policy::compile_active;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Agent {
@@ -267,11 +267,6 @@ pub(super) async fn submit(
         next_step: next,
     };
     submit_or_save(client, change, saving, settings).await
-}
-
-/// Returns whether a principal's registration has expired.
-pub(super) fn is_expired(principal: &v1::Principal, now_ms: u64) -> bool {
-    principal.expires_ms != 0 && principal.expires_ms <= now_ms
 }
 
 /// Returns the private identity file that belongs to a public one: `bot.identity` for `bot.identity.pub`.

@@ -10,10 +10,11 @@ use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{Expiry, format_timestamp, now_ms, parse_expiry};
 use symbolon_client::Client;
+use symbolon_monitor::access::is_expired;
 use symbolon_wire::Code;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use super::agent::{check_group, find_agent, is_expired, note_unused_groups, submit};
+use super::agent::{check_group, find_agent, note_unused_groups, submit};
 use crate::verbs::command::SaveOptions;
 use crate::verbs::identity::PublicIdentity;
 

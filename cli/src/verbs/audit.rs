@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use symbolon_audit::follow::{Cursor, Entry, Follower};
 use symbolon_audit::labels::{decision, resource};
-use symbolon_audit::scan::scan;
+use symbolon_audit::scan::{replaced_nodes, scan};
 use symbolon_cli_common::failure::{DONE, Error, file, usage};
 use symbolon_cli_common::limits::FOLLOW_INTERVAL;
 use symbolon_cli_common::output::{Record, format_count, json_line, printable, say, write_all};
@@ -19,6 +19,7 @@ use symbolon_cli_common::times::{format_short_time as brief_time, format_timesta
 use symbolon_client::Client;
 use symbolon_client::audit::{self, Audited};
 use symbolon_crypto::Hash;
+use symbolon_monitor::nodes::lost_nodes;
 use symbolon_policy::Action;
 use symbolon_wire::Code;
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
@@ -27,7 +28,6 @@ use tokio::task::JoinSet;
 use super::audit_saved_logs;
 use super::audit_search::{self, Search, TimeRange};
 use crate::verbs::prove::Prove;
-use crate::verbs::status::lost_nodes;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Audit {
@@ -154,7 +154,7 @@ pub(crate) async fn audit(verb: &Audit, settings: &Settings) -> Result<u8, Error
                 return Err(usage(message));
             }
             let client = connect_without_deadline(settings).await?;
-            if audit_saved_logs::replaced_nodes(&client)?.contains(&node) {
+            if replaced_nodes(&client)?.contains(&node) {
                 let saved_directory = audit_saved_logs::log_directory(&client, node, settings);
                 return Err(
                     usage(format!("node {node} was replaced and can no longer be queried")).next(format!(
@@ -303,7 +303,7 @@ pub(super) async fn current_and_replaced_nodes(
     client: &Client,
     node: Option<u16>,
 ) -> Result<(Vec<u16>, Vec<u16>), Error> {
-    let replaced = audit_saved_logs::replaced_nodes(client)?;
+    let replaced = replaced_nodes(client)?;
     match node {
         Some(node) if replaced.contains(&node) => Ok((Vec::new(), vec![node])),
         Some(_) => Ok((selected_nodes(client, node).await?, Vec::new())),

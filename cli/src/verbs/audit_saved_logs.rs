@@ -12,28 +12,14 @@ use symbolon_cli_common::output::say;
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::{Client, audit};
-use symbolon_crypto::provider::AwsLc;
 use symbolon_wire::Code;
 use symbolon_wire::audit::LEAF_BYTES_MAX;
 use symbolon_wire::framed::read_framed;
-use symbolon_wire::roster::Roster;
-use symbolon_wire::rosters::Rosters;
 
 /// Returns the local directory for the copy of a node's audit log that is saved before the node leaves the cluster.
 pub(super) fn log_directory(client: &Client, node: u16, settings: &Settings) -> PathBuf {
     let name = format!("{}-node-{node}", client.roster().cluster);
     settings.user_file.with_file_name("audit-logs").join(name)
-}
-
-/// Returns the nodes that earlier rosters name, and the current one does not.
-pub(super) fn replaced_nodes(client: &Client) -> Result<Vec<u16>, Error> {
-    let rosters = Rosters::known(client.rosters(), client.endpoint().genesis(), &AwsLc);
-    let rosters = rosters.map_err(|error| local(error.to_string()))?;
-    let mut nodes: Vec<u16> = rosters.all().flat_map(Roster::indices).collect();
-    nodes.retain(|node| client.roster().node(*node).is_none());
-    nodes.sort_unstable();
-    nodes.dedup();
-    Ok(nodes)
 }
 
 /// Saves the audit log of a node that is about to leave the cluster. If the node cannot provide a valid log, this only

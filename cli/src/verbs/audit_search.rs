@@ -6,22 +6,23 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures::future::join_all;
-use symbolon_audit::labels::{decision, resource};
+use symbolon_audit::filter::Filter;
+use symbolon_audit::follow::Entry;
+use symbolon_audit::labels::resource;
+use symbolon_audit::requests::{Request, describe_decisions, group_by_request, grouping_key, is_lookup};
 use symbolon_audit::scan::{Archives, ScanCounts, ScanRange, scan};
-use symbolon_cli_common::failure::{DONE, Error, usage};
-use symbolon_cli_common::output::{Output, Record, format_count, printable, say};
+use symbolon_cli_common::failure::{DONE, Error};
+use symbolon_cli_common::output::{Output, Record, format_count, say};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect_without_deadline;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{format_short_time as brief_time, now_ms, parse_past, timestamp_json};
 use symbolon_client::Client;
-use symbolon_policy::Action;
+use symbolon_monitor::request::LoggedRequest;
 use symbolon_wire::v1::AuditLeaf;
 
 use super::audit::current_and_replaced_nodes;
-use super::audit_requests::{Request, group_by_request, grouping_key, is_lookup};
 use super::audit_saved_logs;
-use symbolon_audit::follow::Entry;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Search {
@@ -99,56 +100,17 @@ impl Search {
         self.limit.map_or(default, |limit| limit as usize)
     }
 
-    fn matches_entry(&self, leaf: &AuditLeaf) -> bool {
-        let path = self.path.as_deref().map(|path| path.trim_end_matches('/'));
-        let in_path = path.is_none_or(|path| {
-            let below = leaf.resource.strip_prefix(path);
-            below.is_some_and(|below| path.is_empty() || below.is_empty() || below.starts_with('/'))
-        });
-        let has_name = |agent: &str, name: &str| name == agent || name.rsplit('/').next() == Some(agent);
-        let matches_agent = self.agent.as_deref().is_none_or(|agent| {
-            let changes_agent = leaf.resource.starts_with("spiffe://") && has_name(agent, &leaf.resource);
-            has_name(agent, &leaf.principal_name) || hex::encode(&leaf.principal) == agent || changes_agent
-        });
-        let matches_decision = self
-            .decision
-            .is_none_or(|decision| (decision == Decision::Allowed) == leaf.allowed);
-        let matches_purpose = self.purpose.as_deref().is_none_or(|text| leaf.purpose.contains(text));
-        in_path
-            && matches_agent
-            && matches_decision
-            && matches_purpose
-            && (self.action.is_empty() || self.action.contains(&leaf.action))
+    fn filter(&self) -> Filter {
+        Filter {
+            path: self.path.clone(),
+            is_exact_path: false,
+            agent: self.agent.clone(),
+            actions: self.action.clone(),
+            allowed: self.decision.map(|decision| decision == Decision::Allowed),
+            purpose: self.purpose.clone(),
+        }
     }
 }
-
-/// The actions that appear in audit logs but are not policy actions.
-const OTHER_ACTIONS: [&str; 24] = [
-    "changeNodes",
-    "refuse",
-    "withdraw",
-    "logIn",
-    "unseal",
-    "applyPolicies",
-    "registerAgent",
-    "changeAgent",
-    "suspendAgent",
-    "removeAgent",
-    "inviteAgent",
-    "setIssuer",
-    "removeIssuer",
-    "dealSigningKey",
-    "setSigningKeys",
-    "setAudience",
-    "removeAudience",
-    "dealCaKey",
-    "setCaKeys",
-    "revokeCertificate",
-    "signCrl",
-    "setOperators",
-    "override",
-    "loseNode",
-];
 
 const NO_MATCH_MESSAGE: &str =
     "no request matches; symbolon agent list and symbolon list FOLDER show how names are written";
@@ -165,15 +127,15 @@ struct NewestMatches {
 
 impl NewestMatches {
     /// Adds an entry if it matches the search, and drops the oldest entry beyond the limit.
-    fn add_if_matching(&mut self, search: &Search, entry: Entry) {
+    fn add_if_matching(&mut self, filter: &Filter, limit: usize, entry: Entry) {
         let queue = match is_lookup(&entry.leaf) {
             true => &mut self.lookups,
             false => &mut self.decisions,
         };
-        if search.matches_entry(&entry.leaf) {
+        if filter.matches(&entry.leaf) {
             queue.push_back(entry);
         }
-        if queue.len() > search.limit() + 1 {
+        if queue.len() > limit + 1 {
             queue.pop_front();
         }
     }
@@ -181,15 +143,8 @@ impl NewestMatches {
 
 /// Runs `symbolon audit search`, which finds access decisions in the nodes' audit logs.
 pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, Error> {
-    let is_known = |action: &String| {
-        let mut actions = Action::ALL.iter().map(|action| action.name()).chain(OTHER_ACTIONS);
-        actions.any(|name| name == action)
-    };
-    if let Some(unknown) = search.action.iter().find(|action| !is_known(action)) {
-        let names = Action::ALL.map(Action::name).into_iter().chain(OTHER_ACTIONS);
-        let names = names.collect::<Vec<_>>().join(", ");
-        return Err(usage(format!("unknown action {}", printable(unknown))).because(format!("valid actions: {names}")));
-    }
+    let filter = search.filter();
+    filter.check()?;
 
     let client = connect_without_deadline(settings).await?;
     let mut newest_by_node: BTreeMap<u16, NewestMatches> = BTreeMap::new();
@@ -197,7 +152,7 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
         newest_by_node
             .entry(entry.node)
             .or_default()
-            .add_if_matching(search, entry)
+            .add_if_matching(&filter, search.limit(), entry)
     };
     scan_all_nodes(&client, search.node, &search.when, settings, keep).await?;
     let matches = newest_by_node
@@ -233,7 +188,10 @@ pub(crate) async fn search(search: &Search, settings: &Settings) -> Result<u8, E
             .collect();
         settings.output.list_with_details(&rows, NO_MATCH_MESSAGE)?;
     } else {
-        let records: Vec<Record> = requests.iter().filter_map(request_record).collect();
+        let records: Vec<Record> = requests
+            .iter()
+            .filter_map(|entries| Some(LoggedRequest::from_entries(entries)?.record()))
+            .collect();
         settings.output.list(&records, NO_MATCH_MESSAGE)?;
     }
     Ok(DONE)
@@ -297,29 +255,6 @@ pub(super) fn note_archived_entries(node: u16, scanned: ScanCounts) {
     }
 }
 
-/// Returns where each audit entry of a request is stored, as `node:index`. For example, `1:48213` is entry 48213 in the
-/// audit log of node 1.
-fn entry_positions(request: &Request) -> Vec<String> {
-    let entry_positions = request.iter().map(|entry| format!("{}:{}", entry.node, entry.index));
-    entry_positions.collect()
-}
-
-/// Describes the nodes' decisions, as a single decision if all nodes agree.
-fn describe_decisions(request: &Request) -> String {
-    let mut by_decision: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for entry in request {
-        let nodes = by_decision.entry(decision(&entry.leaf)).or_default();
-        nodes.push(entry.node.to_string());
-    }
-    if by_decision.len() == 1 {
-        return by_decision.into_keys().collect();
-    }
-    let descriptions = by_decision
-        .into_iter()
-        .map(|(decision, nodes)| format!("{decision} by {}", nodes.join(", ")));
-    descriptions.collect::<Vec<_>>().join("; ")
-}
-
 /// Returns one output record for each group of requests with the same client key, action, resource, purpose and
 /// decision. The most recent group comes last.
 fn records_by_purpose(requests: &[Request], output: &Output) -> Result<Vec<Record>, Error> {
@@ -367,31 +302,13 @@ fn table_row(request: &Request, now_ms: u64) -> Option<(Record, String)> {
     let details = [
         purpose,
         Some(leaf.policies.join("; ")),
-        Some(format!("entries {}", entry_positions(request).join(" "))),
+        Some(format!(
+            "entries {}",
+            LoggedRequest::from_entries(request)?.positions().join(" ")
+        )),
     ];
     let details = details.into_iter().flatten().filter(|text| !text.is_empty());
     Some((record, details.collect::<Vec<_>>().join("; ")))
-}
-
-/// Returns the structured output, with all fields, for one client request that was found in the audit logs.
-fn request_record(request: &Request) -> Option<Record> {
-    let leaf = &request.first()?.leaf;
-    Some(
-        Record::new()
-            .with("local_time", timestamp_json(leaf.local_time_ms))
-            .with("principal_name", leaf.principal_name.as_str())
-            .with("principal", hex::encode(&leaf.principal))
-            .with("source", leaf.source.as_str())
-            .with("action", leaf.action.as_str())
-            .with("resource", leaf.resource.as_str())
-            .with("version", leaf.version)
-            .with("purpose", leaf.purpose.as_str())
-            .with("allowed", request.iter().all(|entry| entry.leaf.allowed))
-            .with("decision", describe_decisions(request))
-            .with("policies", leaf.policies.clone())
-            .with("entries", entry_positions(request))
-            .with("request_hash", hex::encode(&leaf.request_hash)),
-    )
 }
 
 #[cfg(test)]
@@ -454,7 +371,7 @@ mod tests {
     fn a_folder_has_what_is_in_it_and_an_agent_its_own_changes() {
         let matches_entry = |line: &[&str], resource: &str| {
             let line = Line::try_parse_from([&["search"], line].concat()).unwrap();
-            line.search.matches_entry(&entry(1, 1, resource, 0).leaf)
+            line.search.filter().matches(&entry(1, 1, resource, 0).leaf)
         };
         for folder in ["prod", "prod/", "prod/stripe/key"] {
             assert!(matches_entry(&[folder], "prod/stripe/key"), "{folder}");

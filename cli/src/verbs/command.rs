@@ -127,7 +127,7 @@ pub(crate) async fn command(verb: &Command, settings: &Settings) -> Result<u8, E
             let record = Record::new().with("kind", kind).with("what", description);
             settings.output.one(&with_submission(record, &submission))?;
             match &parsed.payload {
-                Payload::SetOperators(_) => super::unseal_keys::print_warnings(&client).await?,
+                Payload::SetOperators(_) => super::status::print_unseal_warnings(&client).await?,
                 Payload::SetSigningKeys(_) => say(&format!("  next     {}", symbolon_token::keys::PUBLISH_STEP)),
                 Payload::SetCaKeys(_) => say(&format!("  next     {}", symbolon_cert::ca::PUBLISH_STEP)),
                 Payload::SetAudience(v1::SetAudience {

@@ -13,13 +13,14 @@ use symbolon_cli_common::session;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{ms, now_ms};
 use symbolon_client::Client;
+use symbolon_monitor::attention::nodes::{audit_faults, skewed_clocks};
+use symbolon_monitor::nodes::{Answer, lost_nodes};
+use symbolon_monitor::unseal_keys;
 use symbolon_wire::codes::Exit;
 use symbolon_wire::{Code, tls};
 
 use crate::unknown_key::explain_unknown_key;
-use crate::verbs::status::{self, Answer};
-use crate::verbs::warnings::{audit_faults, skewed_clocks};
-use crate::verbs::{forks, unseal_keys};
+use crate::verbs::forks;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  symbolon doctor\n  symbolon --context prod doctor -o json")]
@@ -247,13 +248,17 @@ async fn check_nodes(client: &Client, settings: &Settings, results: &mut CheckRe
     let n = client.roster().nodes.len();
     let needed = client.roster().threshold;
     let is_log_time_advancing = log_time_advances(&answers, needed);
-    let lost_nodes = status::lost_nodes(&answers);
+    let lost_nodes = lost_nodes(&answers);
     let statuses = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
     let skewed_nodes = skewed_clocks(&Vec::from_iter(statuses), now_ms()?);
     check_old_clients(&answers, results);
-    for warning in unseal_keys::check(client, &answers).await.unwrap_or_default() {
+    let operators = client.operators().await.ok();
+    for warning in operators
+        .iter()
+        .flat_map(|operators| unseal_keys::check(&answers, operators))
+    {
         results.add(Verdict::Warn, "unseal keys", warning, None);
     }
 

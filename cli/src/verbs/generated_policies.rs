@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use symbolon_cli_common::failure::{Error, file, usage};
 use symbolon_cli_common::output::say;
 use symbolon_cli_common::settings::{Readers, new_file, replace_file};
+use symbolon_monitor::access::compile;
 use symbolon_policy::Source;
 use symbolon_wire::v1::{self, command_body::Payload};
 
-use super::policy::{compile, differences};
+use super::policy::differences;
 
 /// A pending change to the active policies, in which some files are added or replaced.
 pub(super) struct PolicyChange {

@@ -6,13 +6,13 @@ mod agent_change;
 pub(crate) mod allow;
 pub(crate) mod approve;
 pub(crate) mod audit;
-mod audit_requests;
 mod audit_saved_logs;
 mod audit_search;
 pub(crate) mod ca;
 pub(crate) mod ceremony;
 pub(crate) mod command;
 mod command_summary;
+pub(crate) mod console;
 pub(crate) mod data;
 pub(crate) mod dev;
 pub(crate) mod docs;
@@ -44,9 +44,7 @@ mod saving;
 pub(crate) mod secrets;
 pub(crate) mod status;
 pub(crate) mod token;
-mod unseal_keys;
 pub(crate) mod versions;
-mod warnings;
 pub(crate) mod watch;
 
 use clap::CommandFactory;
@@ -139,6 +137,7 @@ async fn dispatch(verb: Verb, settings: &Settings) -> Result<u8, Error> {
         Verb::Mcp(mcp) => symbolon_mcp::mcp(mcp, settings).await,
         Verb::Runs(runs) => symbolon_run::runs::runs(&runs, settings),
         Verb::Status(status) => status::status(&status, settings).await,
+        Verb::Console(verb) => console::console(&verb, settings).await,
         Verb::Audit(audit) => audit::audit(&audit, settings).await,
         Verb::Doctor(_) => doctor::doctor(settings).await,
         Verb::Command(command) => command::command(&command, settings).await,

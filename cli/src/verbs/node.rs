@@ -14,13 +14,14 @@ use symbolon_cli_common::settings::{Readers, Settings, replace_file};
 use symbolon_client::{Client, Identity};
 use symbolon_crypto::Hash;
 use symbolon_crypto::enc::sha256;
+use symbolon_monitor::nodes::Answer;
+use symbolon_monitor::unseal_keys;
 use symbolon_wire::roster::{Node as Member, Roster};
 use symbolon_wire::{Code, Message, v1};
 
 use super::command_summary::fingerprints;
 use super::node_checks::{self, CORRECT_ADDRESS_HINT, check_feature_level};
-use super::status::Answer;
-use super::{audit_saved_logs, init, unseal_keys};
+use super::{audit_saved_logs, init};
 use crate::genesis::Draft;
 
 /// The interval at which the nodes are polled while the command waits for a change of nodes to complete.

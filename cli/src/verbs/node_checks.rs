@@ -7,9 +7,8 @@ use symbolon_cli_common::failure::{Error, usage};
 use symbolon_cli_common::output::{printable, with_thousands_separators};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_client::Client;
+use symbolon_monitor::nodes::{Answer, lost_nodes};
 use symbolon_wire::{Code, v1};
-
-use super::status::{Answer, lost_nodes};
 
 /// The feature level from which nodes can be replaced.
 const NODE_REPLACEMENT_LEVEL: u32 = 8;

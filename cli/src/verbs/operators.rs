@@ -14,6 +14,7 @@ use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
 use symbolon_client::Client;
+use symbolon_monitor::nodes::{Answer, lost_nodes};
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{self, command_body::Payload};
 use symbolon_wire::{Code, roster};
@@ -21,8 +22,6 @@ use tokio::time::sleep;
 
 use super::command::{SaveOptions, SignedChange, submit_or_save};
 use super::identity::{New, PublicIdentity, new_operator};
-use super::status::{Answer, lost_nodes};
-use super::unseal_keys;
 
 /// The first feature level at which an `operator lost` command may include the last clock reading that the lost node
 /// reported. Nodes then accept the command only if that node has reported no newer reading.
@@ -362,7 +361,7 @@ async fn submit(
     };
     let exit_code = submit_or_save(client, change, saving, settings).await?;
     if !saving.is_saved() {
-        unseal_keys::print_warnings(client).await?;
+        super::status::print_unseal_warnings(client).await?;
     }
     Ok(exit_code)
 }

@@ -10,6 +10,7 @@ use symbolon_cli_common::output::{Record, format_count, line_diff, printable, sa
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
+use symbolon_monitor::access::{applicable_rules, compile, compile_active};
 use symbolon_policy::{Action, Effect, PolicySet, Principal, PrincipalKind, Source};
 use symbolon_wire::Code;
 use symbolon_wire::path::{Path, SpiffeId};
@@ -159,7 +160,7 @@ async fn warn_if_rotations_need_approval(client: &symbolon_client::Client, set: 
         .filter(|principal| principal.kind == gateway || principal.groups.iter().any(|group| group == "rotators"))
     {
         let [reads, writes] =
-            [Action::Read, Action::Write].map(|action| super::access::applicable_rules(set, principal, action, None));
+            [Action::Read, Action::Write].map(|action| applicable_rules(set, principal, action, None));
         if let Some(rule) = reads?
             .into_iter()
             .chain(writes?)
@@ -172,32 +173,6 @@ async fn warn_if_rotations_need_approval(client: &symbolon_client::Client, set: 
         }
     }
     Ok(())
-}
-
-/// Compiles the active policies from a node's reply.
-pub(super) fn compile_active(current: &v1::PoliciesReply) -> Result<PolicySet, Error> {
-    let sources = current.sources.iter().map(|source| Source {
-        name: source.name.clone(),
-        text: source.text.clone(),
-    });
-    compile(&sources.collect::<Vec<_>>())
-}
-
-/// Compiles policy sources, and converts the compiler's messages into a CLI error.
-pub(super) fn compile(sources: &[Source]) -> Result<PolicySet, Error> {
-    PolicySet::compile(sources).map_err(|error| {
-        let text = error.to_string();
-        let mut lines = text.lines();
-        let first = Error::new(Code::BadPolicy, lines.next().unwrap_or("the policies cannot be used"));
-        let error = lines.fold(first, |error, line| error.because(line.trim()));
-        match sources
-            .iter()
-            .any(|source| source.text.contains(['“', '”', '„', '‘', '’']))
-        {
-            true => error.because("the text contains typographic (curly) quotes; names need straight quotes (\")"),
-            false => error,
-        }
-    })
 }
 
 fn policy_records(set: &PolicySet) -> Vec<Record> {

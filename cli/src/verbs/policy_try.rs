@@ -9,12 +9,14 @@ use symbolon_cli_common::output::{Record, printable, write_all};
 use symbolon_cli_common::session::secret_path;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::now_ms;
+use symbolon_monitor::access::TENANT;
+use symbolon_monitor::access::compile;
 use symbolon_policy::{Action, Approving, Context, Local, Principal, PrincipalKind, Request, Resource, Rights};
 use symbolon_wire::codes::Exit;
 use symbolon_wire::rights::MISSING_MAX;
 
-use super::access::{TENANT, action_parser};
-use super::policy::{compile, read_sources};
+use super::access::action_parser;
+use super::policy::read_sources;
 
 const DAY_MS: u64 = 86_400_000;
 

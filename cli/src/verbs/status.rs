@@ -1,21 +1,16 @@
-//! `status`: shows what each node reports, side by side, and warns about anything that does not match.
-
-use std::collections::BTreeSet;
+//! `status`: shows what each node reports, side by side, and then what needs attention.
 
 use clap::Args;
 use symbolon_cli_common::failure::{DONE, Error};
-use symbolon_cli_common::output::{Record, say};
+use symbolon_cli_common::output::{Record, printable, say, say_next};
 use symbolon_cli_common::progress::while_waiting;
 use symbolon_cli_common::session::connect;
 use symbolon_cli_common::settings::Settings;
 use symbolon_cli_common::times::{now_ms, timestamp_json};
 use symbolon_client::{Client, Code};
-use symbolon_gateway::overdue::{OverdueReport, restored_ms};
+use symbolon_monitor::nodes::{Answer, identity_rejection, lost_nodes, serving_count};
+use symbolon_monitor::{Monitor, ReadOnly, Snapshot, attention, unseal_keys};
 use symbolon_wire::codes::Exit;
-use symbolon_wire::v1::StatusReply;
-
-use crate::verbs::unseal_keys;
-use crate::verbs::warnings::warnings;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  symbolon status\n  symbolon status --wide\n  symbolon status -o json")]
@@ -25,78 +20,61 @@ pub(crate) struct Status {
     wide: bool,
 }
 
-/// A node's number, with its status or the error that its request returned.
-pub(crate) type Answer = (u16, Result<StatusReply, Error>);
-
 /// Runs `status`.
 pub(crate) async fn status(status: &Status, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let answers = while_waiting("querying every node", client.status()).await;
-    // These nodes are not down: they do not know the caller's key.
-    let is_unknown_key = |answer: &Answer| matches!(answer, (_, Err(error)) if error.code == Code::UnknownKey);
-    if let (true, Some((_, Err(error)))) = (answers.iter().all(is_unknown_key), answers.first()) {
+    if let Some(error) = identity_rejection(&answers) {
         return Err(error.clone());
     }
     let serving = show(&client, &answers, status.wide, settings)?;
     if serving < usize::from(client.roster().threshold) {
         return Ok(Exit::Unavailable as u8);
     }
-    match unseal_keys::check(&client, &answers).await {
-        Ok(warnings) => warnings.iter().for_each(|warning| say(&format!("warning: {warning}"))),
-        Err(error) => say(&format!(
-            "warning: cannot check whether operators can unseal the nodes: {}",
-            error.message
-        )),
-    }
-    match OverdueReport::read(&client).await {
-        Ok(overdue) => {
-            for warning in overdue.warnings(client.now_ms(), restored_ms(&answers)) {
-                say(&format!(
-                    "warning: {}",
-                    symbolon_cli_common::output::printable(&warning)
-                ));
-            }
-        }
-        // Not everybody who may see the nodes' status may see rotations.
-        Err(error) if error.code == Code::Denied => {}
-        Err(error) => say(&format!(
-            "warning: cannot check whether passwords are overdue: {}",
-            error.message
-        )),
-    }
-    tokio::join!(
-        warn_operators(&client, "the keys for tokens", symbolon_token::keys::warnings(&client)),
-        warn_operators(&client, "the certificates", symbolon_cert::ca::warnings(&client)),
-    );
+    let monitor = Monitor::new(ReadOnly::new(client));
+    print_attention(&while_waiting("checking the cluster", monitor.check_once(answers)).await);
     Ok(DONE)
 }
 
-/// Prints the warnings that `check` finds about `topic`, if the caller is an operator.
-async fn warn_operators(client: &Client, topic: &str, check: impl Future<Output = Result<Vec<String>, Error>>) {
-    let warnings = async {
-        let operators = client.operators().await?.list;
-        match operators
-            .iter()
-            .any(|operator| operator.id == client.identity().principal())
-        {
-            true => check.await,
-            false => Ok(Vec::new()),
+/// Prints what needs attention apart from the nodes, and names the checks that failed.
+fn print_attention(snapshot: &Snapshot) {
+    for (topic, error) in snapshot.failures() {
+        // Not everybody who may see the nodes' status may see everything else.
+        if error.code != Code::Denied {
+            print_warning(&format!("cannot check {topic}: {}", error.message));
         }
-    };
-    let warnings = warnings.await.unwrap_or_else(|error| match error.code {
-        // Nodes of an earlier build issue no tokens or certificates.
-        Code::UnknownVersion | Code::Malformed => Vec::new(),
-        _ => vec![format!("cannot check {topic}: {}", error.message)],
-    });
-    for warning in warnings {
-        say(&format!(
-            "warning: {}",
-            symbolon_cli_common::output::printable(&warning)
-        ));
+    }
+    for item in attention::services::items(snapshot) {
+        print_warning(&item.to_string());
+    }
+    let (shown, omitted) = attention::shortlist(attention::agents::items(snapshot));
+    for item in shown {
+        say(&printable(&format!("note: {item}")));
+        if let Some(command) = &item.command {
+            say_next(&[printable(&command.to_string())]);
+        }
+    }
+    if !omitted.is_empty() {
+        say(&format!("note: {} more; symbolon console shows all", omitted.len()));
     }
 }
 
-/// Prints the status table and the warnings. Returns the number of nodes that are serving.
+fn print_warning(warning: &str) {
+    // Some warnings have several lines.
+    let lines: Vec<String> = warning.lines().map(printable).collect();
+    say(&format!("warning: {}", lines.join("\n")));
+}
+
+/// Prints warnings about the unseal keys, after a command that changed operators or keys.
+pub(crate) async fn print_unseal_warnings(client: &Client) -> Result<(), Error> {
+    let answers = client.status().await;
+    for warning in unseal_keys::check(&answers, &client.operators().await?) {
+        print_warning(&warning);
+    }
+    Ok(())
+}
+
+/// Prints the status table and the warnings about nodes. Returns the number of nodes that are serving.
 pub(crate) fn show(client: &Client, answers: &[Answer], wide: bool, settings: &Settings) -> Result<usize, Error> {
     let is_narrow = settings.output.is_human_readable() && !wide;
     let lost = lost_nodes(answers);
@@ -105,38 +83,10 @@ pub(crate) fn show(client: &Client, answers: &[Answer], wide: bool, settings: &S
         .map(|row| if is_narrow { narrow_columns(row) } else { row })
         .collect();
     settings.output.list(&records, "the roster has no nodes")?;
-    for warning in warnings(answers, now_ms()?) {
-        say(&format!("warning: {warning}"));
+    for item in attention::nodes::items(answers, client.roster().threshold.into(), now_ms()?) {
+        print_warning(&item.to_string());
     }
-    let serving = answers
-        .iter()
-        .filter(|(_, answer)| matches!(answer, Ok(status) if status.state == "serving"))
-        .count();
-    let threshold = usize::from(client.roster().threshold);
-    if serving < threshold {
-        say(&format!(
-            "warning: {serving} of {} nodes serve, {threshold} are needed: nothing can be read or written",
-            answers.len()
-        ));
-    }
-    if let Some(failure_margin) = failure_margin(serving, answers.len(), threshold) {
-        say(&format!("warning: {failure_margin}"));
-    }
-    Ok(serving)
-}
-
-/// Returns a message that says how many more nodes may fail before the cluster stops serving. It applies only when some
-/// nodes are already down.
-fn failure_margin(serving: usize, nodes: usize, threshold: usize) -> Option<String> {
-    if serving == nodes {
-        return None;
-    }
-    let outlook = match serving.checked_sub(threshold)? {
-        0 => "if one more fails, reads and writes stop".to_owned(),
-        1 => "one more may fail".to_owned(),
-        spare => format!("{spare} more may fail"),
-    };
-    Some(format!("{serving} of {nodes} nodes serve: {outlook}"))
+    Ok(serving_count(answers))
 }
 
 /// Returns the table row for a node's status, with empty columns if the node did not answer.
@@ -214,24 +164,10 @@ fn narrow_columns(record: Record) -> Record {
     ])
 }
 
-/// Returns the nodes that operators declared lost. At least t nodes must report this, because a single node may lie.
-pub(crate) fn lost_nodes(answers: &[Answer]) -> BTreeSet<u16> {
-    let threshold = answers.len() / 2 + 1;
-    let is_declared_lost = |node: u16| {
-        let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-        let reporting = statuses.filter(|status| status.lost.contains(&u32::from(node)));
-        reporting.count() >= threshold
-    };
-    answers
-        .iter()
-        .map(|(node, _)| *node)
-        .filter(|node| is_declared_lost(*node))
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use symbolon_wire::v1::StatusReply;
 
     fn serving(applied: u64) -> StatusReply {
         StatusReply {
@@ -240,24 +176,6 @@ mod tests {
             applied,
             ..StatusReply::default()
         }
-    }
-
-    #[test]
-    fn the_margin_is_told_once_a_node_is_missing() {
-        assert_eq!(failure_margin(3, 3, 2), None);
-        assert_eq!(
-            failure_margin(2, 3, 2).as_deref(),
-            Some("2 of 3 nodes serve: if one more fails, reads and writes stop")
-        );
-        assert_eq!(
-            failure_margin(4, 5, 3).as_deref(),
-            Some("4 of 5 nodes serve: one more may fail")
-        );
-        assert_eq!(
-            failure_margin(1, 3, 2),
-            None,
-            "another warning says that nothing can be read"
-        );
     }
 
     #[test]

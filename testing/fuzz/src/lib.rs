@@ -43,6 +43,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("command", messages::command),
     #[cfg(feature = "node")]
     ("config", texts::config),
+    ("console", texts::console),
     ("data_records", personal_data::records),
     ("data_texts", personal_data::texts),
     ("dealing", dealings::dealing),

@@ -36,6 +36,16 @@ pub(crate) fn path(data: &[u8]) {
     }
 }
 
+/// Fuzzes the console's parsing of query strings, and its rendering of text and commands.
+pub(crate) fn console(data: &[u8]) {
+    let (html, command) = symbolon_console::fuzzing::render(&String::from_utf8_lossy(data));
+    let own_tags = ["q>", "/q>", "a class=", "/a>", "span class=", "/span>", "b>", "/b>"];
+    let is_own_tag = |tag: &str| own_tags.iter().any(|own| tag.starts_with(own));
+    assert!(html.split('<').skip(1).all(is_own_tag), "input never becomes markup");
+    let shown = html + &command.unwrap_or_default();
+    assert!(!shown.contains(char::is_control), "everything is visible, on one line");
+}
+
 /// The maximum length of a policy text that the target tries, in bytes. The check costs about 0.3 ms per policy.
 const POLICY_BYTES_MAX: usize = 4 * 1024;
 

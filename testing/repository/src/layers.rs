@@ -18,6 +18,8 @@ const LAYERS: &[&str] = &[
     "testing/linearizability",
     "testing/fault-injection",
     "cli",
+    "cli/console",
+    "cli/monitor",
     "cli/demos",
     "cli/import",
     "cli/mcp",

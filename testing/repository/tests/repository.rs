@@ -56,6 +56,35 @@ fn what_is_kept_out_of_a_crate_is_not_in_it_at_any_depth() {
 }
 
 #[test]
+fn the_console_can_neither_read_a_value_nor_sign() {
+    let edges = REPOSITORY.edges().unwrap().into_iter();
+    let dependencies = edges.filter(|(from, to)| from == "symbolon-console" && to.starts_with("symbolon-"));
+    // None of these gives out a client or an identity.
+    let allowed = ["http", "monitor", "policy", "sabotage", "wire"].map(|name| format!("symbolon-{name}"));
+    for (_, dependency) in dependencies {
+        assert!(allowed.contains(&dependency), "the console depends on {dependency}");
+    }
+
+    // The monitor keeps its client in one file, and calls only these methods on it.
+    let read_only = "cli/monitor/src/read_only.rs";
+    let allowed = "attempts audit audit_size certificates holders identity list login metadata operators policies \
+                   principals roster status";
+    for call in text(read_only).split("self.0.").skip(1) {
+        let method = call.split('(').next().unwrap();
+        assert!(
+            allowed.split(' ').any(|allowed| allowed == method),
+            "{read_only} calls {method}"
+        );
+    }
+    let files = REPOSITORY.files().unwrap().into_iter();
+    for file in files.filter(|file| file.starts_with("cli/monitor/src/") && file != read_only) {
+        let source = text(&file);
+        let mut words = source.split(|character: char| !character.is_alphanumeric());
+        assert!(!words.any(|word| word == "Client"), "{file} uses a client");
+    }
+}
+
+#[test]
 fn pure_crates_open_nothing_read_no_clock_and_draw_no_randomness() {
     let files = REPOSITORY.files().unwrap();
     for folder in purity::PURE_CRATES {

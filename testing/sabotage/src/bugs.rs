@@ -63,6 +63,37 @@ macro_rules! bugs {
 }
 
 bugs! {
+    // the web console
+    "The console answers for any host name."
+    ConsoleAnyHost "console-any-host" at "cli/console/src/guard.rs" breaks "claim W2"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::only_the_random_host_name_is_served_on_any_port";
+    "The console's login link works more than once."
+    ConsoleReusableLink "console-reusable-link" at "cli/console/src/guard.rs" breaks "claim W2"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::a_link_works_once";
+    "The console's login link never expires."
+    ConsoleLastingLink "console-lasting-link" at "cli/console/src/guard.rs" breaks "claim W2"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::a_link_expires_after_a_minute";
+    "A new login link leaves the earlier browser logged in."
+    ConsoleKeepsLogin "console-keeps-login" at "cli/console/src/guard.rs" breaks "claim W2"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::a_new_link_ends_the_earlier_login";
+    "The console accepts any cookie."
+    ConsoleAnyCookie "console-any-cookie" at "cli/console/src/guard.rs" breaks "claim W2"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::pages_need_the_cookie_and_scripts_cannot_read_it";
+    "The console accepts every HTTP method."
+    ConsoleAnyMethod "console-any-method" at "cli/console/src/guard.rs" breaks "claim W2"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::only_get_and_head_are_accepted";
+    "The console's errors lack the security headers."
+    ConsoleBareErrors "console-bare-errors" at "cli/console/src/guard.rs" breaks "claim W2"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::every_response_has_the_security_headers";
+    "Rejected requests keep the console running."
+    ConsoleStaysAwake "console-stays-awake" at "cli/console/src/guard.rs" breaks "claim W2"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::the_console_ends_after_an_hour_without_a_request_from_its_user";
+    "The console shows an agent's text as markup."
+    ConsoleRawText "console-raw-text" at "cli/console/src/text.rs" breaks "claim W3"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::text_from_agents_stays_short_plain_text";
+    "The console does not quote the words of a command."
+    ConsoleUnquotedCommand "console-unquoted-command" at "cli/console/src/commands.rs" breaks "claim W3"
+        Fails "cli/console/src/protection_tests.rs" "protection_tests::a_command_reaches_the_program_word_for_word";
     // leases
     "A voucher of fewer than t nodes is accepted."
     VoucherOfFewNodes "voucher-of-few-nodes" at "client/src/voucher.rs" breaks "a lease needs the nodes' consent"

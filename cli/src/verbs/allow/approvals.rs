@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use symbolon_cli_common::failure::Error;
+use symbolon_monitor::access::{TENANT, applicable_rules};
 use symbolon_policy::{Action, Effect, PolicyRef, PolicySet, Resource};
 use symbolon_wire::ids::PrincipalKind;
 use symbolon_wire::v1;
 
 use super::scope::Scope;
-use crate::verbs::access::{TENANT, applicable_rules};
 
 /// A comparison of a new policy with the active policies. It finds conflicts over whether access to a secret needs
 /// someone's approval.

@@ -21,6 +21,7 @@ use symbolon_cli_common::times::{Expiry, format_timestamp, parse_expiry, timesta
 use symbolon_client::Client;
 use symbolon_crypto::enc::sha256;
 use symbolon_logins::job::group_name;
+use symbolon_monitor::access::compile_active;
 use symbolon_policy::Action;
 use symbolon_settings::text::shell_join;
 use symbolon_token::audiences::parse_name;
@@ -36,7 +37,6 @@ use super::generated_policies::PolicyChange;
 use super::issuer;
 use crate::platforms::{GITHUB_REF_CLAIMS, Platform, SubjectClaims, resolve_subject};
 use crate::verbs::command::{SaveOptions, SignedChange, submit_or_save};
-use crate::verbs::policy::compile_active;
 use approvals::ApprovalReview;
 use scope::Scope;
 

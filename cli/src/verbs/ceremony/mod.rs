@@ -112,7 +112,7 @@ pub(crate) async fn ceremony(verb: Ceremony, settings: &Settings) -> Result<u8, 
 async fn make(create_keys: &CreateKeys, is_rekey: bool, settings: &Settings) -> Result<u8, Error> {
     let client = connect(settings).await?;
     let operators = while_waiting("fetching operators", client.operators()).await?;
-    let lost_nodes = super::status::lost_nodes(&client.status().await);
+    let lost_nodes = symbolon_monitor::nodes::lost_nodes(&client.status().await);
     let unsealer = unsealer(settings).await?.without(&lost_nodes);
     let command = if is_rekey { "rekey" } else { "init" };
     let next = format!("symbolon ceremony {command} {}", create_keys.file.display());
@@ -408,7 +408,7 @@ async fn unseal(plain: bool, paper: bool, settings: &Settings) -> Result<u8, Err
 /// Returns the nodes that operators declared lost, or an empty set if the cluster cannot answer yet.
 async fn fetch_lost_nodes(settings: &Settings) -> BTreeSet<u16> {
     match connect(settings).await {
-        Ok(client) => super::status::lost_nodes(&client.status().await),
+        Ok(client) => symbolon_monitor::nodes::lost_nodes(&client.status().await),
         Err(_) => BTreeSet::new(),
     }
 }

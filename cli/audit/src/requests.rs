@@ -1,26 +1,27 @@
 //! Groups audit entries by the request that caused them.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use bytes::Bytes;
-use symbolon_audit::follow::Entry;
-use symbolon_audit::labels::decision;
 use symbolon_policy::Action;
 use symbolon_wire::v1::AuditLeaf;
 
+use crate::follow::Entry;
+use crate::labels::decision;
+
 /// The maximum time between the audit entries of one request. It allows for network delay and clock differences.
-const REQUEST_WINDOW_MS: u64 = 2_000;
+pub const REQUEST_WINDOW_MS: u64 = 2_000;
 
 /// The maximum time between a write and the path lookup with which the client prepared it. Within this time, their
 /// audit entries count as one request.
 const LOOKUP_WINDOW_MS: u64 = 60_000;
 
 /// The audit entries of one request, from each node that the request reached.
-pub(super) type Request = Vec<Entry>;
+pub type Request = Vec<Entry>;
 
 /// Groups audit entries by request, and sorts the requests by time. `nodes` is the size of the cluster, and `threshold`
 /// is the number of nodes that a read needs.
-pub(super) fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
+pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
     let (applied_changes, mut other_entries): (Vec<Entry>, Vec<Entry>) = entries
         .into_iter()
         .partition(|entry| is_change(&entry.leaf) && entry.leaf.source.is_empty());
@@ -56,7 +57,7 @@ fn is_change(leaf: &AuditLeaf) -> bool {
 
 /// Returns whether an audit entry records the permitted path lookup with which a client prepares a change. Only one
 /// node sees such a lookup.
-pub(super) fn is_lookup(leaf: &AuditLeaf) -> bool {
+pub fn is_lookup(leaf: &AuditLeaf) -> bool {
     leaf.allowed && !leaf.source.is_empty() && is_change(leaf)
 }
 
@@ -78,6 +79,16 @@ fn add_lookup(change: &mut Request, lookup: &Entry) -> bool {
     true
 }
 
+/// The positions of the requests with one [`grouping_key`] and decision, indexed so that an entry finds its request
+/// without a search through all earlier ones.
+#[derive(Default)]
+struct SimilarRequests {
+    /// The requests by the hash of their first entry's request bytes.
+    by_hash: HashMap<Bytes, Vec<usize>>,
+    /// The requests that may still lack entries, oldest first.
+    incomplete: VecDeque<usize>,
+}
+
 /// Groups the audit entries in which several nodes recorded their decisions on the same request.
 ///
 /// Entries have no request id. Equal request bytes do not identify a request either, because one node is also asked for
@@ -86,7 +97,7 @@ fn add_lookup(change: &mut Request, lookup: &Entry) -> bool {
 fn group_decisions(mut entries: Vec<Entry>, nodes: usize, threshold: usize) -> Vec<Request> {
     entries.sort_by_key(|entry| (entry.leaf.local_time_ms, entry.node, entry.index));
     let mut requests: Vec<Request> = Vec::new();
-    let mut indices_by_key: HashMap<_, Vec<usize>> = HashMap::new();
+    let mut similar_by_key: HashMap<_, SimilarRequests> = HashMap::new();
     for entry in entries {
         let leaf = &entry.leaf;
         let expected_entries = match (leaf.action.as_str(), leaf.allowed) {
@@ -100,38 +111,43 @@ fn group_decisions(mut entries: Vec<Entry>, nodes: usize, threshold: usize) -> V
         } else {
             REQUEST_WINDOW_MS / 8
         };
-        let same_bytes = |first: &Entry| first.leaf.request_hash == leaf.request_hash;
-        let fits = |request: &Request| {
-            request.first().is_some_and(|first| {
-                // Each node applies a change by operators when it reaches the entry, which may be late.
-                let is_same_change = first.leaf.state_index == leaf.state_index && leaf.source.is_empty();
-                (is_same_change || leaf.local_time_ms - first.leaf.local_time_ms < window_ms)
-                    && (same_bytes(first) || request.len() < expected_entries)
-                    && request.iter().all(|other| other.node != entry.node)
-            })
+        let request_at = |position: &usize| requests.get(*position).map_or(&[][..], Vec::as_slice);
+        let is_recent = |first: &Entry| leaf.local_time_ms - first.leaf.local_time_ms < window_ms;
+        // Each node applies a change by operators when it reaches the entry, which may be late.
+        let may_be_late = |first: &Entry| first.leaf.source.is_empty() && leaf.source.is_empty();
+        let fits = |position: &&usize| {
+            let request = request_at(position);
+            let is_same_change = |first: &Entry| may_be_late(first) && first.leaf.state_index == leaf.state_index;
+            request
+                .first()
+                .is_some_and(|first| is_recent(first) || is_same_change(first))
+                && request.iter().all(|other| other.node != entry.node)
         };
+        let is_closed = |position: &usize| {
+            let first = request_at(position).first();
+            first.is_none_or(|first| !is_recent(first) && !first.leaf.source.is_empty())
+        };
+        let is_complete = |position: &usize| request_at(position).len() >= expected_entries;
 
-        let similar = indices_by_key
+        let similar = similar_by_key
             .entry((grouping_key(&entry), decision(leaf)))
             .or_default();
-        let candidates = similar
-            .iter()
-            .copied()
-            .filter(|index| requests.get(*index).is_some_and(fits));
-        let candidates: Vec<usize> = candidates.collect();
-        let exact_match = candidates.iter().find(|index| {
-            requests
-                .get(**index)
-                .and_then(|request| request.first())
-                .is_some_and(same_bytes)
-        });
-        match exact_match
-            .or(candidates.first())
-            .and_then(|index| requests.get_mut(*index))
+        let same_bytes = similar.by_hash.entry(leaf.request_hash.clone()).or_default();
+        same_bytes.retain(|position| !is_closed(position));
+        let incomplete = &mut similar.incomplete;
+        while incomplete
+            .front()
+            .is_some_and(|position| is_closed(position) || is_complete(position))
         {
+            incomplete.pop_front();
+        }
+        let candidates = incomplete.iter().filter(|position| !is_complete(position));
+        let position = same_bytes.iter().chain(candidates).find(fits).copied();
+        match position.and_then(|position| requests.get_mut(position)) {
             Some(request) => request.push(entry),
             None => {
-                similar.push(requests.len());
+                same_bytes.push(requests.len());
+                incomplete.push_back(requests.len());
                 requests.push(vec![entry]);
             }
         }
@@ -171,7 +187,7 @@ fn merge_extra_releases(requests: Vec<Request>, threshold: usize) -> Vec<Request
 }
 
 /// Returns the key by which similar requests are grouped: the client key, action, resource and purpose.
-pub(super) fn grouping_key(entry: &Entry) -> (Bytes, String, String, String) {
+pub fn grouping_key(entry: &Entry) -> (Bytes, String, String, String) {
     let leaf = &entry.leaf;
     (
         leaf.client_key.clone(),
@@ -179,6 +195,22 @@ pub(super) fn grouping_key(entry: &Entry) -> (Bytes, String, String, String) {
         leaf.resource.clone(),
         leaf.purpose.clone(),
     )
+}
+
+/// Describes the nodes' decisions, as a single decision if all nodes agree.
+pub fn describe_decisions(request: &[Entry]) -> String {
+    let mut by_decision: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for entry in request {
+        let nodes = by_decision.entry(decision(&entry.leaf)).or_default();
+        nodes.push(entry.node.to_string());
+    }
+    if by_decision.len() == 1 {
+        return by_decision.into_keys().collect();
+    }
+    let descriptions = by_decision
+        .into_iter()
+        .map(|(decision, nodes)| format!("{decision} by {}", nodes.join(", ")));
+    descriptions.collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]

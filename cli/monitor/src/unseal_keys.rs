@@ -3,34 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use symbolon_cli_common::failure::Error;
-use symbolon_cli_common::output::say;
-use symbolon_client::Client;
 use symbolon_wire::operators::Operators;
 use symbolon_wire::v1::{StatusReply, UnsealStatus};
 
-use super::status::Answer;
+use crate::nodes::Answer;
 
 /// The lowest feature level at which a node's status reports its unseal keys. Nothing is known about the unseal keys of
 /// a node that runs an earlier build.
 const UNSEAL_REPORT_LEVEL: u32 = 9;
 
-/// Prints warnings about the unseal keys, after a command that changed operators or keys.
-pub(crate) async fn print_warnings(client: &Client) -> Result<(), Error> {
-    for warning in check(client, &client.status().await).await? {
-        say(&format!("warning: {warning}"));
-    }
-    Ok(())
-}
-
 /// Returns warnings if the current operators might be unable to unseal the nodes with their unseal keys. There are none
 /// if the nodes are unsealed by their HSM tokens alone.
-pub(crate) async fn check(client: &Client, answers: &[Answer]) -> Result<Vec<String>, Error> {
+pub fn check(answers: &[Answer], operators: &Operators) -> Vec<String> {
     let nodes = unseal_statuses(answers);
     if nodes.is_empty() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
-    let mut messages = warnings(&nodes, &client.operators().await?);
+    let mut messages = warnings(&nodes, operators);
     let nodes_without_keys = answers
         .iter()
         .filter(|(_, answer)| answer.as_ref().is_ok_and(needs_no_operator));
@@ -40,7 +29,7 @@ pub(crate) async fn check(client: &Client, answers: &[Answer]) -> Result<Vec<Str
              and restart it"
         )
     }));
-    Ok(messages)
+    messages
 }
 
 /// Returns whether a node is known to start without being unsealed by operators. Older builds do not report this, so
@@ -51,7 +40,7 @@ fn needs_no_operator(status: &StatusReply) -> bool {
 
 /// Returns the numbers of the nodes that are configured to be unsealed by operators, but can still be unsealed by their
 /// HSM token alone.
-pub(super) fn nodes_unsealed_by_token(answers: &[Answer]) -> Vec<String> {
+pub fn nodes_unsealed_by_token(answers: &[Answer]) -> Vec<String> {
     let nodes = unseal_statuses(answers)
         .into_iter()
         .filter(|(_, keys)| is_unsealed_by_token(keys));

@@ -9,30 +9,85 @@ use symbolon_client::Code;
 use symbolon_wire::frame::NO_ROOM;
 use symbolon_wire::v1::StatusReply;
 
-use super::status::{Answer, lost_nodes};
+use super::{Item, Kind};
+use crate::command::Command;
+use crate::nodes::{Answer, lost_nodes, serving_count};
 
 /// A node's number with the status that it reported.
 type NodeStatus<'a> = (u16, &'a StatusReply);
 
 /// Returns all warnings about the cluster's health that follow from the nodes' status replies. `now_ms` is the time on
 /// this machine's clock.
-pub(crate) fn warnings(answers: &[Answer], now_ms: u64) -> Vec<String> {
+pub fn items(answers: &[Answer], threshold: usize, now_ms: u64) -> Vec<Item> {
     let statuses: Vec<NodeStatus<'_>> = answers
         .iter()
         .filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)))
         .collect();
-    let mut warnings = unreachable_warnings(answers);
-    warnings.extend(not_serving_warnings(answers, &statuses));
-    warnings.extend(clock_warnings(&statuses, now_ms));
-    warnings.extend(mismatch_warnings(&statuses));
+    let mut warnings = vec![
+        (Kind::NodeDown, unreachable_warnings(answers)),
+        (Kind::NodeDown, not_serving_warnings(answers, &statuses)),
+        (Kind::NodeWarning, clock_warnings(&statuses, now_ms)),
+        (Kind::NodeWarning, mismatch_warnings(&statuses)),
+    ];
     for (node, status) in &statuses {
-        warnings.extend(node_warnings(*node, status));
+        warnings.extend([
+            (Kind::Integrity, integrity_warnings(*node, status)),
+            (
+                Kind::Repair,
+                missing_fragments_warning(*node, status).into_iter().collect(),
+            ),
+            (Kind::NodeWarning, fragment_warnings(*node, status)),
+            (
+                Kind::Development,
+                software_token_warning(*node, status).into_iter().collect(),
+            ),
+        ]);
     }
-    warnings.extend(moved_warnings(&statuses));
-    warnings.extend(next_roster_warning(&statuses));
-    warnings.extend(cloned_key_warnings(&statuses));
-    warnings.extend(divergence_warnings(&statuses));
-    warnings
+    let serving = serving_count(answers);
+    warnings.extend([
+        (Kind::NodeWarning, moved_warnings(&statuses)),
+        (Kind::Replacement, next_roster_warning(&statuses).into_iter().collect()),
+        (Kind::Integrity, cloned_key_warnings(&statuses)),
+        (Kind::Integrity, divergence_warnings(&statuses)),
+        (
+            Kind::NoQuorum,
+            quorum_warning(serving, answers.len(), threshold).into_iter().collect(),
+        ),
+        (
+            Kind::NodeDown,
+            failure_margin(serving, answers.len(), threshold).into_iter().collect(),
+        ),
+    ]);
+    let to_items = |(kind, texts): (Kind, Vec<String>)| {
+        let command = match kind {
+            Kind::Integrity => Some(Command::new("audit verify")),
+            Kind::Development => None,
+            _ => Some(Command::new("status")),
+        };
+        texts
+            .into_iter()
+            .map(move |text| Item::new(kind).report(text).command(command.clone()))
+    };
+    warnings.into_iter().flat_map(to_items).collect()
+}
+
+fn quorum_warning(serving: usize, nodes: usize, threshold: usize) -> Option<String> {
+    (serving < threshold)
+        .then(|| format!("{serving} of {nodes} nodes serve, {threshold} are needed: nothing can be read or written"))
+}
+
+/// Returns a message that says how many more nodes may fail before the cluster stops serving. It applies only when some
+/// nodes are already down.
+fn failure_margin(serving: usize, nodes: usize, threshold: usize) -> Option<String> {
+    if serving == nodes {
+        return None;
+    }
+    let outlook = match serving.checked_sub(threshold)? {
+        0 => "if one more fails, reads and writes stop".to_owned(),
+        1 => "one more may fail".to_owned(),
+        spare => format!("{spare} more may fail"),
+    };
+    Some(format!("{serving} of {nodes} nodes serve: {outlook}"))
 }
 
 /// Returns warnings about nodes that do not answer.
@@ -158,7 +213,7 @@ fn clock_warnings(statuses: &[NodeStatus<'_>], now_ms: u64) -> Vec<String> {
 
 /// Returns the nodes whose clocks differ from the majority, each with a description of the offset. Earlier builds do
 /// not report their clocks.
-pub(super) fn skewed_clocks(statuses: &[NodeStatus<'_>], now_ms: u64) -> BTreeMap<u16, String> {
+pub fn skewed_clocks(statuses: &[NodeStatus<'_>], now_ms: u64) -> BTreeMap<u16, String> {
     let reporting = statuses.iter().filter(|(_, status)| status.clock_ms != 0);
     let mut times: Vec<u64> = reporting.clone().map(|(_, status)| status.clock_ms).collect();
     // With an even number of nodes, this machine's clock breaks the tie.
@@ -243,8 +298,8 @@ fn warn_if_different(
     }
 }
 
-/// Returns warnings about what one node reports about itself and about others.
-fn node_warnings(node: u16, status: &StatusReply) -> Vec<String> {
+/// Returns warnings about the logs that one node has found to be forked or damaged, its own included.
+fn integrity_warnings(node: u16, status: &StatusReply) -> Vec<String> {
     let mut warnings = Vec::new();
     for excluded in &status.excluded {
         warnings.push(format!(
@@ -258,32 +313,39 @@ fn node_warnings(node: u16, status: &StatusReply) -> Vec<String> {
         ));
     }
     warnings.extend(audit_faults(node, status));
-    warnings.extend(fragment_warnings(node, status));
-    if status.token.contains("software") {
-        warnings.push(format!("node {node} keeps its keys in files: for development only"));
-    }
     warnings
 }
 
-/// Returns warnings about a node's fragments: missing ones, repaired ones that cannot be checked against their dealing,
-/// and wrong data that other nodes sent for a repair.
-fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
-    let mut warnings = Vec::new();
+fn software_token_warning(node: u16, status: &StatusReply) -> Option<String> {
+    let is_software = status.token.contains("software");
+    is_software.then(|| format!("node {node} keeps its keys in files: for development only"))
+}
+
+/// Returns a warning while a new or restored node lacks fragments.
+fn missing_fragments_warning(node: u16, status: &StatusReply) -> Option<String> {
     let total = status.fragments;
     let missing = status.fragments_missing;
-    if missing > 0 && total > 0 {
-        let held = with_thousands_separators(total.saturating_sub(missing));
-        let total = with_thousands_separators(total);
-        warnings.push(format!(
-            "node {node} has {held} of {total} fragments; the others are restoring the rest, so keep them running. If this stalls: \
-             symbolon list --lost-fragments"
-        ));
-    } else if missing > 0 {
+    if missing == 0 {
+        return None;
+    }
+    if total == 0 {
         let lost = with_thousands_separators(missing);
-        warnings.push(format!(
+        return Some(format!(
             "node {node} has lost {lost} fragments, and its build cannot recover them from the others: upgrade it"
         ));
     }
+    let held = with_thousands_separators(total.saturating_sub(missing));
+    let total = with_thousands_separators(total);
+    Some(format!(
+        "node {node} has {held} of {total} fragments; the others are restoring the rest, so keep them running. If this stalls: \
+         symbolon list --lost-fragments"
+    ))
+}
+
+/// Returns warnings about a node's repaired fragments that cannot be checked against their dealing, and about wrong
+/// data that other nodes sent for a repair.
+fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
+    let mut warnings = Vec::new();
     if status.fragments_unproven > 0 {
         let unproven = with_thousands_separators(status.fragments_unproven);
         warnings.push(format!(
@@ -309,7 +371,7 @@ fn fragment_warnings(node: u16, status: &StatusReply) -> Vec<String> {
 }
 
 /// Returns the faults that a node reports in its own audit log and in the logs of others.
-pub(super) fn audit_faults(node: u16, status: &StatusReply) -> Vec<String> {
+pub fn audit_faults(node: u16, status: &StatusReply) -> Vec<String> {
     let mut faults = Vec::new();
     if !status.audit_fault.is_empty() {
         let fault = symbolon_cli_common::output::printable(&status.audit_fault);
@@ -412,8 +474,30 @@ mod tests {
         (node, Err(Error::new(code, "no answer in time")))
     }
 
+    fn warnings(answers: &[Answer]) -> Vec<String> {
+        items(answers, 0, NOW_MS).iter().map(Item::to_string).collect()
+    }
+
     fn warning_text(answers: &[Answer]) -> String {
-        warnings(answers, NOW_MS).join("\n")
+        warnings(answers).join("\n")
+    }
+
+    #[test]
+    fn the_margin_is_told_once_a_node_is_missing() {
+        assert_eq!(failure_margin(3, 3, 2), None);
+        assert_eq!(
+            failure_margin(2, 3, 2).as_deref(),
+            Some("2 of 3 nodes serve: if one more fails, reads and writes stop")
+        );
+        assert_eq!(
+            failure_margin(4, 5, 3).as_deref(),
+            Some("4 of 5 nodes serve: one more may fail")
+        );
+        assert_eq!(
+            failure_margin(1, 3, 2),
+            None,
+            "another warning says that nothing can be read"
+        );
     }
 
     #[test]
@@ -480,7 +564,7 @@ mod tests {
             (2, Ok(node(3, 8, b"b"))),
             (3, Ok(node(2, 0, b""))),
         ];
-        let text = warnings(&answers, NOW_MS);
+        let text = warnings(&answers);
         assert_eq!(text.len(), 2, "{text:?}");
         assert!(
             text[0].contains("builds know (node 1: 2, node 2: 3, node 3: 2)"),
