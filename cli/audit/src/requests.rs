@@ -48,6 +48,17 @@ pub fn group_by_request(entries: Vec<Entry>, nodes: usize, threshold: usize) -> 
     requests
 }
 
+/// Returns how far apart the entries of a request can be, in milliseconds, given those that were found so far. A node may
+/// apply a change late, and a client may look up the path long before it writes.
+pub fn window_ms(request: &[Entry], nodes: usize) -> u64 {
+    let expected_entries = |entry: &Entry| nodes + usize::from(is_change(&entry.leaf));
+    let applied = request.iter().find(|entry| entry.leaf.source.is_empty());
+    match applied.is_some_and(|entry| request.len() < expected_entries(entry)) {
+        true => LOOKUP_WINDOW_MS,
+        false => REQUEST_WINDOW_MS,
+    }
+}
+
 /// Returns whether an audit entry is about an action that changes the replicated state. Giving an approval does not
 /// count as such an action.
 fn is_change(leaf: &AuditLeaf) -> bool {

@@ -1,12 +1,13 @@
 //! Reads the audit logs of several nodes from the newest entry backwards, and combines their entries into requests.
 //! Memory use does not depend on the length of the logs.
 
+use std::collections::HashMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use symbolon_audit::follow::{Entry, decode};
-use symbolon_audit::requests::{REQUEST_WINDOW_MS, group_by_request};
+use symbolon_audit::requests::{group_by_request, window_ms};
 use symbolon_audit::scan::CLOCK_SKEW_MAX_MS;
 use symbolon_client::{AuditRange, Code, Error};
 use symbolon_wire::limits::AUDIT_PAGE_MAX;
@@ -179,17 +180,36 @@ impl Backlog {
         if after_ms.is_some() && has_grown_little && !is_full {
             return Vec::new();
         }
-        let complete_times = after_ms.map_or(0, |after_ms| after_ms.saturating_add(REQUEST_WINDOW_MS))..=before_ms;
-        let entries = std::mem::take(&mut self.entries);
-        let mut complete = Vec::new();
-        for request in group_by_request(entries, topology.nodes.len(), topology.threshold) {
-            let is_complete = |entry: &Entry| complete_times.contains(&entry.leaf.local_time_ms);
-            match is_full || request.iter().all(is_complete) {
+        let mut entries = std::mem::take(&mut self.entries);
+        // The result must not depend on the order in which the pages have arrived.
+        entries.sort_by_key(|entry| (entry.node, entry.index));
+        // Grouping copies a lookup's fields into an entry of its change, which would itself pass for a lookup next time.
+        let changes = entries.iter().filter(|entry| entry.leaf.source.is_empty());
+        let mut originals: HashMap<_, _> = changes
+            .map(|entry| ((entry.node, entry.index), entry.clone()))
+            .collect();
+        let restore = |entry: Entry| originals.remove(&(entry.node, entry.index)).unwrap_or(entry);
+
+        let node_count = topology.nodes.len();
+        let (mut complete, mut incomplete) = (Vec::new(), Vec::new());
+        // Older requests wait for a newer one that may still grow, so that callers get all of them in order.
+        let mut is_waiting = false;
+        for request in group_by_request(entries, node_count, topology.threshold)
+            .into_iter()
+            .rev()
+        {
+            let times = || request.iter().map(|entry| entry.leaf.local_time_ms);
+            let earliest_complete_ms =
+                after_ms.map_or(0, |after_ms| after_ms.saturating_add(window_ms(&request, node_count)));
+            is_waiting |= times().any(|time_ms| time_ms < earliest_complete_ms);
+            match is_full || !is_waiting && times().all(|time_ms| time_ms <= before_ms) {
                 true => complete.extend(LoggedRequest::from_entries(&request)),
-                false => self.entries.extend(request),
+                false => incomplete.extend(request),
             }
         }
+        self.entries = incomplete.into_iter().map(restore).collect();
         self.remaining_count = self.entries.len();
+        complete.reverse();
         complete
     }
 
@@ -231,6 +251,32 @@ mod tests {
         let second = backlog.take_complete(&topology(), None, u64::MAX);
         let nodes = |requests: Vec<LoggedRequest>| requests.iter().map(LoggedRequest::nodes).collect::<Vec<_>>();
         assert_eq!((nodes(first), nodes(second)), (vec![vec![1, 2]], vec![vec![1, 2]]));
+    }
+
+    #[test]
+    fn a_write_stays_one_request_with_its_early_lookup_and_a_late_node() {
+        let entry = |node, time_ms, source: &str, state_index| {
+            let mut entry = read_at(node, time_ms);
+            entry.index = time_ms;
+            (entry.leaf.action, entry.leaf.source) = ("write".into(), source.into());
+            entry.leaf.state_index = state_index;
+            entry
+        };
+        let mut backlog = Backlog::default();
+        let mut requests = Vec::new();
+        for (page, horizon_ms) in [
+            (entry(3, 30_000, "", 7), Some(25_000)),
+            (entry(1, 20_000, "", 7), Some(19_000)),
+            (entry(2, 20_001, "", 7), Some(15_000)),
+            (entry(2, 10_000, "10.0.0.9", 6), Some(9_999)),
+            (read_at(1, 5_000), None),
+        ] {
+            backlog.extend([page]);
+            requests.extend(backlog.take_complete(&topology(), horizon_ms, u64::MAX));
+        }
+        let summary = |request: &LoggedRequest| (request.action.clone(), request.entries.len());
+        let summaries: Vec<_> = requests.iter().map(summary).collect();
+        assert_eq!(summaries, [("read".to_owned(), 1), ("write".to_owned(), 4)]);
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub enum Outcome {
 pub struct LoggedRequest {
     /// The time on the deciding node's clock, in Unix milliseconds.
     pub time_ms: u64,
+    /// The time of the request's earliest entry, by which requests are ordered.
+    pub earliest_ms: u64,
     /// The principal's name. It is empty if the client's key was never registered.
     pub principal: String,
     /// The principal's id.
@@ -62,6 +64,7 @@ impl LoggedRequest {
         let leaf = &entries.first()?.leaf;
         Some(Self {
             time_ms: leaf.local_time_ms,
+            earliest_ms: entries.iter().map(|entry| entry.leaf.local_time_ms).min()?,
             principal: leaf.principal_name.clone(),
             // The entry's bytes are slices of a whole page of the log, which they would keep in memory.
             principal_id: Bytes::copy_from_slice(&leaf.principal),

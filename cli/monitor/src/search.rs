@@ -132,15 +132,22 @@ impl Search {
         let entries = self.scan.next_entries(&self.cluster, &self.backlog).await;
         let mut entries = entries.unwrap_or_default();
         self.results.entries_read += entries.len() as u64;
-        let times = self.query.since_ms.unwrap_or(0)..=self.query.until_ms.unwrap_or(u64::MAX);
-        entries.retain(|entry| times.contains(&entry.leaf.local_time_ms) && self.query.filter.matches(&entry.leaf));
+
+        entries
+            .retain(|entry| entry.leaf.local_time_ms >= self.scan.since_ms && self.query.filter.matches(&entry.leaf));
         self.backlog.extend(entries);
 
         let horizon_ms = self.scan.horizon_ms();
         let complete = self
             .backlog
             .take_complete(&self.snapshot.topology, horizon_ms, u64::MAX);
-        for request in complete.into_iter().rev() {
+        // A request that began in time keeps its later entries, so that consecutive pages of results do not split it.
+        let until_ms = self.query.until_ms.unwrap_or(u64::MAX);
+        for request in complete
+            .into_iter()
+            .rev()
+            .filter(|request| request.earliest_ms <= until_ms)
+        {
             self.add(Arc::new(request));
         }
         if horizon_ms.is_none() || self.results.has_more {

@@ -54,7 +54,7 @@ pub(crate) async fn page(view: &View<'_>) -> Page {
 
 /// Renders the link to the matches that the limit has left out.
 fn earlier(view: &View<'_>, results: &Results) -> Markup {
-    let times = results.requests.iter().map(|request| request.time_ms);
+    let times = results.requests.iter().map(|request| request.earliest_ms);
     // The oldest millisecond may have further requests, so it is searched again, unless that makes no progress.
     let until_ms = times
         .clone()
